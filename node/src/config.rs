@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
+use tristream_proto::domain::Durability;
 
 use crate::metadata::cluster_version;
 use crate::quotas::{Figures, Quotas};
@@ -67,6 +68,10 @@ pub struct Config {
     /// Whether a put that is sent again is stored once (docs/deduplication.md). Default: yes.
     #[serde(default = "yes")]
     pub deduplicate: bool,
+    /// Where a record must be before its put is acknowledged (docs/durability.md). Every level but the default,
+    /// `quorum-fsync`, can lose acknowledged records, and is in force only if all three nodes are set to it.
+    #[serde(default, skip_serializing_if = "Durability::is_full")]
+    pub durability: Durability,
     /// Seconds that replace 24 hours of retention: a stream that keeps records for 48 hours then keeps them for twice as
     /// long. For tests.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::bail;
 use parking_lot::RwLock;
 use tonic::transport::Channel;
-use tristream_proto::domain::NodeId;
+use tristream_proto::domain::{Durability, NodeId};
 use tristream_proto::wire;
 use tristream_proto::wire::peer_client::PeerClient;
 
@@ -31,12 +31,22 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct SelfPortrait {
     identity: Arc<RwLock<Identity>>,
     cluster_version_max: u32,
+    durability: Durability,
 }
 
 impl SelfPortrait {
     /// Shows this identity, and the newest cluster version that this node speaks.
     pub fn new(identity: Identity, cluster_version_max: u32) -> SelfPortrait {
-        SelfPortrait { identity: Arc::new(RwLock::new(identity)), cluster_version_max }
+        SelfPortrait {
+            identity: Arc::new(RwLock::new(identity)),
+            cluster_version_max,
+            durability: Durability::default(),
+        }
+    }
+
+    /// Also shows the durability that this node is set to.
+    pub fn with_durability(self, durability: Durability) -> SelfPortrait {
+        SelfPortrait { durability, ..self }
     }
 
     /// The current identity.
@@ -54,6 +64,7 @@ impl SelfPortrait {
             cluster: founding.map(|f| f.cluster.clone()).unwrap_or_default(),
             founders: founding.into_iter().flat_map(|f| &f.founders).map(to_wire).collect(),
             cluster_version_max: self.cluster_version_max,
+            durability: self.durability.to_string(),
         }
     }
 

@@ -20,6 +20,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
+use tristream_proto::domain::Durability;
 
 pub use cloudwatch::Sample;
 
@@ -75,6 +76,11 @@ struct Fault {
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct Level {
+    level: &'static str,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Port {
     port: &'static str,
 }
@@ -101,6 +107,8 @@ pub struct Metrics {
     put_bytes: Counter,
     acks: Counter,
     ack_records: Counter,
+    durability: Family<Level, Gauge>,
+    durability_disagreement: Gauge,
     refusals: Family<Reason, Counter>,
     append_seconds: Histogram,
     deduplicated_records: Counter,
@@ -180,6 +188,8 @@ impl Metrics {
             put_bytes: Counter::default(),
             acks: Counter::default(),
             ack_records: Counter::default(),
+            durability: Family::default(),
+            durability_disagreement: Gauge::default(),
             refusals: Family::default(),
             append_seconds: latency(),
             deduplicated_records: Counter::default(),
@@ -229,7 +239,19 @@ impl Metrics {
             reported: cloudwatch::Reported::default(),
         };
         metrics.register();
+        metrics.begin_at_zero();
         metrics
+    }
+
+    /// Prometheus sees the first rise of a counter only if it has seen the counter before, and alerts rest on these.
+    fn begin_at_zero(&self) {
+        use Refusal::{NotLeader, StorageFull, Throttled, Unavailable, Unknown};
+        for reason in [Throttled, Unavailable, Unknown, NotLeader, StorageFull] {
+            self.refusals.get_or_create(&Reason { reason }).inc_by(0);
+        }
+        for port in ["kinesis", "peer"] {
+            self.refused_connections.get_or_create(&Port { port }).inc_by(0);
+        }
     }
 
     fn register(&self) {
@@ -259,7 +281,7 @@ impl Metrics {
             "Bytes (data and partition keys) that shard leaders on this node accepted",
             self.put_bytes.clone(),
         );
-        r.register("acks", "Puts acknowledged: durable on a majority of nodes", self.acks.clone());
+        r.register("acks", "Puts acknowledged", self.acks.clone());
         r.register("ack_records", "Records acknowledged", self.ack_records.clone());
         r.register(
             "refusals",
@@ -377,6 +399,7 @@ impl Metrics {
             self.hot_keys.clone(),
         );
         self.register_disk(r);
+        self.register_durability(r);
         self.register_faults(r);
         r.register_collector(Box::new(self.reported.clone()));
     }
@@ -396,6 +419,19 @@ impl Metrics {
             "disk_low",
             "1 while this node refuses puts because its disk is nearly full",
             self.disk_low.clone(),
+        );
+    }
+
+    fn register_durability(&self, r: &mut Registry) {
+        r.register(
+            "durability",
+            "1 for the level at which this node acknowledges puts; all but quorum-fsync can lose them",
+            self.durability.clone(),
+        );
+        r.register(
+            "durability_disagreement",
+            "1 while this node is set to a lower durability that the others have not confirmed",
+            self.durability_disagreement.clone(),
         );
     }
 
@@ -450,6 +486,15 @@ impl Metrics {
         self.acks.inc();
         self.ack_records.inc_by(records as u64);
         self.append_seconds.observe(took.as_secs_f64());
+    }
+
+    /// The durability that this node is set to, and the one at which it acks.
+    pub fn set_durability(&self, set: Durability, in_force: Durability) {
+        for level in Durability::ALL {
+            let labels = Level { level: level.name() };
+            self.durability.get_or_create(&labels).set(i64::from(level == in_force));
+        }
+        self.durability_disagreement.set(i64::from(set != in_force));
     }
 
     /// A put was refused or its outcome is unknown.

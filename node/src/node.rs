@@ -65,7 +65,8 @@ impl Node {
             Folder::open(world.disk.clone(), &*world.entropy, &config.data_dir, &config.az).await?;
         boot::check_log(&config, &world, &identity)?;
 
-        let portrait = SelfPortrait::new(identity, config.cluster_version_max);
+        let portrait = SelfPortrait::new(identity, config.cluster_version_max)
+            .with_durability(config.durability);
         let put_deadline = Duration::from_millis(config.put_deadline_ms);
         let (services, slots) = rpc::services(portrait.clone(), put_deadline, &world, &tasks);
         let (ready_tx, ready) = watch::channel(Err(readiness::STARTING.to_owned()));

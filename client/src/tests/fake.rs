@@ -471,6 +471,13 @@ impl Tristream for Node {
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
+    async fn get_receipt(
+        &self,
+        _request: Request<wire::GetReceiptRequest>,
+    ) -> Result<Response<wire::GetReceiptResponse>, Status> {
+        Ok(Response::new(wire::GetReceiptResponse::default()))
+    }
+
     async fn cluster_status(
         &self,
         _request: Request<wire::ClusterStatusRequest>,

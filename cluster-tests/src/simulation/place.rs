@@ -250,6 +250,7 @@ impl Place {
             http_idle_seconds: 180,
             quotas: false.into(),
             deduplicate: true,
+            durability: Default::default(),
             retention_override_seconds: self.retention_seconds,
             on_demand_window_seconds: ON_DEMAND_WINDOW_SECONDS,
             enable_faults: false,

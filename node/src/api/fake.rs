@@ -584,12 +584,14 @@ impl Streams for Fake {
             }),
             cluster_version_max: 2,
             warnings: vec![],
+            durability: String::new(),
         };
         soon(wire::ClusterStatusResponse {
             cluster: "otter".to_owned(),
             nodes: vec![node],
             groups: vec![group(0, "", 3), group(9, "orders", 0)],
             cluster_version: 1,
+            durability: String::new(),
         })
     }
 }

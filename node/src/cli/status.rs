@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde_json::json;
 use tokio::time::timeout;
+use tristream_proto::domain::Durability;
 use tristream_proto::wire;
 
 use super::endpoints::{Endpoints, explain};
@@ -89,7 +90,10 @@ async fn faults(status: &wire::ClusterStatusResponse) -> Faults {
 fn show(status: &wire::ClusterStatusResponse, faults: &Faults, colours: Colours) -> Vec<String> {
     let zones: BTreeMap<u64, &str> =
         status.nodes.iter().map(|node| (node.id, node.az.as_str())).collect();
-    let mut lines = vec![summary(status, colours), String::new()];
+    let mut lines = vec![summary(status, colours)];
+    lines
+        .extend(Durability::from_wire(&status.durability).warning().map(|line| colours.bad(&line)));
+    lines.push(String::new());
     lines.extend(bold_head(&nodes(status), colours));
     lines.extend(older_programs(status).map(|line| colours.bad(&line)));
     lines.extend(status.nodes.iter().filter_map(nearly_full).map(|line| colours.bad(&line)));
@@ -262,6 +266,7 @@ fn as_json(status: &wire::ClusterStatusResponse, faults: &Faults) -> serde_json:
             })),
             "cluster_version_max": node.cluster_version_max,
             "warnings": node.warnings,
+            "durability": node.alive.then(|| Durability::from_wire(&node.durability)),
         });
         if let Some(words) = faults.get(&node.az) {
             json["faults"] = json!(words);
@@ -293,6 +298,7 @@ fn as_json(status: &wire::ClusterStatusResponse, faults: &Faults) -> serde_json:
         "nodes": status.nodes.iter().map(node).collect::<Vec<_>>(),
         "groups": status.groups.iter().map(group).collect::<Vec<_>>(),
         "cluster_version": status.cluster_version,
+        "durability": Durability::from_wire(&status.durability),
     })
 }
 
@@ -316,6 +322,7 @@ mod tests {
             }),
             cluster_version_max: if alive { 2 } else { 0 },
             warnings: vec![],
+            durability: String::new(),
         };
         let replica = |node, lag| wire::ReplicaStatus { node, matched: 1000 - lag, lag };
         let group = |group, stream: &str, leader| wire::GroupStatus {
@@ -334,6 +341,7 @@ mod tests {
             nodes: vec![node(1, "az-a", true), node(2, "az-b", true), node(3, "az-c", false)],
             groups: vec![group(0, "", 1), group(7, stream, 2), group(8, stream, 0)],
             cluster_version: 1,
+            durability: String::new(),
         }
     }
 

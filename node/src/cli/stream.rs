@@ -4,6 +4,7 @@
 mod change;
 mod lineage;
 mod picture;
+mod receipt;
 mod tree;
 
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use clap::Subcommand;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use tristream_client::{Client, Error, StreamDescription, StreamStatus};
-use tristream_proto::domain::{HashKey, ShardId, StreamName};
+use tristream_proto::domain::{HashKey, SequenceNumber, ShardId, StreamName};
 
 use super::endpoints::{Endpoints, explain};
 use super::screen::{self, Colours};
@@ -87,6 +88,20 @@ enum Command {
         #[arg(long, value_name = "FILE")]
         svg: Option<PathBuf>,
     },
+    /// Show a record's receipt: its term and index and, for the newest 256 entries of a shard, which zones had it on disk
+    /// when it was acked.
+    #[command(
+        after_help = "Example:\n  tristream stream record orders 49674026002850188218576229259473476449429298564223254594"
+    )]
+    Record {
+        /// Name of the stream.
+        name: StreamName,
+        /// Sequence number of the record.
+        number: SequenceNumber,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
     /// Split a shard in two.
     #[command(after_help = "Example:\n  tristream stream split orders 3")]
     Split {
@@ -151,6 +166,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::List { json } => list(&client, json).await,
         Command::Describe { name, json } => describe(&client, &name, json).await,
         Command::Shards { name, json, svg } => shards(&client, &name, json, svg.as_deref()).await,
+        Command::Record { name, number, json } => receipt::run(&client, &name, number, json).await,
         Command::Split { name, shard, at, flags } => {
             change::split(&client, &name, shard, at, flags).await
         }

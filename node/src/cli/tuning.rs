@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use clap::{ValueEnum, ValueHint};
-use tristream_proto::domain::is_account;
+use tristream_proto::domain::{Durability, is_account};
 
 use super::when;
 use crate::config::Config;
@@ -37,6 +37,10 @@ pub(super) struct Tuning {
         hide_possible_values = true
     )]
     pub(super) dedupe: Option<Switch>,
+    /// Where a record must be before its put is acked: quorum-fsync (the default), quorum-memory, leader-fsync or
+    /// leader-memory. All but the first can lose acked records, and are for study. The same on all three nodes.
+    #[arg(long, env = "TRISTREAM_DURABILITY", value_name = "LEVEL")]
+    pub(super) durability: Option<Durability>,
     /// Time for which an idle HTTP connection stays open, up to a day. Longer than the idle time of a load balancer in
     /// front of the node. By default 3m.
     #[arg(long, env = "TRISTREAM_HTTP_IDLE", value_name = "TIME", value_parser = seconds)]
@@ -131,6 +135,7 @@ impl Tuning {
             quotas: Some(config.quotas.clone()),
             account: Some(config.account.clone()),
             dedupe: Some(config.deduplicate.into()),
+            durability: Some(config.durability),
             http_idle: Some(config.http_idle_seconds),
             retention_override: config.retention_override_seconds,
             on_demand_window: Some(config.on_demand_window_seconds),
@@ -151,6 +156,7 @@ impl Tuning {
             ("--quotas", "quotas", self.quotas.as_ref().and_then(quotas)),
             ("--account", "account", self.account.clone().map(toml::Value::String)),
             ("--dedupe", "deduplicate", self.dedupe.map(switch)),
+            ("--durability", "durability", self.durability.map(|level| level.name().into())),
             ("--http-idle", "http_idle_seconds", self.http_idle.map(seconds)),
             (
                 "--retention-override",
@@ -186,6 +192,7 @@ impl Tuning {
             config.quotas = quotas.clone();
         }
         config.deduplicate = dedupe.map_or(config.deduplicate, Switch::is_on);
+        config.durability = self.durability.unwrap_or(config.durability);
         config.http_idle_seconds = http_idle.unwrap_or(config.http_idle_seconds);
         config.retention_override_seconds =
             retention_override.or(config.retention_override_seconds);

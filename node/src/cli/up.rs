@@ -252,6 +252,9 @@ impl Up {
              Ctrl-C ends them.",
             self.layout.dir.display()
         ));
+        if let Some(warning) = self.layout.durability_warning()? {
+            screen::say(format!("\n{warning}"));
+        }
         Ok(())
     }
 

@@ -5,7 +5,7 @@
 
 use http::{Method, StatusCode};
 use serde::Serialize;
-use tristream_proto::domain::{GroupId, ShardId};
+use tristream_proto::domain::{Durability, GroupId, ShardId};
 use tristream_proto::wire::{ClusterStatusResponse, GroupStatus, NodeStatus};
 
 use super::reply::{Answer, answer};
@@ -69,6 +69,8 @@ struct Cluster {
     nodes: Vec<Node>,
     groups: Vec<Group>,
     cluster_version: u32,
+    /// Every level but `quorum-fsync` can lose acknowledged records.
+    durability: Durability,
 }
 
 #[derive(Serialize)]
@@ -85,6 +87,8 @@ struct Node {
     cluster_version_max: u32,
     /// What the node warns its operator of.
     warnings: Vec<String>,
+    /// What the node is set to; `null` when it did not answer.
+    durability: Option<Durability>,
 }
 
 #[derive(Serialize)]
@@ -132,6 +136,7 @@ impl From<ClusterStatusResponse> for Cluster {
             nodes: status.nodes.into_iter().map(Node::from).collect(),
             groups: status.groups.into_iter().map(Group::from).collect(),
             cluster_version: status.cluster_version,
+            durability: Durability::from_wire(&status.durability),
         }
     }
 }
@@ -148,14 +153,27 @@ impl From<NodeStatus> for Node {
             storage,
             cluster_version_max,
             warnings,
+            durability,
         } = node;
+        let durability = alive.then(|| Durability::from_wire(&durability));
         let storage = storage.map(|storage| Storage {
             free_bytes: storage.free_bytes,
             total_bytes: storage.total_bytes,
             reserve_bytes: storage.reserve_bytes,
             low: storage.low,
         });
-        Node { id, az, kinesis, peer, alive, version, storage, cluster_version_max, warnings }
+        Node {
+            id,
+            az,
+            kinesis,
+            peer,
+            alive,
+            version,
+            storage,
+            cluster_version_max,
+            warnings,
+            durability,
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use crate::api::Api;
 use crate::clock::steps;
 use crate::config::Config;
 use crate::disk::{Disk, Reserve};
+use crate::durability;
 use crate::founding::{self, SelfPortrait};
 use crate::identity::{Folder, Founding, Identity};
 use crate::log::{self, Log};
@@ -183,6 +184,8 @@ impl Boot {
             self.config.quotas.limits_changes(),
             self.tasks.clone(),
         );
+        let (set, metrics) = (self.config.durability, self.metrics.clone());
+        durability::start(set, router.clone(), groups.clone(), metrics, &self.tasks);
         self.rpc.router.send_replace(Some(router.clone()));
         self.metrics.register_collector(ShardMetrics::of(&router));
         let retention_day = self.config.retention_override_seconds.map(Duration::from_secs);

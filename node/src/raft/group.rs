@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire::GroupCheckpoint;
 
+use super::copies::Copies;
 use super::network::Transport;
 use super::repairing_log::{READER_TIMEOUT, RepairingLog};
 use super::sight::{self, Heard};
@@ -243,6 +244,16 @@ impl<M: Machine> Group<M> {
     /// Everything up to here was purged from the local log.
     pub fn purged(&self) -> Option<u64> {
         self.inner.log.state().purged.map(|purged| purged.index)
+    }
+
+    /// The id of the entry at `index` in the local log.
+    pub fn entry_id(&self, index: u64) -> Option<EntryId> {
+        self.inner.log.id(index)
+    }
+
+    /// Which nodes have the entries that this one made.
+    pub fn copies(&self) -> &Copies {
+        &self.inner.transport.copies
     }
 
     /// The last entry that the newest checkpoint in the local log covers.

@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tristream_proto::domain::{GroupId, NodeId};
 
+use super::copies::Copies;
 use super::founding;
 use super::group::{Group, Inner};
 use super::log_store::LogStore;
@@ -204,7 +205,8 @@ impl Groups {
             .with_context(|| format!("restoring the state of group {id}"))?;
         let factory = Factory { transport: registry.transport.clone(), group: id };
         let covered = *shared.applied.borrow();
-        let store = LogStore::new(repairing_log.clone(), M::stamp_ms, covered);
+        let copies = registry.transport.copies.clone();
+        let store = LogStore::new(id, repairing_log.clone(), copies, M::stamp_ms, covered);
         let raft =
             openraft::Raft::new(registry.me.0, registry.config.clone(), factory, store, driver)
                 .await
@@ -322,6 +324,11 @@ impl Groups {
     /// Whether the disks of this node and of its peers have room for records.
     pub fn room(&self) -> &FreeSpace {
         &self.inner.room
+    }
+
+    /// Which nodes have the entries that this one made, and its durability.
+    pub fn copies(&self) -> &Copies {
+        &self.inner.transport.copies
     }
 
     /// What the node warns its operator of.

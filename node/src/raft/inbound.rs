@@ -16,7 +16,7 @@ use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
 use super::groups::Groups;
-use super::peer_stream::{FORMAT, IN_FLIGHT_MAX};
+use super::peer_stream::{FORMAT, IN_FLIGHT_MAX, NO_SESSION};
 use super::snapshot::{SnapshotMetaOf, SnapshotOf};
 use super::types::Types;
 use super::{checkpoint_recovery, convert, peer, repair, takeover};
@@ -63,6 +63,7 @@ impl Inbound {
         let inbound = self.clone();
         self.groups.tasks().spawn(Kind::Connection, async move {
             let Some(hello) = inbound.welcome(&mut frames, &answers).await else { return };
+            inbound.report_held(NodeId(hello.node), &answers);
             let groups = inbound.groups.clone();
             let mut sessions = Sessions { inbound, answers, open: HashMap::new() };
             while let Some(Ok(frame)) = frames.next().await {
@@ -128,7 +129,26 @@ impl Inbound {
         append: wire::AppendAnswer,
     ) -> wire::ReplicateAnswer {
         let storage_full = self.groups.room().is_low();
-        wire::ReplicateAnswer { group, session, append: Some(append), storage_full }
+        wire::ReplicateAnswer { group, session, append: Some(append), storage_full, held: None }
+    }
+
+    /// Has `leader` told over this stream which of its entries are in memory here, if durability asks for that.
+    fn report_held(&self, leader: NodeId, answers: &Answers) {
+        let (answers, room) = (answers.downgrade(), self.groups.room().clone());
+        let report = move |group: GroupId, id| {
+            let answer = wire::ReplicateAnswer {
+                group: group.0,
+                session: NO_SESSION,
+                storage_full: room.is_low(),
+                held: Some(convert::to_wire_id(&convert::log_id(id))),
+                ..Default::default()
+            };
+            // Without room on the stream, the answer that follows the sync tells the leader.
+            if let Some(answers) = answers.upgrade() {
+                let _ = answers.try_send(Ok(answer));
+            }
+        };
+        self.groups.copies().report_to(leader, Box::new(report));
     }
 
     /// Reads the Hello with which a stream begins. `None`: the peer was refused.

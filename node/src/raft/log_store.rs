@@ -16,9 +16,11 @@ use futures::{FutureExt, Stream};
 use openraft::OptionalSend;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use tristream_proto::domain::GroupId;
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 
 use super::convert;
+use super::copies::Copies;
 use super::repairing_log::RepairingLog;
 use super::types::{RaftEntry, RaftLogId, RaftVote, Types};
 use crate::log::{Entry, EntryId, EntryKind, GroupLog};
@@ -26,7 +28,9 @@ use crate::log::{Entry, EntryId, EntryKind, GroupLog};
 /// One group's log as openraft sees it.
 #[derive(Clone)]
 pub(super) struct LogStore {
+    group: GroupId,
     log: GroupLog,
+    copies: Arc<Copies>,
     repairing_log: RepairingLog,
     stamp_ms: fn(&Bytes) -> u64,
     /// While openraft starts, it uses only the id of single entries before this index. 0 once it has started.
@@ -36,12 +40,15 @@ pub(super) struct LogStore {
 impl LogStore {
     /// `stamp_ms`: see `Machine::stamp_ms`. `applied`: the last entry that the machine's state covers.
     pub(super) fn new(
+        group: GroupId,
         repairing_log: RepairingLog,
+        copies: Arc<Copies>,
         stamp_ms: fn(&Bytes) -> u64,
         applied: Option<u64>,
     ) -> LogStore {
         let ids_before = Arc::new(AtomicU64::new(applied.map_or(0, |applied| applied + 1)));
-        LogStore { log: repairing_log.log().clone(), repairing_log, stamp_ms, ids_before }
+        let log = repairing_log.log().clone();
+        LogStore { group, log, copies, repairing_log, stamp_ms, ids_before }
     }
 
     /// A blank entry with the id of the entry asked for, while openraft starts.
@@ -187,13 +194,20 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries = entries.into_iter().map(|entry| self.stamped(entry)).collect();
+        let entries: Vec<_> = entries.into_iter().map(|entry| self.stamped(entry)).collect();
         if planted!(AckBeforeFsync) {
             self.log.append(entries, Box::new(|_| {})).await?;
             callback.io_completed(Ok(()));
             return Ok(());
         }
-        let flushed = Box::new(move |result| callback.io_completed(result));
+        let group = self.group;
+        let own = self.copies.appended(group, &entries).map(|last| (last, self.copies.clone()));
+        let flushed = Box::new(move |result: io::Result<()>| {
+            if let (Ok(()), Some((last, copies))) = (&result, own) {
+                copies.synced(group, last.node, last);
+            }
+            callback.io_completed(result);
+        });
         self.log.append(entries, flushed).await
     }
 

@@ -21,11 +21,13 @@
 //! | snapshots, purges | `snapshot`, `state_machine` |
 //! | a peer that lacks what it had acked | `lost_memory` |
 //! | whether a group is led, as far as this node knows | `sight` |
+//! | who has an entry since when: receipts, lower durability | `copies` |
 //! | damaged entries | `repair`, `repairing_log`, `checkpoint_recovery` |
 
 mod checkpoint_recovery;
 mod confirmation;
 mod convert;
+mod copies;
 mod founding;
 mod group;
 mod groups;
@@ -48,6 +50,7 @@ use tristream_proto::domain::NodeId;
 
 use crate::log::EntryId;
 
+pub use copies::{Copies, Levels, RECEIPTS_MAX};
 pub use group::{Group, Proposal};
 pub use groups::{Config, Groups};
 pub use inbound::Inbound;

@@ -30,6 +30,7 @@ use tristream_proto::wire;
 use tristream_proto::wire::raft_client::RaftClient;
 
 use super::convert;
+use super::copies::Copies;
 use super::lost_memory::Acks;
 use super::peer_stream::{Lane, PeerStream, Session};
 use super::repair::Fetched;
@@ -57,6 +58,7 @@ pub(super) struct Transport {
     cluster: String,
     me: NodeId,
     peers: BTreeMap<NodeId, Link>,
+    pub(super) copies: Arc<Copies>,
 }
 
 /// The connections to one peer: `bulk` carries large messages, so that small ones on `control` need not wait.
@@ -72,7 +74,12 @@ impl Transport {
     /// Reaches no peer.
     #[cfg(test)]
     pub(super) fn nowhere() -> Transport {
-        Transport { cluster: String::new(), me: NodeId(0), peers: BTreeMap::new() }
+        Transport {
+            cluster: String::new(),
+            me: NodeId(0),
+            peers: BTreeMap::new(),
+            copies: Arc::default(),
+        }
     }
 
     pub(super) fn new(
@@ -82,6 +89,7 @@ impl Transport {
         room: &FreeSpace,
         tasks: &Tasks,
     ) -> Self {
+        let copies = Copies::start(members, tasks);
         let link = |member: &Member| {
             let node = member.node;
             let hello = wire::Hello {
@@ -92,8 +100,8 @@ impl Transport {
             };
             let (bulk, control) = (peers.bulk(node)?, peers.control(node)?);
             let stream = |lane, channel: &Channel| {
-                let (room, tasks) = (room.clone(), tasks.clone());
-                PeerStream::new(lane, node, channel.clone(), hello.clone(), room, tasks)
+                let (room, copies, tasks) = (room.clone(), copies.clone(), tasks.clone());
+                PeerStream::new(lane, node, channel.clone(), hello.clone(), room, copies, tasks)
             };
             let entries = stream(Lane::Entries, &bulk);
             let heartbeats = stream(Lane::Heartbeats, &control);
@@ -101,7 +109,7 @@ impl Transport {
             Some((node, Link { entries, heartbeats, control, bulk, acks }))
         };
         let peers = members.others().filter_map(link).collect();
-        Transport { cluster: members.cluster.clone(), me: members.me, peers }
+        Transport { cluster: members.cluster.clone(), me: members.me, peers, copies }
     }
 
     /// How many peers have lost memory, as the groups that this node leads show. Warns of each, and forgets what the peers

@@ -16,11 +16,13 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::transport::Channel;
-use tristream_proto::domain::NodeId;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
+use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 use tristream_proto::wire::raft_client::RaftClient;
 
+use super::convert;
+use super::copies::Copies;
 use crate::disk::FreeSpace;
 use crate::tasks::{Kind, Tasks};
 
@@ -34,6 +36,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Version of the stream's format, sent in its Hello.
 pub(super) const FORMAT: u32 = 1;
+/// No session has this id, so an older program ignores an answer with it.
+pub(super) const NO_SESSION: u64 = u64::MAX;
 
 /// What a stream carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +55,7 @@ pub(super) struct PeerStream {
     channel: Channel,
     hello: wire::Hello,
     room: FreeSpace,
+    copies: Arc<Copies>,
     tasks: Tasks,
     sessions_made: AtomicU64,
     state: tokio::sync::Mutex<State>,
@@ -85,6 +90,7 @@ impl PeerStream {
         channel: Channel,
         hello: wire::Hello,
         room: FreeSpace,
+        copies: Arc<Copies>,
         tasks: Tasks,
     ) -> Self {
         PeerStream {
@@ -93,6 +99,7 @@ impl PeerStream {
             channel,
             hello,
             room,
+            copies,
             tasks,
             sessions_made: AtomicU64::new(0),
             state: tokio::sync::Mutex::default(),
@@ -171,14 +178,17 @@ impl PeerStream {
         let sessions = Mutex::new(Some(HashMap::new()));
         let connection = Arc::new(Connection { frames, sessions });
         let (reader, peer) = (Arc::downgrade(&connection), self.peer);
-        let room = self.room.clone();
+        let (room, copies) = (self.room.clone(), self.copies.clone());
         self.tasks.spawn(Kind::PeerStream, async move {
             while let Some(answer) = incoming.next().await {
                 let Some(connection) = reader.upgrade() else { return };
                 match answer {
                     Ok(answer) => {
                         room.heard(peer, answer.storage_full);
-                        connection.deliver(answer);
+                        match answer.held.as_ref().map(convert::from_wire_id) {
+                            Some(id) => copies.held(GroupId(answer.group), convert::entry_id(&id)),
+                            None => connection.deliver(answer),
+                        }
                     }
                     Err(status) => {
                         tracing::debug!(%peer, %status, "a stream to a peer broke");

@@ -222,6 +222,17 @@ impl Forward {
         repeatable(self.zone(node), client.led_groups(bounded(request, left)), left).await
     }
 
+    /// Asks a node how it acknowledged an entry.
+    pub(super) async fn recall_ack(
+        &self,
+        node: NodeId,
+        ask: wire::RecallAckRequest,
+        left: Duration,
+    ) -> Result<wire::RecallAckResponse, AttemptError> {
+        let mut client = self.peer(node)?;
+        repeatable(self.zone(node), client.recall_ack(bounded(ask, left)), left).await
+    }
+
     /// Asks a node who it is.
     pub(super) async fn probe(
         &self,

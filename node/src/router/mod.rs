@@ -15,6 +15,7 @@ mod holds;
 mod loads;
 mod puts;
 mod quota;
+mod receipts;
 mod records;
 mod reshard;
 mod route;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::domain::{Durability, GroupId, NodeId};
 use tristream_proto::wire;
 
 use super::Router;
@@ -22,6 +22,9 @@ impl Router {
         let members = &self.inner.members;
         let (answers, mut groups) = self.all_groups().await;
         groups.iter_mut().filter_map(|group| group.load.as_mut()).for_each(thin);
+        let set = self.inner.groups.copies().levels().set;
+        let agree = answers.values().all(|answer| Durability::from_wire(&answer.durability) == set);
+        let durability = if agree { set } else { Durability::QuorumFsync }.to_string();
         let node = |member: &crate::members::Member| {
             let answer = answers.get(&member.node);
             let is_me = member.node == members.me;
@@ -50,16 +53,33 @@ impl Router {
                     None if is_me => self.inner.groups.warnings().texts(),
                     None => vec![],
                 },
+                durability: match answer {
+                    Some(answer) => Durability::from_wire(&answer.durability).to_string(),
+                    None if is_me => set.to_string(),
+                    None => String::new(),
+                },
             }
         };
         let nodes = members.members.iter().map(node).collect();
         let (cluster, cluster_version) = (members.cluster.clone(), self.view().cluster_version);
-        wire::ClusterStatusResponse { cluster, nodes, groups, cluster_version }
+        wire::ClusterStatusResponse { cluster, nodes, groups, cluster_version, durability }
     }
 
     /// The newest cluster version that each other node speaks; `None` for one that does not answer as a node of this
     /// cluster.
     pub async fn cluster_versions_max(&self) -> Vec<Option<u32>> {
+        let answers = self.probe_others().await.into_iter();
+        answers.map(|answer| Some(spoken(answer?.cluster_version_max))).collect()
+    }
+
+    /// The zone of each other node, and the durability that it is set to if it answers.
+    pub async fn durabilities(&self) -> Vec<(String, Option<Durability>)> {
+        let answers = self.probe_others().await.into_iter();
+        let levels = answers.map(|answer| Some(Durability::from_wire(&answer?.durability)));
+        self.inner.members.others().map(|member| member.az.clone()).zip(levels).collect()
+    }
+
+    async fn probe_others(&self) -> Vec<Option<wire::ProbeResponse>> {
         let members = &self.inner.members;
         let own_az = members.get(members.me).map(|me| me.az.clone()).unwrap_or_default();
         let ask = members.others().map(|member| {
@@ -67,7 +87,7 @@ impl Router {
             async move {
                 let answer = answer.await.ok()?;
                 let is_member = answer.cluster == members.cluster && answer.az == member.az;
-                is_member.then(|| spoken(answer.cluster_version_max))
+                is_member.then_some(answer)
             }
         });
         join_all(ask).await
@@ -107,6 +127,7 @@ impl Router {
             storage,
             cluster_version_max,
             warnings,
+            durability: self.inner.groups.copies().levels().set.to_string(),
         }
     }
 

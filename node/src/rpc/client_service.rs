@@ -110,6 +110,21 @@ impl ClientService {
         Ok((describe(&router, &stream), nodes(&router)))
     }
 
+    async fn receipt(
+        &self,
+        request: wire::GetReceiptRequest,
+    ) -> Result<Option<wire::RecordReceipt>, wire::Refusal> {
+        let router = self.router()?;
+        let number = request.sequence_number.parse::<SequenceNumber>();
+        let number = number.map_err(|error| status::refusal(Kind::Invalid, error))?;
+        let mut stream = self.stream(&router, &request.stream).await?;
+        if stream.map.get(number.shard).is_none() {
+            // The shard may be newer than this node's map.
+            (_, stream) = self.newest(&request.stream).await?;
+        }
+        router.receipt(&stream, number).await.map_err(|e| status::of_router(&e))
+    }
+
     async fn store(&self, request: wire::PutRequest) -> Result<wire::PutResponse, wire::Refusal> {
         let (router, name) = (self.router()?, stream_name(&request.stream)?);
         let deadline = match request.deadline_ms {
@@ -236,6 +251,16 @@ impl Tristream for ClientService {
         request: Request<wire::SubscribeRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         Ok(Response::new(self.start_subscription(request.into_inner())))
+    }
+
+    async fn get_receipt(
+        &self,
+        request: Request<wire::GetReceiptRequest>,
+    ) -> Result<Response<wire::GetReceiptResponse>, Status> {
+        Ok(Response::new(match self.receipt(request.into_inner()).await {
+            Ok(receipt) => wire::GetReceiptResponse { receipt, refusal: None },
+            Err(refusal) => wire::GetReceiptResponse { receipt: None, refusal: Some(refusal) },
+        }))
     }
 
     async fn cluster_status(

@@ -223,6 +223,16 @@ impl Peer for PeerService {
         Ok(Response::new(answer))
     }
 
+    async fn recall_ack(
+        &self,
+        request: Request<wire::RecallAckRequest>,
+    ) -> Result<Response<wire::RecallAckResponse>, Status> {
+        match &*self.router.borrow() {
+            Some(router) => Ok(Response::new(router.ack_here(request.into_inner()))),
+            None => Err(Status::unavailable(NOT_YET)),
+        }
+    }
+
     async fn clock(
         &self,
         request: Request<wire::ClockRequest>,

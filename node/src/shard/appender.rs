@@ -15,6 +15,7 @@
 //! proposed, or if Raft says that the proposal had none. Must not know readers, streams, or what a record means.
 
 mod control;
+mod early;
 mod in_flight;
 mod quota;
 mod task;
@@ -31,12 +32,14 @@ use tokio::time::{Instant, timeout_at};
 use tristream_proto::domain::{NodeId, Record, SequenceNumber, Timestamp};
 
 use self::control::{Step, Steps};
+use self::early::Early;
 use self::in_flight::Known;
 use self::task::Task;
 use super::machine::{self, Closed, Outcome, ShardMachine};
 use super::queue::{Put, Queue};
 use super::{AppendError, Inherited, Sealed};
 use crate::clock::Clock;
+use crate::log::EntryId;
 use crate::metrics::Metrics;
 use crate::quotas::Figures;
 use crate::raft::{Group, Leadership, Proposal, ProposeError};
@@ -67,6 +70,10 @@ pub(super) trait Target: Send + Sync + 'static {
     fn in_touch(&self) -> bool;
     /// See [`Group::no_room`].
     fn no_room(&self) -> Option<String>;
+    /// When the puts of this command, which is proposed next, may be answered before its commit. `None`: never.
+    fn early(&self, command: &Bytes, arrival: Timestamp) -> Option<Early>;
+    /// Notes for its receipt that the puts of a committed entry are answered.
+    fn committed(&self, id: EntryId);
 }
 
 impl Target for Group<ShardMachine> {
@@ -105,6 +112,18 @@ impl Target for Group<ShardMachine> {
 
     fn no_room(&self) -> Option<String> {
         Group::no_room(self)
+    }
+
+    fn early(&self, command: &Bytes, arrival: Timestamp) -> Option<Early> {
+        let (reached, group) = (self.copies().early(self.id(), command)?, self.clone());
+        Some(Box::pin(async move {
+            let id = reached.await.ok()?;
+            group.inspect(|machine| Some(machine.first_number(machine.opened()?, id, arrival)))
+        }))
+    }
+
+    fn committed(&self, id: EntryId) {
+        self.copies().committed(self.id(), id);
     }
 }
 

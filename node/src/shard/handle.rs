@@ -22,7 +22,7 @@ use super::tally::{Tally, Told};
 use super::{
     AppendError, Coalesce, Inheritance, Inherited, Page, ReadError, Sealed, WindowPart, handover,
 };
-use crate::log::Entry;
+use crate::log::{Entry, EntryId};
 use crate::metrics::{Metrics, Refusal};
 use crate::raft::{Group, Leadership, Status};
 
@@ -87,8 +87,8 @@ impl Handle {
     }
 
     /// Stores `records` in one entry, in this order, except those that were stored before (deduplication). Returns
-    /// the sequence number of each record once all are durable on a majority. The error says whether they may be
-    /// stored. Leader only.
+    /// the sequence number of each record once all are durable on a majority, or earlier if durability is turned
+    /// down. The error says whether they may be stored. Leader only.
     pub async fn append(
         &self,
         records: Vec<Record>,
@@ -197,6 +197,11 @@ impl Handle {
     /// Records stored since the shard's beginning, as far as applied here.
     pub fn records(&self) -> u64 {
         self.inner.group.inspect(ShardMachine::records)
+    }
+
+    /// The id of an entry of this replica's log.
+    pub fn entry_id(&self, index: u64) -> Option<EntryId> {
+        self.inner.group.entry_id(index)
     }
 
     /// Number of the newest record applied here; `None` before the first.

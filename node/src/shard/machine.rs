@@ -220,6 +220,21 @@ impl ShardMachine {
         is_sealed
     }
 
+    /// The number of the first record of an entry.
+    pub(super) fn first_number(
+        &self,
+        opened: Opened,
+        at: EntryId,
+        arrival: Timestamp,
+    ) -> SequenceNumber {
+        SequenceNumber {
+            creation_second: opened.creation_second,
+            shard: self.shard,
+            counter: RecordPosition { index: at.index, position: 0 }.counter(),
+            record_second: arrival.seconds(),
+        }
+    }
+
     fn step(&mut self, at: EntryId) {
         let rises = self.applied.is_none_or(|last| last.index < at.index);
         assert!(rises, "entry {at:?} applied after {:?}", self.applied);
@@ -236,12 +251,7 @@ impl ShardMachine {
         let runs = command::calls(command).map_err(damaged)?;
         let last = self.last_arrival;
         assert!(arrival >= last, "arrival went back from {last} to {arrival} at {at:?}");
-        let first = SequenceNumber {
-            creation_second: opened.creation_second,
-            shard: self.shard,
-            counter: RecordPosition { index: at.index, position: 0 }.counter(),
-            record_second: arrival.seconds(),
-        };
+        let first = self.first_number(opened, at, arrival);
         let appended = Appended { first, arrival, count };
         self.records += u64::from(count);
         self.bytes += command.len() as u64;

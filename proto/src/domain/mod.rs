@@ -1,6 +1,7 @@
 //! Pure vocabulary: ids, keys, numbers, records, the shard map, errors. No I/O, no generated types.
 
 mod call;
+mod durability;
 mod error;
 mod hash_key;
 mod ids;
@@ -13,6 +14,7 @@ mod shard_map;
 mod time;
 
 pub use call::{CallId, Origin};
+pub use durability::{Durability, InvalidDurability};
 pub use error::{Effect, Retry};
 pub use hash_key::{HashKey, HashKeyRange, InvalidHashKey};
 pub use ids::{

@@ -265,6 +265,7 @@ pub(super) mod sample {
         };
         wire::ClusterStatusResponse {
             cluster_version: 1,
+            durability: String::new(),
             cluster: "otter".to_owned(),
             nodes: [(1, "az-a"), (2, "az-b"), (3, "az-c")].map(node).to_vec(),
             groups: stream.map.shards().iter().map(group).collect(),

@@ -85,6 +85,19 @@ impl Layout {
         Ok(Layout { dir: dir.to_owned(), places, nodes, tuning })
     }
 
+    /// What the user must know of the durability in the nodes' settings; `None` if all have the default.
+    pub(super) fn durability_warning(&self) -> anyhow::Result<Option<String>> {
+        let levels = self.places.iter().map(|place| Ok(node::load(&place.config)?.durability));
+        let levels = levels.collect::<anyhow::Result<Vec<_>>>()?;
+        if levels.iter().all(|level| *level == levels[0]) {
+            return Ok(levels[0].warning());
+        }
+        Ok(Some(format!(
+            "THE NODES DISAGREE ON DURABILITY, so they keep to quorum-fsync: see {}/az-*/{CONFIG_NAME}",
+            self.dir.display()
+        )))
+    }
+
     /// Writes the settings that are missing.
     pub(super) fn write(&self) -> anyhow::Result<()> {
         ZONES.iter().try_for_each(|az| write_missing(&self.dir, az, &self.nodes, &self.tuning))
@@ -376,6 +389,7 @@ mod tests {
             quotas: Some(Quotas::Off),
             account: Some("123456789012".to_owned()),
             dedupe: Some(Switch::Off),
+            durability: "leader-fsync".parse().ok(),
             http_idle: Some(240),
             retention_override: Some(90),
             on_demand_window: Some(60),

@@ -32,6 +32,15 @@ impl<'s, S> Feed<'s, S> {
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Feed<'_, S> {
     /// The next answer; `None` once the input has ended and every request is answered.
     pub(super) async fn next(&mut self) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
+        let answer = self.answer().await;
+        // Before Raft hears of it, so that a receipt names the disks by which its entry was committed.
+        if let Some(Ok(Ok(Some(upto)))) = &answer {
+            self.to.transport.copies.synced(self.to.group, self.to.to, convert::entry_id(upto));
+        }
+        answer
+    }
+
+    async fn answer(&mut self) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
         let acks = match self.to.link() {
             Ok(link) => &link.acks,
             Err(error) => return Some(Err(error)),

@@ -9,9 +9,10 @@ use bytes::Bytes;
 use tristream_proto::domain::{Batch, Origin, Record, SequenceNumber, Timestamp};
 
 use super::control::{Step, StepReply};
+use super::early::Early;
 use super::{Answer, Reply};
-use crate::shard::command;
 use crate::shard::queue::Put;
+use crate::shard::{AppendError, command};
 
 /// For each record of a put, its sequence number if it was stored before. `None` if none was, as in most puts.
 pub(super) type Known = Option<Vec<Option<SequenceNumber>>>;
@@ -37,11 +38,25 @@ pub(super) struct Entry {
     pub(super) count: u32,
     /// The cost of all its puts, as the queue counts it.
     pub(super) cost_bytes: usize,
-    pub(super) puts: Vec<PutInEntry>,
+    pub(super) put_count: usize,
+    /// How many records were answered without being stored again.
+    pub(super) repeated: usize,
+    /// Set if its puts may be answered before it is committed.
+    pub(super) early: Option<Early>,
+    unanswered: Vec<PutInEntry>,
+}
+
+impl Entry {
+    /// Answers its puts, in order, unless they were answered before. `first`: the number of its first record.
+    pub(super) fn answer(&mut self, first: &Result<SequenceNumber, AppendError>) {
+        for put in self.unanswered.drain(..) {
+            self.repeated += put.settle(first.clone());
+        }
+    }
 }
 
 /// A put whose new records are in an entry.
-pub(super) struct PutInEntry {
+struct PutInEntry {
     reply: Reply,
     /// For each record its position in the entry; meaningless for records that were stored before.
     positions: Vec<u32>,
@@ -53,10 +68,7 @@ pub(super) struct PutInEntry {
 impl PutInEntry {
     /// Answers the producer. `outcome`: the number of the entry's first record, or why the entry was not stored.
     /// Returns how many records were answered without being stored again.
-    pub(super) fn settle(
-        self,
-        outcome: Result<SequenceNumber, crate::shard::AppendError>,
-    ) -> usize {
+    fn settle(self, outcome: Result<SequenceNumber, AppendError>) -> usize {
         let repeated = if outcome.is_ok() { self.repeated } else { 0 };
         let numbers: Answer = outcome.map(|first| {
             let number = |(record, &position): (usize, &u32)| {
@@ -133,7 +145,15 @@ impl EntryBuilder<'_> {
         in_flight: &mut RecordsInFlight,
     ) -> EntryBuilder<'_> {
         let batch = Batch { arrival, records: vec![] };
-        let entry = Entry { arrival, count: 0, cost_bytes: 0, puts: vec![] };
+        let entry = Entry {
+            arrival,
+            count: 0,
+            cost_bytes: 0,
+            put_count: 0,
+            repeated: 0,
+            early: None,
+            unanswered: vec![],
+        };
         EntryBuilder { entry_id, batch, entry, in_flight }
     }
 
@@ -169,7 +189,8 @@ impl EntryBuilder<'_> {
             }
         }
         put_in_entry.known = known;
-        self.entry.puts.push(put_in_entry);
+        self.entry.put_count += 1;
+        self.entry.unanswered.push(put_in_entry);
     }
 
     /// The entry and its command; `None` when it contains no records.

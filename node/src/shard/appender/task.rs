@@ -16,7 +16,7 @@ use tristream_proto::domain::{NodeId, Timestamp};
 use super::control::{Step, StepReply};
 use super::in_flight::{Content, Entry, EntryBuilder, Known, Proposed, RecordsInFlight};
 use super::quota::{self, Admitted};
-use super::{Inbox, Reply, TOUCH_INTERVAL, Target};
+use super::{Inbox, Reply, TOUCH_INTERVAL, Target, early};
 use crate::clock::Clock;
 use crate::log::EntryId;
 use crate::quotas::{Figures, Writes};
@@ -108,8 +108,7 @@ impl Task {
             self.propose_next();
             match self.next_event().await {
                 Event::Placed(proposed, Ok(proposal)) => {
-                    let applied = async move { (proposed, proposal.await) };
-                    self.in_flight.push(Box::pin(applied));
+                    self.in_flight.push(Box::pin(early::outcome(proposed, proposal)));
                 }
                 Event::Placed(proposed, Err(error)) | Event::Ended(proposed, Err(error)) => {
                     self.ended(proposed, Err(error));
@@ -234,7 +233,8 @@ impl Task {
             if gathered.puts.is_empty() {
                 return;
             }
-            if let Some((entry, command)) = self.build_entry(gathered.puts) {
+            if let Some((mut entry, command)) = self.build_entry(gathered.puts) {
+                entry.early = self.target.early(&command, entry.arrival);
                 self.propose(Content::Puts(entry), command);
                 return;
             }
@@ -306,6 +306,9 @@ impl Task {
         }
         match proposed.content {
             Content::Puts(entry) => {
+                if let Ok((id, _)) = &result {
+                    self.target.committed(*id);
+                }
                 let stored = result.and_then(|applied| stored(&entry, applied));
                 if let Some(term) = self.term.as_mut().filter(|term| term.number == proposed.term) {
                     match stored {
@@ -343,11 +346,11 @@ impl Task {
     }
 
     /// Answers all puts of an entry, in order, and frees their room in the queue.
-    fn settle(&self, entry: Entry, stored: &Result<Appended, AppendError>) {
-        self.inbox.with(|queue| queue.settle(entry.puts.len(), entry.cost_bytes));
+    fn settle(&self, mut entry: Entry, stored: &Result<Appended, AppendError>) {
+        self.inbox.with(|queue| queue.settle(entry.put_count, entry.cost_bytes));
         let first = stored.as_ref().map(|appended| appended.first).map_err(Clone::clone);
-        let repeated = entry.puts.into_iter().map(|put| put.settle(first.clone())).sum();
-        self.inbox.depth.metrics.observe_deduplicated(repeated);
+        entry.answer(&first);
+        self.inbox.depth.metrics.observe_deduplicated(entry.repeated);
     }
 
     /// Examines again the puts that waited for an entry. If it was stored, they are answered with the numbers of its

@@ -8,7 +8,6 @@ use tristream_proto::domain::{Batch, Shard};
 
 use super::task::ENTRIES_IN_FLIGHT_MAX;
 use super::*;
-use crate::log::EntryId;
 use crate::raft::Machine;
 use crate::shard::command::{self, Outline};
 use crate::shard::testing::{records, sent, shard};
@@ -89,6 +88,12 @@ impl Target for FakeGroup {
     fn in_touch(&self) -> bool {
         !self.script.lock().out_of_touch
     }
+
+    fn early(&self, _: &Bytes, _: Timestamp) -> Option<Early> {
+        None
+    }
+
+    fn committed(&self, _: EntryId) {}
 
     fn no_room(&self) -> Option<String> {
         self.script.lock().no_room.then(|| "nearly full".to_owned())
