@@ -6,9 +6,11 @@
 mod aws_cli_seeds;
 mod chaos;
 mod cut_answers;
+mod durability;
 mod failover;
 mod faults;
 mod kill_all;
+mod monitoring;
 mod operations;
 mod random_kills;
 mod reshard_soak;

@@ -1,0 +1,137 @@
+# Alert rules for Prometheus. Each cluster is one job whose name begins with "tristream": see ../operations.md.
+groups:
+  - name: tristream-availability
+    rules:
+      - alert: TristreamNodeDown
+        expr: up{job=~"tristream.*"} == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          description: "The next failure stops all writes. The node's log says why it ended."
+      - alert: TristreamNoMajority
+        expr: sum by (job) (up{job=~"tristream.*"}) < 2
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Fewer than two nodes answer"
+          description: "Nothing can be written. Start the missing nodes on their own folders."
+      - alert: TristreamGroupsWithoutLeader
+        expr: sum by (job) (tristream_led_groups) < max by (job) (tristream_groups)
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Shards have no leader with a majority"
+          description: "They take no puts. `tristream status` names them."
+      - alert: TristreamGroupStopped
+        expr: min by (job) (tristream_groups) < max by (job) (tristream_groups)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The group of a shard has stopped on one node"
+          description: "The others serve it. The node's log says why it stopped."
+      - alert: TristreamPutsFail
+        expr: sum by (job) (rate(tristream_refusals_total{reason=~"Unavailable|Unknown"}[2m])) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Puts fail"
+          description: "No leader, no quorum, or no answer in time. See `tristream status`."
+      - alert: TristreamLeadersKeepChanging
+        expr: sum by (job) (increase(tristream_elections_total[10m])) > max by (job) (tristream_groups)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Leaders keep changing"
+          description: "Nodes or links come and go, or processors are starved."
+  - name: tristream-durability
+    rules:
+      - alert: TristreamDurabilityTurnedDown
+        expr: tristream_durability{level!="quorum-fsync"} == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} acks puts at {{ $labels.level }}"
+          description: "Acknowledged records can be lost. Remove `durability` from the settings and restart the nodes."
+      - alert: TristreamDurabilityDisagreement
+        expr: tristream_durability_disagreement == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is set to a lower durability than the others confirm"
+          description: "It keeps to quorum-fsync. Give all three nodes the same setting."
+      - alert: TristreamPeerLostMemory
+        expr: tristream_peers_with_lost_memory > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "A node lacks records that it had acknowledged"
+          description: "Stop the node that `tristream status` names. Its vote can undo acknowledged records."
+      - alert: TristreamReplicaFallsBehind
+        expr: sum by (job, node) (delta(tristream_replica_lag_entries[5m])) > 100
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} falls behind"
+          description: "New records have two copies. The node is down, or its disk or link is too slow."
+  - name: tristream-disks
+    rules:
+      - alert: TristreamDiskFull
+        expr: tristream_disk_low == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full"
+          description: "Puts are refused. Enlarge the disk, shorten retention or delete a stream."
+      - alert: TristreamDiskFillsUp
+        expr: tristream_disk_free_bytes < 2 * tristream_disk_reserve_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} nears its reserve"
+          description: "Puts will soon be refused."
+      - alert: TristreamDiskRots
+        expr: increase(tristream_log_faulty_entries_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} found damaged entries"
+          description: "It fetches them from the other nodes. Replace the disk."
+      - alert: TristreamDiskSlow
+        expr: histogram_quantile(0.99, rate(tristream_fsync_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Syncs of {{ $labels.instance }} take more than 100 ms"
+          description: "Every put waits for two of the three disks."
+      - alert: TristreamTrimmingPaused
+        expr: tristream_trimming_paused > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Shards of {{ $labels.instance }} keep expired records"
+          description: "Too few nodes answer to commit that they go. The disk fills meanwhile."
+  - name: tristream-use
+    rules:
+      - alert: TristreamPutsThrottled
+        expr: sum by (job) (rate(tristream_refusals_total{reason="Throttled"}[2m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Puts are throttled"
+          description: "A shard gets more than its nodes can write, or than its quota. Split it, or use faster disks."
+      - alert: TristreamConnectionsRefused
+        expr: rate(tristream_refused_connections_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses connections on its {{ $labels.port }} port"
+          description: "Find the clients that keep theirs open, or raise the limit on open files."
+      - alert: TristreamHotKey
+        expr: tristream_hot_keys > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "One key overloads a shard"
+          description: "No split can help. `tristream status` names the key."
+      - alert: TristreamClockWasSet
+        expr: increase(tristream_clock_steps_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} was set"
+          description: "Arrival times of records may be wrong. `tristream status` says by how much."
