@@ -96,8 +96,8 @@ pub async fn send(
     parse(&raw).with_context(|| format!("{method} {address}{path}"))
 }
 
-/// Gives back every byte of the answer.
-async fn exchange(
+/// Sends one request with `address` as its host, and gives back every byte of the answer.
+pub async fn exchange(
     mut connection: impl AsyncRead + AsyncWrite + Unpin,
     address: &str,
     method: &str,

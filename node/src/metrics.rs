@@ -8,6 +8,7 @@
 mod cloudwatch;
 mod log;
 mod process;
+mod pulse;
 
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ pub use cloudwatch::Sample;
 use crate::warnings::Warnings;
 
 pub use process::processor_seconds;
+pub use pulse::Pulse;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Operation {
@@ -111,6 +113,7 @@ pub struct Metrics {
     durability_disagreement: Gauge,
     refusals: Family<Reason, Counter>,
     append_seconds: Histogram,
+    ack_times: pulse::AckTimes,
     deduplicated_records: Counter,
     forgotten_calls: Counter,
     read_records: Counter,
@@ -192,6 +195,7 @@ impl Metrics {
             durability_disagreement: Gauge::default(),
             refusals: Family::default(),
             append_seconds: latency(),
+            ack_times: pulse::AckTimes::default(),
             deduplicated_records: Counter::default(),
             forgotten_calls: Counter::default(),
             read_records: Counter::default(),
@@ -486,6 +490,7 @@ impl Metrics {
         self.acks.inc();
         self.ack_records.inc_by(records as u64);
         self.append_seconds.observe(took.as_secs_f64());
+        self.ack_times.observe(took);
     }
 
     /// The durability that this node is set to, and the one at which it acks.

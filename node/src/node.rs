@@ -5,6 +5,8 @@
 //! floor below it runs. Must not know what any floor does.
 
 mod boot;
+#[cfg(not(planted))]
+mod console;
 mod readiness;
 mod tls_port;
 
@@ -16,7 +18,7 @@ use anyhow::Context;
 use tokio::sync::watch;
 
 use crate::config::Config;
-use crate::faults::{Faults, FaultyNet};
+use crate::faults::{Faults, FaultyNet, Processes};
 use crate::founding::SelfPortrait;
 use crate::http;
 use crate::identity::Folder;
@@ -35,6 +37,7 @@ pub struct Node {
     peer: SocketAddr,
     tls: Option<SocketAddr>,
     metrics: Arc<Metrics>,
+    processes: Arc<OnceLock<Box<dyn Processes>>>,
 }
 
 impl Node {
@@ -81,8 +84,8 @@ impl Node {
         let kinesis_door =
             Door::new(kinesis_listener, Port::Kinesis, clients_max, &admission, &metrics);
         let mut server = http::Server::new(api, ready.clone(), metrics.clone(), entropy, limits);
-        if let Some(faults) = faults {
-            server = server.with_faults(faults, config.fault_token.clone());
+        if let Some(faults) = &faults {
+            server = server.with_faults(faults.clone(), config.fault_token.clone());
         }
         let mut doors = vec![(kinesis_door, None)];
         let mut tls = None;
@@ -93,7 +96,6 @@ impl Node {
             tasks.spawn(Kind::Helper, secure.clone().follow(metrics.clone()));
             doors.push((door, Some(secure)));
         }
-        server.open(doors, &tasks);
 
         let floors = Arc::new(OnceLock::new());
         let boot = boot::Boot {
@@ -108,13 +110,22 @@ impl Node {
             ready: ready_tx,
             floors: floors.clone(),
         };
+        let processes = Arc::new(OnceLock::new());
+        #[cfg(not(planted))]
+        let server = console::attach(server, &boot, clients_net, faults, processes.clone());
+        server.open(doors, &tasks);
         let failing = tasks.clone();
         tasks.spawn(Kind::Boot, async move {
             if let Err(error) = boot.run().await {
                 failing.failed(Kind::Boot, format!("{error:#}"));
             }
         });
-        Ok(Node { tasks, floors, ready, kinesis, peer, tls, metrics })
+        Ok(Node { tasks, floors, ready, kinesis, peer, tls, metrics, processes })
+    }
+
+    /// Lets the console pause and kill these processes, if the node allows faults.
+    pub fn lend_processes(&self, processes: impl Processes) {
+        self.processes.get_or_init(|| Box::new(processes));
     }
 
     /// Address of the port for Kinesis and admin.

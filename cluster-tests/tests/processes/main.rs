@@ -5,6 +5,7 @@
 
 mod aws_cli_seeds;
 mod chaos;
+mod console;
 mod cut_answers;
 mod durability;
 mod failover;

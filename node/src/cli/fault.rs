@@ -5,6 +5,7 @@
 
 mod admin;
 mod process;
+mod siblings;
 mod transport;
 
 use std::path::PathBuf;
@@ -20,6 +21,7 @@ use crate::faults::Direction;
 use admin::Admin;
 pub(super) use admin::{Node, active};
 use process::Folder;
+pub(super) use siblings::Siblings;
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
@@ -154,7 +156,7 @@ struct Nodes {
     /// The zones of the nodes.
     #[arg(long, value_name = "ZONE", value_delimiter = ',', required = true)]
     az: Vec<String>,
-    /// End the fault after this time, such as 30s; the command runs until then. By default it stays.
+    /// End the fault after this time, such as 30s; the command runs until the fault is over. By default it stays.
     #[arg(long = "for", value_name = "TIME", value_parser = millis)]
     last: Option<u64>,
     /// Folder of the cluster, as given to `tristream up`.

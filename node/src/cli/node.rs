@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Context, anyhow, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use super::fault::Siblings;
 use super::pid_file::{self, PidFile};
 use super::stop_signals::StopSignals;
 use super::tls_file;
@@ -66,7 +67,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     raise_descriptors();
     // Before anything starts, so that an early signal also stops the node gracefully.
     let mut signals = StopSignals::listen()?;
-    let data_dir = config.data_dir.clone();
+    let (data_dir, allows_faults) = (config.data_dir.clone(), config.enable_faults);
     let (az, own) = (config.az.clone(), config.own().clone());
     let started = tokio::select! {
         started = Node::start(config, World::real()) => started,
@@ -75,6 +76,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let node = started.map_err(|error| advise(error, &data_dir))?;
     let _pid_file = PidFile::write(&data_dir)
         .with_context(|| format!("cannot write {}", data_dir.join(pid_file::NAME).display()))?;
+    if let Some(siblings) = Siblings::of(&data_dir).filter(|_| allows_faults) {
+        node.lend_processes(siblings);
+    }
     tracing::info!(%az, kinesis = %own.kinesis, peer = %own.peer, "node started");
     let failure = tokio::select! {
         reason = node.failure() => Some(reason),

@@ -249,6 +249,7 @@ impl Up {
              tristream put demo hello{endpoint}\n  \
              tristream tail demo --from trim-horizon{endpoint}\n  \
              aws kinesis list-streams --endpoint-url http://{first}{tls}\n\
+             Watch them in the console: http://{first}/console/\n\
              Ctrl-C ends them.",
             self.layout.dir.display()
         ));
@@ -296,6 +297,8 @@ impl Up {
     /// Stops all nodes gracefully. Kills them after `STOP_MAX`, or when somebody insists.
     async fn stop(&mut self, signals: &mut StopSignals) {
         self.kill(rustix::process::Signal::TERM);
+        // A paused node must run to stop.
+        self.kill(rustix::process::Signal::CONT);
         let until = Instant::now() + STOP_MAX;
         let forced = tokio::select! {
             () = self.all_ended() => false,

@@ -12,6 +12,7 @@
 
 mod connection;
 mod faulty_net;
+mod processes;
 mod rule;
 
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -29,6 +30,7 @@ use crate::metrics::Metrics;
 use crate::tasks::{self, Tasks};
 
 pub use faulty_net::FaultyNet;
+pub use processes::{Halt, Processes};
 pub use rule::{DELAY_MAX, Direction, Fault, Flow, Kind, LAST_DEFAULT, LAST_MAX, Order};
 
 /// Most faults that are active at a time.
@@ -62,7 +64,7 @@ struct On {
 }
 
 /// An active fault as the API shows it.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     /// Its number on this node.
     pub id: u64,

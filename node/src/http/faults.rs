@@ -3,7 +3,7 @@
 //!
 //! Invariants: the node refuses everything here unless it was started with `--enable-faults`. Only
 //! a caller on the node's own machine, or one that shows the token, changes faults; a web page
-//! never does, whatever machine its browser runs on. Must not know what a fault does.
+//! never does here, whatever machine its browser runs on. Must not know what a fault does.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ const BODY_BYTES_MAX: usize = 4 << 10;
 /// Bodies of orders in memory at a time, in bytes.
 const BODIES_BYTES_MAX: usize = 64 << 10;
 const BODY_WAIT: Duration = Duration::from_secs(5);
+pub(super) const OFF: &str = "faults are off on this node: start it with --enable-faults, \
+                              or with enable_faults = true in its settings";
 
 /// The node's faults, and who may change them.
 pub(super) struct FaultControl {
@@ -56,6 +58,15 @@ impl FaultControl {
         if headers.contains_key(ORIGIN) {
             return Some((StatusCode::FORBIDDEN, "web pages may not change faults".to_owned()));
         }
+        self.refusal_of_caller(from, headers)
+    }
+
+    /// The same, for a request that is known not to come from a strange web page.
+    pub(super) fn refusal_of_caller(
+        &self,
+        from: IpAddr,
+        headers: &HeaderMap,
+    ) -> Option<(StatusCode, String)> {
         if let Some(shown) = headers.get(AUTHORIZATION) {
             let shown = shown.to_str().ok().and_then(|text| text.strip_prefix("Bearer "));
             return match (shown, self.token) {
@@ -76,7 +87,7 @@ impl FaultControl {
     }
 }
 
-fn hash(text: &str) -> [u8; 32] {
+pub(super) fn hash(text: &str) -> [u8; 32] {
     Sha256::digest(text).into()
 }
 
@@ -91,9 +102,7 @@ where
     B: Body<Data = Bytes> + Unpin,
 {
     let Some(control) = &server.faults else {
-        let why = "faults are off on this node: start it with --enable-faults, \
-                   or with enable_faults = true in its settings";
-        return error(StatusCode::FORBIDDEN, why);
+        return error(StatusCode::FORBIDDEN, OFF);
     };
     let rest = parts.uri.path().strip_prefix(PATH).unwrap_or_default();
     if rest.is_empty() && (parts.method == Method::GET || parts.method == Method::HEAD) {
@@ -132,7 +141,7 @@ where
     }
 }
 
-fn no_body(refusal: Refusal) -> Answer {
+pub(super) fn no_body(refusal: Refusal) -> Answer {
     let (status, why) = match refusal {
         Refusal::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, "the body is too long"),
         Refusal::Busy => (StatusCode::SERVICE_UNAVAILABLE, "too many requests: try again later"),
@@ -152,15 +161,15 @@ fn heal_one(control: &FaultControl, rest: &str) -> Answer {
     }
 }
 
-fn error(status: StatusCode, why: &str) -> Answer {
+pub(super) fn error(status: StatusCode, why: &str) -> Answer {
     told(status, &json!({ "error": why }))
 }
 
-fn told(status: StatusCode, what: &impl Serialize) -> Answer {
+pub(super) fn told(status: StatusCode, what: &impl Serialize) -> Answer {
     match serde_json::to_vec(what) {
         Ok(body) => reply(status, Some(JSON), body),
         Err(why) => {
-            tracing::error!(%why, "cannot write the faults");
+            tracing::error!(%why, "cannot write an answer as JSON");
             reply(StatusCode::INTERNAL_SERVER_ERROR, None, Bytes::new())
         }
     }

@@ -12,6 +12,7 @@
 //!                                          |            event_stream for answers that go on
 //!                                          |-> cloudwatch  PutMetricData, on its way to the metrics
 //!                                          |-> admin    health, metrics, cluster
+//!                                          |-> console  the page for people, and its API
 //!                                          `-> faults   what tests impose on messages between nodes
 //! ```
 
@@ -21,6 +22,8 @@ mod body;
 mod call;
 mod cbor;
 mod cloudwatch;
+#[cfg(not(planted))]
+mod console;
 mod encoding;
 mod event_stream;
 mod faults;

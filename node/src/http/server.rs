@@ -100,6 +100,8 @@ pub struct Server {
     pub(super) pushing: Pushing,
     /// `None` unless the node was started to allow faults.
     pub(super) faults: Option<FaultControl>,
+    #[cfg(not(planted))]
+    pub(super) console: Option<super::console::Site>,
 }
 
 /// Runs hyper's tasks as tasks of the node.
@@ -127,7 +129,19 @@ impl Server {
         let requests = Semaphore::new(limits.requests_max);
         let places = Arc::new(Semaphore::new(limits.subscriptions_max));
         let pushing = Pushing { places, stop: CancellationToken::new() };
-        Server { api, ready, metrics, entropy, limits, bodies, requests, pushing, faults: None }
+        Server {
+            api,
+            ready,
+            metrics,
+            entropy,
+            limits,
+            bodies,
+            requests,
+            pushing,
+            faults: None,
+            #[cfg(not(planted))]
+            console: None,
+        }
     }
 
     /// Allows faults, to callers on this machine and to those that show `token`.

@@ -1,4 +1,4 @@
-//! One request: its limits, the route to `kinesis`, `admin` or `faults`, the common headers, and
+//! One request: its limits, the route to `kinesis`, `admin`, `console` or `faults`, the common headers, and
 //! the trace span.
 //!
 //! Invariants: there is an answer even when a handler panics; it comes after the end of the body.
@@ -60,6 +60,11 @@ async fn route<B>(server: &Server, from: IpAddr, parts: &Parts, body: B) -> Answ
 where
     B: Body<Data = Bytes> + Unpin,
 {
+    // Before CORS, which the console grants to nobody.
+    #[cfg(not(planted))]
+    if let Some(site) = server.console.as_ref().filter(|_| super::console::is_for(parts)) {
+        return Box::pin(site.answer(server, from, parts, body)).await;
+    }
     let headers = &parts.headers;
     let mut response = if body::announces_more(headers, server.limits.body_bytes_max) {
         answer(StatusCode::PAYLOAD_TOO_LARGE, None, Bytes::new())

@@ -60,8 +60,8 @@ pub(super) struct Boot {
 
 /// What a shutdown closes, in this order.
 pub(super) struct Floors {
-    groups: Groups,
-    log: Log,
+    pub(super) groups: Groups,
+    pub(super) log: Log,
 }
 
 impl Floors {

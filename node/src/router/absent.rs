@@ -90,6 +90,14 @@ impl Router {
         *self.inner.outlook.lock() = Outlook { absent, elsewhere };
     }
 
+    /// Whether another node answers now, as the node that it should be. No group takes part.
+    pub async fn answers(&self, member: &Member) -> bool {
+        let members = &self.inner.members;
+        let own_az = members.get(members.me).map(|me| me.az.clone()).unwrap_or_default();
+        let answer = self.inner.forward.probe(member.node, own_az, ANSWER_TIME).await;
+        answer.is_ok_and(|answer| answer.cluster == members.cluster && answer.az == member.az)
+    }
+
     /// The trouble is over.
     pub fn forget_absent(&self) {
         *self.inner.outlook.lock() = Outlook::default();

@@ -26,6 +26,7 @@ use crate::log::{Entry, EntryId};
 use crate::metrics::{Metrics, Refusal};
 use crate::raft::{Group, Leadership, Status};
 
+mod peek;
 mod trimming;
 
 pub use trimming::Retained;

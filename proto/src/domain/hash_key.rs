@@ -74,6 +74,12 @@ pub struct HashKeyRange {
 }
 
 impl HashKeyRange {
+    /// Where the upper half begins; of an odd number of keys the lower half gets one more. A range of one key cannot
+    /// be split there.
+    pub fn middle(self) -> HashKey {
+        HashKey((self.first.0 + (self.last.0 - self.first.0) / 2).saturating_add(1))
+    }
+
     /// Whether `key` lies in the range.
     pub fn contains(self, key: HashKey) -> bool {
         self.first <= key && key <= self.last

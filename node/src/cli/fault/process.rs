@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::{Done, Nodes};
 use crate::cli::stop_signals::StopSignals;
 use crate::cli::{pid_file, screen};
+use crate::faults::Halt;
 
 /// How long to wait until a killed process is gone, or a new one runs.
 const CHANGE_MAX: Duration = Duration::from_secs(60);
@@ -20,7 +21,7 @@ const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
 /// The folder of a cluster.
 pub(super) struct Folder {
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     zones: Vec<String>,
 }
 
@@ -58,8 +59,21 @@ impl Folder {
     }
 
     /// The process of the `tristream up` that started the nodes.
-    fn up(&self) -> Option<Pid> {
+    pub(super) fn up(&self) -> Option<Pid> {
         pid_file::up(&self.dir)
+    }
+
+    /// What keeps the node of a zone from running, as far as the system can tell.
+    pub(super) fn halted(&self, zone: &str) -> Option<Halt> {
+        match self.node(zone) {
+            Some(pid) => is_in_state(pid, ['T', 't'])?.then_some(Halt::Pause),
+            None => Some(Halt::Kill),
+        }
+    }
+
+    /// Whether no process of the cluster runs.
+    fn is_stopped(&self) -> bool {
+        self.up().is_none() && self.zones.iter().all(|zone| self.node(zone).is_none())
     }
 
     fn must_run(&self, zone: &str) -> anyhow::Result<Pid> {
@@ -103,16 +117,20 @@ pub(super) async fn pause(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> 
     for zone in &az {
         let pid = folder.must_run(zone)?;
         signal(zone, pid, Signal::STOP)?;
+        wait_until(&format!("node {zone} to pause"), || may_be_stopped(pid)).await?;
         let until = match &last {
             Some(last) => format!("for {:?}", last.time),
             None => format!("until `tristream fault resume --az {zone}`"),
         };
         let number = pid.as_raw_nonzero();
         Done::new(zone, format!("{zone}: paused (process {number}), {until}"), "paused")
-            .print(json)?;
+            .print(json)
+            .or_else(unread)?;
     }
-    if let Some(last) = last {
-        last.end().await;
+    let is_on = || az.iter().any(|zone| folder.node(zone).is_some_and(may_be_stopped));
+    if let Some(last) = last
+        && last.end(is_on).await
+    {
         for done in resume(&folder, &az).await? {
             done.print(json)?;
         }
@@ -145,15 +163,23 @@ pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
         };
         let number = pid.as_raw_nonzero();
         Done::new(zone, format!("{zone}: killed (process {number}); {back}"), "killed")
-            .print(json)?;
+            .print(json)
+            .or_else(unread)?;
     }
-    if let Some(last) = last {
-        last.end().await;
+    let is_on = || !folder.is_stopped() && az.iter().any(|zone| folder.node(zone).is_none());
+    if let Some(last) = last
+        && last.end(is_on).await
+    {
         for done in heal(&folder, &az).await? {
             done.print(json)?;
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A fault must end also when nobody reads about it any more: the reader may be the node that it has killed.
+fn unread(error: std::io::Error) -> std::io::Result<()> {
+    if error.kind() == std::io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) }
 }
 
 /// How long a fault lasts that this command itself ends.
@@ -168,21 +194,27 @@ impl Last {
         Ok(Last { time: Duration::from_millis(millis), signals: StopSignals::listen()? })
     }
 
-    /// Waits for this time or a signal. The caller then ends the fault.
-    async fn end(mut self) {
+    /// Waits for this time or a signal. The caller then ends the fault, unless this returns `false`: something else
+    /// has ended it, and a later fault of the same node is not this command's to end.
+    async fn end(mut self, is_on: impl Fn() -> bool) -> bool {
+        let over = async {
+            while is_on() {
+                sleep(CHECK_PAUSE).await;
+            }
+        };
         tokio::select! {
+            () = over => return false,
             () = sleep(self.time) => {}
             () = self.signals.next() => screen::say("tristream: interrupted: ending the fault now"),
         }
+        true
     }
 }
 
 /// Resumes paused nodes and has `tristream up` start dead ones, in some zones or in all. Does nothing if no process
 /// of the cluster runs.
 pub(super) async fn heal(folder: &Folder, zones: &[String]) -> anyhow::Result<Vec<Done>> {
-    let is_stopped =
-        folder.up().is_none() && folder.zones.iter().all(|zone| folder.node(zone).is_none());
-    if is_stopped {
+    if folder.is_stopped() {
         // The cluster of this folder was stopped, so the faults to heal are those of another one.
         return Ok(Vec::new());
     }

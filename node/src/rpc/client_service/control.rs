@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use tristream_proto::domain::{HashKey, HashKeyRange, ShardId};
+use tristream_proto::domain::{HashKey, ShardId};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
 
@@ -27,7 +27,7 @@ impl ClientService {
                 let shard = stream.map.get(id).ok_or_else(|| {
                     status::refusal(Kind::Invalid, format!("stream {} has no {id}", stream.name))
                 })?;
-                middle(shard.range)
+                shard.range.middle()
             }
         };
         let split = router.split_shard(&stream, id, at, self.deadline_default).await;
@@ -100,15 +100,10 @@ fn first_key(bytes: &[u8]) -> Result<Option<HashKey>, wire::Refusal> {
     }
 }
 
-/// Where the upper half of a range begins; of an odd number of keys the lower half gets one more.
-fn middle(range: HashKeyRange) -> HashKey {
-    let (first, last) = (range.first.0, range.last.0);
-    // A range of one key cannot be halved; the metadata group refuses that.
-    HashKey((first + (last - first) / 2).saturating_add(1))
-}
-
 #[cfg(test)]
 mod tests {
+    use tristream_proto::domain::HashKeyRange;
+
     use super::*;
 
     fn range(first: u128, last: u128) -> HashKeyRange {
@@ -117,11 +112,11 @@ mod tests {
 
     #[test]
     fn a_split_without_a_key_halves_the_range() {
-        assert_eq!(middle(range(0, u128::MAX)), HashKey(1 << 127));
-        assert_eq!(middle(range(1 << 127, u128::MAX)), HashKey(3 << 126));
-        assert_eq!(middle(range(10, 12)), HashKey(12));
-        assert_eq!(middle(range(10, 11)), HashKey(11));
-        assert_eq!(middle(range(u128::MAX, u128::MAX)), HashKey(u128::MAX));
+        assert_eq!(range(0, u128::MAX).middle(), HashKey(1 << 127));
+        assert_eq!(range(1 << 127, u128::MAX).middle(), HashKey(3 << 126));
+        assert_eq!(range(10, 12).middle(), HashKey(12));
+        assert_eq!(range(10, 11).middle(), HashKey(11));
+        assert_eq!(range(u128::MAX, u128::MAX).middle(), HashKey(u128::MAX));
     }
 
     #[test]

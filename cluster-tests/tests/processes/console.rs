@@ -1,0 +1,111 @@
+//! The console in a real browser, on a real cluster. What needs no browser is in `console/api.rs`.
+
+#![allow(clippy::print_stdout)]
+
+mod api;
+mod browser;
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use serde_json::json;
+use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
+
+use browser::Browser;
+
+/// For anything to happen on a very busy machine.
+const LIMIT: Duration = Duration::from_secs(120);
+
+const KEY: &str = "\"'><img src=x onerror=alert(1)> שלום \u{202e}&amp;#?";
+const DATA: &str = "</td><script>alert(2)</script> مرحبا `$(id)`";
+
+async fn start(flags: &[&str]) -> anyhow::Result<Cluster> {
+    let up_arguments = flags.iter().map(|flag| (*flag).to_owned()).collect();
+    Cluster::start(Options { up_arguments, ..Options::default() }).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_splits_a_shard_finds_a_record_and_sees_leaders_move() -> anyhow::Result<()> {
+    let Some(program) = Browser::find() else {
+        println!("SKIPPED: there is no chromium on PATH");
+        return Ok(());
+    };
+    let cluster = start(&["--enable-faults", "--durability", "quorum-memory"]);
+    let (cluster, mut page) = tokio::try_join!(cluster, Browser::start(&program))?;
+    walk(&cluster, &mut page).await.with_context(|| cluster.last_words())
+}
+
+async fn walk(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
+    for zone in ZONES {
+        page.open(&format!("http://{}/console", cluster.kinesis(zone)?)).await?;
+        page.sees("#served", zone).await?;
+        page.sees("#condition", "No stream yet").await?;
+    }
+    let weak = page.value(include_str!("console/contrast.js")).await?;
+    ensure!(weak == json!([]), "too little contrast: {weak}");
+    split(page).await?;
+    records(page).await?;
+    faults(cluster, page).await?;
+    visit(page, "cluster").await?;
+    page.sees("#condition", "All 7 groups led").await?;
+    ensure!(page.errors.is_empty(), "the browser's log: {:#?}", page.errors);
+    Ok(())
+}
+
+async fn visit(page: &mut Browser, view: &str) -> anyhow::Result<()> {
+    page.click(&format!("nav [href^='#{view}']")).await?;
+    page.wait(&format!("nav [href^='#{view}']"), "it.ariaCurrent == 'page'").await?;
+    page.sees("#durability", "turned down to quorum-memory").await
+}
+
+async fn split(page: &mut Browser) -> anyhow::Result<()> {
+    visit(page, "stream").await?;
+    page.click("#create button").await?;
+    page.sees("#shape", "has 4 open shards").await?;
+    page.sees("#split", "tristream stream split orders 0").await?;
+    page.click("#split button").await?;
+    page.sees("#shape", "has 5 open shards").await?;
+    page.sees("#shard-words", "made from 0").await
+}
+
+async fn records(page: &mut Browser) -> anyhow::Result<()> {
+    visit(page, "records").await?;
+    page.write("#put [name=key]", KEY).await?;
+    page.write("#put [name=data]", DATA).await?;
+    page.click("#put button").await?;
+    page.sees("#record-words", "Acked after").await?;
+    let number = page.value(r"/\d{56}/.exec(document.body.textContent)[0]").await?;
+    let number = number.as_str().context("no sequence number")?;
+    for (text, meaning) in
+        [(KEY, "of the key"), (number, "sequence number"), ("1h", "first records")]
+    {
+        page.write("#search input", text).await?;
+        page.click("#search button").await?;
+        page.sees("#meaning", meaning).await?;
+        page.sees("#rows", DATA).await?;
+        page.sees("#rows", &KEY.replace('\u{202e}', r"\u202e")).await?;
+    }
+    let made = page.value("document.querySelectorAll('main :is(img, script)').length").await?;
+    ensure!(made == 0, "a user's text became elements");
+    Ok(())
+}
+
+async fn faults(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
+    visit(page, "faults").await?;
+    page.wait("[name=seconds]", "it.value = 600, true").await?;
+    page.wait(".lane.b p b", "it.textContent > 0").await?;
+    for (fault, told) in [("kill", "az-b is dead"), ("partition", "az-b: no message")] {
+        page.click(&format!("[value={fault}]")).await?;
+        page.sees("#impose", &format!("tristream fault {fault} --az az-b --for 600s")).await?;
+        page.click("#impose button").await?;
+        page.sees("#imposed", told).await?;
+        page.sees("#fault-words", "az-b has not answered for").await?;
+        page.sees("#fault-words", "puts go on with two copies").await?;
+        page.sees("#fault-words", "All 7 groups led").await?;
+        page.sees(".lane.b", "az-b leads 0").await?;
+        ensure!(cluster.is_running("az-b") == (fault != "kill"));
+        page.click("#heal button").await?;
+        page.sees("#fault-words", "Nothing is imposed").await?;
+    }
+    Ok(())
+}

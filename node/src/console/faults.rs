@@ -1,0 +1,129 @@
+//! What the console's buttons do to zones: faults of messages and of processes, and their end.
+//!
+//! Invariant: another node gets the token that the person gave, never this node's own, and decides for itself. Must not
+//! know what a fault does.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Request, StatusCode, request};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Console, Error, ZONES};
+use crate::faults::{Halt, LAST_MAX, Order};
+
+const PATH: &str = "/admin/v1/faults";
+const ANSWER_TIME: Duration = Duration::from_secs(10);
+
+/// What to do to the node of a zone.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
+pub enum FaultOrder {
+    /// A fault of its messages.
+    Impose {
+        /// The zone.
+        az: String,
+        /// The fault.
+        order: Order,
+    },
+    /// A fault of its process.
+    Halt {
+        /// The zone.
+        az: String,
+        /// The fault.
+        how: Halt,
+        /// How long; by default until it is healed.
+        for_ms: Option<u64>,
+    },
+    /// The end of all its faults.
+    Heal {
+        /// The zone; by default all.
+        az: Option<String>,
+    },
+}
+
+impl Console {
+    /// Carries out the order of somebody who may change this node's faults, and has shown `token`.
+    pub async fn fault(&self, order: FaultOrder, token: Option<&HeaderValue>) -> Result<(), Error> {
+        let zone = |az: &str| {
+            self.zone_named(az).ok_or_else(|| Error::Invalid(format!("no node is in {az:?}")))
+        };
+        match order {
+            FaultOrder::Impose { az, order } => self.impose(zone(&az)?, order, token).await,
+            FaultOrder::Halt { az, how, for_ms } => {
+                self.halt(zone(&az)?, how, for_ms.map(Duration::from_millis)).await
+            }
+            FaultOrder::Heal { az: Some(az) } => self.heal(zone(&az)?, token).await,
+            FaultOrder::Heal { az: None } => {
+                join_all((0..ZONES).map(|zone| self.heal(zone, token))).await.into_iter().collect()
+            }
+        }
+    }
+
+    async fn impose(
+        &self,
+        zone: usize,
+        order: Order,
+        token: Option<&HeaderValue>,
+    ) -> Result<(), Error> {
+        match self.parts.faults.as_ref().filter(|_| zone == self.me) {
+            Some(own) => own.impose(order).map(drop).map_err(|why| Error::Invalid(why.to_string())),
+            None => self.pass_on(zone, Request::post(PATH), json!(order).to_string(), token).await,
+        }
+    }
+
+    async fn halt(&self, zone: usize, how: Halt, last: Option<Duration>) -> Result<(), Error> {
+        let Some(processes) = self.parts.processes.get() else {
+            let why = "only the nodes of a `tristream up` can be paused and killed from here";
+            return Err(Error::Invalid(why.to_owned()));
+        };
+        if last.is_some_and(|last| last.is_zero() || last > LAST_MAX) {
+            return Err(Error::Invalid(format!("for_ms: from 1 to {}", LAST_MAX.as_millis())));
+        }
+        processes.halt(&self.members()[zone].az, how, last).await.map_err(failed)
+    }
+
+    async fn heal(&self, zone: usize, token: Option<&HeaderValue>) -> Result<(), Error> {
+        if let Some(own) = self.parts.faults.as_ref().filter(|_| zone == self.me) {
+            own.heal(None);
+            return Ok(());
+        }
+        // The process first, because a paused node does not answer.
+        if let Some(processes) = self.parts.processes.get() {
+            processes.heal(&self.members()[zone].az).await.map_err(failed)?;
+        }
+        self.pass_on(zone, Request::delete(PATH), String::new(), token).await
+    }
+
+    async fn pass_on(
+        &self,
+        zone: usize,
+        mut request: request::Builder,
+        body: String,
+        token: Option<&HeaderValue>,
+    ) -> Result<(), Error> {
+        if let Some(token) = token {
+            request = request.header(AUTHORIZATION, token);
+        }
+        let az = &self.members()[zone].az;
+        let answer = self.ask(zone, request, Bytes::from(body), ANSWER_TIME).await;
+        let silent = format!("{az} does not answer (is it paused, or dead?)");
+        let (status, body) = answer.map_err(|error| failed(error.context(silent)))?;
+        if status.is_success() {
+            return Ok(());
+        }
+        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let why = format!("{az} refuses: {}", body["error"].as_str().unwrap_or(status.as_str()));
+        Err(match status {
+            StatusCode::UNAUTHORIZED => Error::Unauthorized(why),
+            _ => Error::Invalid(why),
+        })
+    }
+}
+
+fn failed(error: anyhow::Error) -> Error {
+    Error::Failed(format!("{error:#}"))
+}

@@ -1,0 +1,135 @@
+//! What the console shows of a cluster, and what its buttons do.
+//!
+//! Invariants: looking proposes nothing and asks for no read barrier, so idle groups stay idle; a picture of the cluster
+//! does not wait for a node that is away; while nobody looks, only the `recorder` runs. Must not know who may ask, or how
+//! things are drawn.
+//!
+//! ```text
+//!  recorder --a sample every 5 s--> hour <--their samples--.
+//!                                                          |
+//!  cluster <-- report (this node's) + peers (the reports of the others, by their HTTP ports, which faults spare)
+//!  stream, records <-- this node's own replicas              changes, faults --> router, the nodes' faults
+//! ```
+
+mod backwards;
+mod changes;
+mod cluster;
+mod faults;
+mod hour;
+mod latest;
+mod peers;
+mod recorder;
+mod records;
+mod report;
+mod sample;
+mod stream;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use tristream_proto::domain::{GroupId, NodeId, StreamName};
+
+use crate::clock::Clock;
+use crate::faults::{Faults, Processes};
+use crate::log::Log;
+use crate::members::Member;
+use crate::metadata::Stream;
+use crate::metrics::Metrics;
+use crate::net::Net;
+use crate::raft::Groups;
+use crate::router::{self, Router};
+use crate::tasks::{Kind, Tasks};
+
+pub use changes::Change;
+pub use faults::FaultOrder;
+pub use records::Search;
+
+/// Zones of a cluster. Answers name a zone by its place among the members.
+const ZONES: usize = 3;
+
+/// What the console looks at.
+pub struct Parts {
+    /// Streams, shards and the other nodes.
+    pub router: Router,
+    /// The Raft groups of this node.
+    pub groups: Groups,
+    /// Knows what is damaged.
+    pub log: Log,
+    /// Counts puts.
+    pub metrics: Arc<Metrics>,
+    /// Dates the samples.
+    pub clock: Arc<dyn Clock>,
+    /// The net as clients have it, without faults.
+    pub net: Arc<dyn Net>,
+    /// `None` unless the node allows faults.
+    pub faults: Option<Faults>,
+    /// Set where the nodes can be paused and killed.
+    pub processes: Arc<OnceLock<Box<dyn Processes>>>,
+    /// The node's tasks.
+    pub tasks: Tasks,
+}
+
+/// The console of one node.
+pub struct Console {
+    parts: Parts,
+    /// The zone of this node.
+    me: usize,
+    hour: Mutex<hour::Hour>,
+    /// What came into shards at this node during the newest sample.
+    loads: Mutex<BTreeMap<GroupId, sample::Load>>,
+    pings: [latest::Latest<report::Ping>; ZONES],
+    reports: [latest::Latest<Option<Arc<report::Report>>>; ZONES],
+}
+
+/// Why the console cannot show or do something.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The request makes no sense.
+    #[error("{0}")]
+    Invalid(String),
+    /// A node wants its `fault_token`.
+    #[error("{0}")]
+    Unauthorized(String),
+    /// A node did not do its part.
+    #[error("{0}")]
+    Failed(String),
+    /// The cluster refuses.
+    #[error(transparent)]
+    Router(#[from] router::Error),
+}
+
+impl Console {
+    /// Begins to take samples.
+    pub fn start(parts: Parts) -> Arc<Console> {
+        let members = parts.router.members();
+        let console = Arc::new(Console {
+            me: members.members.iter().position(|one| one.node == members.me).unwrap_or_default(),
+            hour: Mutex::new(hour::Hour::new(parts.clock.now())),
+            loads: Mutex::default(),
+            pings: Default::default(),
+            reports: Default::default(),
+            parts,
+        });
+        console.parts.tasks.spawn(Kind::Helper, recorder::run(console.clone()));
+        console
+    }
+
+    fn members(&self) -> &[Member] {
+        &self.parts.router.members().members
+    }
+
+    fn zone_of(&self, node: NodeId) -> Option<usize> {
+        self.members().iter().position(|member| member.node == node)
+    }
+
+    fn zone_named(&self, az: &str) -> Option<usize> {
+        self.members().iter().position(|member| member.az == az)
+    }
+
+    /// The stream as this node knows it.
+    fn known_stream(&self, name: &StreamName) -> Result<Arc<Stream>, router::Error> {
+        let stream = self.parts.router.view().streams.get(name).cloned();
+        stream.ok_or_else(|| router::Error::StreamNotFound(name.clone()))
+    }
+}

@@ -1,0 +1,73 @@
+//! Asks the other nodes at their HTTP ports. Faults spare those, so a zone that is cut off is still seen, and healed.
+//!
+//! Invariant: only addresses from this node's settings are called, within a bound on time and size. Must not know what a
+//! report means.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use bytes::Bytes;
+use futures::future::join_all;
+use http::header::{CONNECTION, HOST};
+use http::{Request, StatusCode, request};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1::handshake;
+use hyper_util::rt::TokioIo;
+use tokio::time::timeout;
+
+use super::report::Report;
+use super::{Console, ZONES};
+
+/// How long a page waits for a report. After that it gets the one before.
+const PATIENCE: Duration = Duration::from_millis(100);
+const REPORT_TIME: Duration = Duration::from_secs(2);
+/// Several times the report of a node that leads 10,000 groups, with an hour of samples.
+const ANSWER_BYTES_MAX: usize = 8 << 20;
+
+impl Console {
+    /// By zone; `None` for this node, for one that is away, and for a program without a console.
+    pub(super) async fn reports_of_peers(self: &Arc<Self>) -> Vec<Option<Arc<Report>>> {
+        let report = |zone: usize| async move {
+            let ask = (zone != self.me).then(|| self.clone().fetch_report(zone))?;
+            self.reports[zone].get(&self.parts.tasks, PATIENCE, ask).await.flatten()
+        };
+        join_all((0..ZONES).map(report)).await
+    }
+
+    async fn fetch_report(self: Arc<Self>, zone: usize) -> Option<Arc<Report>> {
+        let since = self.hour.lock().newest(zone).map_or(0, |sample| sample.time + 1);
+        let request = Request::get(format!("/console/api/report?since={since}"));
+        let (_, body) = self.ask(zone, request, Bytes::new(), REPORT_TIME).await.ok()?;
+        let mut report: Report = serde_json::from_slice(&body).ok()?;
+        if report.cluster != self.parts.router.members().cluster || report.zone != zone {
+            return None;
+        }
+        self.hour.lock().add(zone, std::mem::take(&mut report.samples), self.parts.clock.now());
+        Some(Arc::new(report))
+    }
+
+    /// One request on a connection of its own.
+    pub(super) async fn ask(
+        &self,
+        zone: usize,
+        request: request::Builder,
+        body: Bytes,
+        limit: Duration,
+    ) -> anyhow::Result<(StatusCode, Bytes)> {
+        let address = &self.members()[zone].kinesis;
+        let request =
+            request.header(HOST, address).header(CONNECTION, "close").body(Full::new(body))?;
+        let exchange = async {
+            let stream = self.parts.net.connect(address).await?;
+            let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
+            let answer = async move {
+                let (head, body) = sender.send_request(request).await?.into_parts();
+                let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+                Ok((head.status, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
+            };
+            tokio::join!(answer, connection).0
+        };
+        timeout(limit, exchange).await.context("no answer in time")?
+    }
+}

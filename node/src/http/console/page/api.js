@@ -1,0 +1,29 @@
+// Questions and orders to the node that served this page. The page talks to no other.
+
+const QUESTION_MS = 5_000;
+const ORDER_MS = 30_000;
+
+/** A failure has a `status` if the node answered. */
+async function send(path, options, limit, silence) {
+  const answer = await fetch(`api/${path}`, { ...options, signal: AbortSignal.timeout(limit) }).catch(() => {
+    throw new Error(silence);
+  });
+  if (answer.ok) return answer.json();
+  const { error = `HTTP status ${answer.status}` } = await answer.json().catch(() => ({}));
+  throw Object.assign(new Error(error), { status: answer.status });
+}
+
+/** A query without the values that are absent. */
+export const query = (values) => String(new URLSearchParams(Object.entries(values).filter(([, value]) => value != null)));
+
+export function ask(question, values) {
+  return send(values ? `${question}?${query(values)}` : question, {}, QUESTION_MS, 'the node does not answer');
+}
+
+/** Asks for the token each time, because the node may have started anew. Never repeats an order. */
+export async function order(path, body, faultToken) {
+  const headers = { 'content-type': 'application/json', 'x-tristream-console': (await ask('token')).token };
+  if (faultToken) headers.authorization = `Bearer ${faultToken}`;
+  const options = { method: 'POST', headers, body: JSON.stringify(body) };
+  return send(path, options, ORDER_MS, 'the node did not answer: it may have done it, or not');
+}

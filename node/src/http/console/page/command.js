@@ -1,0 +1,55 @@
+// Buttons that change something: the command that does the same, and what came of a click.
+
+import { fill, make, theirs } from './dom.js';
+import { cluster, refresh } from './model.js';
+
+const DEFAULT_PEER = /^127\.0\.0\.1:556[789]$/;
+
+export const quoted = (word) => (/^[\w.,:/=%@+-]+$/.test(word) ? String(word) : `'${word.replaceAll("'", "'\\''")}'`);
+
+/** A flag with its value, which may begin with a dash. */
+export const flag = (name, value) => `--${name}${String(value).startsWith('-') ? '=' : ' '}${quoted(value)}`;
+
+/** The flag by which a command finds this cluster, unless it does so by default. */
+export const endpoint = () => (DEFAULT_PEER.test(cluster.me.peer) ? [] : [flag('endpoint', cluster.me.peer)]);
+
+/** The parts of a command line for this cluster. */
+export function tristream(command, values, ...flags) {
+  const [words, options] = [values.map(quoted), [...flags, ...endpoint()]];
+  const looksLikeFlag = values.some((value) => /^-./.test(value));
+  return [`tristream ${command}`, ...(looksLikeFlag ? [...options, '--', ...words] : [...words, ...options])];
+}
+
+/** Shows a command line at the end of an element. Lines break between its parts. */
+export function showCommand(parent, parts) {
+  const line = parent.querySelector('.command') ?? parent.appendChild(make('div.command', make('code'), make('button.quiet', 'Copy')));
+  const [code, copy] = line.children;
+  fill(code, ...parts.flatMap((part) => [' ', theirs(part)]).slice(1));
+  copy.type = 'button';
+  copy.onblur = copy.onpointerleave = () => fill(copy, 'Copy');
+  copy.onclick = async () => {
+    try {
+      await navigator.clipboard.writeText(parts.join(' '));
+      fill(copy, 'Copied');
+    } catch {
+      // Pages without TLS have a clipboard only on this machine.
+      getSelection().selectAllChildren(code);
+      fill(copy, 'Selected');
+    }
+  };
+}
+
+/** Runs `action` when a form is sent, one at a time, and says below the form why it failed. */
+export function onSend(form, action) {
+  const outcome = make('output.trouble');
+  addEventListener('hashchange', () => fill(outcome));
+  form.onsubmit = async (event) => {
+    event.preventDefault();
+    if (form.ariaBusy) return;
+    form.ariaBusy = 'true';
+    fill(form.appendChild(outcome));
+    await action(form.elements).catch((error) => fill(outcome, theirs(error.message)));
+    form.ariaBusy = null;
+    refresh();
+  };
+}

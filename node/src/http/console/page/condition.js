@@ -1,0 +1,61 @@
+// How the cluster is, in words: what is well, what is not, and what follows from it.
+
+import { make } from './dom.js';
+import { cluster } from './model.js';
+import { count, lasting, listed, millis, several, visible } from './words.js';
+
+const RISKS = {
+  'quorum-memory': 'two zones have it in memory. A loss of power can take acked records',
+  'leader-fsync': 'the leader alone has it on disk. A change of leader can take acked records',
+  'leader-memory': 'the leader alone has it in memory. Any fault of a leader can take acked records',
+};
+
+const unled = () => cluster.groups.filter(({ leader }) => !leader).length;
+const isDeaf = (zone, other) => zone.health?.links[other.index]?.silent_ms !== undefined;
+
+/** Empty while every node is set to the full promise. */
+export function durability() {
+  const weak = cluster.zones.filter(({ health }) => RISKS[health?.durability]);
+  if (!weak.length) return '';
+  const level = weak[0].health.durability;
+  if (cluster.zones.every(({ health }) => !health || health.durability === level)) {
+    return `Durability is turned down to ${level}: a record is acked once ${RISKS[level]}.`;
+  }
+  return `Durability is turned down on ${listed(weak.map(({ name, health }) => `${name} (${health.durability})`))}. The nodes disagree: set all three alike.`;
+}
+
+/** What is wrong, the worst first: each a cause and its effect. */
+export function troubles() {
+  const { zones, figures } = cluster;
+  const [silent, heard] = [zones.filter((zone) => zone.isSilent), zones.filter((zone) => !zone.isSilent)];
+  if (silent.length > 1) return [['No two zones hear each other;', 'puts wait, and reads may be stale.']];
+  const each = (which, words) => heard.filter(which).map(words);
+  const deaf = heard.flatMap((zone) => each((other) => other.index > zone.index && (isDeaf(zone, other) || isDeaf(other, zone)), (other) => [zone, other]));
+  return [
+    ...each(({ health }) => health?.is_disk_low, ({ name }) => [`The disk of ${name} is nearly full;`, 'puts are refused.']),
+    ...silent.map(({ name, silent_ms }) => [`${name} has not answered for ${lasting(silent_ms)};`, unled() ? 'the others elect new leaders.' : 'puts go on with two copies.']),
+    ...deaf.map(([one, other]) => [`${one.name} and ${other.name} do not hear each other;`, 'what they lead has two copies.']),
+    ...each(({ health }) => health?.damaged, ({ name, health }) => [`${name} has ${several(health.damaged, 'damaged entry', 'damaged entries')};`, 'it repairs its log from the others.']),
+    ...(unled() && !silent.length ? [[`${several(unled(), 'group has', 'groups have')} no leader;`, 'puts there wait.']] : []),
+    ...(figures.throttled ? [[`${several(figures.throttled, 'put')} a second throttled;`, 'split the hot shards.']] : []),
+  ];
+}
+
+/** What is worth a sentence while nothing is wrong. */
+function remark() {
+  const { zones } = cluster;
+  const [faulty, late, warning] = [({ faults }) => faults.length, ({ lacks }) => lacks, ({ health }) => health?.warnings.length].map((is) => zones.find(is));
+  if (faulty) return [`Imposed on ${faulty.name}:`, `${visible(faulty.faults[0].words)}.`];
+  if (late) return ['', `${late.name} is catching up.`];
+  if (warning) return [`${warning.name} has a warning.`, ''];
+  return ['', zones.every(({ health }) => health) ? 'All three zones keep up.' : 'Figures of a zone are missing.'];
+}
+
+/** The sentence at the top of a view. */
+export function condition() {
+  const { groups: { length }, figures: { records, p99_ms }, streams } = cluster;
+  const led = unled() ? `${count(length - unled())} of ${several(length, 'group')} led.` : `All ${count(length)} groups led.`;
+  const flow = records ? `${count(records)} records/s, p99 ${millis(p99_ms)}.` : 'No puts now.';
+  const said = troubles().length ? troubles().slice(0, 2) : [remark()];
+  return [streams.length ? `${led} ${flow}` : 'No stream yet.', ...said.flatMap(([cause, effect]) => [' ', make('span.trouble', cause), ` ${effect}`])];
+}

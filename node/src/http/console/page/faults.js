@@ -1,0 +1,78 @@
+// The view of faults: choose a zone or a link, do something to it, and see what the leaders do.
+
+import { order } from './api.js';
+import { endpoint, flag, onSend, showCommand } from './command.js';
+import { condition, troubles } from './condition.js';
+import { $, fill, make, offer, theirs } from './dom.js';
+import { drawLanes } from './lanes.js';
+import { HALTS, drawLinks, target, titleOf } from './links.js';
+import { cluster } from './model.js';
+import { SECOND, lasting } from './words.js';
+
+const { kind, delay, loss, seconds, go } = $('impose').elements;
+const healed = $('heal').elements.zone;
+
+const folder = () => (!cluster.folder || cluster.folder.endsWith('/tristream-data') ? [] : [flag('data-dir', cluster.folder)]);
+
+/** What the form says, as an order to the node and as a command. */
+function plan() {
+  const [{ az }, other] = target();
+  const [fault, for_ms] = [kind.value, seconds.value * SECOND];
+  const command = [`tristream fault ${fault}`, flag('az', az), ...(other ? [flag('from', other.az)] : []), `--for ${seconds.value}s`];
+  if (HALTS[fault]) return { body: { do: 'halt', az, how: fault, for_ms }, command: [...command, ...folder()] };
+  const [amount, ...flags] = {
+    partition: [{}],
+    delay: [{ delay_ms: Number(delay.value) }, `--by ${delay.value}ms`],
+    loss: [{ share: loss.value / 100 }, `--share ${loss.value}%`],
+  }[fault];
+  const others = (other ? [other] : cluster.zones).map((zone) => zone.az).filter((name) => name !== az);
+  return { body: { do: 'impose', az, order: { fault, az: others, for_ms, ...amount } }, command: [...command, ...flags, ...endpoint()] };
+}
+
+const haltsThisNode = () => kind.value in HALTS && target()[0] === cluster.me;
+
+function drawForm() {
+  for (const radio of kind) {
+    radio.disabled = radio.value in HALTS && (target().length > 1 || !cluster.folder);
+    if (radio.disabled && radio.checked) kind.value = 'partition';
+  }
+  for (const select of [delay, loss]) select.parentNode.hidden = select.name !== kind.value;
+  fill('target', titleOf(target()));
+  fill(go, [...kind].find(({ checked }) => checked).parentNode.textContent.trim());
+  showCommand($('impose'), plan().command);
+  if (haltsThisNode()) fill('caution', `${cluster.me.name} serves this page, which stands still until the node is back.`);
+  else fill('caution', cluster.folder ? '' : 'Only the nodes of a “tristream up” can be paused and killed from here.');
+}
+
+function imposedOn({ name, halted, faults }) {
+  const lines = faults.map(({ words, heals_in_ms }) => make('li', `${name}: `, theirs(words), make('p.soft', `ends by itself in ${lasting(heals_in_ms)}`)));
+  return halted ? [make('li', `${name} is ${HALTS[halted]}`), ...lines] : lines;
+}
+
+export function draw() {
+  const isOn = cluster.me.health.faults !== null;
+  const imposed = cluster.zones.flatMap(imposedOn);
+  const calm = isOn ? 'Nothing is imposed. Choose a zone or a link, and see what the cluster does about it.' : 'This node allows no faults.';
+  fill('fault-words', ...(imposed.length || troubles().length ? condition() : [calm]));
+  [$('faults-on').hidden, $('faults-off').hidden] = [!isOn, isOn];
+  drawLinks();
+  drawLanes($('fault-lanes'));
+  drawForm();
+  fill('imposed-title', imposed.length ? 'Imposed now' : 'Nothing imposed');
+  fill('imposed', ...imposed);
+  offer(healed, [['everything', ''], ...cluster.zones.map(({ name, az }) => [name, az])]);
+  showCommand($('heal'), ['tristream fault heal', ...(healed.value ? [flag('az', healed.value)] : []), ...endpoint(), ...folder()]);
+}
+
+async function send(body, expectsSilence) {
+  try {
+    await order('fault', body, $('token').value);
+  } catch (error) {
+    if (error.status === 401) $('token-field').hidden = false;
+    if (error.status || !expectsSilence) throw error;
+  }
+}
+
+showCommand($('faults-off'), ['tristream up', '--enable-faults']);
+onSend($('impose'), () => send(plan().body, haltsThisNode()));
+onSend($('heal'), () => send({ do: 'heal', az: healed.value || null }));

@@ -1,0 +1,50 @@
+// The triangle of the zones and their links. One of the six is the target of the next fault.
+
+import { $, all, badge, fill, make } from './dom.js';
+import { cluster, redraw } from './model.js';
+import { count, millis, percent } from './words.js';
+
+/** In percent of the picture, as the lines of index.html have them. */
+const CORNERS = [[50, 15], [15, 85], [85, 85]];
+const LINKS = [[0, 1], [0, 2], [1, 2]];
+export const HALTS = { pause: 'paused', kill: 'dead' };
+
+let chosen = null;
+
+/** One zone, or the two ends of a link. At first a zone that does not serve this page. */
+export const target = () => (chosen ?? [cluster.me.index === 1 ? 2 : 1]).map((index) => cluster.zones[index]);
+export const titleOf = ([one, other]) => (other ? `The link between ${one.name} and ${other.name}` : one.name);
+
+const buttons = [[0], [1], [2], ...LINKS].map((ends) => {
+  const button = $('links').appendChild(make('button'));
+  const middle = (axis) => `${ends.reduce((sum, end) => sum + CORNERS[end][axis], 0) / ends.length}%`;
+  Object.assign(button.style, { left: middle(0), top: middle(1) });
+  button.onclick = () => { chosen = ends; redraw(); };
+  return [ends, button];
+});
+
+/** A note, and the kind of trouble if there is any. */
+function ofLink(one, other) {
+  const ways = [[one, other], [other, one]];
+  const faults = ways.flatMap(([from, to]) => from.faults.filter(({ az }) => az.includes(to.az)));
+  const [cut, slow, lossy] = ['partition', 'delay', 'loss'].map((kind) => faults.find(({ fault }) => fault === kind));
+  if (cut) return ['cut', 'partition'];
+  if (slow) return [`+${millis(slow.delay_ms)}`, 'delay'];
+  if (lossy) return [`${percent(100 * lossy.share)} lost`, 'loss'];
+  const links = ways.flatMap(([from, to]) => from.health?.links[to.index] ?? []);
+  if (links.some((link) => 'silent_ms' in link)) return ['silent', 'partition'];
+  return [millis(links.length ? Math.min(...links.map((link) => link.round_trip_ms)) : null)];
+}
+
+const ofZone = ({ halted, leads }) => [HALTS[halted] ?? `leads ${count(leads)}`, halted];
+
+export function drawLinks() {
+  for (const [ends, button] of buttons) {
+    const zones = ends.map((index) => cluster.zones[index]);
+    const [note, trouble] = zones.length > 1 ? ofLink(...zones) : ofZone(...zones);
+    fill(button, make('span.unseen', titleOf(zones)), zones.length > 1 ? '' : badge(...zones), note);
+    button.className = trouble ? 'trouble' : 'soft';
+    button.ariaPressed = String(titleOf(zones) === titleOf(target()));
+    all('#links line')[LINKS.indexOf(ends)]?.setAttribute('class', trouble ?? '');
+  }
+}

@@ -1,0 +1,79 @@
+// What the page knows of the cluster, and which part of it is looked at. Knows nothing of how that is drawn.
+
+import { ask, query } from './api.js';
+import { HOUR, visible } from './words.js';
+
+/** Time between two points of the hour. */
+export const STEP = 5_000;
+/** Entries that a replica may lack under load although it keeps up. */
+const LAG_MAX = 20;
+
+/** The cluster now; `null` before the first answer. */
+export let cluster = null;
+export const hour = { edition: 0, now: 0, points: [], reshards: [] };
+
+/** Has the view drawn again, from what is known or from a new answer. */
+export const redraw = () => dispatchEvent(new Event('redraw'));
+export const refresh = () => dispatchEvent(new Event('refresh'));
+
+export async function fetchCluster() {
+  const told = await ask('cluster');
+  const zones = zonesOf(told);
+  const group = (name, [zone, [id, term, rate, percent]]) => {
+    const leader = zones[zone]?.isSilent === false ? zones[zone] : null;
+    if (leader) leader.leads += 1;
+    return { name, id, leader, term, rate, percent, behind: [] };
+  };
+  const streams = told.streams.map((stream) => {
+    const groups = stream.shards.map(([shard, state]) => Object.assign(group(`${stream.name} shard ${shard}`, state), { stream: stream.name, shard }));
+    return { ...stream, groups, shards: new Map(groups.map((one) => [one.shard, one])), rate: groups.reduce((sum, { rate }) => sum + rate, 0) };
+  });
+  const groups = [group('metadata', told.metadata), ...streams.flatMap((stream) => stream.groups)];
+  const byId = new Map(groups.map((one) => [one.id, one]));
+  for (const [id, zone, lacks, isCopied] of told.lags) {
+    if (!byId.has(id) || (lacks <= LAG_MAX && !isCopied)) continue;
+    byId.get(id).behind[zone] = lacks;
+    zones[zone].lacks += lacks;
+    zones[zone].copies += isCopied;
+  }
+  cluster = { ...told, me: zones[told.me], zones, streams, groups, byId };
+}
+
+function zonesOf({ zones }) {
+  const endings = zones.map(({ az }) => /[a-z\d]$/i.exec(az)?.[0].toUpperCase());
+  const letters = new Set(endings.filter(Boolean)).size === zones.length ? endings : 'ABC';
+  return zones.map((zone, index) => ({
+    ...zone,
+    index,
+    // Isolated, so that a name that runs from right to left does not reorder its sentence.
+    name: /^[ -~]*$/.test(zone.az) ? zone.az : `\u2068${visible(zone.az)}\u2069`,
+    letter: letters[index],
+    colour: 'abc'[index],
+    isSilent: zone.silent_ms !== null,
+    faults: zone.health?.faults ?? [],
+    leads: 0,
+    lacks: 0,
+    copies: 0,
+  }));
+}
+
+/** Asks once for each new point, a little after its end. */
+export async function fetchHour() {
+  const step = (time) => Math.floor((time - 1_500) / STEP);
+  if (step(cluster.now) === step(hour.now)) return;
+  const { edition, now, since, ...news } = await ask('hour', { edition: hour.edition, seen: hour.now });
+  for (const list of ['points', 'reshards']) {
+    hour[list] = hour[list].filter(({ time }) => time < since && time > now - HOUR).concat(news[list]);
+  }
+  Object.assign(hour, { edition, now });
+}
+
+/** What is looked at. The address holds it, as `#stream?stream=orders&shard=7`. */
+export function place() {
+  const [view, values] = location.hash.slice(1).split('?');
+  const { stream: name, shard, find = '' } = Object.fromEntries(new URLSearchParams(values));
+  const stream = cluster?.streams.find((one) => one.name === name) ?? cluster?.streams[0];
+  return { view, stream, shard: stream?.shards.get(Number(shard))?.shard, find };
+}
+
+export const address = (view, values) => `#${view}?${query({ stream: place().stream?.name, ...values })}`;

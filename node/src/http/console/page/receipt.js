@@ -1,0 +1,59 @@
+// The chosen record and its receipt: which zones had it on disk when it was acked, and after how long.
+
+import { ask } from './api.js';
+import { showCommand, tristream } from './command.js';
+import { $, badge, bar, fill, make, theirs } from './dom.js';
+import { cluster, place, redraw } from './model.js';
+import { bytes, count, day, listed, millis, stamp } from './words.js';
+
+let chosen = null;
+
+/** The chosen record, if it is of the stream that is looked at. */
+export const chosenRecord = () => (chosen?.stream === place().stream.name ? chosen.record : null);
+
+export async function chooseRecord(stream, record) {
+  const own = chosen = { stream, record };
+  redraw();
+  try {
+    own.receipt = await ask('receipt', { stream, number: record.number });
+    own.failure = own.receipt ? own.receipt.ack_unknown : 'the record has expired';
+  } catch (error) {
+    own.failure = error.message;
+  }
+  redraw();
+}
+
+function drawAck({ after_us, zones }) {
+  const copies = cluster.zones.map((zone) => ({ zone, ...zones.find(({ az }) => az === zone.az) }));
+  const had = copies.filter((copy) => copy.on_disk_at_ack).map(({ zone }) => zone.name);
+  // A zone that got it much later must not squeeze the others.
+  const longest = 1.1 * Math.min(Math.max(4 * after_us, 5_000), Math.max(1, after_us, ...zones.map((copy) => copy.on_disk_after_us)));
+  fill('record-words', `Acked after ${millis(after_us / 1000)}, when ${had.length ? listed(had) : 'no zone'} had it on disk.`);
+  $('receipt').style.setProperty('--acked', after_us / longest);
+  const row = ({ zone, on_disk_after_us: took = null }) => [
+    badge(zone), make(`div.${zone.colour}`, bar(Math.min(1, took / longest))), make('span', took === null ? 'not yet' : millis(took / 1000)),
+  ];
+  fill('receipt', ...copies.flatMap(row), make('small', 'acked'));
+}
+
+export function drawRecord() {
+  const { stream, record, receipt, failure } = chosenRecord() ? chosen : {};
+  fill('record-title', ...(record ? ['Record of ', record.key ? theirs(record.key) : 'no key'] : ['No record is chosen']));
+  $('record').hidden = $('record-command').hidden = !record;
+  if (receipt?.ack) drawAck(receipt.ack);
+  else {
+    fill('record-words', failure ? theirs(`Its ack is not known: ${failure}.`) : '');
+    fill('receipt');
+  }
+  if (!record) return;
+  const facts = {
+    Place: `shard ${record.shard}${receipt ? `, term ${receipt.term}, index ${count(receipt.index)}` : ''}`,
+    Arrived: `${day(record.time)}, ${stamp(record.time)}`,
+    Number: record.number,
+    Key: record.key,
+    Size: bytes(record.bytes),
+    [record.is_text ? 'Data' : 'As hex']: record.data + (record.is_cut ? '…' : ''),
+  };
+  fill('record', ...Object.entries(facts).flatMap(([name, value]) => [make('dt', name), make('dd.mono', theirs(value))]));
+  showCommand($('record-command'), tristream('stream record', [stream, record.number]));
+}

@@ -1,0 +1,62 @@
+//! `GET /console/api/QUESTION?..`: from the query to the console's types.
+//!
+//! Invariant: nothing here changes anything. Must not know who asks.
+
+use std::fmt::Display;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use http::StatusCode;
+use tristream_proto::domain::{ShardId, Timestamp};
+
+use crate::console::{Console, Error, Search};
+use crate::http::faults::told;
+use crate::http::reply::Answer;
+
+pub(super) async fn answer(
+    console: &Arc<Console>,
+    question: &str,
+    query: &str,
+) -> Result<Answer, Error> {
+    let (query, ok) = (Query(query), StatusCode::OK);
+    let number = |name| query.optional(name).map(Option::unwrap_or_default);
+    let stream = || query.required("stream");
+    Ok(match question {
+        "cluster" => told(ok, &console.cluster().await),
+        "hour" => told(ok, &console.hour(number("edition")?, number("seen")?).await),
+        "report" => told(ok, &console.report_for_peer(number("since")?).await),
+        "map" => told(ok, &console.map(&stream()?)?),
+        "keys" => {
+            told(ok, &console.keys(&stream()?, query.required::<u32>("shard")?.into()).await?)
+        }
+        "records" => told(ok, &console.records(&stream()?, query.search()?).await?),
+        "receipt" => told(ok, &console.receipt(&stream()?, query.required("number")?).await?),
+        _ => super::not_found(),
+    })
+}
+
+struct Query<'a>(&'a str);
+
+impl Query<'_> {
+    fn optional<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Error> {
+        let found = form_urlencoded::parse(self.0.as_bytes()).find(|(key, _)| key == name);
+        let parsed = found.map(|(_, value)| value.parse()).transpose();
+        parsed.map_err(|why| Error::Invalid(format!("{name}: {why}")))
+    }
+
+    fn required<T: FromStr<Err: Display>>(&self, name: &str) -> Result<T, Error> {
+        self.optional(name)?.ok_or_else(|| Error::Invalid(format!("the query lacks {name}")))
+    }
+
+    fn search(&self) -> Result<Search, Error> {
+        Ok(match (self.optional("number")?, self.optional("key")?) {
+            (Some(number), _) => Search::Number(number),
+            (None, Some(key)) => Search::Key { key, before: self.optional("next")? },
+            (None, None) => Search::Shards {
+                from: self.optional("from")?.map(Timestamp),
+                only: self.optional::<u32>("shard")?.map(ShardId::from),
+                skip: self.optional("next")?.unwrap_or_default(),
+            },
+        })
+    }
+}

@@ -1,0 +1,35 @@
+//! Gives the HTTP server its console, which starts once the router runs.
+
+use std::sync::{Arc, OnceLock};
+
+use super::boot::Boot;
+use crate::console::{Console, Parts};
+use crate::faults::{Faults, Processes};
+use crate::http::Server;
+use crate::net::Net;
+use crate::tasks::Kind;
+
+/// `net` is that of clients, without faults.
+pub(super) fn attach(
+    server: Server,
+    boot: &Boot,
+    net: Arc<dyn Net>,
+    faults: Option<Faults>,
+    processes: Arc<OnceLock<Box<dyn Processes>>>,
+) -> Server {
+    let (config, slot) = (&boot.config, Arc::new(OnceLock::new()));
+    let addresses = config.nodes.iter().map(|node| &node.kinesis);
+    let addresses = addresses.chain(&config.kinesis_listen).chain(&config.tls_listen);
+    let server = server.with_console(slot.clone(), addresses);
+    let (mut routers, floors) = (boot.rpc.router.subscribe(), boot.floors.clone());
+    let (metrics, clock) = (boot.metrics.clone(), boot.world.clock.clone());
+    let tasks = boot.tasks.clone();
+    boot.tasks.spawn(Kind::Helper, async move {
+        let router = routers.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let (Some(router), Some(floors)) = (router, floors.get()) else { return };
+        let (groups, log) = (floors.groups.clone(), floors.log.clone());
+        let parts = Parts { router, groups, log, metrics, clock, net, faults, processes, tasks };
+        slot.get_or_init(|| Console::start(parts));
+    });
+    server
+}
