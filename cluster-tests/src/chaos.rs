@@ -15,10 +15,12 @@
 //! | inflicts faults, and sees whether they hit | `chaos/inflict.rs` |
 //! | when each fault began and ended | `chaos/fault_log.rs` |
 //! | changes the number of shards | `chaos/reshards.rs` |
+//! | leaders, faults and the end, for the page | `chaos/notes.rs` |
 //! | the report | `chaos/report.rs` |
 
 mod fault_log;
 mod inflict;
+mod notes;
 mod report;
 mod reshards;
 mod schedule;
@@ -29,6 +31,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tristream_node::clock::{Clock, SystemClock};
 
@@ -96,10 +99,13 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     };
     let started = timeout_at(until, Run::start(cluster, &load)).await;
     let mut run = started.context("the time was over before any fault")??;
+    let mut watch = JoinSet::new();
+    watch.spawn(notes::watch(run.cluster.peers(), run.stream, run.history.clone()));
     let log = FaultLog::new(&run.history);
     let mut storm = Storm { faults: BTreeMap::new(), lasted: Duration::ZERO, log };
     let finished = run.finish(progress, async |run| storm.rage(run, settings, progress).await);
     let cut_short = timeout_at(until, finished).await.is_err();
+    watch.shutdown().await;
     if cut_short {
         let limit = settings.limit().as_secs();
         run.failures.push(format!("the run was not over after {limit} s"));
@@ -215,16 +221,22 @@ fn keep(
     let path = match &settings.history {
         Some(path) => path.clone(),
         None if report.is_clean() => return Ok(None),
-        None => std::env::temp_dir().join(format!("tristream-chaos-{}.jsonl", report.seed)),
+        None => temporary_history(report.seed),
     };
     let file = std::fs::File::create(&path).with_context(|| path.display().to_string())?;
     let mut file = std::io::BufWriter::new(file);
     with(history, |history| {
+        notes::of_the_end(report).for_each(|note| history.note(note));
         let begun_ms = SystemClock.now().0 - u64::try_from(history.age().as_millis())?;
         recording::write_with_faults(history, log.notes(), stream, begun_ms, &mut file)
     })?;
     std::io::Write::flush(&mut file)?;
     Ok(Some(path))
+}
+
+/// Where the history of a run goes if nobody names a file.
+pub fn temporary_history(seed: u64) -> PathBuf {
+    std::env::temp_dir().join(format!("tristream-chaos-{seed}.jsonl"))
 }
 
 /// What `verify` says of the history that was kept; nothing of a clean run.

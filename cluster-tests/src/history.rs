@@ -11,6 +11,7 @@
 mod copies;
 mod hopes;
 mod kept;
+mod notes;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -23,6 +24,7 @@ use tristream_client::domain::{HashKey, HashKeyRange, Shard};
 
 pub use copies::Copy;
 pub use hopes::Hope;
+pub use notes::{Aside, CLIENTS, LAB};
 
 /// A history that several clients write to. Its lock is never held across an await.
 pub type Shared = Arc<Mutex<History>>;
@@ -204,6 +206,8 @@ struct Noted {
     event: Event,
     /// Where records expire: the latest that it can have been, in ms.
     latest: Option<u64>,
+    /// Why the attempt failed.
+    why: Option<Box<str>>,
 }
 
 /// What is known of a history that was put together from recordings.
@@ -229,6 +233,7 @@ pub struct History {
     begun: Vec<(Begun, u64)>,
     copies: copies::Copies,
     hopes: Vec<Hope>,
+    notes: notes::Notes,
     recorded: Option<Recorded>,
     /// Only where records expire and the time is known.
     kept: Option<kept::Kept>,
@@ -252,6 +257,7 @@ impl History {
             begun: Vec::new(),
             copies: copies::Copies::default(),
             hopes: Vec::new(),
+            notes: notes::Notes::default(),
             recorded: None,
             kept: None,
         }
@@ -309,7 +315,7 @@ impl History {
     /// A source saw something, so long after some beginning.
     pub fn push_from(&mut self, source: Source, at: Duration, event: Event) {
         let latest = self.kept.as_mut().map(|kept| kept.note(&event));
-        self.events.push(Noted { at, source, event, latest });
+        self.events.push(Noted { at, source, event, latest, why: None });
     }
 
     /// A reader begins: what was acked before this is there to be read. Of recordings only.

@@ -43,6 +43,7 @@
 //! | readers of all generations of a stream's shards | `generations.rs` |
 //! | events in their order | `history.rs` |
 //! | recordings of users' own runs | `recording.rs` |
+//! | the page that proves a run | `proof.rs` |
 //! | connections that break when the answer to a put arrives | `response_cutter.rs` |
 //!
 //! | tools | file |
@@ -79,6 +80,7 @@ pub mod ports;
 pub mod processes;
 pub mod producers;
 pub mod promises;
+pub mod proof;
 pub mod raw_http;
 pub mod recording;
 pub mod response_cutter;

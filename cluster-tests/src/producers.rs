@@ -159,7 +159,7 @@ impl Producer {
     /// Puts these with one call, and gives those that failed.
     async fn put(&mut self, records: Vec<(RecordId, Put)>) -> anyhow::Result<Vec<(RecordId, Put)>> {
         let (ids, puts): (Vec<RecordId>, Vec<Put>) = records.into_iter().unzip();
-        with(&self.history, |history| ids.iter().for_each(|id| history.push(Event::Sent(*id))));
+        with(&self.history, |history| ids.iter().for_each(|id| history.push_sent(&self.name, *id)));
         let begun = Instant::now();
         let outcomes = self.client.put(&self.stream, &puts).await?;
         anyhow::ensure!(outcomes.len() == ids.len(), "{} outcomes", outcomes.len());
@@ -202,7 +202,8 @@ impl Producer {
                         }
                     }
                 };
-                history.push(event);
+                history
+                    .push_outcome(event, outcome.as_ref().err().map(|failure| failure.why.clone()));
             }
         });
         first

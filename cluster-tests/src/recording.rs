@@ -6,7 +6,8 @@
 //!
 //! | part | file |
 //! |---|---|
-//! | reads and writes lines | `recording.rs` |
+//! | reads lines | `recording.rs` |
+//! | writes a history as lines | `recording/writing.rs` |
 //! | makes one history, and tells records of equal data apart | `recording/assembly.rs` |
 //! | judges the promises, and names the lines that each breach is about | `recording/judgement.rs` |
 //! | tells a breach of a history that was not recorded in the same words | `recording/story.rs` |
@@ -16,19 +17,18 @@ mod judgement;
 mod story;
 #[cfg(test)]
 mod tests;
+mod writing;
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use tristream_client::recording::{Data, Event, FORMAT, Line, Shard};
-
-use crate::history::{self, History};
+use tristream_client::recording::{Data, Event, FORMAT, Line, Note, Run};
 
 pub use judgement::{Case, Judgement, Ruling, Settings, Story, judge};
 pub use story::story;
+pub use writing::{FaultNote, append, write, write_with_faults};
 
 /// Lines of several files.
 #[derive(Debug)]
@@ -63,6 +63,19 @@ impl Recording {
         }
         let stream = check(&files, paths)?;
         Ok(Recording { paths: paths.to_vec(), lines: merge(files), torn, stream })
+    }
+
+    /// All lines, in their order.
+    pub fn lines(&self) -> impl Iterator<Item = &Line> {
+        self.lines.iter().map(|place| &place.line)
+    }
+
+    /// The programs that recorded, as far as they say so.
+    pub fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.lines().filter_map(|line| match &line.event {
+            Event::Note(Note::Run(run)) => Some(run),
+            _ => None,
+        })
     }
 
     /// `file:line` of a place.
@@ -183,110 +196,7 @@ impl fmt::Display for Place {
             Event::ObservedAll { shard } => write!(f, "has read all of {shard}"),
             Event::Shards { shards } => write!(f, "is told of {} shards", shards.len()),
             Event::Fault { what } => write!(f, "fault: {what}"),
-        }
-    }
-}
-
-/// The begin or end of a fault, beside a history.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FaultNote {
-    /// How many events of the history had happened.
-    pub after: usize,
-    /// When, since the history began.
-    pub at: Duration,
-    /// In words.
-    pub what: String,
-}
-
-/// The names of the sender and of the source of faults in a recording that is written from a history.
-const CLIENTS: &str = "clients";
-const FAULT_SOURCE: &str = "chaos";
-
-/// Writes a history as a recording by one recorder per reader and one for all that was sent. `begun_ms` is when the
-/// history began.
-pub fn write(
-    history: &History,
-    stream: &str,
-    begun_ms: u64,
-    out: &mut impl std::io::Write,
-) -> anyhow::Result<()> {
-    write_with_faults(history, &[], stream, begun_ms, out)
-}
-
-/// The same, with the faults, by rising place.
-pub fn write_with_faults(
-    history: &History,
-    fault_notes: &[FaultNote],
-    stream: &str,
-    begun_ms: u64,
-    out: &mut impl std::io::Write,
-) -> anyhow::Result<()> {
-    let mut known: HashSet<&str> = HashSet::new();
-    let mut tell = |at: Duration, by, event| -> anyhow::Result<()> {
-        let at_ms = begun_ms + u64::try_from(at.as_millis())?;
-        let mut line = |event| -> anyhow::Result<()> {
-            serde_json::to_writer(&mut *out, &Line { at_ms, by: str::to_owned(by), event })?;
-            out.write_all(b"\n")?;
-            Ok(())
-        };
-        if known.insert(by) {
-            line(Event::Begin { format: FORMAT, stream: stream.to_owned() })?;
-            if ![CLIENTS, FAULT_SOURCE].contains(&by) {
-                line(Event::Reading { from_oldest: true })?;
-            }
-        }
-        line(event)
-    };
-    let fault = |fault_note: &FaultNote| Event::Fault { what: fault_note.what.clone() };
-    let mut fault_notes = fault_notes.iter().peekable();
-    for (place, (at, event)) in history.timed().enumerate() {
-        while let Some(fault_note) = fault_notes.next_if(|fault_note| fault_note.after <= place) {
-            tell(fault_note.at, FAULT_SOURCE, fault(fault_note))?;
-        }
-        let by = match event {
-            history::Event::Read(reader, _) | history::Event::ReadAll(reader, _) => *reader,
-            _ => CLIENTS,
-        };
-        tell(at, by, written(history, event))?;
-    }
-    fault_notes.try_for_each(|fault_note| tell(fault_note.at, FAULT_SOURCE, fault(fault_note)))
-}
-
-fn written(history: &History, event: &history::Event) -> Event {
-    let number = |id: &history::RecordId| id.0 as u64;
-    match event {
-        history::Event::Sent(id) => {
-            let intent = history.intent(*id);
-            Event::Invoke {
-                record: number(id),
-                key: intent.key.clone(),
-                hash_key: intent.hash.map(|hash| hash.to_string()),
-                data: Data::from(&intent.data[..]),
-            }
-        }
-        history::Event::SentAgain(id) => Event::Again { record: number(id) },
-        history::Event::Acked(id, position) => Event::Ok {
-            record: number(id),
-            shard: position.shard.clone(),
-            sequence_number: position.number.to_string(),
-        },
-        history::Event::Refused(id) => Event::Refused { record: number(id), why: String::new() },
-        history::Event::Unknown(id) => Event::Unknown { record: number(id), why: String::new() },
-        history::Event::Read(_, stored) => Event::Observed {
-            shard: stored.position.shard.clone(),
-            sequence_number: stored.position.number.to_string(),
-            key: stored.key.clone(),
-            data: Data::from(&stored.data[..]),
-        },
-        history::Event::ReadAll(_, shard) => Event::ObservedAll { shard: shard.clone() },
-        history::Event::Map(map) => {
-            let shard = |seen: &history::ShardSeen| Shard {
-                shard: seen.shard.clone(),
-                range: [seen.range.first, seen.range.last].map(|key| key.to_string()),
-                parents: seen.parents.clone(),
-                open: seen.open,
-            };
-            Event::Shards { shards: map.iter().map(shard).collect() }
+            Event::Note(note) => write!(f, "notes {note:?}"),
         }
     }
 }

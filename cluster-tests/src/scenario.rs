@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde::Serialize;
+use tristream_client::recording::Note;
 
 use crate::clients::Kind;
 use crate::generations::Live;
@@ -116,18 +117,23 @@ impl Run {
         progress: &dyn Fn(&str),
         faults: impl AsyncFnOnce(&mut Run) -> anyhow::Result<T>,
     ) -> Option<T> {
+        self.enter("faults");
         let ended = faults(self).await;
         let ended = self.note(ended);
         progress("the faults are over: now it must heal");
+        self.enter("calm");
         self.not_healed = self.recover().await.err().map(|error| brief(&error));
         let stopped = self.producers.stop().await;
         self.note(stopped);
         let stopped = self.live.stop().await;
         self.note(stopped);
+        with(&self.history, |history| history.reader_ends(generations::LIVE));
+        self.enter("reading back");
         for (address, reader) in self.addresses.iter().zip(ZONES) {
             progress(&format!("reading everything back from {reader}"));
             // What cannot be read does not count as read, and the promises say so.
             let read = generations::read_all(address, self.stream, reader, &self.history).await;
+            with(&self.history, |history| history.reader_ends(reader));
             let unread = read.err().map(|error| brief(&error));
             self.not_healed = self.not_healed.take().or(unread);
         }
@@ -135,6 +141,7 @@ impl Run {
             let finished = subscribers.finish(&self.history).await;
             self.pushed = self.note(finished).unwrap_or_default();
         }
+        self.enter("stop");
         let stopped = self.cluster.stop().await;
         self.note(stopped);
         ended
@@ -153,6 +160,10 @@ impl Run {
             self.failures.iter().chain(&self.not_healed).map(String::as_str).collect();
         ensure!(wrong.is_empty(), "{}\n{}", wrong.join("\n"), self.cluster.last_words());
         Ok(())
+    }
+
+    fn enter(&self, phase: &str) {
+        with(&self.history, |history| history.note(Note::Phase { name: phase.to_owned() }));
     }
 
     fn note<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {

@@ -9,6 +9,7 @@ mod boot;
 mod console;
 mod readiness;
 mod tls_port;
+mod window;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -27,6 +28,8 @@ use crate::net::{Admission, Door, Listener, Net, Port};
 use crate::rpc;
 use crate::tasks::{Kind, Tasks};
 use crate::world::World;
+
+pub use window::Window;
 
 /// A running node.
 pub struct Node {

@@ -6,12 +6,18 @@
 //! the outcome after it knows it, so what a recording shows as earlier was earlier. Must not judge,
 //! nor compare clocks of different files.
 
+mod changes;
+mod note;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-/// The format that [`Event::Begin`] names.
-pub const FORMAT: u32 = 1;
+pub use changes::{Changes, Sight};
+pub use note::{Breach, FaultKind, Finding, Loss, Note, RecordName, Run, Shortest};
+
+/// The format that [`Event::Begin`] names. Format 1 has no [`Event::Note`].
+pub const FORMAT: u32 = 2;
 
 /// A line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,6 +118,8 @@ pub enum Event {
         /// In words.
         what: String,
     },
+    /// Something happened around the clients.
+    Note(Note),
 }
 
 /// Data of a record: text if it is UTF-8, else base64.
@@ -194,7 +202,7 @@ mod tests {
         };
         for (event, text) in [
             (
-                Event::Begin { format: FORMAT, stream: "orders".to_owned() },
+                Event::Begin { format: 1, stream: "orders".to_owned() },
                 r#""event":"begin","format":1,"stream":"orders""#,
             ),
             (invoke(b"a"), r#""event":"invoke","record":1,"key":"k","data":"a""#),

@@ -2,6 +2,7 @@
 //!
 //! Invariant: each entry has its place in the order of the history's events.
 
+use super::notes;
 use super::schedule::Fault;
 use crate::history::{Shared, with};
 use crate::recording::FaultNote;
@@ -20,10 +21,12 @@ impl FaultLog {
 
     pub(super) fn begins(&mut self, fault: &Fault) {
         self.note(format!("begins: {fault}"));
+        with(&self.history, |history| history.note(notes::fault_begins(fault)));
     }
 
     pub(super) fn over(&mut self, fault: &Fault) {
         self.note(format!("over: {fault}"));
+        with(&self.history, |history| history.note(notes::fault_ends(fault)));
     }
 
     fn note(&mut self, what: String) {

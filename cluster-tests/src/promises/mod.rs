@@ -16,9 +16,11 @@ pub mod order_within_shard;
 pub mod ranges_tile;
 pub mod tips_are_fresh;
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
+use tristream_client::recording::{Breach, Finding, RecordName};
 
 use crate::history::{History, Position, RecordId};
 
@@ -40,6 +42,8 @@ pub struct Verdict {
     pub told: Vec<String>,
     /// What each of these is about.
     pub about: Vec<About>,
+    /// The records that any breach is about.
+    pub records: BTreeSet<RecordId>,
     /// Facts that could not be judged because the recording lacks something.
     pub unjudged: u64,
 }
@@ -77,7 +81,15 @@ impl About {
 impl Verdict {
     fn new(promise: &'static str) -> Verdict {
         let (told, about) = (Vec::new(), Vec::new());
-        Verdict { promise, checked: 0, broken: 0, told, about, unjudged: 0 }
+        Verdict {
+            promise,
+            checked: 0,
+            broken: 0,
+            told,
+            about,
+            records: BTreeSet::new(),
+            unjudged: 0,
+        }
     }
 
     fn check(&mut self, holds: bool, tell: impl FnOnce() -> String) {
@@ -88,12 +100,33 @@ impl Verdict {
         self.checked += 1;
         if !holds {
             self.broken += 1;
+            let (about, words) = tell();
+            self.records.extend(&about.records);
             if self.told.len() < TOLD_MAX {
-                let (about, words) = tell();
                 self.told.push(words);
                 self.about.push(about);
             }
         }
+    }
+
+    /// The verdict in the terms of a recording, which calls each record by `name`.
+    pub fn finding(&self, name: impl Fn(RecordId) -> RecordName) -> Finding {
+        // One that names a record or a place can be told as a story.
+        let first =
+            self.told.iter().zip(&self.about).min_by_key(|(_, about)| **about == About::default());
+        let breach = first.map(|(what, about)| Breach {
+            what: what.clone(),
+            records: about.records.iter().copied().map(&name).collect(),
+            places: about
+                .places
+                .iter()
+                .map(|at| (at.shard.clone(), at.number.to_string()))
+                .collect(),
+            reader: about.reader.map(str::to_owned),
+        });
+        let (promise, records) =
+            (self.promise.to_owned(), self.records.iter().copied().map(name).collect());
+        Finding { promise, checked: self.checked, broken: self.broken, records, breach }
     }
 
     /// Whether nothing breaks the promise and something could have.

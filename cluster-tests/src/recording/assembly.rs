@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
-use tristream_client::recording::{Data, Event, Shard};
+use tristream_client::recording::{Data, Event, RecordName, Shard};
 
 use super::{Place, Recording, Settings};
 use crate::history::{
@@ -149,7 +149,8 @@ impl<'a> Survey<'a> {
             | Event::Reading { .. }
             | Event::ObservedAll { .. }
             | Event::Shards { .. }
-            | Event::Fault { .. } => {}
+            | Event::Fault { .. }
+            | Event::Note(_) => {}
         }
         Ok(())
     }
@@ -216,7 +217,7 @@ impl Assembly {
         let known = self.readers.get(by).copied();
         let reader = || known.with_context(|| format!("{by} reads without a line `reading`"));
         let event = match &place.line.event {
-            Event::Begin { .. } | Event::Fault { .. } => return Ok(()),
+            Event::Begin { .. } | Event::Fault { .. } | Event::Note(_) => return Ok(()),
             Event::Reading { from_oldest } => {
                 ensure!(known.is_none(), "{by} begins to read twice");
                 // A history needs names that live as long as the program. A recording has few of them.
@@ -288,6 +289,17 @@ impl Assembly {
             self.by_record.entry(*id).or_default().push(number);
         }
         event
+    }
+
+    /// What the recording calls a record.
+    pub(super) fn name(&self, recording: &Recording, id: RecordId) -> RecordName {
+        let lines = self.by_record.get(&id).into_iter().flatten();
+        let name =
+            lines.map(|number| &recording.lines[*number].line).find_map(|line| match line.event {
+                Event::Invoke { record, .. } => Some(RecordName { by: line.by.clone(), record }),
+                _ => None,
+            });
+        name.expect("a record gets its id from a line `invoke`")
     }
 
     /// The lines, by their place in the recording's order, that a breach is about.

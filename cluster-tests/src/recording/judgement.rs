@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::assembly::{Assembly, assemble};
 use super::{Place, Recording};
 use crate::promises::{self, Verdict};
-use tristream_client::recording::Event;
+use tristream_client::recording::{Event, Finding};
 
 /// Most lines of a story; further ones are only counted.
 pub(super) const LINES_MAX: usize = 16;
@@ -91,6 +91,9 @@ pub struct Judgement {
     pub torn_lines: usize,
     /// The promises.
     pub promises: Vec<Case>,
+    /// What the breaches of each are about, in the same order.
+    #[serde(skip)]
+    pub findings: Vec<Finding>,
 }
 
 impl Judgement {
@@ -102,20 +105,28 @@ impl Judgement {
 
 /// Judges recordings together. An error says that they are none, or do not belong together.
 pub fn judge(paths: &[PathBuf], settings: &Settings) -> anyhow::Result<Judgement> {
-    let recording = Recording::read(paths)?;
-    let assembly = assemble(&recording, settings)?;
-    let history = &assembly.history;
-    let verdicts = promises::judge(history);
-    let case = |verdict| rule(verdict, &recording, &assembly, settings);
-    Ok(Judgement {
-        stream: recording.stream.clone(),
-        sent: history.intents().len(),
-        acked: history.acked(),
-        unknown: history.unknown(),
-        foreign: assembly.foreign,
-        torn_lines: recording.torn,
-        promises: verdicts.into_iter().map(case).collect(),
-    })
+    Recording::read(paths)?.judge(settings)
+}
+
+impl Recording {
+    /// Judges it. An error says that its lines contradict each other.
+    pub fn judge(&self, settings: &Settings) -> anyhow::Result<Judgement> {
+        let assembly = assemble(self, settings)?;
+        let history = &assembly.history;
+        let verdicts = promises::judge(history);
+        let case = |verdict| rule(verdict, self, &assembly, settings);
+        let finding = |verdict: &Verdict| verdict.finding(|id| assembly.name(self, id));
+        Ok(Judgement {
+            stream: self.stream.clone(),
+            sent: history.intents().len(),
+            acked: history.acked(),
+            unknown: history.unknown(),
+            foreign: assembly.foreign,
+            torn_lines: self.torn,
+            findings: verdicts.iter().map(finding).collect(),
+            promises: verdicts.into_iter().map(case).collect(),
+        })
+    }
 }
 
 fn rule(verdict: Verdict, recording: &Recording, assembly: &Assembly, settings: &Settings) -> Case {

@@ -8,8 +8,9 @@ use std::time::Duration;
 use tristream_client::recording::Line;
 
 use super::judgement::{FAULTS_AFTER, FAULTS_BEFORE, LINES_MAX};
-use super::{CLIENTS, FaultNote, Place, written};
-use crate::history::{Event, History, RecordId};
+use super::writing::written;
+use super::{FaultNote, Place};
+use crate::history::{CLIENTS, Event, History, RecordId};
 use crate::promises::About;
 
 /// The lines about `about`, each with its seconds since the history began; `fault_notes` by rising place. Empty where a breach
@@ -25,8 +26,9 @@ pub fn story(history: &History, fault_notes: &[FaultNote], about: &About) -> Vec
     let Some(&(moment, ..)) = put.or(all.first()) else { return Vec::new() };
     // A fault after so many events comes before the event with this number.
     let told = all.iter().take(LINES_MAX);
-    let mut lines: Vec<((usize, bool), String)> =
-        told.map(|(place, at, event)| ((*place, true), line(history, *at, event))).collect();
+    let mut lines: Vec<((usize, bool), String)> = told
+        .map(|(place, at, event)| ((*place, true), line(history, *place, *at, event)))
+        .collect();
     let beside = about.records.iter().flat_map(|id| kept(history, *id));
     let beside = beside.chain(around(fault_notes, moment).iter().map(done));
     lines.extend(beside.map(|(after, line)| ((after, false), line)));
@@ -76,12 +78,12 @@ fn is_about(history: &History, event: &Event, about: &About) -> bool {
     }
 }
 
-fn line(history: &History, at: Duration, event: &Event) -> String {
+fn line(history: &History, place: usize, at: Duration, event: &Event) -> String {
     let by = match event {
         Event::Read(reader, _) | Event::ReadAll(reader, _) => *reader,
         _ => CLIENTS,
     };
-    let (at_ms, by, event) = (0, by.to_owned(), written(history, event));
+    let (at_ms, by, event) = (0, by.to_owned(), written(history, place, event));
     let place = Place { file: 0, number: 0, line: Line { at_ms, by, event } };
     format!("{:>8.3}  {place}", at.as_secs_f64())
 }

@@ -1,8 +1,11 @@
 //! Hand-made recordings: a correct one, one breach per promise, and what cannot be judged.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::*;
+use crate::history::History;
 
 /// Files of lines in few words; times rise by 10 ms from line to line, over all files.
 struct Files {
@@ -365,14 +368,14 @@ fn what_a_recording_does_not_show_is_said_not_to_apply() {
 #[test]
 fn what_is_no_recording_is_misuse_and_named_by_its_line() {
     let other = json!({"by": "p", "event": "begin", "format": 1, "stream": "bills"});
-    let newer = json!({"by": "p", "event": "begin", "format": 2, "stream": "orders"});
+    let newer = json!({"by": "p", "event": "begin", "format": 3, "stream": "orders"});
     let whole = json!({"by": "t", "event": "reading", "from_oldest": false});
     for (lines, complaint) in [
         (vec![], "nothing is recorded"),
         (vec![invoke(1, "k", "a")], "h:1: p never began"),
         (vec![begin("p"), begin("p")], "h:2: p begins again"),
         (vec![begin("q"), other], "several streams"),
-        (vec![newer], "format 2"),
+        (vec![newer], "format 3"),
         (vec![begin("p"), ok(1, 1)], "h:2"),
         (vec![begin("p"), invoke(1, "k", "a"), invoke(1, "k", "b")], "h:3"),
         (vec![begin("t"), saw("t", 1, "k", "a")], "h:2"),

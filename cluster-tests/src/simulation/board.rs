@@ -12,6 +12,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 use tristream_client::domain::{HashKey, StreamName};
+use tristream_client::recording::Note;
 
 use super::blocks::Copy;
 use crate::history::{
@@ -33,12 +34,13 @@ pub(super) fn explicit_hash(key: &str) -> Option<HashKey> {
     key.ends_with(EXPLICIT).then(|| HashKey::of(&format!("elsewhere-{key}")))
 }
 
-/// How an attempt ended.
+/// How an attempt ended, and why if it failed.
+#[derive(Clone)]
 pub(super) enum Outcome {
     Acked(Position),
     /// Nothing was stored.
-    Refused,
-    Unknown,
+    Refused(String),
+    Unknown(String),
 }
 
 /// The phase of a run.
@@ -166,7 +168,7 @@ impl Board {
         state.probes += 1;
         let data = Bytes::from(format!("probe-{}", state.probes));
         let id = state.history.intend(Some(key.to_owned()), data.clone());
-        state.history.push(Event::Sent(id));
+        state.history.push_sent("probe", id);
         (id, data)
     }
 
@@ -218,7 +220,7 @@ impl Board {
             let data = Bytes::from(format!("{producer}-{made} {padding}"));
             let hash = explicit_hash(&key);
             let id = state.history.intend_at(Some(key.clone()), hash, data.clone());
-            state.history.push(Event::Sent(id));
+            state.history.push_sent(producer, id);
             (id, key, data)
         };
         (0..count).map(record).collect()
@@ -240,17 +242,26 @@ impl Board {
 
     /// Notes how an attempt ended.
     pub(super) fn note(&self, id: RecordId, outcome: Outcome) {
-        let (event, what) = match outcome {
-            Outcome::Acked(position) => (Event::Acked(id, position), "acked_records"),
-            Outcome::Refused => (Event::Refused(id), "refused_records"),
-            Outcome::Unknown => (Event::Unknown(id), "unknown_records"),
+        let (event, why, what) = match outcome {
+            Outcome::Acked(position) => (Event::Acked(id, position), None, "acked_records"),
+            Outcome::Refused(why) => (Event::Refused(id), Some(why), "refused_records"),
+            Outcome::Unknown(why) => (Event::Unknown(id), Some(why), "unknown_records"),
         };
-        self.push(event);
+        self.state.lock().history.push_outcome(event, why);
         self.count(what, 1);
     }
 
     pub(super) fn with_history<T>(&self, look: impl FnOnce(&History) -> T) -> T {
         look(&self.state.lock().history)
+    }
+
+    pub(super) fn change_history<T>(&self, change: impl FnOnce(&mut History) -> T) -> T {
+        change(&mut self.state.lock().history)
+    }
+
+    /// Notes what happens around the clients, for the recording.
+    pub(super) fn aside(&self, note: Note) {
+        self.state.lock().history.note(note);
     }
 
     pub(super) fn counts(&self) -> BTreeMap<String, u64> {

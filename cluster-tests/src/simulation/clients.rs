@@ -87,8 +87,8 @@ pub(super) async fn producer(number: u64, seed: u64, board: Arc<Board>) -> turmo
         let outcomes = client.put_batch(&board.stream, records).await;
         let outcomes = outcomes.into_iter().map(|outcome| match outcome {
             Ok(number) => position(number).map(Outcome::Acked),
-            Err(error) if error.effect() == Effect::None => Ok(Outcome::Refused),
-            Err(_) => Ok(Outcome::Unknown),
+            Err(error) if error.effect() == Effect::None => Ok(Outcome::Refused(error.to_string())),
+            Err(error) => Ok(Outcome::Unknown(error.to_string())),
         });
         board.note_put(batch, outcomes.collect::<Result<Vec<_>, _>>()?);
         sleep(Duration::from_millis(random.random_range(0..PUT_PAUSE_MAX_MS))).await;

@@ -18,6 +18,7 @@ use turmoil::Sim;
 use super::blocks::Copy;
 use super::fault::Fault;
 use super::inject::{SOON_MS, STOP_MAX_MS};
+use super::onlooker::Onlooker;
 use super::place::{AZS, Ended, Place, RESERVE_BYTES};
 use super::watched::WatchedDisk;
 
@@ -92,6 +93,8 @@ pub(super) struct Cluster {
     coverage: BTreeMap<String, u64>,
     /// Violations by the nodes.
     pub(super) violations: Vec<String>,
+    /// Only of a run that is recorded.
+    pub(super) onlooker: Option<Onlooker>,
 }
 
 impl Cluster {
@@ -135,6 +138,7 @@ impl Cluster {
             armed: Vec::new(),
             coverage: BTreeMap::new(),
             violations: Vec::new(),
+            onlooker: None,
         };
         (0..3).for_each(|node| cluster.add_node(node, seed, log.clone(), retention_seconds));
         cluster

@@ -28,8 +28,8 @@ fn all_at(nodes: &[usize], back_after: u64) -> Vec<(usize, u64)> {
 }
 
 impl Cluster {
-    /// Lets `fault` happen now.
-    pub(super) fn inflict(&mut self, fault: &Fault) {
+    /// Lets `fault` happen now. Gives whether it has hit already.
+    pub(super) fn inflict(&mut self, fault: &Fault) -> bool {
         tracing::info!(?fault, "fault");
         let hit = match fault.clone() {
             Fault::PowerLoss { nodes, back_after } => self.power_loss(&all_at(&nodes, back_after)),
@@ -75,6 +75,7 @@ impl Cluster {
         if hit {
             self.count(&format!("fault_{}", fault.kind()), 1);
         }
+        hit
     }
 
     fn inflict_on_disk(&mut self, fault: &Fault) -> bool {
@@ -150,6 +151,7 @@ impl Cluster {
             let disk = self.places[node].watched();
             disk.power_loss(self.random.random());
             tracing::info!(node, damage = ?disk.disk.damage(), "power lost");
+            self.places[node].state.lock().lost_power = true;
             self.end(node, back_after);
         }
         hit

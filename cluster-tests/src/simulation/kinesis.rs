@@ -135,8 +135,11 @@ async fn put(
             let mut outcomes = outcomes(answer, batch.len(), records)?;
             // An earlier attempt may have stored the records, even if this one did not.
             if attempt > 1 {
-                let refused = |outcome: &&mut Outcome| matches!(outcome, Outcome::Refused);
-                outcomes.iter_mut().filter(refused).for_each(|o| *o = Outcome::Unknown);
+                for outcome in &mut outcomes {
+                    if let Outcome::Refused(why) = outcome {
+                        *outcome = Outcome::Unknown(std::mem::take(why));
+                    }
+                }
             }
             return Ok(outcomes);
         }
@@ -152,12 +155,13 @@ fn outcomes(
     count: usize,
     entries: impl Fn(&Value) -> Vec<Value>,
 ) -> anyhow::Result<Vec<Outcome>> {
-    let all = |outcome: fn() -> Outcome| (0..count).map(|_| outcome()).collect();
+    let all = |outcome: Outcome| vec![outcome; count];
     let answer = match answer {
         Ok(answer) => answer,
-        Err(Silence::NotConnected) => return Ok(all(|| Outcome::Refused)),
-        Err(Silence::Broken) => return Ok(all(|| Outcome::Unknown)),
+        Err(Silence::NotConnected) => return Ok(all(Outcome::Refused("no connection".into()))),
+        Err(Silence::Broken) => return Ok(all(Outcome::Unknown("no answer".into()))),
     };
+    let why = || format!("HTTP {}: {}", answer.status, String::from_utf8_lossy(&answer.body));
     match answer.status {
         200 => {}
         400 if names(&answer, NOT_ORDERED) => {
@@ -166,8 +170,8 @@ fn outcomes(
                 String::from_utf8_lossy(&answer.body)
             )
         }
-        500 => return Ok(all(|| Outcome::Unknown)),
-        400 | 503 => return Ok(all(|| Outcome::Refused)),
+        500 => return Ok(all(Outcome::Unknown(why()))),
+        400 | 503 => return Ok(all(Outcome::Refused(why()))),
         status => bail!("{status} is no status of a put"),
     }
     let entries = entries(&answer.json()?);
@@ -180,8 +184,8 @@ fn outcomes(
 fn outcome(entry: &Value) -> anyhow::Result<Outcome> {
     match entry["ErrorCode"].as_str() {
         None => Ok(Outcome::Acked(position(entry["ShardId"].as_str(), entry)?)),
-        Some("ProvisionedThroughputExceededException") => Ok(Outcome::Refused),
-        Some(_) => Ok(Outcome::Unknown),
+        Some(code @ "ProvisionedThroughputExceededException") => Ok(Outcome::Refused(code.into())),
+        Some(code) => Ok(Outcome::Unknown(code.into())),
     }
 }
 

@@ -29,6 +29,7 @@
 //! | splits and merges shards | `resharder.rs` |
 //! | watches each node's list of shards | `surveyor.rs` |
 //! | changes retention, sizes, tags and consumers | `tuner.rs` |
+//! | notes leaders and faults for a recording | `onlooker.rs` |
 //! | the log of a run, as a hash | `trace.rs` |
 
 mod blocks;
@@ -40,6 +41,7 @@ mod fault;
 mod inject;
 mod iterator_client;
 mod kinesis;
+mod onlooker;
 mod operator;
 mod place;
 mod plant;

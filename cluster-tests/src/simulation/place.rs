@@ -13,6 +13,7 @@ use tristream_node::disk::{Damage, Disk, SimulatedDisk};
 use tristream_node::failpoint::NoFailpoints;
 use tristream_node::metadata::cluster_version;
 use tristream_node::metrics::Metrics;
+use tristream_node::node::Window;
 use tristream_node::{Node, World};
 
 use super::watched::WatchedDisk;
@@ -80,6 +81,10 @@ struct Disks {
 pub(super) struct State {
     pub(super) lives: u64,
     pub(super) running: bool,
+    /// Shows what the process knows.
+    pub(super) window: Window,
+    /// The process ended with the power.
+    pub(super) lost_power: bool,
     pub(super) ended: Option<Ended>,
     /// Kinds of faults that explain why the node stops itself or does not start. Those of syncs end with the process.
     pub(super) excuses: BTreeSet<&'static str>,
@@ -192,6 +197,7 @@ impl Place {
             Err(error) => return Ended::NotStarted(format!("{error:#}")),
         };
         self.metrics.lock().push(node.metrics());
+        self.state.lock().window = node.window();
         let failure = tokio::select! {
             biased;
             reason = node.failure() => Some(reason),

@@ -244,7 +244,11 @@ async fn put_in(random: &mut SmallRng, board: &Board, key: &str) -> anyhow::Resu
                 board.note(id, Outcome::Acked(at));
                 return Ok(shard);
             }
-            _ => board.push(Event::Unknown(id)),
+            answer => {
+                let why = answer
+                    .map_or("no answer".to_owned(), |answer| format!("HTTP {}", answer.status));
+                board.change_history(|history| history.push_outcome(Event::Unknown(id), Some(why)));
+            }
         }
         sleep(PAUSE).await;
     }

@@ -2,6 +2,7 @@
 //!
 //! Must not know how a verdict is shown.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -14,18 +15,20 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tracing::Level;
+use tristream_client::recording::Note;
 
 use super::blocks::Copy;
 use super::board::{Board, Phase, STREAM};
 use super::clients;
 use super::cluster::{Client, Cluster};
 use super::fault::{Event, Fault, Storm, schedule};
+use super::onlooker::Onlooker;
 use super::place::AZS;
 use super::plant::Plant;
 use super::report::Report;
 use super::trace::Trace;
 use super::{fan_out, iterator_client, kinesis, operator, resharder, surveyor, tuner};
-use crate::history::{History, Hope, RecordId};
+use crate::history::{self, History, Hope, RecordId};
 use crate::promises::{self, About, Verdict};
 use crate::recording::{self, FaultNote};
 
@@ -112,6 +115,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     let tell = Arc::new(move |zone, copy: &_| heard.note_copy(zone, copy));
     let mut cluster = Cluster::new(seed, settings.retention_seconds, tell);
     cluster.begin_older(&settings.older);
+    cluster.onlooker = settings.history.as_ref().map(|_| Onlooker::default());
     cluster.add_clients(all_clients(seed, &board));
     let script = settings.script.clone();
     let script = script.unwrap_or_else(|| schedule(seed, settings.storm_ms, settings.storm));
@@ -125,7 +129,11 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if settings.plant.is_none() && trace.lost_memories() > 0 {
         violations.push("a node was said to have lost memory, and had not".to_owned());
     }
-    let broken = broken(&board);
+    let verdicts = board.with_history(verdicts);
+    if settings.history.is_some() {
+        board.change_history(|history| note_the_end(history, &verdicts, &violations));
+    }
+    let broken: Vec<Verdict> = verdicts.into_iter().filter(is_violation).collect();
     violations.extend(broken.iter().map(ToString::to_string));
     let stories = match broken[..] {
         [] => Vec::new(),
@@ -195,7 +203,8 @@ fn phases(
             if let Fault::ClockJumpEverywhere { .. } = event.fault {
                 board.clocks_are_set();
             }
-            cluster.inflict(&event.fault);
+            let hit = cluster.inflict(&event.fault);
+            cluster.look_at(&event.fault, hit, board);
         }
         step(cluster, board)?;
     }
@@ -248,26 +257,46 @@ fn step(cluster: &mut Cluster, board: &Board) -> Result<(), String> {
     if board.expires() {
         board.time_is(cluster.times());
     }
-    cluster.step().map_err(|error| format!("the simulation stopped: {error}"))
+    cluster.step().map_err(|error| format!("the simulation stopped: {error}"))?;
+    cluster.look(board);
+    Ok(())
 }
 
-/// The promises that were broken, or that the run does not show.
-fn broken(board: &Board) -> Vec<Verdict> {
-    let judge = |history: &History| {
-        // This promise comes first, since a cluster that does not recover cannot show the others. Why there was no calm
-        // is reported elsewhere.
-        let healed = promises::heals_when_calm::check(history);
-        let mut verdicts = Vec::from_iter((healed.broken > 0).then_some(healed));
-        verdicts.extend(promises::judge(history));
-        verdicts.push(promises::acks_are_durable::check(history));
-        verdicts.push(promises::tips_are_fresh::check(history));
-        // Faults may keep every iterator from working in one seed, so only a sweep must show some.
-        let begun = promises::iterators_begin_as_asked::check(history);
-        verdicts.extend((begun.broken > 0).then_some(begun));
-        verdicts.retain(|verdict| !verdict.holds());
-        verdicts
-    };
-    board.with_history(judge)
+/// What each promise says of the run.
+fn verdicts(history: &History) -> Vec<Verdict> {
+    // This promise comes first, since a cluster that does not recover cannot show the others.
+    let mut verdicts = vec![promises::heals_when_calm::check(history)];
+    verdicts.extend(promises::judge(history));
+    verdicts.push(promises::acks_are_durable::check(history));
+    verdicts.push(promises::tips_are_fresh::check(history));
+    verdicts.push(promises::iterators_begin_as_asked::check(history));
+    verdicts
+}
+
+/// Whether the promise was broken, or the run does not show it and should.
+fn is_violation(verdict: &Verdict) -> bool {
+    match verdict.promise {
+        // Why there was no calm is reported elsewhere. Faults may keep every iterator from working in one seed, so only
+        // a sweep must show some.
+        "heals_when_calm" | "iterators_begin_as_asked" => verdict.broken > 0,
+        _ => !verdict.holds(),
+    }
+}
+
+/// Notes for the recording that the readers end, and what the run has found.
+fn note_the_end(history: &mut History, verdicts: &[Verdict], failures: &[String]) {
+    let readers = history.events().filter_map(|event| match event {
+        history::Event::Read(reader, _) => Some(*reader),
+        _ => None,
+    });
+    readers.collect::<BTreeSet<_>>().into_iter().for_each(|reader| history.reader_ends(reader));
+    let first = verdicts.iter().filter_map(|verdict| verdict.about.first());
+    let told: BTreeSet<&RecordId> = first.flat_map(|about| &about.records).collect();
+    told.into_iter().for_each(|id| history.note_syncs_of(*id));
+    for verdict in verdicts {
+        history.note(Note::Judged(verdict.finding(|id| history.name(id))));
+    }
+    failures.iter().for_each(|what| history.note(Note::Failed { what: what.clone() }));
 }
 
 /// The stories of each promise's first breaches.

@@ -27,6 +27,9 @@ async fn no_promise_breaks_in_half_a_minute_of_chaos() -> anyhow::Result<()> {
     let faults = std::fs::read_to_string(&history)?.matches(r#""event":"fault""#).count();
     let inflicted: u64 = report.faults.values().map(|count| count.inflicted).sum();
     ensure!(faults as u64 == 2 * inflicted, "{faults} lines of {inflicted} faults");
+    let text = std::fs::read_to_string(&history)?;
+    let notes = |kind: &str| text.matches(&format!(r#""note":"{kind}""#)).count() as u64;
+    ensure!(notes("fault_begins") == inflicted && notes("leaders") > 1, "the page lacks lanes");
     // The form in which users record says the same.
     let settings = recording::Settings { all_puts: true, ..recording::Settings::default() };
     let judged = recording::judge(&[history], &settings)?;

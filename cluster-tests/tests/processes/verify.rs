@@ -89,6 +89,21 @@ fn programs_get_json() {
     }
 }
 
+#[test]
+fn a_page_replaces_only_a_page() {
+    let folder = tempfile::tempdir().unwrap();
+    let (honest, page) = (recording(folder.path(), true), folder.path().join("true.html"));
+    for _ in 0..2 {
+        assert_eq!(verify(&[&honest]).2.trim(), format!("page: {}", page.display()));
+    }
+    std::fs::write(&page, "mine").unwrap();
+    let (status, _, err) = verify(&[&honest]);
+    assert!(status == Some(0) && err.contains("no page was written"), "{err}");
+    assert_eq!(std::fs::read_to_string(&page).unwrap(), "mine");
+    let (status, _, err) = verify(&[&honest, "-o", &honest]);
+    assert!(status == Some(2) && err.contains("is the recording"), "{err}");
+}
+
 /// `verify` judges the recording of a seed as `simulate` judges the seed.
 #[test]
 fn a_simulated_run_is_judged_from_its_recording() {

@@ -36,7 +36,17 @@ fn a_seed_is_one_run_in_every_process() {
     let (first, second) = (run("1"), run("2"));
     assert!(first.log_lines > 50_000, "everything is in the hash: {}", first.log_lines);
     assert_eq!(first, run("1"));
-    assert_eq!(second, run("2"));
+    // Also if it is watched for a recording.
+    let folder = tempfile::tempdir().expect("a folder");
+    let history = folder.path().join("run.jsonl").display().to_string();
+    let watched = ["--seconds", "5", "--full", "--json", "--history", &history];
+    assert_eq!(second, report(&[&["simulate", "--from", "2"], &watched[..]].concat()));
+    let page = std::fs::read_to_string(folder.path().join("run.html")).expect("a page");
+    for shown in
+        ["<h1>Every tested promise held", "simulate --seed 2", "native-0", r#""reigns":[{"#]
+    {
+        assert!(page.contains(shown), "{shown}");
+    }
     assert_ne!(first.hash, second.hash);
 }
 

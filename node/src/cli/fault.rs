@@ -19,7 +19,7 @@ use super::endpoints::Endpoints;
 use super::{screen, when};
 use crate::faults::Direction;
 use admin::Admin;
-pub(super) use admin::{Node, active};
+pub(super) use admin::{Node, active, listed};
 use process::Folder;
 pub(super) use siblings::Siblings;
 

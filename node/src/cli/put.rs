@@ -97,7 +97,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 async fn put_one(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
     let data = args.data.clone().unwrap_or_default().into_bytes();
     let record = args.record(data).map_err(|reason| anyhow!(reason))?;
-    let mut recording = Recording::open_if(args.history.as_ref(), "put", &args.stream)?;
+    let mut recording =
+        Recording::open_if(args.history.as_ref(), "put", &args.stream, &args.endpoints).await?;
     if let Some(recording) = &mut recording {
         recording.shards(&*describe(client, args).await?)?;
         recording.invoke(1, &record)?;
@@ -133,7 +134,8 @@ async fn put_lines(client: &Client, args: &Args, path: &Path) -> anyhow::Result<
         let bytes = file.metadata().await.ok().filter(|m| m.is_file()).map(|m| m.len());
         (Box::new(file), bytes)
     };
-    let mut recording = Recording::open_if(args.history.as_ref(), "put", &args.stream)?;
+    let mut recording =
+        Recording::open_if(args.history.as_ref(), "put", &args.stream, &args.endpoints).await?;
     if let Some(recording) = &mut recording {
         recording.shards(&*describe(client, args).await?)?;
     }

@@ -145,7 +145,9 @@ struct History<'a> {
 
 impl History<'_> {
     async fn begin<'a>(client: &'a Client, args: &'a Args) -> anyhow::Result<History<'a>> {
-        let recording = Recording::open_if(args.history.as_ref(), "tail", &args.stream)?;
+        let recording =
+            Recording::open_if(args.history.as_ref(), "tail", &args.stream, &args.endpoints)
+                .await?;
         let from_oldest = args.from == StartArg(Start::TrimHorizon);
         let mut history = History { recording, client, stream: &args.stream, from_oldest };
         history.shards().await;

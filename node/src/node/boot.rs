@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use tokio::sync::watch;
-use tristream_proto::domain::{GroupId, TokenKey};
+use tristream_proto::domain::{GroupId, NodeId, TokenKey};
 
 use super::readiness;
 use crate::ages::Ages;
@@ -62,6 +62,8 @@ pub(super) struct Boot {
 pub(super) struct Floors {
     pub(super) groups: Groups,
     pub(super) log: Log,
+    /// This node and its view of the metadata, for a [`super::Window`].
+    pub(super) view: OnceLock<(NodeId, watch::Receiver<Arc<metadata::View>>)>,
 }
 
 impl Floors {
@@ -139,7 +141,7 @@ impl Boot {
         self.watch_free_space(&groups);
         let fresh = log.group(GroupId::META).state().last.is_none();
         // From here on a shutdown closes the groups and the log.
-        let _ = self.floors.set(Floors { groups: groups.clone(), log });
+        let _ = self.floors.set(Floors { groups: groups.clone(), log, view: OnceLock::new() });
         // Before any group opens: a peer may need an entry of this log to repair its own before its group can open.
         let inbound = Inbound::new(groups.clone(), members.cluster.clone());
         self.rpc.inbound.send_replace(Some(inbound));
@@ -148,6 +150,9 @@ impl Boot {
         }
         let newest = self.config.cluster_version_max;
         let metadata = metadata::Handle::open(&groups, &members, newest).await?;
+        if let Some(floors) = self.floors.get() {
+            let _ = floors.view.set((members.me, metadata.watch()));
+        }
         if fresh {
             self.elect_first_leader(&groups, &members);
         }

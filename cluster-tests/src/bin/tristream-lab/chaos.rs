@@ -1,7 +1,7 @@
 //! `chaos`: options, progress and report of a run of `tristream_cluster_tests::chaos`.
 
 use std::io::{IsTerminal, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -9,8 +9,9 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
+use tristream_client::recording::{Note, Run};
 use tristream_cluster_tests::chaos::{self, Report, Settings};
-use tristream_cluster_tests::recording::Story;
+use tristream_cluster_tests::recording::{self, Story};
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
@@ -37,6 +38,9 @@ pub(super) struct Arguments {
     /// Write the history to this file, for `verify`; the history of a broken run is always kept.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
+    /// Write the page of the run to this file; by default beside the history, or among the temporary files.
+    #[arg(long, short, value_name = "PAGE")]
+    output: Option<PathBuf>,
     /// Print one JSON report instead of text.
     #[arg(long)]
     json: bool,
@@ -49,15 +53,25 @@ fn minutes(text: &str) -> Result<f64, String> {
 
 /// Runs it. Gives whether nothing is wrong.
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
+    let seed = arguments.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    // The page is made of the history, so there always is one.
+    let history = arguments.history.clone().unwrap_or_else(|| chaos::temporary_history(seed));
     let settings = Settings {
         storm: Duration::from_secs_f64(arguments.minutes * 60.0),
-        seed: arguments.seed.unwrap_or_else(|| rand::random::<u32>().into()),
+        seed,
         producers: arguments.producers.into(),
-        history: arguments.history.clone(),
+        history: Some(history.clone()),
     };
     super::simulate::complain(&format!("seed {}", settings.seed));
     let runtime = tokio::runtime::Runtime::new()?;
-    let report = runtime.block_on(watched(&settings))?;
+    let mut ran = runtime.block_on(watched(&settings));
+    let page = ran.is_ok().then(|| page(arguments, seed, &history));
+    if arguments.history.is_none() && ran.as_ref().map_or(true, Report::is_clean) {
+        // It may never have been made.
+        let _ = std::fs::remove_file(&history);
+        ran = ran.map(|report| Report { history: None, ..report });
+    }
+    let report = ran?;
     let mut out = std::io::stdout();
     if arguments.json {
         let mut json = serde_json::to_value(&report)?;
@@ -66,7 +80,25 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     } else {
         writeln!(out, "{}", in_words(&report))?;
     }
+    page.into_iter().for_each(super::report::mention);
     Ok(report.is_clean())
+}
+
+/// Notes in the history how to repeat the run, and writes its page.
+fn page(arguments: &Arguments, seed: u64, history: &Path) -> anyhow::Result<PathBuf> {
+    let Arguments { minutes, producers, output, .. } = arguments;
+    let head = Run {
+        kind: "chaos".to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        command: format!(
+            "tristream-lab chaos --minutes {minutes} --seed {seed} --producers {producers}"
+        ),
+        seed: Some(seed),
+        all_puts: true,
+        expires: false,
+    };
+    recording::append(history, [Note::Run(head)])?;
+    super::report::of_own(history, output.as_deref())
 }
 
 /// Runs it with a progress bar. SIGINT and SIGTERM end the run and all of its processes.

@@ -5,6 +5,7 @@ mod clients;
 mod expiry;
 mod kill_all;
 mod overload;
+mod report;
 mod reshard_churn;
 mod reshard_soak;
 mod simulate;
@@ -59,6 +60,8 @@ enum Command {
     Upgrade(upgrade::Arguments),
     /// Judge recordings of `tristream put --history` and `tristream tail --history`.
     Verify(verify::Arguments),
+    /// Make one page of a recording, which shows what happened and which promises held.
+    Report(report::Arguments),
     /// Let the AWS SDK for Rust walk.
     #[command(hide = true)]
     WalkRust(clients::WalkRust),
@@ -95,6 +98,7 @@ fn main() -> ExitCode {
         Command::WalkRust(arguments) => clients::walk_rust(&arguments),
         Command::Upgrade(arguments) => upgrade::run(&arguments),
         Command::Verify(arguments) => verify::run(&arguments),
+        Command::Report(arguments) => report::run(&arguments),
         Command::Seed(arguments) => simulate::one_seed(&arguments),
     };
     match outcome {

@@ -3,6 +3,7 @@
 //! Must not know what happens within a seed.
 
 mod hunt;
+mod pages;
 pub(super) mod plants;
 mod run;
 mod shrinking;
@@ -128,7 +129,8 @@ fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
     let seeds = arguments.seeds.or(script.seeds).unwrap_or(1);
     for (option, path) in [("log", &arguments.run.log), ("history", &arguments.run.history)] {
         let Some(path) = path else { continue };
-        if seeds != 1 {
+        // Of a search for a planted bug, one seed after the other, the file of the last one stays.
+        if seeds != 1 && !(arguments.until_broken && arguments.jobs == Some(1)) {
             bail!("--{option} wants --seeds 1, and --pinned beside --plant");
         }
         if arguments.run.script.as_ref() == Some(path) {
@@ -180,12 +182,16 @@ fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
     })?;
     let sum = sum.into_inner().unwrap_or_else(|broken| broken.into_inner());
     let broken = broken.into_inner().unwrap_or_else(|broken| broken.into_inner());
-    shrinking::tell(&broken, arguments)?;
+    let shrunk = shrinking::tell(&broken, arguments)?;
     let missing = if arguments.is_to_cover(seeds) { arguments.missing(&sum) } else { Vec::new() };
     if arguments.json {
         say(&serde_json::to_string(&sum)?)?;
     } else if !arguments.until_broken {
         say(&format!("{sum}in {:.1} s", begin.elapsed().as_secs_f64()))?;
+    }
+    if let Some(path) = &arguments.run.history {
+        let last = from + sum.seeds.saturating_sub(1);
+        crate::report::mention(pages::write(path, last, &arguments.run, shrunk.as_ref()));
     }
     if !missing.is_empty() {
         complain(&format!("never happened: {}", missing.join(", ")));

@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
-use tristream_cluster_tests::recording::{self, Case, Judgement, Ruling, Settings};
+use tristream_cluster_tests::proof::Proof;
+use tristream_cluster_tests::recording::{Case, Judgement, Recording, Ruling, Settings};
+
+use super::report;
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
@@ -21,9 +24,19 @@ no promise is broken, 1 if one is, 2 if the files are not recordings of one stre
 #[derive(Args)]
 #[command(after_help = HELP)]
 pub(super) struct Arguments {
+    #[command(flatten)]
+    recordings: Recordings,
+    /// Print one JSON object instead of a table.
+    #[arg(long)]
+    json: bool,
+}
+
+// What `verify` and `report` are told.
+#[derive(Args)]
+pub(super) struct Recordings {
     /// Recordings of one stream.
     #[arg(required = true, value_name = "FILE")]
-    files: Vec<PathBuf>,
+    pub(super) files: Vec<PathBuf>,
     /// The recordings have every put to the stream, so no other record may be there.
     #[arg(long)]
     all_puts: bool,
@@ -31,9 +44,15 @@ pub(super) struct Arguments {
     /// records may be gone.
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = seconds)]
     retention: u64,
-    /// Print one JSON object instead of a table.
-    #[arg(long)]
-    json: bool,
+    /// Write the page to this file, or a small picture if it ends in `.svg`; by default the first FILE with `.html`.
+    #[arg(long, short, value_name = "PAGE")]
+    pub(super) output: Option<PathBuf>,
+}
+
+impl Recordings {
+    pub(super) fn settings(&self) -> Settings {
+        Settings { all_puts: self.all_puts, retention: Duration::from_secs(self.retention) }
+    }
 }
 
 /// Reads a time such as `90s` or `24h`, as the flags of `tristream` have it.
@@ -48,9 +67,9 @@ fn seconds(text: &str) -> Result<u64, String> {
 
 /// Judges the recordings. Gives whether no promise is broken.
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
-    let retention = Duration::from_secs(arguments.retention);
-    let settings = Settings { all_puts: arguments.all_puts, retention };
-    let judged = recording::judge(&arguments.files, &settings)?;
+    let Recordings { files, output, .. } = &arguments.recordings;
+    let recording = Recording::read(files)?;
+    let judged = recording.judge(&arguments.recordings.settings())?;
     let clean = judged.is_clean();
     let text = if arguments.json {
         let mut json = serde_json::to_value(&judged)?;
@@ -60,11 +79,15 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         in_words(&judged)
     };
     writeln!(std::io::stdout(), "{text}")?;
+    match report::write(&Proof::new(&recording, &judged), files, output.as_deref()) {
+        Err(error) if output.is_some() => return Err(error),
+        page => report::mention(page),
+    }
     Ok(clean)
 }
 
 fn in_words(judged: &Judgement) -> String {
-    let Judgement { stream, sent, acked, unknown, foreign, torn_lines, promises } = judged;
+    let Judgement { stream, sent, acked, unknown, foreign, torn_lines, promises, .. } = judged;
     let mut lines = vec![format!(
         "stream {stream}: {sent} records sent, {acked} acked, {unknown} outcomes unknown"
     )];

@@ -101,6 +101,12 @@ pub(in crate::cli) async fn active(node: &Node) -> Vec<String> {
     faults.iter().filter_map(words).collect()
 }
 
+/// The active faults of the node at `address`, as it lists them; `None` if it allows no faults.
+pub(in crate::cli) async fn listed(address: &str) -> anyhow::Result<Option<Vec<Value>>> {
+    let Answer { status, body } = ask(address, "GET", None, "").await?;
+    Ok((status != 403).then(|| body["faults"].as_array().cloned().unwrap_or_default()))
+}
+
 async fn ask(
     address: &str,
     method: &str,

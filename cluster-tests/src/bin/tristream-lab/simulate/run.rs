@@ -35,7 +35,7 @@ pub(super) struct Run {
     /// Write the log to this file (one seed only).
     #[arg(long)]
     pub(super) log: Option<PathBuf>,
-    /// Write the history and the faults to this file, as a recording for `verify` (one seed only).
+    /// Write the history and the faults to this file, as a recording, and its page beside it (one seed only).
     #[arg(long)]
     pub(super) history: Option<PathBuf>,
     /// Switch on this planted bug, which the run should find. `list` names all.

@@ -8,11 +8,13 @@ use tristream_cluster_tests::simulation::{Report, Script, broken, shrink};
 use super::run::{Only, RUNS_DIFFER, Run, in_a_process, twice};
 use super::{Arguments, SHRUNK_MAX, complain, say};
 
-/// Shrinks the first broken seeds, and prints how to repeat each with the faults that it needs.
-pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<()> {
+/// Shrinks the first broken seeds, and prints how to repeat each with the faults that it needs. Gives the run of the
+/// first with these faults only.
+pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<Option<Run>> {
     if arguments.tries == 0 {
-        return Ok(());
+        return Ok(None);
     }
+    let mut first = None;
     for (number, report) in reports.iter().take(SHRUNK_MAX).enumerate() {
         let run = &arguments.run;
         let Some(breaks) = first_word(report) else { continue };
@@ -46,8 +48,9 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
             std::fs::write(path, script.print()?)
                 .with_context(|| format!("cannot write {}", path.display()))?;
         }
+        first.get_or_insert(run);
     }
-    Ok(())
+    Ok(first)
 }
 
 /// Names the first broken promise, or else the first other violation, which says less.

@@ -1,0 +1,144 @@
+//! The proof of a run: its recording and judgement, reduced to what a page or a picture shows.
+//!
+//! Invariants: it shows only what was recorded, so an older recording has fewer lanes; times are milliseconds since the
+//! earliest line; what a recording says is text and never markup. Must not know how the run came about.
+//!
+//! | part | file |
+//! |---|---|
+//! | what ran, and how to repeat it | `proof/head.rs` |
+//! | each promise in words, and the sentence on top | `proof/verdicts.rs`, `proof/wording.rs` |
+//! | the steps that show a breach | `proof/story.rs` |
+//! | who watched the nodes when, and their faults | `proof/nodes.rs` |
+//! | shards from birth to close, and their leaders | `proof/shards.rs` |
+//! | the calls of each producer; times without acks | `proof/calls.rs`; `proof/gaps.rs` |
+//! | how far each reader is behind | `proof/readers.rs` |
+//! | one HTML file, of the scripts in `proof/page/` | `proof/page.rs` |
+//! | a small SVG picture | `proof/picture.rs` |
+
+mod calls;
+mod gaps;
+mod head;
+mod nodes;
+mod page;
+mod picture;
+mod readers;
+mod shards;
+mod story;
+#[cfg(test)]
+mod tests;
+mod verdicts;
+mod wording;
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use anyhow::Context;
+use serde::Serialize;
+use tristream_client::recording::{Event, Note};
+
+use crate::recording::{Judgement, Recording};
+
+pub use page::is_page;
+
+/// All that is shown of a run.
+#[derive(Debug, Serialize)]
+pub struct Proof {
+    /// How the run went, in one sentence.
+    pub verdict: String,
+    /// Whether no promise is broken and nothing else failed.
+    pub clean: bool,
+    length: u64,
+    head: head::Head,
+    promises: Vec<verdicts::Promise>,
+    #[serde(flatten)]
+    nodes: nodes::Nodes,
+    shards: Vec<shards::Shard>,
+    #[serde(flatten)]
+    calls: calls::Calls,
+    readers: Vec<readers::Reader>,
+}
+
+impl Proof {
+    /// Of a recording and its judgement.
+    pub fn new(recording: &Recording, judgement: &Judgement) -> Proof {
+        let run = Timeline::new(recording);
+        let nodes = nodes::Nodes::of(&run);
+        let shards = shards::of(&run, &nodes);
+        let mut promises = verdicts::of(&run, judgement);
+        for promise in &mut promises {
+            promise.story = story::of(&promise.finding, &run, &nodes, &shards);
+        }
+        let calls = calls::Calls::of(&run, &verdicts::accused(&promises));
+        let head = head::Head::of(&run, judgement);
+        let verdict = verdicts::sentence(&promises, &head, nodes.faults.len());
+        let clean = head.failures.is_empty() && !promises.iter().any(verdicts::Promise::is_broken);
+        let (length, readers) = (run.length, readers::of(&run));
+        Proof { verdict, clean, length, head, promises, nodes, shards, calls, readers }
+    }
+
+    /// Writes the page, or the picture if the name ends in `.svg`.
+    pub fn write(&self, path: &Path) -> anyhow::Result<()> {
+        let is_picture = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("svg"));
+        let text = if is_picture { picture::svg(self) } else { page::html(self)? };
+        std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+    }
+}
+
+/// A stretch of the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Span {
+    from: u64,
+    to: u64,
+}
+
+impl Span {
+    fn length(self) -> u64 {
+        self.to.saturating_sub(self.from)
+    }
+
+    fn touches(self, other: Span) -> bool {
+        self.from <= other.to && other.from <= self.to
+    }
+
+    /// The part that both have, if it has a length.
+    fn within(self, other: Span) -> Option<Span> {
+        let (from, to) = (self.from.max(other.from), self.to.min(other.to));
+        (from < to).then_some(Span { from, to })
+    }
+}
+
+/// A recording on the time axis of its page.
+struct Timeline<'a> {
+    recording: &'a Recording,
+    /// Milliseconds since 1970.
+    began: u64,
+    length: u64,
+    /// The time of each recorder's latest line.
+    ends: HashMap<&'a str, u64>,
+}
+
+impl<'a> Timeline<'a> {
+    fn new(recording: &'a Recording) -> Timeline<'a> {
+        let began = recording.lines().map(|line| line.at_ms).min().unwrap_or_default();
+        let mut ends = HashMap::new();
+        for line in recording.lines() {
+            let end = ends.entry(line.by.as_str()).or_default();
+            *end = (line.at_ms - began).max(*end);
+        }
+        let length = ends.values().copied().fold(1, u64::max);
+        Timeline { recording, began, length, ends }
+    }
+
+    /// Time, recorder and event of each line.
+    fn events(&self) -> impl Iterator<Item = (u64, &'a str, &'a Event)> {
+        self.recording.lines().map(|line| (line.at_ms - self.began, line.by.as_str(), &line.event))
+    }
+
+    /// The same of the notes alone.
+    fn notes(&self) -> impl Iterator<Item = (u64, &'a str, &'a Note)> {
+        self.events().filter_map(|(at, by, event)| match event {
+            Event::Note(note) => Some((at, by, note)),
+            _ => None,
+        })
+    }
+}

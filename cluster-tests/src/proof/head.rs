@@ -1,0 +1,67 @@
+//! The head of a proof: what ran, how to repeat it, and what the run said of itself.
+//!
+//! Must not judge.
+
+use serde::Serialize;
+use tristream_client::recording::{Loss, Note, Run, Shortest};
+
+use super::Timeline;
+use crate::recording::Judgement;
+
+/// Recorders whose commands are shown.
+const RUNS_MAX: usize = 6;
+/// Records that are named of each loss.
+const RECORDS_MAX: usize = 200;
+/// The only durability under which every promise is made.
+const FULL_DURABILITY: &str = "quorum-fsync";
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Head {
+    stream: String,
+    /// Milliseconds since 1970.
+    began: u64,
+    runs: Vec<Run>,
+    more_runs: usize,
+    /// As text, since a script would round it.
+    seed: Option<String>,
+    pub(super) durability: Option<String>,
+    /// The durability is less than the full one, or was so at some time.
+    pub(super) turned_down: bool,
+    pub(super) acked: usize,
+    unknown: usize,
+    /// When each begins, and its name.
+    phases: Vec<(u64, String)>,
+    pub(super) failures: Vec<String>,
+    losses: Vec<Loss>,
+    shortest: Option<Shortest>,
+}
+
+impl Head {
+    pub(super) fn of(run: &Timeline<'_>, judgement: &Judgement) -> Head {
+        let mut head = Head {
+            stream: judgement.stream.clone(),
+            began: run.began,
+            acked: judgement.acked,
+            unknown: judgement.unknown,
+            ..Head::default()
+        };
+        for (at, _, note) in run.notes() {
+            match note {
+                Note::Run(_) if head.runs.len() == RUNS_MAX => head.more_runs += 1,
+                Note::Run(run) => head.runs.push(run.clone()),
+                Note::Durability { durability } if !head.turned_down => {
+                    head.turned_down = durability != FULL_DURABILITY;
+                    head.durability = Some(durability.clone());
+                }
+                Note::Phase { name } => head.phases.push((at, name.clone())),
+                Note::Failed { what } => head.failures.push(what.clone()),
+                Note::Lost(loss) => head.losses.push(loss.clone()),
+                Note::Shortest(shortest) => head.shortest = Some(shortest.clone()),
+                _ => {}
+            }
+        }
+        head.losses.iter_mut().for_each(|loss| loss.records.truncate(RECORDS_MAX));
+        head.seed = head.runs.iter().find_map(|run| run.seed).map(|seed| seed.to_string());
+        head
+    }
+}

@@ -1,0 +1,110 @@
+//! The nodes of a run: who watched them when, and the faults that were on them.
+//!
+//! Invariants: at any time the word of one watcher counts, or of none; a fault that several saw is one fault. Must not
+//! know shards.
+
+use std::collections::{BTreeSet, HashMap};
+
+use serde::Serialize;
+use tristream_client::recording::{Event, FaultKind, Note};
+
+use super::{Span, Timeline};
+
+#[derive(Debug, Serialize)]
+pub(super) struct Nodes {
+    pub(super) zones: Vec<String>,
+    pub(super) watches: Vec<Watch>,
+    /// By their beginnings.
+    pub(super) faults: Vec<Fault>,
+    /// What an older recording says of faults: times and words only.
+    remarks: Vec<(u64, String)>,
+}
+
+/// A time in which a recorder watched.
+#[derive(Debug, Serialize)]
+pub(super) struct Watch {
+    #[serde(skip)]
+    pub(super) by: String,
+    #[serde(flatten)]
+    pub(super) span: Span,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Fault {
+    #[serde(flatten)]
+    pub(super) span: Span,
+    pub(super) kind: FaultKind,
+    /// Its kind in a word or two.
+    pub(super) label: &'static str,
+    pub(super) zones: Vec<String>,
+    pub(super) what: String,
+    /// Whether its end was seen. If not, it is shown for as long as somebody watched.
+    ended: bool,
+}
+
+impl Nodes {
+    pub(super) fn of(run: &Timeline<'_>) -> Nodes {
+        let (mut zones, mut watches) = (BTreeSet::new(), Vec::<Watch>::new());
+        for (at, by, note) in run.notes() {
+            let Note::Watching { zones: watched } = note else { continue };
+            zones.extend(watched.iter().cloned());
+            let from = watches.last().map_or(at, |before| before.span.to.max(at));
+            let span = Span { from, to: run.ends[by] };
+            watches.extend((span.length() > 0).then(|| Watch { by: by.to_owned(), span }));
+        }
+        let faults = faults(run);
+        zones.extend(faults.iter().flat_map(|fault| fault.zones.iter().cloned()));
+        let remarks = run.events().filter_map(|(at, _, event)| match event {
+            Event::Fault { what } if zones.is_empty() => Some((at, what.clone())),
+            _ => None,
+        });
+        let remarks = remarks.collect();
+        Nodes { zones: zones.into_iter().collect(), watches, faults, remarks }
+    }
+}
+
+fn faults(run: &Timeline<'_>) -> Vec<Fault> {
+    let mut faults: Vec<Fault> = Vec::new();
+    // By id: its newest fault.
+    let mut newest: HashMap<&str, usize> = HashMap::new();
+    for (at, by, note) in run.notes() {
+        match note {
+            Note::FaultBegins { id, kind, zones, what } => {
+                let span = Span { from: at, to: run.ends[by] };
+                if let Some(known) = newest.get(id.as_str()).map(|place| &mut faults[*place])
+                    && !known.ended
+                    && known.span.touches(span)
+                {
+                    known.span.to = known.span.to.max(span.to);
+                    continue;
+                }
+                newest.insert(id, faults.len());
+                let (kind, zones, what) = (*kind, zones.clone(), what.clone());
+                faults.push(Fault { span, kind, label: label(kind), zones, what, ended: false });
+            }
+            Note::FaultEnds { id } => {
+                if let Some(fault) = newest.remove(id.as_str()).map(|place| &mut faults[place]) {
+                    (fault.span.to, fault.ended) = (at.max(fault.span.from), true);
+                }
+            }
+            _ => {}
+        }
+    }
+    faults.sort_by_key(|fault| fault.span.from);
+    faults
+}
+
+fn label(kind: FaultKind) -> &'static str {
+    match kind {
+        FaultKind::Down => "down",
+        FaultKind::Paused => "paused",
+        FaultKind::Silent => "no answer",
+        FaultKind::Cut => "cut off",
+        FaultKind::Slow => "slow",
+        FaultKind::Lossy => "lossy",
+        FaultKind::SlowDisk => "slow disk",
+        FaultKind::BadDisk => "bad disk",
+        FaultKind::Clock => "clock",
+        _ => "fault",
+    }
+}

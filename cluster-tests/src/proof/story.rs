@@ -1,0 +1,216 @@
+//! Tells the first breach of a promise as few steps, each with its time and its lane.
+//!
+//! Invariant: every step is a recorded fact. Faults and leaders are told because they came at that time, and no step
+//! says that they are the cause. Must not judge.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use tristream_client::recording::{Breach, Data, Event, FaultKind, Finding, Note};
+
+use super::nodes::{Fault, Nodes};
+use super::shards::Shard;
+use super::wording::{self, DURABLE, SURVIVE};
+use super::{Span, Timeline};
+
+/// Most steps about puts, and most about faults.
+const PUT_STEPS_MAX: usize = 9;
+const FAULTS_MAX: usize = 3;
+/// Characters of a key or of data.
+const SHOWN_MAX: usize = 18;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Step {
+    at: u64,
+    lane: Lane,
+    says: String,
+    /// Here the promise breaks.
+    wrong: bool,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(tag = "kind", content = "name", rename_all = "snake_case")]
+enum Lane {
+    Node(String),
+    Shard(String),
+    Producer(String),
+    Reader(String),
+}
+
+fn step(at: u64, lane: Lane, says: String) -> Step {
+    Step { at, lane, says, wrong: false }
+}
+
+/// The steps in order; none if nothing is broken, or the breach names no record and no place.
+pub(super) fn of(
+    finding: &Finding,
+    run: &Timeline<'_>,
+    nodes: &Nodes,
+    shards: &[Shard],
+) -> Vec<Step> {
+    let Some(breach) = &finding.breach else { return Vec::new() };
+    let mut steps = puts(breach, run);
+    let calls = steps.iter().filter(|step| matches!(step.lane, Lane::Producer(_)));
+    let put = calls.clone().next().zip(calls.clone().next_back());
+    let put = put.map(|(first, last)| Span { from: first.at, to: last.at });
+    // An early ack is wrong whatever follows it.
+    if finding.promise != DURABLE {
+        steps.extend(reads(breach, run));
+    }
+    let of_clients = steps.iter().filter(|step| !matches!(step.lane, Lane::Node(_)));
+    let Some(last) = of_clients.max_by_key(|step| step.at) else { return Vec::new() };
+    let wrong =
+        Step { wrong: true, ..step(last.at, last.lane.clone(), conclusion(finding, breach)) };
+    if let Some(put) = put {
+        let name = breach.places.first().map(|(shard, _)| wording::shard(shard));
+        let shard = shards.iter().find(|shard| Some(&shard.name) == name.as_ref());
+        let around = faults(put, nodes)
+            .into_iter()
+            .chain(shard.and_then(|shard| successor(put, shard, nodes)));
+        steps.extend(around.filter(|step| step.at <= wrong.at));
+    }
+    steps.push(wrong);
+    steps.sort_by_key(|step| step.at);
+    steps
+}
+
+fn conclusion(finding: &Finding, breach: &Breach) -> String {
+    if let (SURVIVE, Some(reader), [record]) =
+        (finding.promise.as_str(), &breach.reader, &breach.records[..])
+    {
+        return format!("Record {} was acked, and {reader} did not get it.", record.record);
+    }
+    let short = |what: String, (shard, number): &(String, String)| {
+        let place = wording::place(shard, number);
+        what.replace(&format!("{shard}/{number}"), &place)
+    };
+    format!("So: {}.", wording::cut(&breach.places.iter().fold(breach.what.clone(), short), 300))
+}
+
+fn is_at(breach: &Breach, shard: &str, number: &str) -> bool {
+    breach.places.iter().any(|place| place.0 == shard && place.1 == number)
+}
+
+/// In quotes, and isolated, so that right-to-left text does not turn the sentence around it.
+fn quoted(text: &str) -> String {
+    format!("\u{2068}{:?}\u{2069}", wording::cut(text, SHOWN_MAX))
+}
+
+/// What became of the breach's records, and of others that were acked at its places.
+fn puts(breach: &Breach, run: &Timeline<'_>) -> Vec<Step> {
+    let mut records: BTreeSet<(&str, u64)> =
+        breach.records.iter().map(|name| (name.by.as_str(), name.record)).collect();
+    let named = records.clone();
+    records.extend(run.events().filter_map(|(_, by, event)| match event {
+        Event::Ok { record, shard, sequence_number } if is_at(breach, shard, sequence_number) => {
+            Some((by, *record))
+        }
+        _ => None,
+    }));
+    // With one place the breach is about its own record: the reader shows what else is there.
+    let records = if breach.places.len() == 1 && !named.is_empty() { named } else { records };
+    let told = run.events().filter_map(|(at, by, event)| {
+        let ours = |record: &u64| records.contains(&(by, *record));
+        let says = match event {
+            Event::Invoke { record, data: Data::Text(data) | Data::Base64(data), .. }
+                if ours(record) =>
+            {
+                format!("{by} sends record {record}, {}.", quoted(data))
+            }
+            Event::Again { record } if ours(record) => {
+                format!("{by} repeats the call of record {record}.")
+            }
+            Event::Ok { record, shard, sequence_number } if ours(record) => {
+                format!("Record {record} is acked at {}.", wording::place(shard, sequence_number))
+            }
+            Event::Refused { record, .. } if ours(record) => format!("Record {record} is refused."),
+            Event::Unknown { record, .. } if ours(record) => {
+                format!("{by} does not learn what became of record {record}.")
+            }
+            Event::Note(Note::Synced { zone, record }) if breach.records.contains(record) => {
+                let says = format!("The disk of {zone} syncs record {}.", record.record);
+                return Some(step(at, Lane::Node(zone.clone()), says));
+            }
+            _ => return None,
+        };
+        Some(step(at, Lane::Producer(by.to_owned()), says))
+    });
+    told.take(PUT_STEPS_MAX).collect()
+}
+
+/// For each place: what the reader got there, or when it passed the place without a record.
+fn reads(breach: &Breach, run: &Timeline<'_>) -> Vec<Step> {
+    let read = |(id, number): &(String, String)| {
+        let (place, mut passed) = (wording::place(id, number), None);
+        let is_meant = |by: &str| breach.reader.as_ref().is_none_or(|reader| reader == by);
+        for (at, by, event) in run.events().filter(|(_, by, _)| is_meant(by)) {
+            let told = |says: &str| {
+                step(at, Lane::Reader(by.to_owned()), format!("Reader {by} {says} at {place}."))
+            };
+            let is_past = match event {
+                Event::Observed { shard, sequence_number, data, .. } if shard == id => {
+                    if sequence_number == number {
+                        let (Data::Text(data) | Data::Base64(data)) = data;
+                        return Some(told(&format!("gets {}", quoted(data))));
+                    }
+                    (sequence_number.len(), sequence_number) > (number.len(), number)
+                }
+                Event::ObservedAll { shard } => shard == id,
+                _ => false,
+            };
+            if is_past {
+                passed.get_or_insert_with(|| told("finds nothing"));
+            }
+        }
+        passed
+    };
+    breach.places.iter().take(PUT_STEPS_MAX).filter_map(read).collect()
+}
+
+/// The last faults that were on during the put, and the next that took a node away. Those of one moment are one step.
+fn faults(put: Span, nodes: &Nodes) -> Vec<Step> {
+    let takes_a_node = |fault: &Fault| {
+        matches!(
+            fault.kind,
+            FaultKind::Down | FaultKind::Silent | FaultKind::Paused | FaultKind::Cut
+        )
+    };
+    let next = nodes.faults.iter().find(|fault| fault.span.from > put.to && takes_a_node(fault));
+    let is_near = |fault: &&Fault| {
+        fault.span.touches(put) || next.is_some_and(|next| next.span.from == fault.span.from)
+    };
+    let near: Vec<&Fault> = nodes.faults.iter().filter(is_near).collect();
+    let moments = near.chunk_by(|one, other| one.span.from == other.span.from);
+    let told = moments.rev().take(FAULTS_MAX).filter_map(|faults| {
+        let (at, zone) = (faults[0].span.from, faults[0].zones.first()?);
+        Some(step(at, Lane::Node(zone.clone()), together(faults)))
+    });
+    told.collect()
+}
+
+/// Faults of one moment in a sentence, which says once what happens to several nodes.
+fn together(faults: &[&Fault]) -> String {
+    let deed = |fault: &Fault| fault.what.replacen(&fault.zones.concat(), "", 1);
+    let alike = faults.chunk_by(|one, other| deed(one) == deed(other)).map(|alike| {
+        let others: Vec<String> = alike[1..].iter().flat_map(|fault| fault.zones.clone()).collect();
+        match others[..] {
+            [] => alike[0].what.clone(),
+            _ => format!("{}, like {}", alike[0].what, wording::listed(&others)),
+        }
+    });
+    format!("{}.", alike.collect::<Vec<_>>().join("; "))
+}
+
+/// The first leader that the shard gets after the put began.
+fn successor(put: Span, shard: &Shard, nodes: &Nodes) -> Option<Step> {
+    // A reign that follows a time in which nobody watched may be the old one.
+    let mut pairs = shard.reigns.windows(2).filter(|pair| pair[0].node != pair[1].node);
+    let next = &pairs.find(|pair| pair[1].span.from > put.from && pair[1].node.is_some())?[1];
+    let mut before = shard.reigns.iter().rev().filter(|reign| reign.span.from < next.span.from);
+    let how = match before.find_map(|reign| reign.node)? {
+        before if Some(before) == next.node => "again".to_owned(),
+        before => format!("in the place of {}", nodes.zones[before]),
+    };
+    let says = format!("{} leads {} {how}.", nodes.zones[next.node?], shard.name);
+    Some(step(next.span.from, Lane::Shard(shard.name.clone()), says))
+}

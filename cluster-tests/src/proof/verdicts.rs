@@ -1,0 +1,132 @@
+//! The ruling on each promise, from the judgement of a recording and from what its run found.
+//!
+//! Invariants: what was not tested is never shown as held; a breach that the lines show stands whatever the run says of
+//! itself, unless records expired by clocks that only the run knew. Must not check a promise.
+
+use std::collections::HashSet;
+
+use serde::Serialize;
+use tristream_client::recording::{Finding, Note};
+
+use super::Timeline;
+use super::head::Head;
+use super::story::Step;
+use super::wording::{DURABLE, PROMISES, SURVIVE, Words, counted, listed};
+use crate::recording::{Judgement, Ruling};
+
+#[derive(Debug, Serialize)]
+pub(super) struct Promise {
+    promise: &'static str,
+    name: &'static str,
+    ruling: Ruling,
+    /// What was checked, or why nothing was.
+    evidence: String,
+    /// How it is broken.
+    damage: Option<String>,
+    /// The first breach, in the words of the check.
+    breach: Option<String>,
+    pub(super) story: Vec<Step>,
+    #[serde(skip)]
+    pub(super) finding: Finding,
+}
+
+impl Promise {
+    pub(super) fn is_broken(&self) -> bool {
+        self.ruling == Ruling::Broken
+    }
+
+    fn new(words: &Words, finding: &Finding, note: Option<&str>) -> Promise {
+        let ruling = match (finding.broken, finding.checked) {
+            (0, 0) => Ruling::NotApplicable,
+            (0, _) => Ruling::Held,
+            _ => Ruling::Broken,
+        };
+        let evidence = match (ruling, note) {
+            (Ruling::NotApplicable, note) => {
+                note.unwrap_or("nothing happened that could break it").to_owned()
+            }
+            (_, None) => counted(finding.checked, words.checked),
+            (_, Some(note)) => format!("{}; {note}", counted(finding.checked, words.checked)),
+        };
+        // Several readers miss the same record.
+        let records = (words.promise == SURVIVE).then_some(finding.records.len() as u64);
+        let count = records.filter(|records| *records > 0).unwrap_or(finding.broken);
+        Promise {
+            promise: words.promise,
+            name: words.name,
+            ruling,
+            evidence,
+            damage: (ruling == Ruling::Broken).then(|| counted(count, words.broken)),
+            breach: finding.breach.as_ref().map(|breach| breach.what.clone()),
+            story: Vec::new(),
+            finding: finding.clone(),
+        }
+    }
+}
+
+/// All promises: the broken ones first, those that were not tested last.
+pub(super) fn of(run: &Timeline<'_>, judgement: &Judgement) -> Vec<Promise> {
+    let expires = run.recording.runs().any(|run| run.expires);
+    let noted = run.notes().filter_map(|(_, _, note)| match note {
+        Note::Judged(finding) => Some(finding),
+        _ => None,
+    });
+    let (noted, nothing): (Vec<&Finding>, _) = (noted.collect(), Finding::default());
+    let rule = |words: &Words| {
+        let own = noted.iter().find(|finding| finding.promise == words.promise);
+        let mut cases = judgement.promises.iter().zip(&judgement.findings);
+        match (own, cases.find(|(case, _)| case.promise == words.promise)) {
+            (Some(own), case) if expires || own.broken > 0 || case.is_none() => {
+                Promise::new(words, own, None)
+            }
+            (_, Some((case, finding))) => {
+                let shown = if case.ruling == Ruling::NotApplicable { &nothing } else { finding };
+                Promise::new(words, shown, case.note.as_deref())
+            }
+            (_, None) => Promise::new(words, &nothing, Some("a simulation tests it")),
+        }
+    };
+    let mut promises: Vec<Promise> = PROMISES.iter().map(rule).collect();
+    promises.sort_by_key(|promise| (!promise.is_broken(), promise.ruling != Ruling::Held));
+    promises
+}
+
+/// The records to mark, by sender and number. Early acks are marked only if no other record is: they would hide those.
+pub(super) fn accused(promises: &[Promise]) -> HashSet<(&str, u64)> {
+    let of = |early: bool| -> HashSet<(&str, u64)> {
+        let chosen = promises.iter().filter(|promise| (promise.promise == DURABLE) == early);
+        let records = chosen.flat_map(|promise| &promise.finding.records);
+        records.map(|name| (name.by.as_str(), name.record)).collect()
+    };
+    Some(of(false)).filter(|records| !records.is_empty()).unwrap_or_else(|| of(true))
+}
+
+/// How the run went.
+pub(super) fn sentence(promises: &[Promise], head: &Head, faults: usize) -> String {
+    /// Broken promises that the sentence spells out.
+    const NAMED_MAX: usize = 2;
+    let damage: Vec<String> =
+        promises.iter().filter_map(|promise| promise.damage.clone()).collect();
+    if !damage.is_empty() {
+        let broken = counted(damage.len() as u64, "[promise is|promises are] broken");
+        let more = if damage.len() > NAMED_MAX { ", and more" } else { "" };
+        return format!("{broken}: {}{more}.", damage[..damage.len().min(NAMED_MAX)].join(", "));
+    }
+    if !head.failures.is_empty() {
+        return "The run failed, though no client saw a promise broken.".to_owned();
+    }
+    let mut acked = counted(head.acked as u64, "[record was|records were] acked");
+    if faults > 0 {
+        acked = format!("{acked} through {}", counted(faults as u64, "[fault|faults]"));
+    }
+    let held = |name| promises.iter().any(|one| one.promise == name && one.ruling == Ruling::Held);
+    if !held(SURVIVE) {
+        return format!("Not proven: {acked}, but none was read back.");
+    }
+    let harms =
+        [(SURVIVE, "lost"), ("nothing_stored_twice", "doubled"), ("order_per_key", "out of order")];
+    let harms: Vec<String> =
+        harms.into_iter().filter(|(name, _)| held(name)).map(|(_, harm)| harm.into()).collect();
+    let harms = listed(&harms).replace(" and ", " or ");
+    format!("Every tested promise held: {acked}, and none was found {harms}.")
+}

@@ -1,0 +1,127 @@
+//! The words of a proof: for each promise, and for numbers, times, shards and places.
+//!
+//! Pure. Must not know a run.
+
+use tristream_client::domain::ShardId;
+
+use crate::history::SequenceNumber;
+
+pub(super) const SURVIVE: &str = "acked_records_survive";
+pub(super) const DURABLE: &str = "acks_are_durable";
+
+/// A promise in words. In `checked` and `broken` a number goes before the text, and `[one|more]` follows it.
+pub(super) struct Words {
+    pub(super) promise: &'static str,
+    pub(super) name: &'static str,
+    pub(super) checked: &'static str,
+    pub(super) broken: &'static str,
+}
+
+/// In the order of the page.
+pub(super) const PROMISES: [Words; 10] = [
+    Words {
+        promise: SURVIVE,
+        name: "No acked record is lost",
+        checked: "[check|checks] that a reader got an acked record where its ack said",
+        broken: "acked [record is|records are] missing for a reader",
+    },
+    Words {
+        promise: DURABLE,
+        name: "An ack means two disks of three",
+        checked: "[ack|acks] compared with what the disks had synced at that moment",
+        broken: "[ack|acks] came too early",
+    },
+    Words {
+        promise: "nothing_stored_twice",
+        name: "No record is doubled",
+        checked: "[check|checks] that a record is in one place only",
+        broken: "[check|checks] found a record in two places",
+    },
+    Words {
+        promise: "order_per_key",
+        name: "Each key keeps its order",
+        checked: "[comparison|comparisons] of a record with an earlier one of its key",
+        broken: "[comparison|comparisons] found a key out of order",
+    },
+    Words {
+        promise: "order_within_shard",
+        name: "Each shard has one order",
+        checked: "[comparison|comparisons] of places with the order of acks and of other readers",
+        broken: "[comparison|comparisons] found a shard out of order",
+    },
+    Words {
+        promise: "no_phantom_records",
+        name: "Nothing is read that nobody sent",
+        checked: "[comparison|comparisons] of what was read with what was sent",
+        broken: "[read|reads] met what nobody had stored",
+    },
+    Words {
+        promise: "ranges_tile",
+        name: "Shards cover every key, once",
+        checked: "[check|checks] of shard lists, and of records against the range of their shard",
+        broken: "[check|checks] found keys outside their shard",
+    },
+    Words {
+        promise: "tips_are_fresh",
+        name: "A reader at the end has all that was acked",
+        checked: "[answer|answers] that nothing follows, compared with the acks before",
+        broken: "[answer|answers] hid an acked record",
+    },
+    Words {
+        promise: "iterators_begin_as_asked",
+        name: "A reader begins where it asks to",
+        checked: "[check|checks] of the first record of an iterator",
+        broken: "[iterator|iterators] began elsewhere",
+    },
+    Words {
+        promise: "heals_when_calm",
+        name: "The cluster heals by itself",
+        checked: "[check|checks] after the last fault: puts succeed, and every node can be read",
+        broken: "[step|steps] of healing did not end in time",
+    },
+];
+
+/// `1,234 records` of 1234 and `[record|records]`.
+pub(super) fn counted(number: u64, text: &str) -> String {
+    let mut digits = number.to_string();
+    for place in (1..digits.len().saturating_sub(2)).rev().step_by(3) {
+        digits.insert(place, ',');
+    }
+    match text.split(['[', '|', ']']).collect::<Vec<_>>()[..] {
+        [before, one, _, after] if number == 1 => format!("{digits} {before}{one}{after}"),
+        [before, _, more, after] => format!("{digits} {before}{more}{after}"),
+        _ => format!("{digits} {text}"),
+    }
+}
+
+/// `a, b and c`.
+pub(super) fn listed(parts: &[String]) -> String {
+    match parts {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        _ => parts.concat(),
+    }
+}
+
+pub(super) fn duration(ms: u64) -> String {
+    if ms < 1000 { format!("{ms} ms") } else { format!("{:.1} s", ms as f64 / 1000.0) }
+}
+
+/// `shard 3`.
+pub(super) fn shard(id: &str) -> String {
+    ShardId::parse_lenient(id).map_or_else(|| id.to_owned(), |id| format!("shard {}", id.index()))
+}
+
+/// `place 17.2 of shard 3`: the entry of the shard's log, and the position in it.
+pub(super) fn place(id: &str, number: &str) -> String {
+    match SequenceNumber::parse(number).and_then(|number| number.place()) {
+        Some(at) => format!("place {}.{} of {}", at.index, at.position, shard(id)),
+        None => format!("place {number} of {}", shard(id)),
+    }
+}
+
+/// At most so many characters of a text.
+pub(super) fn cut(text: &str, most: usize) -> String {
+    text.char_indices()
+        .nth(most)
+        .map_or_else(|| text.to_owned(), |(at, _)| format!("{}…", &text[..at]))
+}

@@ -1,0 +1,142 @@
+//! Notes phases, faults, shards and leaders of a run that is recorded.
+//!
+//! Invariant: it looks between two ticks, and neither sends, logs nor draws a random number, so a seed is the same run
+//! with and without it. Must not judge.
+
+use tristream_client::recording::{Changes, FaultKind, Note, Sight};
+
+use super::board::{Board, Phase};
+use super::cluster::{Cluster, host};
+use super::fault::Fault;
+use super::place::AZS;
+
+/// What has been noted so far.
+#[derive(Default)]
+pub(super) struct Onlooker {
+    changes: Changes,
+    phase: Option<Phase>,
+    down: [bool; 3],
+    faults: u64,
+    /// The faults that are on: until when, and their ids.
+    lasting: Vec<(u64, String)>,
+}
+
+impl Cluster {
+    /// Notes what has changed, if the run is recorded.
+    pub(super) fn look(&mut self, board: &Board) {
+        let Some(onlooker) = &mut self.onlooker else { return };
+        let phase = board.phase();
+        if onlooker.phase.is_none() {
+            board.aside(Note::Watching { zones: AZS.map(str::to_owned).into() });
+        }
+        if onlooker.phase.replace(phase) != Some(phase) {
+            name(phase).into_iter().for_each(|name| board.aside(Note::Phase { name: name.into() }));
+        }
+        let is_over = |(until, _): &mut (u64, String)| *until <= self.now || phase > Phase::Storm;
+        for (_, id) in onlooker.lasting.extract_if(.., is_over) {
+            board.aside(Note::FaultEnds { id });
+        }
+        let mut sights: Vec<Sight> = Vec::new();
+        for ((place, zone), was_down) in self.places.iter().zip(AZS).zip(&mut onlooker.down) {
+            let state = place.state.lock();
+            let id = zone.to_owned();
+            match (std::mem::replace(was_down, !state.running), state.running) {
+                (false, false) => {
+                    let how = if state.lost_power { "loses power" } else { "goes down" };
+                    let (zones, what) = (vec![id.clone()], format!("{zone} {how}"));
+                    board.aside(Note::FaultBegins { id, kind: FaultKind::Down, zones, what });
+                }
+                (true, true) => board.aside(Note::FaultEnds { id }),
+                (false, true) => sights.extend(state.window.sight(zone, &board.stream)),
+                (true, false) => {}
+            }
+        }
+        let notes = onlooker.changes.notes(&sights.iter().collect::<Vec<_>>());
+        notes.into_iter().for_each(|note| board.aside(note));
+    }
+
+    /// Notes a fault that was just inflicted, if the run is recorded.
+    pub(super) fn look_at(&mut self, fault: &Fault, hit: bool, board: &Board) {
+        let Some(onlooker) = &mut self.onlooker else { return };
+        let runs = |node: usize| self.places[node].state.lock().running;
+        let missed = match *fault {
+            Fault::Rot { .. } => !hit,
+            Fault::FailedSync { node, .. } => !runs(node),
+            Fault::EmptyDisk { node, .. } => !self.places[node].has_a_strange_disk(),
+            _ => false,
+        };
+        if let Some((kind, nodes, lasts, what)) = band(fault).filter(|_| !missed) {
+            onlooker.faults += 1;
+            let id = onlooker.faults.to_string();
+            onlooker.lasting.push((self.now + lasts, id.clone()));
+            let zones = nodes.into_iter().map(|node| host(node).to_owned()).collect();
+            board.aside(Note::FaultBegins { id, kind, zones, what });
+        }
+        self.look(board);
+    }
+}
+
+fn name(phase: Phase) -> Option<&'static str> {
+    match phase {
+        Phase::Forming => Some("start"),
+        Phase::Storm => Some("faults"),
+        Phase::Calm => Some("calm"),
+        Phase::Audit => Some("reading back"),
+        Phase::Done => None,
+    }
+}
+
+/// Kind, nodes, milliseconds and words of a fault. None for one that ends a process: that is noted when it is gone.
+fn band(fault: &Fault) -> Option<(FaultKind, Vec<usize>, u64, String)> {
+    use FaultKind::{BadDisk, Clock, Cut, Lossy, Slow, SlowDisk};
+    let on =
+        |kind, node, lasts, what: &str| (kind, vec![node], lasts, format!("{} {what}", host(node)));
+    Some(match *fault {
+        Fault::PowerLoss { .. }
+        | Fault::PowerLossUnsynced { .. }
+        | Fault::PowerLossEverywhere { .. }
+        | Fault::ProcessCrash { .. }
+        | Fault::Stop { .. } => return None,
+        Fault::Isolate { node, clients: true, lasts } => {
+            on(Cut, node, lasts, "is cut off from nodes and clients")
+        }
+        Fault::Isolate { node, lasts, .. } => on(Cut, node, lasts, "is cut off from its peers"),
+        Fault::OneWay { from, to, lasts } => {
+            on(Cut, from, lasts, &format!("cannot send to {}", host(to)))
+        }
+        Fault::Bridge { a, b, lasts } => {
+            (Cut, vec![a, b], lasts, format!("{} is cut from {}", host(a), host(b)))
+        }
+        Fault::Delay { node, up_to, lasts } => {
+            on(Slow, node, lasts, &format!("is up to {up_to} ms away"))
+        }
+        Fault::SlowZone { node, at_least, lasts } => {
+            on(Slow, node, lasts, &format!("is {at_least} ms away"))
+        }
+        Fault::Loss { node, permille, lasts } => {
+            on(Lossy, node, lasts, &format!("loses {permille} of 1,000 messages"))
+        }
+        Fault::SlowSync { node, up_to, lasts } => {
+            on(SlowDisk, node, lasts, &format!("takes up to {up_to} ms to sync"))
+        }
+        Fault::StalledSync { node, lasts } => on(SlowDisk, node, lasts, "ends no sync"),
+        Fault::StalledDisk { node, lasts } => on(SlowDisk, node, lasts, "has a disk that hangs"),
+        Fault::FailedSync { node, .. } => on(BadDisk, node, 0, "will fail its next sync"),
+        Fault::FailedReads { node, lasts, .. } => on(BadDisk, node, lasts, "has reads that fail"),
+        Fault::NearlyFullDisk { node, lasts } => on(BadDisk, node, lasts, "has a nearly full disk"),
+        Fault::FullDisk { node, writes } => {
+            on(BadDisk, node, 0, &format!("has room for {writes} more writes"))
+        }
+        Fault::Rot { node, .. } => on(BadDisk, node, 0, "has flipped bits in its log"),
+        Fault::EmptyDisk { node, found_after, .. } => {
+            on(BadDisk, node, found_after, "has an empty disk in the place of its own")
+        }
+        Fault::ClockJump { node, by } => on(Clock, node, 0, &format!("sets its clock by {by} ms")),
+        Fault::ClockJumpEverywhere { by } => {
+            (Clock, vec![0, 1, 2], 0, format!("all clocks are set by {by} ms"))
+        }
+        Fault::ClockDrift { node, ppm } => {
+            on(Clock, node, 0, &format!("has a clock that drifts by {ppm} ppm from here on"))
+        }
+    })
+}

@@ -1,0 +1,196 @@
+//! Notes of a recording: what happened around the clients, for the page that shows a run.
+//!
+//! Invariant: a recording without its notes is judged as it is with them, and a reader skips notes that it does not
+//! know. Must not know how they are drawn.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Shard;
+
+/// Something that a recorder knows of the run, besides its own calls.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "note", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Note {
+    /// Which program recorded, and how.
+    Run(Run),
+    /// What an ack means in this cluster.
+    Durability {
+        /// The value of the setting, such as `quorum-fsync`.
+        durability: String,
+    },
+    /// A part of the run begins, and ends the one before it.
+    Phase {
+        /// In a word or two.
+        name: String,
+    },
+    /// The recorder watches the nodes from here to its end.
+    Watching {
+        /// Their zones.
+        zones: Vec<String>,
+    },
+    /// The shard map has changed.
+    Map {
+        /// The open shards that the recorder has not named before.
+        opened: Vec<Shard>,
+    },
+    /// Leaders have changed.
+    Leaders {
+        /// By shard: the zone that leads it now, if one does.
+        leaders: BTreeMap<String, Option<String>>,
+    },
+    /// A fault takes effect.
+    FaultBegins {
+        /// No other fault of this recorder has it at the same time.
+        id: String,
+        /// What it does to its nodes.
+        kind: FaultKind,
+        /// Their zones.
+        zones: Vec<String>,
+        /// In words.
+        what: String,
+    },
+    /// A fault is over.
+    FaultEnds {
+        /// As it began.
+        id: String,
+    },
+    /// A disk has synced a record. Noted only for the records of a [`Breach`].
+    Synced {
+        /// Whose disk.
+        zone: String,
+        /// Which record.
+        record: RecordName,
+    },
+    /// What the run itself found of a promise. It may know more than its recording holds.
+    Judged(Finding),
+    /// Something failed that is no promise.
+    Failed {
+        /// In words.
+        what: String,
+    },
+    /// A fault took acked records.
+    Lost(Loss),
+    /// A run with fewer faults breaks the same promise.
+    Shortest(Shortest),
+    /// The recorder ends. One that is killed does not say so.
+    End,
+    /// A note of a newer program.
+    #[serde(other)]
+    Other,
+}
+
+/// The program that recorded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Run {
+    /// Its subcommand: `chaos`, `simulate`, `put` or `tail`.
+    pub kind: String,
+    /// Its version.
+    pub version: String,
+    /// The command line that repeats it.
+    pub command: String,
+    /// What decided its faults.
+    pub seed: Option<u64>,
+    /// It recorded every put to the stream.
+    pub all_puts: bool,
+    /// Records expired by clocks that the recording lacks, so only the run itself can judge.
+    pub expires: bool,
+}
+
+/// What a fault does to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum FaultKind {
+    /// Its process is gone.
+    Down,
+    /// Its process stands still.
+    Paused,
+    /// It does not answer the recorder, who cannot tell why.
+    Silent,
+    /// Messages do not pass.
+    Cut,
+    /// Messages are late.
+    Slow,
+    /// Some messages are lost.
+    Lossy,
+    /// Its disk is slow, or hangs.
+    SlowDisk,
+    /// Its disk fails, is full or is damaged.
+    BadDisk,
+    /// Its clock is wrong.
+    Clock,
+    /// A kind of a newer program.
+    #[serde(other)]
+    Other,
+}
+
+/// A record, as its line `invoke` names it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RecordName {
+    /// Who sent it.
+    pub by: String,
+    /// Its number.
+    pub record: u64,
+}
+
+/// What the check of a promise found.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Finding {
+    /// The name of the promise.
+    pub promise: String,
+    /// Facts compared.
+    pub checked: u64,
+    /// Those of them that break it.
+    pub broken: u64,
+    /// All records that these are about.
+    pub records: Vec<RecordName>,
+    /// The first of them.
+    pub breach: Option<Breach>,
+}
+
+/// One fact that breaks a promise.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Breach {
+    /// In words.
+    pub what: String,
+    /// The records that it is about.
+    pub records: Vec<RecordName>,
+    /// The places that it is about: shard and sequence number.
+    pub places: Vec<(String, String)>,
+    /// The reader that met it.
+    pub reader: Option<String>,
+}
+
+/// The acked records that one fault took.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Loss {
+    /// The fault, in words.
+    pub fault: String,
+    /// Why it could take them.
+    pub why: String,
+    /// How many.
+    pub count: u64,
+    /// Which, in words: all of them, or the first.
+    pub records: Vec<String>,
+}
+
+/// The run with the fewest faults that was found to break a promise.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Shortest {
+    /// The command line that repeats it.
+    pub command: String,
+    /// How many faults it has.
+    pub faults: usize,
+    /// How many the recorded run has.
+    pub of: usize,
+    /// The file name of its page, which lies beside the recording.
+    pub page: Option<String>,
+}
