@@ -8,6 +8,8 @@
 mod commands;
 #[path = "manual/diary.rs"]
 mod diary;
+#[path = "manual/lessons.rs"]
+mod lessons;
 #[path = "manual/links.rs"]
 mod links;
 #[path = "manual/page.rs"]

@@ -35,11 +35,16 @@ fn is_ours(page: &Page, block: &Block) -> bool {
 
 /// One script of the blocks that are run here; none if there are none.
 fn script(page: &Page) -> Option<String> {
+    script_of(page, |block| is_ours(page, block))
+}
+
+/// One script of the chosen blocks.
+pub(super) fn script_of(page: &Page, chosen: impl Fn(&Block) -> bool) -> Option<String> {
     // A block may start something in the background: it ends with the script, or nobody would see its output's end.
     let mut script =
         "set -euo pipefail\ntrap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n".to_owned();
     let blocks = page.blocks();
-    let ours: Vec<&Block> = blocks.iter().filter(|block| is_ours(page, block)).collect();
+    let ours: Vec<&Block> = blocks.iter().filter(|block| chosen(block)).collect();
     for block in &ours {
         let place = format!("{} line {}", page.path.display(), block.line);
         script.push_str(&format!("echo '--- {place}' >&2\n{}\n", block.text));
@@ -86,7 +91,7 @@ async fn blocks_run() -> anyhow::Result<()> {
         let mut cluster = Cluster::start(options).await?;
         let folder = tempfile::tempdir()?;
         symlink(cluster.data_dir(), folder.path().join("tristream-data"))?;
-        let ran = run(&script, &cluster, &cli, folder.path()).await;
+        let ran = run(&script, &cluster, Some(&cli), folder.path()).await;
         ran.with_context(|| cluster.last_words())?;
         // What is left must still end.
         cluster.kill_all().await?;
@@ -94,11 +99,17 @@ async fn blocks_run() -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn run(script: &str, cluster: &Cluster, cli: &AwsCli, folder: &Path) -> anyhow::Result<()> {
+/// Runs a script in `folder`, and gives its standard output.
+pub(super) async fn run(
+    script: &str,
+    cluster: &Cluster,
+    cli: Option<&AwsCli>,
+    folder: &Path,
+) -> anyhow::Result<String> {
     let mut path = vec![cluster.binary().parent().context("no folder")?.to_path_buf()];
     let lab = Path::new(env!("CARGO_BIN_EXE_tristream-lab"));
     path.extend(lab.parent().map(Path::to_path_buf));
-    path.extend(cli.folder());
+    path.extend(cli.and_then(AwsCli::folder));
     path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     let mut shell = Command::new("bash");
     shell
@@ -114,7 +125,7 @@ async fn run(script: &str, cluster: &Cluster, cli: &AwsCli, folder: &Path) -> an
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     println!("{out}\n{err}");
     ensure!(output.status.success(), "a block failed:\n{}", command::tail(&err, 30));
-    Ok(())
+    Ok(out.into_owned())
 }
 
 mod tests {
