@@ -59,11 +59,13 @@ fn agree(verdict: &mut Verdict, whole: &Reading<'_>, part: &Reading<'_>) {
         let rest: &[&Stored] = &whole.records[start..];
         if part.complete { rest == part.records } else { rest.starts_with(&part.records) }
     });
-    verdict.check(same, || {
+    verdict.check_about(same, || {
         let expected = start.map_or(&[][..], |start| &whole.records[start..]);
         let met = expected.iter().zip(&part.records).position(|(one, other)| one != other);
         let at = met.unwrap_or(expected.len().min(part.records.len()));
-        format!(
+        let places = [expected.get(at), part.records.get(at)].into_iter().flatten();
+        let about = places.fold(About::default(), |about, stored| about.at(&stored.position));
+        let words = format!(
             "{} and {} differ in {} at record {at} ({} and {} records): {:?} and {:?}",
             whole.reader,
             part.reader,
@@ -72,7 +74,8 @@ fn agree(verdict: &mut Verdict, whole: &Reading<'_>, part: &Reading<'_>) {
             part.records.len(),
             expected.get(at).map(|stored| stored.position.to_string()),
             part.records.get(at).map(|stored| stored.position.to_string()),
-        )
+        );
+        (about.by(part.reader), words)
     });
 }
 
