@@ -5,6 +5,7 @@
 //! have the prefix `tristream_`, base units (seconds, bytes), and `_total` on counters. Must not
 //! know who reads them.
 
+mod acks;
 mod cloudwatch;
 mod log;
 mod process;
@@ -21,7 +22,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
-use tristream_proto::domain::Durability;
 
 pub use cloudwatch::Sample;
 
@@ -78,11 +78,6 @@ struct Fault {
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Level {
-    level: &'static str,
-}
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Port {
     port: &'static str,
 }
@@ -109,7 +104,7 @@ pub struct Metrics {
     put_bytes: Counter,
     acks: Counter,
     ack_records: Counter,
-    durability: Family<Level, Gauge>,
+    durability: Family<acks::Level, Gauge>,
     durability_disagreement: Gauge,
     refusals: Family<Reason, Counter>,
     append_seconds: Histogram,
@@ -245,17 +240,6 @@ impl Metrics {
         metrics.register();
         metrics.begin_at_zero();
         metrics
-    }
-
-    /// Prometheus sees the first rise of a counter only if it has seen the counter before, and alerts rest on these.
-    fn begin_at_zero(&self) {
-        use Refusal::{NotLeader, StorageFull, Throttled, Unavailable, Unknown};
-        for reason in [Throttled, Unavailable, Unknown, NotLeader, StorageFull] {
-            self.refusals.get_or_create(&Reason { reason }).inc_by(0);
-        }
-        for port in ["kinesis", "peer"] {
-            self.refused_connections.get_or_create(&Port { port }).inc_by(0);
-        }
     }
 
     fn register(&self) {
@@ -426,19 +410,6 @@ impl Metrics {
         );
     }
 
-    fn register_durability(&self, r: &mut Registry) {
-        r.register(
-            "durability",
-            "1 for the level at which this node acknowledges puts; all but quorum-fsync can lose them",
-            self.durability.clone(),
-        );
-        r.register(
-            "durability_disagreement",
-            "1 while this node is set to a lower durability that the others have not confirmed",
-            self.durability_disagreement.clone(),
-        );
-    }
-
     fn register_faults(&self, r: &mut Registry) {
         r.register(
             "faults_on",
@@ -491,15 +462,6 @@ impl Metrics {
         self.ack_records.inc_by(records as u64);
         self.append_seconds.observe(took.as_secs_f64());
         self.ack_times.observe(took);
-    }
-
-    /// The durability that this node is set to, and the one at which it acks.
-    pub fn set_durability(&self, set: Durability, in_force: Durability) {
-        for level in Durability::ALL {
-            let labels = Level { level: level.name() };
-            self.durability.get_or_create(&labels).set(i64::from(level == in_force));
-        }
-        self.durability_disagreement.set(i64::from(set != in_force));
     }
 
     /// A put was refused or its outcome is unknown.
