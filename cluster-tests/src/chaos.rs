@@ -33,12 +33,16 @@ use anyhow::Context;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
+use tristream_client::domain::Durability;
+use tristream_client::recording::Note;
 use tristream_node::clock::{Clock, SystemClock};
 
 use crate::clients;
 use crate::history::{Shared, with};
+use crate::losses::{self, Losses};
 use crate::processes::{Cluster, Options, ZONES};
 use crate::producers::Pace;
+use crate::promises;
 use crate::recording::{self, Case};
 use crate::scenario::{Load, Run};
 
@@ -61,6 +65,8 @@ pub struct Settings {
     pub seed: u64,
     /// How many producers: every second one uses the native client, the others HTTP.
     pub producers: usize,
+    /// The level of the cluster.
+    pub durability: Durability,
     /// The file for the history, for `verify`. Without it only the history of a broken run is kept.
     pub history: Option<PathBuf>,
 }
@@ -86,7 +92,9 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         // A path that cannot be written fails before the run, not after it.
         std::fs::File::create(path).with_context(|| path.display().to_string())?;
     }
-    let up_arguments = ["--enable-faults", "--quotas", "off"].map(str::to_owned).to_vec();
+    let up_arguments =
+        ["--enable-faults", "--quotas", "off", "--durability", settings.durability.name()];
+    let up_arguments = up_arguments.map(str::to_owned).to_vec();
     let cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
     progress("three nodes serve");
     let load = Load {
@@ -173,7 +181,15 @@ fn judge(
     cut_short: bool,
     progress: &dyn Fn(&str),
 ) -> anyhow::Result<Report> {
-    let promises = run.promises();
+    let (promises, losses) = with(&run.history, |history| {
+        let verdicts = losses::verdicts(history, settings.durability, promises::judge);
+        let losses = Losses::of(history, settings.durability);
+        losses.notes().for_each(|note| history.note(note));
+        for verdict in verdicts.iter().filter(|_| losses.lost > 0 && !cut_short) {
+            history.note(Note::Judged(verdict.finding(|id| history.name(id))));
+        }
+        (verdicts.into_iter().map(Into::into).collect(), losses)
+    });
     let mut report = with(&run.history, |history| Report {
         seed: settings.seed,
         storm_ms: storm.lasted.as_millis(),
@@ -186,10 +202,11 @@ fn judge(
         not_healed: run.not_healed.clone(),
         failures: run.failures.clone(),
         promises,
+        losses,
         stories: BTreeMap::new(),
         history: None,
     });
-    if !report.is_clean() {
+    if !report.has_only_lost() && !report.is_clean() {
         progress(&run.cluster.last_words());
     }
     match keep(&run.history, run.stream, &report, settings, &storm.log) {
@@ -203,7 +220,8 @@ fn judge(
         // Records that nobody had the time to read are not lost: a recording knows how far its readers came.
         report.promises = cases.iter().map(Report::promise).collect();
     }
-    let told = cases.into_iter().filter(|case| !case.stories.is_empty());
+    let holds = |name| report.promises.iter().any(|it| it.promise == name && it.holds);
+    let told = cases.into_iter().filter(|case| !case.stories.is_empty() && !holds(case.promise));
     let first = |case: Case| (case.promise, case.stories.into_iter().take(STORIES_MAX).collect());
     report.stories = told.map(first).collect();
     Ok(report)

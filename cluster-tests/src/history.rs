@@ -9,6 +9,7 @@
 //! order.
 
 mod copies;
+mod doubt;
 mod hopes;
 mod kept;
 mod notes;

@@ -42,6 +42,7 @@
 //! | producers that use these clients | `producers.rs` |
 //! | readers of all generations of a stream's shards | `generations.rs` |
 //! | events in their order | `history.rs` |
+//! | what a lower durability lost, and by which fault | `losses.rs` |
 //! | recordings of users' own runs | `recording.rs` |
 //! | the page that proves a run | `proof.rs` |
 //! | connections that break when the answer to a put arrives | `response_cutter.rs` |
@@ -73,6 +74,7 @@ pub mod growth;
 pub mod history;
 pub mod in_process;
 pub mod kill_all;
+pub mod losses;
 pub mod overload;
 #[cfg(target_os = "linux")]
 pub mod pinned;

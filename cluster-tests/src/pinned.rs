@@ -33,6 +33,10 @@ pub const PLANTED: [(&str, &str); 19] = planted![
     "version-raised-early",
 ];
 
+/// The faults that take records at every lower level of durability, whoever leads and however the timing falls: each
+/// power loss follows half a second without syncs, and each zone is cut off for longer than an election takes.
+pub const EARLY_ACKS: &str = include_str!("../scripts/early_acks.json");
+
 /// Bugs that are found by a script with another purpose.
 const BORROWED: [(&str, &str); 1] =
     [("disks-lie", include_str!("../scripts/power_loss_everywhere.json"))];

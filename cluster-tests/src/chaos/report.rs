@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use super::schedule::Kind;
+use crate::losses::Losses;
 use crate::recording::{Case, Ruling, Story};
 use crate::scenario::Promise;
 
@@ -45,6 +46,8 @@ pub struct Report {
     pub promises: Vec<Promise>,
     /// The first breaches of each broken promise, with what was recorded about them.
     pub stories: BTreeMap<&'static str, Vec<Story>>,
+    /// The level of durability, and the acked records that are gone.
+    pub losses: Losses,
     /// Where the history is.
     pub history: Option<PathBuf>,
 }
@@ -56,6 +59,15 @@ impl Report {
             && self.not_healed.is_none()
             && self.failures.is_empty()
             && self.missing().is_empty()
+    }
+
+    /// Whether records were lost as the level allows, and the cluster did nothing else wrong.
+    pub fn has_only_lost(&self) -> bool {
+        let is_right = |it: &Promise| it.holds || self.losses.explain(it.promise);
+        self.losses.lost > 0
+            && self.promises.iter().all(is_right)
+            && self.not_healed.is_none()
+            && self.failures.is_empty()
     }
 
     /// A promise as a recording of the run shows it.
@@ -96,6 +108,7 @@ mod tests {
             failures: vec![],
             promises: vec![holds],
             stories: BTreeMap::new(),
+            losses: Losses::of(&Default::default(), Default::default()),
             history: None,
         }
     }

@@ -35,6 +35,11 @@ impl History {
         }
     }
 
+    /// Whether disks were watched.
+    pub fn has_copies(&self) -> bool {
+        !self.copies.is_empty()
+    }
+
     /// The copies of a record, in the order in which they were synced.
     pub fn copies(&self, id: RecordId) -> &[Copy] {
         self.copies.get(&id).map_or(&[], Vec::as_slice)

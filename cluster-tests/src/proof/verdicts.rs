@@ -67,6 +67,8 @@ impl Promise {
 /// All promises: the broken ones first, those that were not tested last.
 pub(super) fn of(run: &Timeline<'_>, judgement: &Judgement) -> Vec<Promise> {
     let expires = run.recording.runs().any(|run| run.expires);
+    // A run that has counted its losses has judged the other promises apart from them.
+    let has_lost = run.notes().any(|(_, _, note)| matches!(note, Note::Lost(_)));
     let noted = run.notes().filter_map(|(_, _, note)| match note {
         Note::Judged(finding) => Some(finding),
         _ => None,
@@ -76,7 +78,7 @@ pub(super) fn of(run: &Timeline<'_>, judgement: &Judgement) -> Vec<Promise> {
         let own = noted.iter().find(|finding| finding.promise == words.promise);
         let mut cases = judgement.promises.iter().zip(&judgement.findings);
         match (own, cases.find(|(case, _)| case.promise == words.promise)) {
-            (Some(own), case) if expires || own.broken > 0 || case.is_none() => {
+            (Some(own), case) if expires || has_lost || own.broken > 0 || case.is_none() => {
                 Promise::new(words, own, None)
             }
             (_, Some((case, finding))) => {

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tristream_client::domain::Durability;
 use tristream_node::config::{Config, Log, NodeAddress, Raft};
 use tristream_node::disk::{Damage, Disk, SimulatedDisk};
 use tristream_node::failpoint::NoFailpoints;
@@ -64,6 +65,8 @@ pub(super) struct Place {
     disks: Mutex<Disks>,
     /// Set if the node's first process is one of an older program.
     begins_older: OnceLock<()>,
+    /// The default, unless it is set before the first start.
+    pub(super) durability: OnceLock<Durability>,
     pub(super) clock: Arc<SimulatedClock>,
     pub(super) stop: Notify,
     pub(super) state: Mutex<State>,
@@ -110,6 +113,7 @@ impl Place {
             retention_seconds,
             disks,
             begins_older,
+            durability: OnceLock::new(),
             clock,
             stop,
             state,
@@ -256,7 +260,7 @@ impl Place {
             http_idle_seconds: 180,
             quotas: false.into(),
             deduplicate: true,
-            durability: Default::default(),
+            durability: self.durability.get().copied().unwrap_or_default(),
             retention_override_seconds: self.retention_seconds,
             on_demand_window_seconds: ON_DEMAND_WINDOW_SECONDS,
             enable_faults: false,

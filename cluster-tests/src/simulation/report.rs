@@ -8,6 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::fault::Fault;
+use crate::losses::Losses;
 
 /// One seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +28,9 @@ pub struct Report {
     pub stories: Vec<Vec<String>>,
     /// Counts of events: acked records, faults that hit by kind, and so on.
     pub coverage: BTreeMap<String, u64>,
+    /// What was lost, if the run was given a level of durability.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub losses: Option<Losses>,
 }
 
 /// Events that a sweep must show, besides a fault of each kind.
@@ -171,6 +175,7 @@ mod tests {
             simulated_ms: 1_000,
             violations: if seed == 2 { vec!["broken".to_owned()] } else { vec![] },
             stories: Vec::new(),
+            losses: None,
             coverage: coverage.iter().map(|(what, count)| ((*what).to_owned(), *count)).collect(),
         }
     }

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tracing::Level;
+use tristream_client::domain::Durability;
 use tristream_client::recording::Note;
 
 use super::blocks::Copy;
@@ -29,6 +30,7 @@ use super::report::Report;
 use super::trace::Trace;
 use super::{fan_out, iterator_client, kinesis, operator, resharder, surveyor, tuner};
 use crate::history::{self, History, Hope, RecordId};
+use crate::losses::{self, Losses};
 use crate::promises::{self, About, Verdict};
 use crate::recording::{self, FaultNote};
 
@@ -72,6 +74,8 @@ pub struct Settings {
     pub history: Option<PathBuf>,
     /// The planted bug.
     pub plant: Option<Plant>,
+    /// The level of the cluster, for a run that counts its losses. Its records must not expire.
+    pub durability: Option<Durability>,
 }
 
 /// For how many seconds a seed keeps records. In one seed of three they expire while faults come.
@@ -115,7 +119,12 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     let tell = Arc::new(move |zone, copy: &_| heard.note_copy(zone, copy));
     let mut cluster = Cluster::new(seed, settings.retention_seconds, tell);
     cluster.begin_older(&settings.older);
-    cluster.onlooker = settings.history.as_ref().map(|_| Onlooker::default());
+    let level = settings.durability.unwrap_or_default();
+    for place in &cluster.places {
+        place.durability.get_or_init(|| level);
+    }
+    let is_watched = settings.history.is_some() || settings.durability.is_some();
+    cluster.onlooker = is_watched.then(Onlooker::default);
     cluster.add_clients(all_clients(seed, &board));
     let script = settings.script.clone();
     let script = script.unwrap_or_else(|| schedule(seed, settings.storm_ms, settings.storm));
@@ -129,7 +138,9 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if settings.plant.is_none() && trace.lost_memories() > 0 {
         violations.push("a node was said to have lost memory, and had not".to_owned());
     }
-    let verdicts = board.with_history(verdicts);
+    let verdicts = board.change_history(|history| losses::verdicts(history, level, verdicts));
+    let losses = settings.durability.map(|level| board.with_history(|it| Losses::of(it, level)));
+    losses.iter().flat_map(Losses::notes).for_each(|note| board.aside(note));
     if settings.history.is_some() {
         board.change_history(|history| note_the_end(history, &verdicts, &violations));
     }
@@ -141,6 +152,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     };
     let mut coverage = cluster.coverage();
     coverage.extend(board.counts());
+    coverage.extend(losses.iter().map(|it| ("lost_records".to_owned(), it.lost as u64)));
     coverage.insert("older_programs".to_owned(), settings.older.len() as u64);
     coverage.insert("leader_moves".to_owned(), trace.leader_moves());
     if let Some(Plant::Node(_)) = settings.plant {
@@ -153,7 +165,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     drop(cluster);
     let (hash, log_lines) = trace.sum();
     let hash = format!("{hash:016x}");
-    Ok(Report { seed, hash, log_lines, simulated_ms, violations, stories, coverage })
+    Ok(Report { seed, hash, log_lines, simulated_ms, violations, stories, coverage, losses })
 }
 
 fn all_clients(seed: u64, board: &Arc<Board>) -> Vec<Client> {

@@ -19,7 +19,13 @@ async fn no_promise_breaks_in_half_a_minute_of_chaos() -> anyhow::Result<()> {
     };
     println!("again with TRISTREAM_SEED={seed}");
     let storm = Duration::from_secs(30);
-    let settings = Settings { storm, seed, producers: 4, history: Some(history.clone()) };
+    let settings = Settings {
+        storm,
+        seed,
+        producers: 4,
+        durability: Default::default(),
+        history: Some(history.clone()),
+    };
     let report = chaos::run(&settings, &|words| println!("{words}")).await?;
     println!("{report:#?}");
     ensure!(report.is_clean(), "TRISTREAM_SEED={seed}: {report:#?}");

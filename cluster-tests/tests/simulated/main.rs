@@ -1,5 +1,6 @@
 //! Whole clusters in simulation: random seeds keep every promise, and planted bugs are found.
 
+mod durability;
 mod planted;
 mod planted_log;
 mod simulation;

@@ -9,6 +9,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
+use tristream_client::domain::Durability;
 use tristream_client::recording::{Note, Run};
 use tristream_cluster_tests::chaos::{self, Report, Settings};
 use tristream_cluster_tests::recording::{self, Story};
@@ -35,6 +36,10 @@ pub(super) struct Arguments {
     /// How many producers: every second one uses the native client, the others HTTP.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u8).range(1..=64))]
     producers: u8,
+    /// The durability of the cluster: quorum-fsync, quorum-memory, leader-fsync or leader-memory. The report names what is
+    /// lost.
+    #[arg(long, value_name = "LEVEL", default_value_t)]
+    durability: Durability,
     /// Write the history to this file, for `verify`; the history of a broken run is always kept.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
@@ -60,6 +65,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         storm: Duration::from_secs_f64(arguments.minutes * 60.0),
         seed,
         producers: arguments.producers.into(),
+        durability: arguments.durability,
         history: Some(history.clone()),
     };
     super::simulate::complain(&format!("seed {}", settings.seed));
@@ -86,12 +92,14 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
 
 /// Notes in the history how to repeat the run, and writes its page.
 fn page(arguments: &Arguments, seed: u64, history: &Path) -> anyhow::Result<PathBuf> {
-    let Arguments { minutes, producers, output, .. } = arguments;
+    let Arguments { minutes, producers, output, durability, .. } = arguments;
+    let level =
+        if durability.is_full() { String::new() } else { format!(" --durability {durability}") };
     let head = Run {
         kind: "chaos".to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         command: format!(
-            "tristream-lab chaos --minutes {minutes} --seed {seed} --producers {producers}"
+            "tristream-lab chaos --minutes {minutes} --seed {seed} --producers {producers}{level}"
         ),
         seed: Some(seed),
         all_puts: true,
@@ -176,6 +184,7 @@ fn in_words(report: &Report) -> String {
         };
         lines.push(format!("{:<24} {word}: {} checked", promise.promise, promise.checked));
         match report.stories.get(promise.promise) {
+            _ if report.losses.explain(promise.promise) => {}
             Some(stories) => lines.extend(stories.iter().flat_map(story_in_words)),
             None => lines.extend(promise.told.iter().map(|told| format!("    {told}"))),
         }
@@ -185,6 +194,7 @@ fn in_words(report: &Report) -> String {
         Some(why) => lines.push(format!("{:<24} BROKEN: {why}", "heals_when_calm")),
     }
     lines.extend(report.failures.iter().map(|failure| format!("FAILED: {failure}")));
+    lines.push(format!("\n{}", report.losses));
     if let Some(path) = &report.history {
         lines.push(format!("history: {0} (tristream-lab verify --all-puts {0})", path.display()));
     }

@@ -40,6 +40,8 @@ enum Command {
     Simulate(simulate::Arguments),
     /// Run each planted bug over the same random seeds, and count the seeds that find it.
     Plants(simulate::plants::Arguments),
+    /// Run the same faults at each level of durability, and show what each loses.
+    Durability(simulate::levels::Arguments),
     /// Change the number of shards under load, and with `--kills` kill nodes meanwhile.
     ReshardSoak(reshard_soak::Arguments),
     /// Split and merge shards hundreds of times, and look for leaks.
@@ -87,6 +89,7 @@ fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Simulate(arguments) => simulate::sweep(&arguments),
         Command::Plants(arguments) => simulate::plants::run(&arguments),
+        Command::Durability(arguments) => simulate::levels::run(&arguments),
         Command::ReshardSoak(arguments) => reshard_soak::run(&arguments),
         Command::ReshardChurn(arguments) => reshard_churn::run(&arguments),
         Command::Expiry(arguments) => expiry::run(&arguments),

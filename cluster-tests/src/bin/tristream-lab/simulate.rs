@@ -3,6 +3,7 @@
 //! Must not know what happens within a seed.
 
 mod hunt;
+pub(super) mod levels;
 mod pages;
 pub(super) mod plants;
 mod run;
@@ -105,6 +106,7 @@ pub(super) fn one_seed(arguments: &OneSeed) -> anyhow::Result<bool> {
         log: arguments.run.log.clone(),
         history: arguments.run.history.clone(),
         plant: arguments.run.plant()?,
+        durability: arguments.run.durability,
     })?;
     say(&serde_json::to_string(&report)?)?;
     Ok(report.violations.is_empty())
@@ -168,7 +170,8 @@ fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
                 let mut sum = sum.lock().unwrap_or_else(|broken| broken.into_inner());
                 sum.add(&report);
                 show(&report, began.elapsed(), arguments)?;
-                if !report.violations.is_empty() {
+                // A loss that the level allows names its fault already, so its seed is not shrunk.
+                if levels::unexpected(&report).next().is_some() {
                     enough.store(arguments.until_broken, Ordering::Relaxed);
                     broken.lock().unwrap_or_else(|broken| broken.into_inner()).push(report);
                 }
@@ -213,6 +216,9 @@ impl Arguments {
     fn is_to_cover(&self, seeds: u64) -> bool {
         let Run { script, plant, only, .. } = &self.run;
         let random = script.is_none() && plant.is_none() && only.is_none();
+        // Without expiry, or with fixed faults, some events cannot happen.
+        let random =
+            random && self.run.durability.is_none() && self.run.faults != Faults::EarlyAcks;
         self.cover || (random && seeds >= COVERING_SEEDS && !self.no_cover)
     }
 
@@ -231,10 +237,13 @@ fn show(report: &Report, took: Duration, arguments: &Arguments) -> anyhow::Resul
         return say(&serde_json::to_string(report)?);
     }
     say(&line(report, took))?;
-    for violation in &report.violations {
+    if let Some(losses) = &report.losses {
+        say(&format!("    {}", losses.to_string().replace('\n', "\n    ")))?;
+    }
+    for violation in levels::unexpected(report) {
         say(&format!("    {violation}"))?;
     }
-    for story in &report.stories {
+    for story in report.stories.iter().filter(|_| levels::unexpected(report).next().is_some()) {
         say(&format!("      {}", story.join("\n        ")))?;
     }
     if !report.violations.is_empty() {
@@ -249,7 +258,11 @@ fn show(report: &Report, took: Duration, arguments: &Arguments) -> anyhow::Resul
 /// A seed in one line.
 fn line(report: &Report, took: Duration) -> String {
     let count = |what| report.coverage.get(what).copied().unwrap_or_default();
-    let word = if report.violations.is_empty() { "clean " } else { "BROKEN" };
+    let word = match levels::unexpected(report).next() {
+        Some(_) => "BROKEN",
+        None if report.violations.is_empty() => "clean ",
+        None => "LOST  ",
+    };
     let (seed, faults) = (report.seed, report.faults());
     let shown = [
         ("acked_records", "acked"),
@@ -323,6 +336,7 @@ mod tests {
             simulated_ms: 65_000,
             violations: vec![],
             stories: vec![],
+            losses: None,
             coverage: what.map(|what| (what.to_owned(), 999)).collect(),
         };
         let line = line(&report, Duration::from_secs(99));

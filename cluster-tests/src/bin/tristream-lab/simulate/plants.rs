@@ -146,5 +146,6 @@ fn settings(plant: &Plant, arguments: &Arguments) -> Run {
         history: None,
         plant: Some(plant.to_string()),
         pinned: false,
+        durability: None,
     }
 }

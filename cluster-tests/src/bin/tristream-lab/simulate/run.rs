@@ -9,10 +9,11 @@ use std::str::FromStr;
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
+use tristream_client::domain::Durability;
 use tristream_cluster_tests::pinned;
 use tristream_cluster_tests::simulation::{self, Event, Plant, Report, Script, Storm, broken};
 
-#[derive(Args, Clone)]
+#[derive(Args, Clone, Default)]
 pub(super) struct Run {
     /// For how many simulated seconds faults come; by default 20, or as long as the script says.
     #[arg(long)]
@@ -27,7 +28,7 @@ pub(super) struct Run {
     #[arg(long)]
     pub(super) only: Option<Only>,
     /// How many real seconds one seed may take.
-    #[arg(long, default_value_t = 900)]
+    #[arg(long, default_value_t = PATIENCE)]
     pub(super) patience: u64,
     /// Log and hash every debug line, which takes several times as long.
     #[arg(long)]
@@ -44,6 +45,10 @@ pub(super) struct Run {
     /// Take the faults from the planted bug's own script. `--plant` alone does this, with the seeds of the script.
     #[arg(long, requires = "plant", conflicts_with_all = ["script", "faults"])]
     pub(super) pinned: bool,
+    /// The durability of the cluster: quorum-fsync, quorum-memory, leader-fsync or leader-memory. The report then names
+    /// what is lost, and no record expires.
+    #[arg(long, value_name = "LEVEL")]
+    pub(super) durability: Option<Durability>,
 }
 
 /// Places in a list of faults.
@@ -79,12 +84,21 @@ pub(super) enum Faults {
     /// Faults of every kind; in each seed all three nodes also lose power at once, two to four times.
     #[value(name = "power_loss_all")]
     PowerLossAll,
+    /// The same for every seed: those of the command `durability`.
+    #[value(name = "early_acks")]
+    EarlyAcks,
 }
 
 impl Faults {
+    /// The value of `--faults`, unless it is the default.
+    fn word(self) -> Option<String> {
+        let value = self.to_possible_value().filter(|_| self != Faults::Mixed)?;
+        Some(value.get_name().to_owned())
+    }
+
     pub(super) fn storm(self) -> Storm {
         match self {
-            Faults::Mixed => Storm::Mixed,
+            Faults::Mixed | Faults::EarlyAcks => Storm::Mixed,
             Faults::PowerLossAll => Storm::PowerLossAll,
         }
     }
@@ -92,12 +106,16 @@ impl Faults {
 
 const NONE: &str = "none";
 const SECONDS: u64 = 20;
+pub(super) const PATIENCE: u64 = 900;
 
 impl Run {
     pub(super) fn script(&self) -> anyhow::Result<Option<Script>> {
         if let (true, Some(plant)) = (self.pinned, &self.plant) {
             let script = pinned::script(plant)?;
             return script.map(Some).with_context(|| format!("no script is pinned for {plant}"));
+        }
+        if self.faults == Faults::EarlyAcks {
+            return Ok(Some(Script::parse(pinned::EARLY_ACKS)?));
         }
         let Some(path) = &self.script else { return Ok(None) };
         let text = std::fs::read_to_string(path)
@@ -113,6 +131,10 @@ impl Run {
 
     /// A script's, or the seed's where there is none.
     pub(super) fn retention_seconds(&self, seed: u64) -> anyhow::Result<Option<u64>> {
+        // A record that has expired could not be told from one that was lost.
+        if self.durability.is_some() {
+            return Ok(None);
+        }
         let script = self.script()?;
         Ok(script
             .map_or_else(|| simulation::retention_seconds(seed), |script| script.retention_seconds))
@@ -146,9 +168,9 @@ impl Run {
         let plant = self.plant.as_ref().map(|plant| ("plant", plant.clone()));
         let only = self.only.as_ref().map(|only| ("only", only.to_string()));
         let pinned = if self.pinned { " --pinned" } else { "" };
-        let everywhere = self.faults == Faults::PowerLossAll;
-        let faults = everywhere.then(|| ("faults", "power_loss_all".to_owned()));
-        let options = [faults, script, plant, only].into_iter().flatten();
+        let faults = self.faults.word().map(|word| ("faults", word));
+        let durability = self.durability.map(|level| ("durability", level.to_string()));
+        let options = [faults, script, plant, only, durability].into_iter().flatten();
         let options = options.map(|(name, value)| format!(" --{name} {value}"));
         let (seconds, options) = (self.seconds()?, options.collect::<String>());
         Ok(format!(
@@ -197,8 +219,11 @@ pub(super) fn in_a_process(seed: u64, run: &Run) -> anyhow::Result<Report> {
     if let Some(only) = &run.only {
         command.args(["--only", &only.to_string()]);
     }
-    if run.faults == Faults::PowerLossAll {
-        command.args(["--faults", "power_loss_all"]);
+    if let Some(word) = run.faults.word() {
+        command.args(["--faults", &word]);
+    }
+    if let Some(level) = run.durability {
+        command.args(["--durability", level.name()]);
     }
     for (name, path) in
         [("--script", &run.script), ("--log", &run.log), ("--history", &run.history)]
@@ -219,6 +244,7 @@ pub(super) fn in_a_process(seed: u64, run: &Run) -> anyhow::Result<Report> {
             String::from_utf8_lossy(&output.stderr)
         )],
         stories: Vec::new(),
+        losses: None,
         coverage: Default::default(),
     };
     Ok(serde_json::from_slice(&output.stdout).unwrap_or_else(|_| died()))
@@ -237,6 +263,7 @@ mod tests {
             simulated_ms: 1,
             violations: vec![violation],
             stories: Vec::new(),
+            losses: None,
             coverage: Default::default(),
         };
         assert!(differs(&report(not_the_same("a", "b"))));
