@@ -43,11 +43,11 @@ async fn walk(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
     }
     let weak = page.value(include_str!("console/contrast.js")).await?;
     ensure!(weak == json!([]), "too little contrast: {weak}");
-    split(page).await?;
+    reshard(page).await?;
     records(page).await?;
     faults(cluster, page).await?;
     visit(page, "cluster").await?;
-    page.sees("#condition", "All 7 groups led").await?;
+    page.sees("#condition", "All 8 groups led").await?;
     ensure!(page.errors.is_empty(), "the browser's log: {:#?}", page.errors);
     Ok(())
 }
@@ -58,14 +58,21 @@ async fn visit(page: &mut Browser, view: &str) -> anyhow::Result<()> {
     page.sees("#durability", "turned down to quorum-memory").await
 }
 
-async fn split(page: &mut Browser) -> anyhow::Result<()> {
+async fn reshard(page: &mut Browser) -> anyhow::Result<()> {
     visit(page, "stream").await?;
     page.click("#create button").await?;
     page.sees("#shape", "has 4 open shards").await?;
     page.sees("#split", "tristream stream split orders 0").await?;
     page.click("#split button").await?;
     page.sees("#shape", "has 5 open shards").await?;
-    page.sees("#shard-words", "made from 0").await
+    page.sees("#shard-words", "made from 0").await?;
+    // The keyboard leads to the other child, whose neighbour has the lower keys.
+    page.wait("#map", "it.dispatchEvent(new KeyboardEvent('keydown', { key: 'ArrowDown' }))")
+        .await?;
+    page.sees("#shard", "Shard 5").await?;
+    page.wait("#merge select", "it.value = 4, true").await?;
+    page.click("#merge button").await?;
+    page.sees("#shard-words", "made from 4 and 5").await
 }
 
 async fn records(page: &mut Browser) -> anyhow::Result<()> {
@@ -73,7 +80,7 @@ async fn records(page: &mut Browser) -> anyhow::Result<()> {
     page.write("#put [name=key]", KEY).await?;
     page.write("#put [name=data]", DATA).await?;
     page.click("#put button").await?;
-    page.sees("#record-words", "Acked after").await?;
+    page.sees("#record", ", term ").await?;
     let number = page.value(r"/\d{56}/.exec(document.body.textContent)[0]").await?;
     let number = number.as_str().context("no sequence number")?;
     for (text, meaning) in
@@ -101,7 +108,7 @@ async fn faults(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
         page.sees("#imposed", told).await?;
         page.sees("#fault-words", "az-b has not answered for").await?;
         page.sees("#fault-words", "puts go on with two copies").await?;
-        page.sees("#fault-words", "All 7 groups led").await?;
+        page.sees("#fault-words", "All 8 groups led").await?;
         page.sees(".lane.b", "az-b leads 0").await?;
         ensure!(cluster.is_running("az-b") == (fault != "kill"));
         page.click("#heal button").await?;

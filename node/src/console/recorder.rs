@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tristream_proto::domain::GroupId;
+use tristream_proto::domain::{GroupId, Shard};
 
 use super::Console;
 use super::sample::{Load, STEP_MS, Sample};
@@ -88,13 +88,19 @@ impl Recorder {
     fn elections(&mut self, console: &Console) -> (u32, u32) {
         let (view, me) = (console.parts.router.view(), console.parts.router.members().me);
         let shards = view.streams.values().flat_map(|stream| stream.all_shards());
-        let groups = shards.map(|shard| (shard.group, shard.replicas.first() == Some(&me)));
+        // The first election of a new group may take several terms.
+        let new_from =
+            console.parts.clock.now().before(Duration::from_millis(2 * STEP_MS)).seconds();
+        let is_new = |shard: &Shard| !(1..new_from).contains(&shard.creation_second);
+        let groups = shards.map(|it| (it.group, it.replicas.first() == Some(&me), is_new(it)));
         let (before, mut elected, mut returned) = (std::mem::take(&mut self.terms), 0, 0);
-        for (group, is_preferred) in groups.chain([(GroupId::META, false)]) {
+        for (group, is_preferred, is_new) in
+            groups.chain([(GroupId::META, false, view.streams.is_empty())])
+        {
             let now = console.parts.groups.leadership(group).map(|it| *it.borrow());
             let Some(now) = now.filter(|now| now.ready_here) else { continue };
             self.terms.insert(group, now.term);
-            if now.term > before.get(&group).copied().unwrap_or(1) {
+            if !is_new && now.term > before.get(&group).copied().unwrap_or(1) {
                 *(if is_preferred { &mut returned } else { &mut elected }) += 1;
             }
         }

@@ -10,9 +10,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tristream_proto::domain::{HashKey, Shard, ShardId, StreamName};
 
+use super::Console;
 use super::backwards::Backwards;
-use super::{Console, Error};
 use crate::metadata::Stream;
+use crate::router::Error;
 
 /// Keys are counted among so many of a shard's newest records, and so many are named.
 const COUNTED_MAX: usize = 500;
@@ -49,8 +50,11 @@ impl Console {
 
     /// The most frequent partition keys among the newest records of a shard.
     pub async fn keys(&self, name: &StreamName, shard: ShardId) -> Result<Value, Error> {
-        let replica = self.replica(&*self.known_stream(name)?, shard)?;
-        let records = Backwards::from_tip(&replica).take(COUNTED_MAX).await?;
+        let records = match self.replica(&*self.known_stream(name)?, shard) {
+            // A new shard is in the map before it is open here.
+            Err(Error::Unavailable(_)) => vec![],
+            replica => Backwards::from_tip(&replica?).take(COUNTED_MAX).await?,
+        };
         let mut counts = BTreeMap::<&str, usize>::new();
         for record in &records {
             *counts.entry(record.partition_key.as_str()).or_default() += 1;

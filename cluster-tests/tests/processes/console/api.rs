@@ -147,7 +147,13 @@ async fn a_key_is_found_page_by_page_through_splits_and_merges() -> anyhow::Resu
         next = answer["next"].as_str().map(|next| format!("&next={next}"));
     }
     assert_eq!(found, stored);
-    Ok(())
+    admin::wait("the hour to show the puts, the split and the merge", LIMIT, async || {
+        let hour = page.ask("hour").await?;
+        let has_acks =
+            hour["points"].as_array().into_iter().flatten().any(|it| it["p99_ms"].is_number());
+        Ok((has_acks && hour["reshards"].as_array().map(Vec::len) == Some(2)).then_some(()))
+    })
+    .await
 }
 
 /// Puts ten records of each of two keys, and gives the numbers of the first key's.

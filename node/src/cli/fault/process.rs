@@ -242,7 +242,19 @@ async fn revive(folder: &Folder, zone: &str) -> anyhow::Result<Done> {
         );
     };
     kill_process(up, Signal::USR1).context("cannot signal `tristream up`")?;
-    let back = wait_until(&format!("node {zone} to be back"), || folder.node(zone).is_some()).await;
+    // `up` passes over a node whose end it has not seen yet, so it is reminded, ever more seldom.
+    let remind = async {
+        for seconds in [2, 4, 8, 16] {
+            sleep(Duration::from_secs(seconds)).await;
+            let _ = folder.up().map(|up| kill_process(up, Signal::USR1));
+        }
+        std::future::pending().await
+    };
+    let what = format!("node {zone} to be back");
+    let back = tokio::select! {
+        back = wait_until(&what, || folder.node(zone).is_some()) => back,
+        never = remind => never,
+    };
     back.with_context(|| format!("`tristream up` did not start it; try {start_command}"))?;
     Ok(Done::new(zone, format!("{zone}: started again"), "revived"))
 }

@@ -11,7 +11,7 @@ function* happenings({ elected, returned, faults, silent, throttled, busy }) {
   if (returned) yield ['returned', '', returned, (sum) => `leadership of ${several(sum, 'group')} went back`];
   if (throttled) yield ['throttled', '', (throttled * STEP) / 1000, (sum) => `${several(Math.round(sum), 'put')} throttled`];
   for (const [id, percent] of Object.entries(busy)) {
-    if (percent > 100) yield ['throttled', id, 1, () => `${cluster.byId.get(Number(id))?.name ?? 'a shard'} got more than it bears`];
+    if (percent > 100) yield ['hot', id, 1, () => `${cluster.byId.get(Number(id))?.name ?? 'a shard'} got more than it bears`];
   }
 }
 

@@ -5,10 +5,10 @@ import { events } from './events.js';
 import { STEP, cluster, hour } from './model.js';
 import { Sheet, clamp } from './sheet.js';
 import { drawAxis } from './time.js';
-import { bytes, clock, count, listed, millis } from './words.js';
+import { MINUTE, bytes, clock, count, listed, millis } from './words.js';
 
 const [TRACK, AXIS, SCALE] = [20, 26, 62];
-const TRACKS = { elected: 0, returned: 0, fault: 1, split: 2, merge: 2, throttled: 3 };
+const TRACKS = { elected: 0, returned: 0, fault: 1, split: 2, merge: 2, throttled: 3, hot: 3 };
 
 const canvas = $('hour-canvas');
 let axis = null;
@@ -55,7 +55,8 @@ function drawMarks(sheet, shown, top) {
     const [x, y] = [axis.x(time), top + (TRACKS[kind] + 0.5) * TRACK];
     const width = Math.max(3, axis.x(goesOn ? cluster.now : until) - x);
     if (kind === 'fault') sheet.box(goesOn ? 'accent' : 'ink', x, y - 3, width, 6);
-    else if (kind === 'throttled') sheet.box(goesOn ? 'accent' : 'ink', x, y - 1, width, 2);
+    else if (kind === 'throttled') sheet.box(goesOn ? 'accent' : 'ink', x, y - 2, width, 3);
+    else if (kind === 'hot') sheet.line('soft', [[x, y + 3], [x + width, y + 3]], 2, [2, 2]);
     else if (kind === 'split') sheet.line('ink', [[x + 4, y - 5], [x - 4, y], [x + 4, y + 5]]);
     else if (kind === 'merge') sheet.line('ink', [[x - 4, y - 5], [x + 4, y], [x - 4, y + 5]]);
     else {
@@ -82,7 +83,7 @@ function tell(points, shown) {
 export function drawHour() {
   const sheet = new Sheet(canvas);
   const bottom = sheet.height - AXIS;
-  axis = drawAxis(sheet, 0, sheet.width - SCALE);
+  axis = drawAxis(sheet, 0, sheet.width - SCALE, Math.min(hour.points[0]?.time ?? Infinity, cluster.now - 2 * MINUTE));
   const points = hour.points.filter(({ time }) => time > axis.begin);
   const shown = events().filter(({ until }) => until > axis.begin);
   for (const { kind, time, until, goesOn } of shown) {

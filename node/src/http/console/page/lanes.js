@@ -26,7 +26,7 @@ function arrange(width) {
   const columns = (rows) => blocks.reduce((sum, { groups }) => sum + Math.ceil(groups.length / rows), 0);
   let [pitch, rows] = [22, 1];
   while ((columns(rows) + blocks.length / 2) * pitch > width && rows < cluster.groups.length) {
-    if ((rows + 1) * pitch <= SQUARES || pitch === 2) rows += 1;
+    if ((pitch <= 16 && (rows + 1) * pitch <= SQUARES) || pitch === 2) rows += 1;
     else pitch -= 1;
   }
   const gap = Math.min(30, (width - columns(rows) * pitch) / blocks.length);

@@ -70,11 +70,13 @@ export function drawMap(shards, open, chosen, choose) {
   const y = (place) => Math.round(clamp((place - from) / (to - from), 0, 1) * tall);
   const labelled = open.filter(({ first, last }) => y(last) - y(first) >= 16);
   const edge = sheet.width - Math.max(2, ...labelled.map(({ id }) => 74 + 8 * String(id).length));
-  const { x, begin } = drawAxis(sheet, LEFT, edge);
+  const { x, begin } = drawAxis(sheet, LEFT, edge, shards.reduce((oldest, { born }) => Math.min(oldest, born), Infinity));
   for (const part of [0, 0.25, 0.5, 0.75, 1]) sheet.text('soft', hex(from + part * (to - from)), 0, clamp(part * tall + 4, 10, tall));
   const shown = shards.filter(({ first, last, closed }) => (closed ?? Infinity) > begin && last > from && first < to);
+  // A shard that was born a second ago must be seen, also on an axis of an hour.
+  const border = (time) => Math.min(x(time), edge - 12);
   const boxes = new Map(shown.map((shard) => {
-    const [left, right, top] = [x(shard.born), x(shard.closed ?? Infinity), y(shard.first)];
+    const [left, right, top] = [border(shard.born), shard.closed ? border(shard.closed) : edge, y(shard.first)];
     return [shard.group.id, { shard, left, right, top, height: y(shard.last) - top }];
   }));
   for (const { left, right, top, height } of boxes.values()) sheet.box('load-0', left, top, right - left, height);

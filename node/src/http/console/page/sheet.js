@@ -51,7 +51,7 @@ export class Sheet {
   fitted(words, width) {
     const fits = (text) => this.#pen.measureText(text).width <= width;
     if (fits(words)) return words;
-    for (let length = words.length - 1; length >= 4; length--) {
+    for (let length = words.length - 1; length >= 3; length--) {
       if (fits(`${words.slice(0, length)}…`)) return `${words.slice(0, length)}…`;
     }
     return '';

@@ -35,7 +35,7 @@ export async function load() {
   await fetchHour();
   const { chosen } = seen();
   if (chosen && (keys.group !== chosen.group.id || Math.abs(cluster.now - keys.time) >= STEP)) {
-    const found = chosen.group.term ? await ask('keys', { stream: name, shard: chosen.id }) : {};
+    const found = await ask('keys', { stream: name, shard: chosen.id });
     keys = { group: chosen.group.id, time: cluster.now, ...found };
   }
 }
@@ -62,6 +62,9 @@ function obstacle({ mode, status, changing }) {
   return mode === 'ON_DEMAND' ? 'on demand: the load decides' : '';
 }
 
+/** The chosen shard and its chosen neighbour. A merge names the one with the lower keys first. */
+const toMerge = (open, chosen) => open.map(({ id }) => id).filter((id) => id === chosen.id || String(id) === $('merge').elements.adjacent.value);
+
 function drawChanges({ stream, open, chosen }) {
   const [{ adjacent }, { shards }] = [$('merge').elements, $('scale').elements];
   const neighbours = chosen.closed ? [] : [1, -1].flatMap((step) => open[open.indexOf(chosen) + step] ?? []);
@@ -73,7 +76,7 @@ function drawChanges({ stream, open, chosen }) {
     $(id).elements[0].disabled = Boolean(obstacle(stream));
   }
   showCommand($('split'), tristream('stream split', [stream.name, chosen.id]));
-  showCommand($('merge'), tristream('stream merge', [stream.name, chosen.id, adjacent.value]));
+  showCommand($('merge'), tristream('stream merge', [stream.name, ...toMerge(open, chosen)]));
   showCommand($('scale'), tristream('stream scale', [stream.name], flag('shards', shards.value)));
 }
 
@@ -97,5 +100,9 @@ export function draw() {
 
 const change = (what) => order('change', { stream: place().stream.name, ...what });
 onSend($('split'), () => change({ do: 'split', shard: seen().chosen.id }));
-onSend($('merge'), ({ adjacent }) => change({ do: 'merge', shard: seen().chosen.id, adjacent: Number(adjacent.value) }));
+onSend($('merge'), () => {
+  const { open, chosen } = seen();
+  const [shard, adjacent] = toMerge(open, chosen);
+  return change({ do: 'merge', shard, adjacent });
+});
 onSend($('scale'), ({ shards }) => change({ do: 'scale', shards: shards.valueAsNumber }));

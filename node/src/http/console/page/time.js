@@ -1,25 +1,26 @@
-// The time axis that the pictures share. It grows with a young cluster, until somebody chooses its length.
+// The time axis that the pictures share. It grows with what there is to show, up to an hour, unless somebody chooses its length.
 
 import { all, offer } from './dom.js';
-import { cluster, hour } from './model.js';
+import { cluster } from './model.js';
 import { clamp } from './sheet.js';
-import { HOUR, MINUTE, clock } from './words.js';
+import { HOUR, MINUTE, SECOND, clock } from './words.js';
 
-const SPANS = [['5 min', 5 * MINUTE], ['15 min', 15 * MINUTE], ['1 hour', HOUR]];
+const SPANS = [['Fit', 0], ['5 min', 5 * MINUTE], ['15 min', 15 * MINUTE], ['1 hour', HOUR]];
 const TICKS = [1, 2, 5, 10, 20, 30].map((minutes) => minutes * MINUTE);
-let chosen = null;
+let chosen = 0;
 
 for (const select of all('.span')) {
   offer(select, SPANS);
-  select.oninput = () => { chosen = Number(select.value); };
+  select.oninput = () => {
+    chosen = Number(select.value);
+    for (const other of all('.span')) other.value = chosen;
+  };
 }
 
 /** Draws the axis along the lower edge of a sheet, and gives the way from times to places and back. */
-export function drawAxis(sheet, left, right) {
+export function drawAxis(sheet, left, right, oldest) {
   const { now } = cluster;
-  const known = now - (hour.points[0]?.time ?? now);
-  const span = chosen ?? SPANS.find(([, length]) => length >= known)?.[1] ?? HOUR;
-  for (const select of all('.span:not(:focus)')) select.value = span;
+  const span = chosen || clamp(now - oldest, SECOND, HOUR);
   const begin = now - span;
   const x = (time) => Math.round(left + clamp((time - begin) / span, 0, 1) * (right - left));
   const each = TICKS.find((length) => (length / span) * (right - left) >= 64) ?? HOUR;
