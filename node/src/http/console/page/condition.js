@@ -28,7 +28,9 @@ export function durability() {
 export function troubles() {
   const { zones, figures } = cluster;
   const [silent, heard] = [zones.filter((zone) => zone.isSilent), zones.filter((zone) => !zone.isSilent)];
-  if (silent.length > 1) return [['No two zones hear each other;', 'puts wait, and reads may be stale.']];
+  // A node that is alone cannot know whether the other two go on without it.
+  if (heard.length === 1) return [[`${listed(silent.map(({ name }) => name))} do not answer ${heard[0].name};`, 'puts there wait, and reads may be stale.']];
+  if (!heard.length) return [['No two zones hear each other;', 'puts wait, and reads may be stale.']];
   const each = (which, words) => heard.filter(which).map(words);
   const deaf = heard.flatMap((zone) => each((other) => other.index > zone.index && (isDeaf(zone, other) || isDeaf(other, zone)), (other) => [zone, other]));
   return [
