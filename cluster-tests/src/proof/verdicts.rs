@@ -85,7 +85,9 @@ pub(super) fn of(run: &Timeline<'_>, judgement: &Judgement) -> Vec<Promise> {
                 let shown = if case.ruling == Ruling::NotApplicable { &nothing } else { finding };
                 Promise::new(words, shown, case.note.as_deref())
             }
-            (_, None) => Promise::new(words, &nothing, Some("a simulation tests it")),
+            (_, None) => {
+                Promise::new(words, &nothing, Some("a simulation at quorum-fsync tests it"))
+            }
         }
     };
     let mut promises: Vec<Promise> = PROMISES.iter().map(rule).collect();

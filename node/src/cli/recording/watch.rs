@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use serde_json::Value;
 use tokio::sync::oneshot;
-use tristream_client::{Look, Onlooker};
-use tristream_proto::domain::StreamName;
+use tristream_client::{Client, Look, Onlooker, Options};
+use tristream_proto::domain::{Durability, StreamName};
 use tristream_proto::recording::{FaultKind, Note};
 use tristream_proto::wire::NodeAddress;
 
@@ -27,11 +27,21 @@ pub(super) async fn run(
     stream: &StreamName,
     first_look: oneshot::Sender<()>,
 ) -> anyhow::Result<()> {
+    let level = durability(writer, addresses.clone());
     let onlooker = Onlooker::connect(addresses, stream).await?;
     writer.note(onlooker.watching())?;
     let nodes = onlooker.nodes().to_vec();
     let faults = try_join_all(nodes.iter().map(|node| faults(writer, node)));
-    tokio::try_join!(leaders(writer, onlooker, first_look), faults)?;
+    tokio::try_join!(leaders(writer, onlooker, first_look), faults, level)?;
+    Ok(())
+}
+
+/// Notes the durability that the cluster has at the beginning, if it answers before the command ends.
+async fn durability(writer: &Writer, addresses: Vec<String>) -> anyhow::Result<()> {
+    if let Ok(status) = Client::connect(addresses, Options::default())?.cluster_status().await {
+        let durability = Durability::from_wire(&status.durability).to_string();
+        writer.note(Note::Durability { durability })?;
+    }
     Ok(())
 }
 
