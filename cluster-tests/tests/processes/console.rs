@@ -4,6 +4,7 @@
 
 mod api;
 mod browser;
+mod proof_page;
 
 use std::time::Duration;
 

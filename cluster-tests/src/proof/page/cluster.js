@@ -63,7 +63,9 @@ function remarkLane() {
 }
 
 function shardLane() {
-  const height = 140, middleOf = shard => total(shard.range) / 2 * height;
+  // Tall enough for the names of 16 equal shards.
+  const height = Math.round(clamp(greatest(proof.shards.map(shard => 18 / shareOf(shard))), 140, 288));
+  const middleOf = shard => total(shard.range) / 2 * height;
   const drawShard = (pen, shard) => {
     const top = shard.range[0] * height, tall = shareOf(shard) * height;
     const name = (texts, span) => tall >= 17 && pen.within(texts, span, middleOf(shard) + 5);

@@ -4,10 +4,10 @@
 /** In the order of `Outcome` in `calls.rs`. A sign is a path around the end of a call. */
 const OUTCOMES = [
   { words: 'acked', kind: 'bar', isAck: true, sign: 'm-2,0a2,2 0 1 0 4,0a2,2 0 1 0-4,0' },
-  { words: 'refused', kind: 'sign', legend: '× refused', sign: 'm-3,-3l6,6m0,-6l-6,6' },
-  { words: 'of unknown outcome', kind: 'sign', legend: '○ outcome unknown', sign: 'm-3,0a3,3 0 1 0 6,0a3,3 0 1 0-6,0' },
-  { words: 'sent again', kind: 'sign', legend: '▷ sent again', sign: 'm-3,-3l6,3l-6,3z' },
-  { words: 'acked and part of a breach', kind: 'accused', isAck: true, legend: '◆ part of a breach', sign: 'm0,-4l4,4l-4,4l-4,-4z' },
+  { words: 'refused', kind: 'sign', legend: '×\u00a0refused', sign: 'm-3,-3l6,6m0,-6l-6,6' },
+  { words: 'of unknown outcome', kind: 'sign', legend: '○\u00a0outcome unknown', sign: 'm-3,0a3,3 0 1 0 6,0a3,3 0 1 0-6,0' },
+  { words: 'sent again', kind: 'sign', legend: '▷\u00a0sent again', sign: 'm-3,-3l6,3l-6,3z' },
+  { words: 'acked and part of a breach', kind: 'accused', isAck: true, legend: '◆\u00a0part of a breach', sign: 'm0,-4l4,4l-4,4l-4,-4z' },
 ];
 const [ACKED] = OUTCOMES;
 const BAR = 5, CALLS_HEIGHT = 26;

@@ -41,7 +41,7 @@ function showStep(steps, step) {
   step.button.setAttribute('aria-current', 'step');
   cursor = resting = { lane: step.lane, time: step.at, y: step.y, step };
   const nearest = Math.min(...steps.map(other => Math.abs(other.at - step.at) || Infinity));
-  const length = Math.min(proof.length, Math.max(100, 8 * nearest));
+  const length = Math.min(proof.length, Math.max(100, nearest * view.width / 50));
   reveal(step.lane);
   glide(step.at - length / 2, length);
 }

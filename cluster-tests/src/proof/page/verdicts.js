@@ -25,16 +25,19 @@ function facts() {
   return html('p', {}, all.filter(Boolean).map((fact, i) => [i && ' · ', html('bdi', {}, fact)]));
 }
 
+/** Lines end between its words, not within a flag. */
+const commandLine = command => html('code', {}, command.split(' ').map((word, i) => [i && ' ', html('bdi', {}, word)]));
+
 function commands() {
   const lead = { chaos: 'The same faults again: ', simulate: 'The same run again: ' }[kind] ?? 'Recorded by: ';
-  const lines = [...new Set(head.runs.map(run => run.command))].map(command => html('p', {}, lead, html('code', {}, command)));
+  const lines = [...new Set(head.runs.map(run => run.command))].map(command => html('p', {}, lead, commandLine(command)));
   return [lines, head.more_runs && html('p', {}, `And by ${counted(head.more_runs, 'more command')}.`)];
 }
 
 function shortest({ command, faults, of, page }) {
   const name = 'The shortest run found';
   return html('p', {}, page ? html('a', { href: `./${encodeURIComponent(page)}` }, name) : name,
-    ` needs ${faults} of the ${of} faults that were drawn: `, html('code', {}, command));
+    ` needs ${faults} of the ${of} faults that were drawn: `, commandLine(command));
 }
 
 function losses() {
