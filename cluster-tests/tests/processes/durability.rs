@@ -90,6 +90,8 @@ async fn put_until(
         let mut told = Value::Null;
         for zone in ZONES {
             told = receipt(cluster, zone, number).await?;
+            let acked_at = told["ack"]["durability"].as_str().unwrap_or(level);
+            assert!([level, "quorum-fsync"].contains(&acked_at), "not in force: {told}");
             let zones = told["ack"]["zones"].as_array().into_iter().flatten();
             let disks = zones.filter(|zone| zone["on_disk_at_ack"] == true).count();
             ensure!(told["ack"]["durability"] == level && fits(disks), "{zone}: {told}");
