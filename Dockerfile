@@ -18,7 +18,7 @@ RUN mkdir -p proto/src client/src node/src node/benches cluster-tests/src cluste
     && touch proto/src/lib.rs client/src/lib.rs node/src/lib.rs cluster-tests/src/lib.rs \
         cluster-tests/interpose/src/lib.rs cluster-tests/planted/src/lib.rs \
     && echo 'fn main() {}' | tee proto/build.rs node/src/main.rs node/benches/log.rs node/benches/log_figures.rs \
-        xtask/src/main.rs >/dev/null \
+        node/benches/encodings.rs xtask/src/main.rs >/dev/null \
     && cargo build --profile "$PROFILE" --locked -p tristream-node
 COPY proto proto
 COPY client client
