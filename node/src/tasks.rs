@@ -6,6 +6,7 @@
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -34,6 +35,8 @@ pub enum Kind {
     Resharder,
     /// The metadata group on this node.
     Metadata,
+    /// Sends signs of life, and holds elections.
+    Failover,
     /// Sends Raft messages to one peer.
     PeerStream,
     /// Serves one connection or one call.
@@ -66,10 +69,17 @@ impl Kind {
             | Kind::StreamKeeper
             | Kind::Resharder
             | Kind::Metadata
+            | Kind::Failover
             | Kind::Door => Fate::StopNode,
             Kind::PeerStream | Kind::Connection | Kind::Helper => Fate::LogOnly,
         }
     }
+}
+
+/// The pause of a task between two passes over all groups: `least`, and from some hundred groups on so long that the passes
+/// cost no more than there. With 10,000 groups it is 15 s.
+pub fn pause_between_passes(least: Duration, groups: usize) -> Duration {
+    least.max(Duration::from_micros(1_500) * groups as u32)
 }
 
 /// A node's tasks. Clones are handles to the same set.

@@ -44,6 +44,13 @@ impl Drop for Committer {
     }
 }
 
+impl super::Log {
+    /// How long the disk has been at the write that it has not finished.
+    pub fn stalled_for(&self) -> std::time::Duration {
+        self.shared.writing_since.lock().map(|since| since.elapsed()).unwrap_or_default()
+    }
+}
+
 impl Committer {
     pub(super) fn new(shared: Arc<Shared>, active: Option<Writer>, next_batch: u64) -> Committer {
         Committer { shared, active, next_batch }
@@ -53,7 +60,10 @@ impl Committer {
     /// that.
     pub(super) async fn run(mut self) {
         loop {
-            let result = match self.next_event().await {
+            *self.shared.writing_since.lock() = None;
+            let event = self.next_event().await;
+            *self.shared.writing_since.lock() = Some(Instant::now());
+            let result = match event {
                 Event::Batch(writes) => self.commit(writes).await,
                 Event::Seal => self.begin_next().await,
                 Event::Close => {

@@ -223,6 +223,8 @@ struct Shared {
     compaction: Notify,
     /// Held while a damaged footer is checked and written again.
     footer_repair: Semaphore,
+    /// Since when the committer is at its present write.
+    writing_since: Mutex<Option<tokio::time::Instant>>,
     /// Fires when the committer has ended.
     ended: CancellationToken,
 }
@@ -277,6 +279,7 @@ impl Log {
         metrics.set_log_open(began.elapsed());
         let room_bytes = config.queue_bytes.clamp(1, (u32::MAX >> 4) as usize);
         let shared = Arc::new(Shared {
+            writing_since: Mutex::default(),
             config,
             disk,
             entropy,

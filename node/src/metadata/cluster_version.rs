@@ -15,6 +15,9 @@ pub const NEWEST: u32 = 3;
 /// The first version in which streams have settings, accounts and regions.
 pub const SETTINGS: u32 = 3;
 
+/// The first version in which nodes send pulses in the place of each shard's heartbeats, and so bear thousands of shards.
+pub const PULSES: u32 = 3;
+
 /// The version to which the cluster can rise, if each of its nodes speaks the versions up to that in `spoken`. `None`
 /// stands for a node that did not answer.
 pub fn next(current: u32, spoken: &[Option<u32>]) -> Option<u32> {

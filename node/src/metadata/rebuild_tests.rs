@@ -45,6 +45,7 @@ impl Life {
             heartbeat: Duration::from_millis(50),
             election_timeout_min: Duration::from_millis(200),
             election_timeout_max: Duration::from_millis(300),
+            knows_pulses: true,
         };
         let (of_log, of_tasks) = (log.clone(), tasks.clone());
         let groups = Groups::new(&config, of_log, &peers, &members, &OsEntropy, of_tasks, metrics);

@@ -123,6 +123,7 @@ impl Boot {
         let in_log = log.groups();
         let groups = Groups::new(
             &raft::Config {
+                knows_pulses: self.config.cluster_version_max >= metadata::cluster_version::PULSES,
                 heartbeat: Duration::from_millis(self.config.raft.heartbeat_ms),
                 election_timeout_min: Duration::from_millis(
                     self.config.raft.election_timeout_ms_min,
@@ -308,9 +309,7 @@ impl Boot {
                 if status.leader.is_some() || status.last_index > Some(0) {
                     return;
                 }
-                if let Err(error) = groups.campaign(GroupId::META).await {
-                    tracing::debug!(error = format!("{error:#}"), "cannot campaign");
-                }
+                groups.campaign(GroupId::META);
                 tokio::time::sleep(FIRST_CAMPAIGN_PAUSE).await;
             }
         });

@@ -54,7 +54,8 @@ async fn run(me: NodeId, metadata: metadata::Handle, groups: Groups, mut present
         present.mark_unchanged();
         let view = views.borrow_and_update().clone();
         let unled = unled(&view, me, |group| {
-            groups.status(group).is_some_and(|status| was_never_led(&status))
+            groups.leadership(group).is_some_and(|now| now.borrow().leader.is_none())
+                && groups.status(group).is_some_and(|status| was_never_led(&status))
         });
         retries.retain(|group| unled.contains(&group));
         let now = Instant::now();
@@ -62,12 +63,9 @@ async fn run(me: NodeId, metadata: metadata::Handle, groups: Groups, mut present
             if !retries.is_due(group, now) {
                 continue;
             }
-            let times = retries.failed(group, now);
-            if let Err(error) = groups.campaign(group).await {
-                tracing::debug!(%group, times, error = format!("{error:#}"), "cannot start an election");
-            }
+            retries.failed(group, now);
+            groups.campaign(group);
         }
-
         let some_are_new = super::new_shards(&view).next().is_some();
         let changed = tokio::select! {
             changed = views.changed() => changed,

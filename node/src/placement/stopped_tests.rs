@@ -64,6 +64,7 @@ pub(crate) async fn bench() -> Bench {
         heartbeat: Duration::from_millis(500),
         election_timeout_min: Duration::from_millis(2_000),
         election_timeout_max: Duration::from_millis(3_000),
+        knows_pulses: true,
     };
     let (of_tasks, of_metrics) = (tasks.clone(), metrics.clone());
     let groups = Groups::new(&config, log, &peers, &members, &OsEntropy, of_tasks, of_metrics);

@@ -217,6 +217,8 @@ pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
         }
     };
     wire::AppendAnswer {
+        claims_version: None,
+        voted: None,
         result: result.into(),
         id: id.map(to_wire_id),
         vote,

@@ -6,18 +6,16 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use openraft::Instant as _;
 use openraft::LinearizerOption;
-use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use openraft::impls::ProgressResponder;
-use openraft::metrics::{RaftDataMetrics, RaftMetrics};
+use openraft::metrics::RaftDataMetrics;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tristream_proto::domain::{GroupId, NodeId};
@@ -26,10 +24,11 @@ use tristream_proto::wire::GroupCheckpoint;
 use super::copies::Copies;
 use super::network::Transport;
 use super::repairing_log::{READER_TIMEOUT, RepairingLog};
-use super::sight::{self, Heard};
+use super::sight::Heard;
 use super::state_machine::{Shared, StateMachine};
+use super::takeover::News;
 use super::types::{Command, LeaderId, Types};
-use super::{Leadership, Machine, ProposeError, Status, checkpoint_recovery};
+use super::{Config, Leadership, Machine, ProposeError, Status, checkpoint_recovery};
 use crate::disk::FreeSpace;
 use crate::log::{Entry, EntryId, GroupLog};
 
@@ -51,11 +50,15 @@ pub(super) struct Inner<M: Machine> {
     pub(super) transport: Arc<Transport>,
     pub(super) shared: Arc<Shared<M>>,
     pub(super) leadership: watch::Sender<Leadership>,
-    /// A majority that has not answered the leader for longer than this may have elected another one.
-    pub(super) lease: Duration,
+    pub(super) config: Config,
+    pub(super) news: Arc<News>,
+    /// The term in which the group was opened here.
+    pub(super) opened_in: u64,
+    /// The last term whose leadership this replica began to transfer. openraft takes no more proposals in it.
+    pub(super) handed_over_in: AtomicU64,
     pub(super) heard: Heard,
     pub(super) room: FreeSpace,
-    /// This replica must not stay leader: it sends no heartbeats, so that the others elect another one.
+    /// This replica must not stay leader: it sends no heartbeats and claims nothing, so that the others elect another one.
     pub(super) is_resigning: AtomicBool,
     /// Cancelled when the group closes; ends all waits for repairs.
     pub(super) closing: CancellationToken,
@@ -89,6 +92,10 @@ impl<M: Machine> Group<M> {
         command: Bytes,
         term: Option<u64>,
     ) -> Result<Proposal<M::Reply>, ProposeError> {
+        if !self.in_touch() {
+            let refused = ProposeError::Unavailable(OUT_OF_TOUCH.to_owned());
+            return Ok(Box::pin(std::future::ready(Err(refused))));
+        }
         let (responder, done) = ProgressResponder::complete_only();
         let mut write = self.inner.raft.write(Command(command)).responder(responder);
         if let Some(term) = term {
@@ -127,6 +134,7 @@ impl<M: Machine> Group<M> {
         match tokio::time::timeout(deadline, self.confirmed_index()).await {
             Ok(Ok(index)) => Ok(index),
             Ok(Err(why)) => {
+                self.want_leader();
                 let leader = self.inner.leadership.borrow().leader;
                 match leader {
                     Some(leader) if leader != self.inner.me => {
@@ -147,9 +155,10 @@ impl<M: Machine> Group<M> {
     /// before that index, and a reader that began behind it would miss the entries that the next leader puts there.
     async fn confirmed_index(&self) -> Result<u64, String> {
         // openraft could ask the quorum itself (`ReadPolicy::ReadIndex`). But before 0.10.2 it takes a late answer to an
-        // old request for one to a new request, and confirms a leader that was replaced. So it only gives the index of
-        // a leader that was in touch within its lease, and the followers are asked here.
-        let in_touch = LinearizerOption::new(None, true);
+        // old request for one to a new request, and confirms a leader that was replaced. So it only gives the index,
+        // and the followers are asked here.
+        let in_touch =
+            LinearizerOption::new(None, true).with_wait_timeout(self.inner.config.lease());
         let barrier = self.inner.raft.get_read_linearizer(in_touch).await;
         let barrier = barrier.map_err(|error| error.to_string())?;
         let (index, leader) =
@@ -216,11 +225,12 @@ impl<M: Machine> Group<M> {
 
     /// Whether a majority answered this leader within its lease. Always true on a follower.
     pub fn in_touch(&self) -> bool {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        // openraft records no time for a leader that is a majority by itself.
-        metrics.membership_config.voter_ids().count() == 1
-            || metrics.last_quorum_acked.as_ref().is_none_or(|at| at.elapsed() <= self.inner.lease)
+        self.inner.in_touch()
+    }
+
+    /// A request has found no leader here. If the group has none, its election goes before those that nobody waits for.
+    pub fn want_leader(&self) {
+        self.inner.news.want(self.inner.id);
     }
 
     /// Why the group takes no more records, if the disk of a replica is nearly full.
@@ -368,10 +378,12 @@ impl<M: Machine> Inner<M> {
         let mut members: Vec<NodeId> = metrics.membership_config.voter_ids().map(NodeId).collect();
         members.sort_unstable();
         let matched = metrics.replication.iter().flatten();
+        let age_ms =
+            |at: Option<tokio::time::Instant>| at.map(|at| at.elapsed().as_millis() as u64);
         Status {
             leader: metrics.current_leader.map(NodeId),
-            proof_age_ms: self.proof_age(&metrics).map(|age| age.as_millis() as u64),
-            lease_ms: self.lease.as_millis() as u64,
+            proof_age_ms: age_ms(self.proof(&metrics)),
+            lease_ms: self.config.lease().as_millis() as u64,
             term: metrics.current_term,
             members,
             last_index: metrics.last_log_index,
@@ -381,39 +393,10 @@ impl<M: Machine> Inner<M> {
             matched: matched
                 .map(|(node, id)| (NodeId(*node), id.as_ref().map(|id| id.index())))
                 .collect(),
-            quorum_ack_age_ms: metrics
-                .last_quorum_acked
-                .as_ref()
-                .map(|at| at.elapsed().as_millis() as u64),
-            silent_ms: metrics
-                .heartbeat
-                .iter()
-                .flatten()
-                .map(|(node, at)| {
-                    (NodeId(*node), at.as_ref().map(|at| at.elapsed().as_millis() as u64))
-                })
-                .collect(),
+            quorum_ack_age_ms: age_ms(self.quorum_answer(&metrics)),
+            silent_ms: self.answers(&metrics).map(|(node, at)| (node, age_ms(at))).collect(),
             stopped,
         }
-    }
-
-    pub(super) fn led_by(&self) -> Option<NodeId> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let leader = metrics.current_leader.map(NodeId);
-        sight::led_by(leader, self.proof_age(&metrics), self.lease)
-    }
-
-    /// How long ago this replica last had proof that the leader leads.
-    fn proof_age(&self, metrics: &RaftMetrics<Types>) -> Option<Duration> {
-        if metrics.current_leader != Some(self.me.0) {
-            return self.heard.age();
-        }
-        let is_alone = metrics.membership_config.voter_ids().count() == 1;
-        if is_alone && metrics.state == ServerState::Leader {
-            return Some(Duration::ZERO);
-        }
-        metrics.last_quorum_acked.as_ref().map(|at| at.elapsed())
     }
 
     /// Publishes who leads, according to openraft and to the entries that are applied here.
@@ -430,6 +413,14 @@ impl<M: Machine> Inner<M> {
             term: vote.term,
             ready_here: here && vote.node_id == self.me.0 && own_entry_applied,
         };
+        // Only a message of a new leader makes a follower name it, though the answer may still wait for the disk.
+        let before = *self.leadership.borrow();
+        if leader.is_some()
+            && now.term != self.opened_in
+            && (before.leader, before.term) != (leader, now.term)
+        {
+            self.heard.now();
+        }
         self.leadership.send_if_modified(|old| std::mem::replace(old, now) != now);
         now
     }

@@ -1,19 +1,20 @@
 //! `Groups`: all Raft groups that are open on this node.
 //!
-//! Owns opening and closing groups, the settings of elections and heartbeats, and leader transfer. Invariants:
+//! Owns opening and closing groups, the tasks that serve all of them, and leader transfer. Invariants:
 //! consensus starts only once every entry that may be uncommitted can be read; a group that was destroyed is
 //! never opened again. Must not know which group is for what.
 
-use std::cmp::{Ordering, Reverse};
-use std::collections::{BTreeMap, BTreeSet};
+mod observer;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{self, AtomicBool};
+use std::sync::atomic::{self, AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use anyhow::Context;
 use futures::StreamExt;
-use openraft::SnapshotPolicy;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -21,16 +22,17 @@ use tokio_util::sync::CancellationToken;
 use tristream_proto::domain::{GroupId, NodeId};
 
 use super::copies::Copies;
-use super::founding;
 use super::group::{Group, Inner};
 use super::log_store::LogStore;
+use super::neighbours::Neighbours;
 use super::network::{Connection, Factory, Transport};
 use super::peer::Peer;
 use super::repair::{self, Repair};
 use super::repairing_log::RepairingLog;
-use super::sight::{Heard, Neighbours, Replicas};
+use super::sight::{Heard, Standing};
 use super::state_machine::StateMachine;
-use super::{Leadership, Machine, Status};
+use super::takeover::{self, News};
+use super::{Config, Leadership, Machine, Status, convert, founding, heartbeats, pulse};
 use crate::disk::FreeSpace;
 use crate::entropy::Entropy;
 use crate::log::{EntryId, GroupLog, Log};
@@ -40,59 +42,12 @@ use crate::net::Peers;
 use crate::tasks::{Kind, Tasks};
 use crate::warnings::Warnings;
 
-/// How long to wait for a peer to say how long its log is.
-const COMPARE_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long to wait for a peer to say whether it would take over leadership.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a node that stops tries to transfer its leaderships ...
 const YIELD_ALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// ... and how many at a time.
 const YIELDS_AT_ONCE: usize = 64;
-
-/// How long a replica may take to receive and install a checkpoint.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Timeouts of every group.
-#[derive(Clone, Debug)]
-pub struct Config {
-    /// Between two heartbeats of a leader.
-    pub heartbeat: Duration,
-    /// A follower that hears nothing from its leader stands for election after a random time between this ...
-    pub election_timeout_min: Duration,
-    /// ... and this, which is also the leader's lease.
-    pub election_timeout_max: Duration,
-}
-
-impl Config {
-    fn openraft(&self) -> anyhow::Result<Arc<openraft::Config>> {
-        let config = openraft::Config {
-            cluster_name: "tristream".to_owned(),
-            heartbeat_interval: self.heartbeat.as_millis() as u64,
-            election_timeout_min: self.election_timeout_min.as_millis() as u64,
-            election_timeout_max: self.election_timeout_max.as_millis() as u64,
-            // The log holds the shard's records, so no snapshot may replace it. `Group::purge_trimmed` purges
-            // what retention has trimmed.
-            snapshot_policy: SnapshotPolicy::Never,
-            install_snapshot_timeout: SNAPSHOT_TIMEOUT.as_millis() as u64,
-            max_in_snapshot_log_to_keep: u64::MAX >> 1,
-            replication_lag_threshold: u64::MAX >> 1,
-            max_payload_entries: 256,
-            // The appenders keep these queues short.
-            api_channel_size: Some(1024),
-            state_machine_channel_size: Some(256),
-            // openraft's timer puts 25 notifications a second into this queue, also while openraft waits for the disk.
-            // openraft before 0.10.2 then adds one itself, and waits for ever if the queue is full. So the queue is as
-            // long as openraft's default and takes 40 minutes to fill. Free places cost no memory.
-            notification_channel_size: Some(65_536),
-            // Resuming leadership in the same term after a restart loses acked writes: an entry that was
-            // sent but not synced is lost here, and its log id is given to another entry.
-            enable_leader_restore: Some(planted!(ResumedLeadership)),
-            enable_pre_vote: Some(true),
-            ..Default::default()
-        };
-        Ok(Arc::new(config.validate().context("settings of Raft")?))
-    }
-}
 
 /// The groups open on this node. Clones are handles.
 #[derive(Clone)]
@@ -101,7 +56,7 @@ pub struct Groups {
 }
 
 struct Registry {
-    config: Arc<openraft::Config>,
+    config: Config,
     log: Log,
     me: NodeId,
     transport: Arc<Transport>,
@@ -110,9 +65,7 @@ struct Registry {
     tasks: Tasks,
     metrics: Arc<Metrics>,
     room: FreeSpace,
-    /// Peers whose stream broke, and of which `takeover` is finding out whether their process died.
-    investigated: Mutex<BTreeSet<NodeId>>,
-    neighbours: Neighbours,
+    news: Arc<News>,
     open: RwLock<BTreeMap<GroupId, Arc<dyn Peer>>>,
     /// Groups that are being opened. The token of each ends its waits for repairs.
     opening: Mutex<BTreeMap<GroupId, CancellationToken>>,
@@ -143,13 +96,21 @@ impl Groups {
         tasks: Tasks,
         metrics: Arc<Metrics>,
     ) -> anyhow::Result<Groups> {
+        config.openraft(GroupId::META)?;
         let room = FreeSpace::new();
-        let transport = Arc::new(Transport::new(peers, members, entropy.u64(), &room, &tasks));
+        let transport = Arc::new(Transport::new(
+            peers,
+            members,
+            entropy.u64(),
+            config.election_timeout_min,
+            &room,
+            &tasks,
+        ));
         let others = members.others().map(|member| member.node).collect();
         let repair = Arc::new(Repair::new(log.clone(), others, transport.clone()));
         let groups = Groups {
             inner: Arc::new(Registry {
-                config: config.openraft()?,
+                config: config.clone(),
                 log,
                 me: members.me,
                 transport,
@@ -158,19 +119,30 @@ impl Groups {
                 tasks,
                 metrics,
                 room,
-                investigated: Mutex::default(),
-                neighbours: Neighbours::default(),
+                news: Arc::new(News::new(config.pulse())),
                 open: RwLock::default(),
                 opening: Mutex::default(),
                 ends: watch::channel(0).0,
             }),
         };
-        groups.spawn_observer();
-        let weak = Arc::downgrade(&groups.inner);
-        let here = move || weak.upgrade().map(|inner| Groups { inner });
-        let repair = repair::run(groups.inner.repair.clone(), here);
-        groups.inner.tasks.spawn(Kind::Helper, repair);
+        groups.spawn_tasks();
         Ok(groups)
+    }
+
+    fn spawn_tasks(&self) {
+        let Registry { config, log, transport, repair, tasks, .. } = &*self.inner;
+        let weak = Arc::downgrade(&self.inner);
+        let here = move || weak.upgrade().map(|inner| Groups { inner });
+        tasks.spawn(Kind::Helper, observer::run(here.clone()));
+        tasks.spawn(Kind::Helper, repair::run(repair.clone(), here.clone()));
+        tasks.spawn(Kind::Failover, heartbeats::run(config.clone(), here.clone()));
+        tasks.spawn(Kind::Failover, takeover::run(here));
+        for (to, _) in transport.neighbours.iter() {
+            tasks.spawn(
+                Kind::Failover,
+                pulse::send(transport.clone(), to, log.clone(), config.clone()),
+            );
+        }
     }
 
     /// Opens a group on this node: restores `machine` from its newest checkpoint, and applies the entries after
@@ -207,10 +179,16 @@ impl Groups {
         let covered = *shared.applied.borrow();
         let copies = registry.transport.copies.clone();
         let store = LogStore::new(id, repairing_log.clone(), copies, M::stamp_ms, covered);
-        let raft =
-            openraft::Raft::new(registry.me.0, registry.config.clone(), factory, store, driver)
-                .await
-                .with_context(|| format!("starting group {id}"))?;
+        let vote = log.state().vote.map(|vote| convert::decode_vote(&vote)).transpose()?;
+        let raft = openraft::Raft::new(
+            registry.me.0,
+            registry.config.openraft(id)?,
+            factory,
+            store,
+            driver,
+        )
+        .await
+        .with_context(|| format!("starting group {id}"))?;
         // `give_up_opening` no longer finds the group; from here on, the token means that the group closes.
         drop(opening);
         if closing.is_cancelled() {
@@ -230,14 +208,17 @@ impl Groups {
             closing,
             shared,
             leadership: watch::channel(Leadership::default()).0,
-            lease: Duration::from_millis(registry.config.election_timeout_max),
+            config: registry.config.clone(),
+            news: registry.news.clone(),
+            opened_in: vote.map_or(0, |vote| vote.leader_id().term),
+            handed_over_in: AtomicU64::new(0),
             heard: Heard::default(),
             room: registry.room.clone(),
             is_resigning: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
         });
-        self.spawn_leadership(&inner);
         registry.open.write().insert(id, inner.clone());
+        self.spawn_leadership(&inner);
         tracing::debug!(group = %id, "group is open");
         Ok(Group { inner })
     }
@@ -253,6 +234,7 @@ impl Groups {
             loop {
                 let Some(inner) = group.upgrade() else { return };
                 let now = inner.refresh_leadership();
+                inner.news.changed(inner.id);
                 if now.ready_here && !was_ready {
                     metrics.observe_election();
                     tracing::info!(group = %inner.id, term = now.term, "leads");
@@ -272,28 +254,15 @@ impl Groups {
                 inner.leadership.send_modify(|now| {
                     *now = Leadership { leader: None, ready_here: false, ..*now };
                 });
+                inner.news.changed(inner.id);
             }
             ends.send_modify(|count| *count += 1);
         });
     }
 
-    /// Once a second, updates the metrics of terms, leaderships and replication lags, and checks the metadata group.
-    fn spawn_observer(&self) {
-        let registry = Arc::downgrade(&self.inner);
-        self.inner.tasks.spawn(Kind::Helper, async move {
-            let mut every = tokio::time::interval(Duration::from_secs(1));
-            let mut is_reported = false;
-            loop {
-                every.tick().await;
-                let Some(registry) = registry.upgrade() else { return };
-                registry.observe(&mut is_reported);
-            }
-        });
-    }
-
-    /// Starts an election now, without waiting for the election timeout: for new groups, which have no leader yet.
-    pub async fn campaign(&self, id: GroupId) -> anyhow::Result<()> {
-        self.get(id)?.elect().await.map_err(anyhow::Error::msg)
+    /// Stands for election without waiting for this replica's turn, if the group has no leader: for new groups.
+    pub fn campaign(&self, id: GroupId) {
+        self.inner.news.urge(id);
     }
 
     /// Leader transfer: asks `to` to take over leadership of `id`, if this node leads.
@@ -351,6 +320,11 @@ impl Groups {
         self.peer(id).map(|group| group.leadership())
     }
 
+    /// How many groups are open.
+    pub fn count(&self) -> usize {
+        self.inner.open.read().len()
+    }
+
     /// Ids of the open groups.
     pub fn ids(&self) -> Vec<GroupId> {
         self.inner.open.read().keys().copied().collect()
@@ -398,6 +372,7 @@ impl Groups {
     /// Closes a group; its log stays.
     pub async fn close(&self, id: GroupId) {
         let group = self.inner.open.write().remove(&id);
+        self.inner.news.changed(id);
         if let Some(group) = group {
             group.shutdown().await;
         }
@@ -406,6 +381,7 @@ impl Groups {
     /// Closes a group that has stopped. When this returns, nothing of it runs any more, so that it can be opened again.
     pub async fn close_stopped(&self, id: GroupId) {
         let group = self.inner.open.write().remove(&id);
+        self.inner.news.changed(id);
         if let Some(group) = group {
             group.shutdown().await;
             group.end().await;
@@ -425,7 +401,7 @@ impl Groups {
         let yielding = futures::stream::iter(&ids);
         let yielding =
             yielding.for_each_concurrent(YIELDS_AT_ONCE, |&id| self.yield_leadership(id, None));
-        // Groups whose leadership is not transferred in time elect a leader after their election timeout.
+        // Groups whose leadership is not transferred in time are taken over like those of a node that died.
         let _ = tokio::time::timeout(YIELD_ALL_TIMEOUT, yielding).await;
         let led_here = |id: &GroupId| self.status(*id).is_some_and(|s| s.leader == Some(me));
         tracing::debug!("asked the peers to take over");
@@ -463,48 +439,44 @@ impl Groups {
         self.inner.me
     }
 
-    /// Whether the caller may investigate `node`; `false` while another task does.
-    pub(super) fn begin_investigation(&self, node: NodeId) -> bool {
-        self.inner.investigated.lock().insert(node)
+    pub(super) fn config(&self) -> &Config {
+        &self.inner.config
     }
 
-    pub(super) fn end_investigation(&self, node: NodeId) {
-        self.inner.investigated.lock().remove(&node);
+    pub(super) fn transport(&self) -> &Arc<Transport> {
+        &self.inner.transport
+    }
+
+    pub(super) fn news(&self) -> &News {
+        &self.inner.news
+    }
+
+    /// Whether this node's disk hangs, so that it could not save a vote.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.inner.log.stalled_for() >= self.inner.config.stall_max()
     }
 
     /// What this node knows of the lives of its peers.
     pub fn neighbours(&self) -> &Neighbours {
-        &self.inner.neighbours
+        &self.inner.transport.neighbours
     }
 
     /// The running groups that nobody leads with a majority, as far as this node knows.
     pub fn unled(&self) -> Vec<GroupId> {
-        let open: Vec<_> = self.inner.open.read().iter().map(|(id, g)| (*id, g.clone())).collect();
+        let mut doubted = self.inner.news.unclaimed();
+        match self.neighbours().are_majority(|peer| peer.signs().answers) {
+            true => doubted.extend(self.inner.transport.failing()),
+            false => doubted.extend(self.ids()),
+        }
         let is_unled = |group: &Arc<dyn Peer>| {
             // The other nodes serve a group that has stopped here, and `placement` opens it again.
-            group.led_by().is_none() && group.status().stopped.is_none()
+            group.led_by().is_none() && group.standing() != Standing::Stopped
         };
-        open.into_iter().filter(|(_, group)| is_unled(group)).map(|(id, _)| id).collect()
+        doubted.into_iter().filter(|id| self.peer(*id).as_ref().is_some_and(is_unled)).collect()
     }
 
     pub(super) async fn refuses_connections(&self, node: NodeId) -> bool {
         self.inner.peers.refuses_connections(node).await
-    }
-
-    /// Compares this node's log of `id` with the longest log of `others`; `None` when none of them answers.
-    ///
-    /// Asks by pre-votes, which change nothing and are answered with the last log id.
-    pub(super) async fn compare_logs(&self, id: GroupId, others: &[NodeId]) -> Option<Ordering> {
-        let request = self.peer(id)?.pre_vote_request();
-        let own = request.last_log_id;
-        let answers = others.iter().map(|&to| {
-            let connection = Connection::new(self.inner.transport.clone(), id, to);
-            let request = request.clone();
-            async move { connection.ask_pre_vote(&request, COMPARE_TIMEOUT).await.ok() }
-        });
-        let answers = futures::future::join_all(answers).await;
-        let longest = answers.into_iter().flatten().map(|answer| answer.last_log_id).max()?;
-        Some(own.cmp(&longest))
     }
 
     pub(super) fn tasks(&self) -> &Tasks {
@@ -513,43 +485,6 @@ impl Groups {
 
     fn get(&self, id: GroupId) -> anyhow::Result<Arc<dyn Peer>> {
         self.peer(id).with_context(|| format!("group {id} is not open here"))
-    }
-}
-
-impl Registry {
-    /// `is_reported`: whether the end of the metadata group was reported.
-    fn observe(&self, is_reported: &mut bool) {
-        let open: Vec<_> = self.open.read().iter().map(|(id, g)| (*id, g.clone())).collect();
-        let (mut running, mut led, mut leads) = (0, 0, BTreeSet::new());
-        let mut replicas = Replicas::default();
-        for (id, group) in &open {
-            let status = group.status();
-            if let Some(reason) = status.stopped {
-                // Without its metadata group a node would serve ever older stream data, so it stops. `placement` opens
-                // the groups of shards again.
-                if id.is_meta() && !std::mem::replace(is_reported, true) {
-                    self.tasks.failed(Kind::Metadata, reason);
-                }
-                continue;
-            }
-            running += 1;
-            self.metrics.set_term(id.0, status.term);
-            led += usize::from(status.led_by() == Some(self.me));
-            // Also without a majority: then all others lag.
-            let here = status.leader == Some(self.me);
-            leads.extend(here.then_some(*id));
-            replicas.note(&status.silent_ms);
-            for (node, matched) in status.matched.iter().filter(|_| here) {
-                let lag = status.last_index.map_or(0, |last| last + 1)
-                    - matched.map_or(0, |at| at + 1).min(status.last_index.map_or(0, |l| l + 1));
-                self.metrics.set_replica_lag(id.0, node.0, lag);
-            }
-        }
-        self.neighbours.replicas(replicas);
-        self.metrics.set_groups(running, led);
-        let warnings = self.metrics.warnings();
-        let lost = self.transport.lost_memories(|id| leads.contains(&id), warnings);
-        self.metrics.set_lost_memories(lost);
     }
 }
 

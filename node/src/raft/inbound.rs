@@ -1,8 +1,9 @@
 //! Serves the requests of peers to the groups of this node: replicated entries, heartbeats, votes, leader
 //! transfers, snapshots, and entries for the repair of a peer's log.
 //!
-//! Owns the sessions of each peer's stream. Invariants: a request of another cluster never reaches a group; for a
-//! group that is not open here the answer is "unreachable", and nothing changes. Must not know tonic's services:
+//! Owns the sessions of each peer's stream. Invariants: a request of another cluster, or entries and votes that are
+//! meant for another node, never reach a group; for a group that is not open here the answer is "unreachable",
+//! and nothing changes. Must not know tonic's services:
 //! `rpc` calls this module.
 
 use std::collections::HashMap;
@@ -19,7 +20,7 @@ use super::groups::Groups;
 use super::peer_stream::{FORMAT, IN_FLIGHT_MAX, NO_SESSION};
 use super::snapshot::{SnapshotMetaOf, SnapshotOf};
 use super::types::Types;
-use super::{checkpoint_recovery, convert, peer, repair, takeover};
+use super::{checkpoint_recovery, convert, peer, pulse, repair, takeover};
 use crate::tasks::Kind;
 
 /// How many answers of one stream, of all its sessions, may wait to be sent.
@@ -64,17 +65,15 @@ impl Inbound {
         self.groups.tasks().spawn(Kind::Connection, async move {
             let Some(hello) = inbound.welcome(&mut frames, &answers).await else { return };
             inbound.report_held(NodeId(hello.node), &answers);
-            let groups = inbound.groups.clone();
             let mut sessions = Sessions { inbound, answers, open: HashMap::new() };
             while let Some(Ok(frame)) = frames.next().await {
                 sessions.take(frame).await;
             }
-            takeover::suspect(&groups, NodeId(hello.node));
         });
         Ok(ReceiverStream::new(out))
     }
 
-    /// Serves one peer's stream of heartbeats (appends without entries) until it ends.
+    /// Serves one peer's stream of heartbeats (appends without entries), of pulses or of votes until it ends.
     pub async fn beat(
         &self,
         mut frames: impl Frames,
@@ -95,30 +94,57 @@ impl Inbound {
                     frame = frames.next(), if asked.len() < HEARTBEATS_AT_ONCE_MAX => match frame {
                         Some(Ok(frame)) => {
                             inbound.groups.neighbours().called(NodeId(hello.node));
-                            asked.push(inbound.answer_beat(frame));
+                            asked.push(inbound.answer_beat(NodeId(hello.node), frame));
                         }
                         _ => break,
                     },
                 }
             }
-            takeover::suspect(&inbound.groups, NodeId(hello.node));
+            drop((asked, frames, answers));
+            pulse::suspect(&inbound.groups, NodeId(hello.node)).await;
         });
         Ok(ReceiverStream::new(out))
     }
 
-    async fn answer_beat(&self, frame: wire::ReplicateFrame) -> wire::ReplicateAnswer {
+    async fn answer_beat(
+        &self,
+        from: NodeId,
+        frame: wire::ReplicateFrame,
+    ) -> wire::ReplicateAnswer {
         let (group, session) = (frame.group, frame.session);
-        let answer = async {
-            let request = convert::from_wire_append(frame.append.unwrap_or_default());
-            let request = request.map_err(|error| error.to_string())?;
-            let group = self.group(group).map_err(|status| status.message().to_owned())?;
-            group.append(request).await
+        let voted = |answer| wire::AppendAnswer { voted: Some(answer), ..Default::default() };
+        let answer = match frame {
+            wire::ReplicateFrame { pulse: Some(pulse), .. }
+                if self.groups.config().knows_pulses =>
+            {
+                let changed = |id| self.groups.news().changed(id);
+                let claims_version =
+                    self.groups.neighbours().get(from).map(|peer| peer.pulsed(pulse, changed));
+                Ok(wire::AppendAnswer { claims_version, ..Default::default() })
+            }
+            wire::ReplicateFrame { vote: Some(vote), .. } => self.vote(vote).await.map(voted),
+            wire::ReplicateFrame { pre_vote: Some(vote), .. } => {
+                self.pre_vote(vote).await.map(voted)
+            }
+            wire::ReplicateFrame { append, .. } => {
+                self.append(group, append.unwrap_or_default()).await
+            }
         };
-        let append = match answer.await {
-            Ok(appended) => convert::to_wire_appended(&appended),
-            Err(why) => unreachable_answer(&why),
-        };
-        self.answer(group, session, append)
+        self.answer(
+            group,
+            session,
+            answer.unwrap_or_else(|status| unreachable_answer(status.message())),
+        )
+    }
+
+    async fn append(
+        &self,
+        group: u64,
+        request: wire::AppendRequest,
+    ) -> Result<wire::AppendAnswer, Status> {
+        let request = convert::from_wire_append(request).map_err(bad)?;
+        let appended = self.group(group)?.append(request).await.map_err(Status::unavailable)?;
+        Ok(convert::to_wire_appended(&appended))
     }
 
     /// An answer of this node. Each also tells the peer whether this node's disk is nearly full.
@@ -173,6 +199,7 @@ impl Inbound {
 
     fn check_hello(&self, hello: &wire::Hello) -> Result<(), Status> {
         self.check_cluster(&hello.cluster)?;
+        self.check_addressee(hello.to)?;
         if hello.format != FORMAT {
             let why = format!("replication format {} is not known here", hello.format);
             return Err(Status::failed_precondition(why));
@@ -188,6 +215,18 @@ impl Inbound {
         Ok(())
     }
 
+    /// A node that answered for another one would count twice in a majority. Older programs name no addressee.
+    fn check_addressee(&self, to: u64) -> Result<(), Status> {
+        let me = self.groups.me();
+        if to != 0 && to != me.0 {
+            let why = format!(
+                "this is node {me}, not node {to}: the sender has a wrong address in its settings"
+            );
+            return Err(Status::failed_precondition(why));
+        }
+        Ok(())
+    }
+
     fn group(&self, id: u64) -> Result<std::sync::Arc<dyn peer::Peer>, Status> {
         let group = self.groups.peer(GroupId(id));
         group.ok_or_else(|| Status::not_found(format!("group {id} is not open here")))
@@ -196,19 +235,27 @@ impl Inbound {
     /// Answers a candidate of an election that asks for this node's vote.
     pub async fn vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
         self.check_cluster(&message.cluster)?;
+        self.check_addressee(message.to)?;
         self.groups.neighbours().called(NodeId(message.node));
-        let request = convert::from_wire_vote_request(&message).map_err(bad)?;
-        let answer = self.group(message.group)?.vote(request).await.map_err(Status::unavailable)?;
+        let mut request = convert::from_wire_vote_request(&message).map_err(bad)?;
+        let group = self.group(message.group)?;
+        // An older program, or a leader that has restarted, stands in the ordinary way, which does not pass a lease that never ends.
+        request.leadership_transfer |= takeover::misses_leader(&self.groups, &*group);
+        let answer = group.vote(request).await.map_err(Status::unavailable)?;
         Ok(convert::to_wire_vote_answer(&answer))
     }
 
     /// Answers whether a node would get this node's vote. Changes nothing.
     pub async fn pre_vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
         self.check_cluster(&message.cluster)?;
+        self.check_addressee(message.to)?;
         self.groups.neighbours().called(NodeId(message.node));
         let request = convert::from_wire_vote_request(&message).map_err(bad)?;
         let group = self.group(message.group)?;
-        let answer = group.pre_vote(request).await.map_err(Status::unavailable)?;
+        let answer =
+            takeover::answer_pre_vote(&self.groups, GroupId(message.group), group, request)
+                .await
+                .map_err(Status::unavailable)?;
         Ok(convert::to_wire_vote_answer(&answer))
     }
 
@@ -241,6 +288,7 @@ impl Inbound {
         message: wire::GroupSnapshot,
     ) -> Result<wire::SnapshotAnswer, Status> {
         self.check_cluster(&message.cluster)?;
+        self.check_addressee(message.to)?;
         let vote = convert::required_vote(message.vote.as_ref()).map_err(bad)?;
         let last = message.last.as_ref().map(convert::from_wire_id);
         let last = last.ok_or_else(|| Status::invalid_argument("a snapshot of no entry"))?;
@@ -320,10 +368,11 @@ impl Sessions {
     }
 
     fn begin(&mut self, group: u64, session: u64) -> Result<mpsc::Sender<Request>, Status> {
-        // The map keeps a session, and openraft's side of it, alive after its group has closed. So each new
-        // session removes those of closed groups.
-        let groups = &self.inbound.groups;
-        self.open.retain(|group, _| groups.peer(GroupId(*group)).is_some());
+        // The sessions of closed groups go before the map grows.
+        if self.open.len() == self.open.capacity() {
+            self.open.retain(|_, (_, requests)| !requests.is_closed());
+            self.open.reserve(self.open.len());
+        }
         let peer = self.inbound.group(group)?;
         let (tx, rx) = mpsc::channel(IN_FLIGHT_MAX);
         let mut appended = peer.stream_append(Box::pin(ReceiverStream::new(rx)));
@@ -339,6 +388,9 @@ impl Sessions {
                     return;
                 }
             }
+            // Requests may have been waiting when the group closed.
+            let ended = unreachable_answer("the session has ended");
+            let _ = answers.send(Ok(inbound.answer(group, session, ended))).await;
         });
         self.open.insert(group, (session, tx.clone()));
         Ok(tx)

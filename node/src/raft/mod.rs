@@ -15,8 +15,10 @@
 //! | topic | file |
 //! |---|---|
 //! | proposals, read barrier (ReadIndex) | `group`, `confirmation` |
-//! | open and close groups, election timeouts, leader transfer | `groups` |
-//! | election after a process died (failover) | `takeover` |
+//! | open and close groups, leader transfer | `groups` |
+//! | timeouts, settings of openraft | `config` |
+//! | signs of life between nodes: sending, receiving | `pulse`, `heartbeats`; `neighbours` |
+//! | elections, failover | `takeover` |
 //! | replication: sending, receiving | `network`, `peer_stream`; `inbound`, `peer` |
 //! | snapshots, purges | `snapshot`, `state_machine` |
 //! | a peer that lacks what it had acked | `lost_memory` |
@@ -25,18 +27,22 @@
 //! | damaged entries | `repair`, `repairing_log`, `checkpoint_recovery` |
 
 mod checkpoint_recovery;
+mod config;
 mod confirmation;
 mod convert;
 mod copies;
 mod founding;
 mod group;
 mod groups;
+mod heartbeats;
 mod inbound;
 mod log_store;
 mod lost_memory;
+mod neighbours;
 mod network;
 mod peer;
 mod peer_stream;
+mod pulse;
 mod repair;
 mod repairing_log;
 mod sight;
@@ -50,11 +56,12 @@ use tristream_proto::domain::NodeId;
 
 use crate::log::EntryId;
 
+pub use config::Config;
 pub use copies::{Copies, Levels, RECEIPTS_MAX};
 pub use group::{Group, Proposal};
-pub use groups::{Config, Groups};
+pub use groups::Groups;
 pub use inbound::Inbound;
-pub use sight::Neighbours;
+pub use neighbours::Neighbours;
 
 /// The target under which `openraft` logs. It reports an absent peer several times a second for each group.
 pub const LOG_TARGET: &str = "openraft";

@@ -1,14 +1,15 @@
-//! openraft's network: sends entries over one stream to each peer and heartbeats over another (`peer_stream`), and asks
-//! for votes, leader transfers and snapshots by single calls.
+//! openraft's network: sends entries over one stream to each peer and heartbeats and votes over others
+//! (`peer_stream`), and asks for leader transfers and snapshots by single calls.
 //!
 //! Invariants: an append without entries never waits behind large messages; a group has at most one session to a
 //! peer, so that its entries arrive in the order in which they were sent. (openraft sends heartbeats through
 //! `stream_append` too. A session for each would end the session that carries the entries.) Must not know what is in
 //! an entry.
 
+mod arrears;
 mod feed;
+mod transport;
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use bytes::Bytes;
 use futures::Stream;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
     StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -30,97 +31,25 @@ use tristream_proto::wire;
 use tristream_proto::wire::raft_client::RaftClient;
 
 use super::convert;
-use super::copies::Copies;
-use super::lost_memory::Acks;
-use super::peer_stream::{Lane, PeerStream, Session};
+use super::peer_stream::Session;
 use super::repair::Fetched;
 use super::snapshot::SnapshotOf;
 use super::types::{RaftVote, Types};
-use crate::disk::FreeSpace;
 use crate::log::EntryId;
-use crate::members::{Member, Members};
-use crate::net::Peers;
-use crate::tasks::Tasks;
-use crate::warnings::Warnings;
-use feed::Feed;
+use feed::{Feed, Retry};
+use transport::Link;
+
+pub(super) use transport::Transport;
 
 type RpcError = RPCError<Types>;
 
 /// The least timeout of an append without entries: the first one of a term waits until the peer has synced its vote.
 const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// The longest timeout of a vote or a leader transfer. openraft asks for its election timeout, which may be endless.
+const VOTE_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 fn unreachable(why: impl std::fmt::Display) -> RpcError {
     RPCError::Unreachable(Unreachable::new(&AnyError::error(why)))
-}
-
-/// The connections to all peers, shared by all groups of the node.
-pub(super) struct Transport {
-    cluster: String,
-    me: NodeId,
-    peers: BTreeMap<NodeId, Link>,
-    pub(super) copies: Arc<Copies>,
-}
-
-/// The connections to one peer: `bulk` carries large messages, so that small ones on `control` need not wait.
-struct Link {
-    entries: PeerStream,
-    heartbeats: PeerStream,
-    control: Channel,
-    bulk: Channel,
-    acks: Acks,
-}
-
-impl Transport {
-    /// Reaches no peer.
-    #[cfg(test)]
-    pub(super) fn nowhere() -> Transport {
-        Transport {
-            cluster: String::new(),
-            me: NodeId(0),
-            peers: BTreeMap::new(),
-            copies: Arc::default(),
-        }
-    }
-
-    pub(super) fn new(
-        peers: &Peers,
-        members: &Members,
-        incarnation: u64,
-        room: &FreeSpace,
-        tasks: &Tasks,
-    ) -> Self {
-        let copies = Copies::start(members, tasks);
-        let link = |member: &Member| {
-            let node = member.node;
-            let hello = wire::Hello {
-                cluster: members.cluster.clone(),
-                node: members.me.0,
-                incarnation,
-                format: super::peer_stream::FORMAT,
-            };
-            let (bulk, control) = (peers.bulk(node)?, peers.control(node)?);
-            let stream = |lane, channel: &Channel| {
-                let (room, copies, tasks) = (room.clone(), copies.clone(), tasks.clone());
-                PeerStream::new(lane, node, channel.clone(), hello.clone(), room, copies, tasks)
-            };
-            let entries = stream(Lane::Entries, &bulk);
-            let heartbeats = stream(Lane::Heartbeats, &control);
-            let acks = Acks::new(node, &member.az);
-            Some((node, Link { entries, heartbeats, control, bulk, acks }))
-        };
-        let peers = members.others().filter_map(link).collect();
-        Transport { cluster: members.cluster.clone(), me: members.me, peers, copies }
-    }
-
-    /// How many peers have lost memory, as the groups that this node leads show. Warns of each, and forgets what the peers
-    /// acked in all other groups.
-    pub(super) fn lost_memories(
-        &self,
-        is_led: impl Fn(GroupId) -> bool,
-        warnings: &Warnings,
-    ) -> usize {
-        self.peers.values().filter(|link| link.acks.review(&is_led, warnings)).count()
-    }
 }
 
 /// Makes connections of one group.
@@ -134,19 +63,30 @@ pub(super) struct Connection {
     transport: Arc<Transport>,
     group: GroupId,
     to: NodeId,
+    /// For the entries of a shard's group, whose retries `arrears` paces in the place of openraft.
+    retry: Option<Retry>,
 }
 
 impl RaftNetworkFactory<Types> for Factory {
     type Network = Connection;
 
     async fn new_client(&mut self, target: u64, _node: &()) -> Connection {
+        let retry = (!self.group.is_meta()).then(Retry::default);
+        Connection { retry, ..Connection::new(self.transport.clone(), self.group, NodeId(target)) }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, _node: &()) -> Connection {
+        Connection::new(self.transport.clone(), self.group, NodeId(target))
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, _node: &()) -> Connection {
         Connection::new(self.transport.clone(), self.group, NodeId(target))
     }
 }
 
 impl Connection {
     pub(super) fn new(transport: Arc<Transport>, group: GroupId, to: NodeId) -> Connection {
-        Connection { transport, group, to }
+        Connection { transport, group, to, retry: None }
     }
 
     /// Asks whether `to` would vote for this node. Changes nothing there.
@@ -155,9 +95,36 @@ impl Connection {
         request: &VoteRequest<Types>,
         deadline: Duration,
     ) -> Result<VoteResponse<Types>, RpcError> {
-        let mut client = self.client()?;
+        self.ask_vote(request, true, deadline).await
+    }
+
+    /// Over a stream, where the peer's program knows that: a call costs more, and HTTP/2 closes a connection on which many
+    /// calls are given up, as they are once a majority has answered.
+    async fn ask_vote(
+        &self,
+        request: &VoteRequest<Types>,
+        is_pre_vote: bool,
+        deadline: Duration,
+    ) -> Result<VoteResponse<Types>, RpcError> {
         let message = self.vote_message(request);
-        let answer = call(deadline, client.pre_vote(message)).await?;
+        let answer = if self
+            .transport
+            .neighbours
+            .get(self.to)
+            .is_some_and(|peer| peer.knows_pulses())
+        {
+            let (vote, pre_vote) =
+                if is_pre_vote { (None, Some(message)) } else { (Some(message), None) };
+            let frame =
+                wire::ReplicateFrame { group: self.group.0, vote, pre_vote, ..Default::default() };
+            let answer = tokio::time::timeout(deadline, self.link()?.votes.ask(frame)).await;
+            let answer = answer.map_err(unreachable)?.map_err(unreachable)?;
+            answer.voted.ok_or_else(|| unreachable(&answer.message))?
+        } else if is_pre_vote {
+            call(deadline, self.client()?.pre_vote(message)).await?
+        } else {
+            call(deadline, self.client()?.vote(message)).await?
+        };
         convert::from_wire_vote_answer(&answer).map_err(unreachable)
     }
 
@@ -201,7 +168,11 @@ impl Connection {
         let link = self.link()?;
         let before = link.acks.before(self.group, &request.vote);
         let append = convert::to_wire_append(request);
-        let asked = link.heartbeats.ask(self.group.0, append);
+        let asked = link.heartbeats.ask(wire::ReplicateFrame {
+            group: self.group.0,
+            append: Some(append),
+            ..Default::default()
+        });
         let answer = match tokio::time::timeout(deadline, asked).await {
             Ok(answer) => answer.map_err(unreachable)?,
             Err(_) => return Err(unreachable("no answer in time")),
@@ -217,11 +188,22 @@ impl Connection {
         snapshot: SnapshotOf,
         deadline: Duration,
     ) -> Result<SnapshotResponse<Types>, RpcError> {
+        let arrears = &self.link()?.arrears;
+        let place = arrears.free_place();
+        if let Some(peer) = self.transport.neighbours.get(self.to)
+            && !self.group.is_meta()
+            && (place.is_none() || !peer.signs().answers)
+        {
+            drop((snapshot, place));
+            arrears.pause(tokio::time::Instant::now(), peer).await;
+            return Err(unreachable("the peer does not answer, or other groups go first"));
+        }
         let message = wire::GroupSnapshot {
             group: self.group.0,
             vote: Some(convert::to_wire_vote(&vote)),
             last: snapshot.meta.last_log_id.as_ref().map(convert::to_wire_id),
             state: snapshot.snapshot,
+            to: self.to.0,
             cluster: self.transport.cluster.clone(),
         };
         let mut client = RaftClient::new(self.link()?.bulk.clone())
@@ -276,6 +258,7 @@ impl Connection {
             leadership_transfer: request.leadership_transfer,
             cluster: self.transport.cluster.clone(),
             node: self.transport.me.0,
+            to: self.to.0,
         }
     }
 }
@@ -294,6 +277,10 @@ async fn call<T>(
 
 impl RaftNetworkV2<Types> for Connection {
     type SnapshotData = bytes::Bytes;
+
+    fn backoff(&self) -> Option<Backoff> {
+        self.retry.as_ref().map(|_| Backoff::new(std::iter::repeat(Duration::from_millis(1))))
+    }
 
     async fn append_entries(
         &mut self,
@@ -334,10 +321,7 @@ impl RaftNetworkV2<Types> for Connection {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
-        let mut client = self.client()?;
-        let message = self.vote_message(&request);
-        let answer = call(option.hard_ttl(), client.vote(message)).await?;
-        convert::from_wire_vote_answer(&answer).map_err(unreachable)
+        self.ask_vote(&request, false, option.hard_ttl().min(VOTE_TIMEOUT_MAX)).await
     }
 
     async fn pre_vote(
@@ -378,7 +362,8 @@ impl RaftNetworkV2<Types> for Connection {
             only_asks: false,
         };
         let mut client = self.client()?;
-        let answer = call(option.hard_ttl(), client.transfer_leader(message)).await?;
+        let answer =
+            call(option.hard_ttl().min(VOTE_TIMEOUT_MAX), client.transfer_leader(message)).await?;
         match answer.accepted {
             true => Ok(Ok(())),
             false => Err(unreachable("the peer refused leadership")),

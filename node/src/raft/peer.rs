@@ -5,9 +5,9 @@
 use std::io;
 use std::sync::atomic;
 
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError as Refusal, TransferLeaderRequest, VoteRequest,
@@ -19,6 +19,7 @@ use tristream_proto::wire::GroupCheckpoint;
 
 use super::convert::{self, Appended};
 use super::group::Inner;
+use super::sight::Standing;
 use super::snapshot::SnapshotOf;
 use super::types::{RaftVote, Types};
 use super::{Leadership, Machine, Status};
@@ -59,8 +60,9 @@ pub(super) trait Peer: Send + Sync {
     /// Stands for election as the target of a leader transfer: voters grant their votes although the old leader's lease
     /// has not ended.
     fn campaign(&self) -> BoxFuture<'_, Result<(), String>>;
-    /// Stands for election, if a majority says that it would vote for this node.
-    fn elect(&self) -> BoxFuture<'_, Result<(), String>>;
+    /// Sends a heartbeat, if this replica leads and is to stay leader. Returns whether it does. Never waits.
+    fn heartbeat(&self) -> bool;
+    fn standing(&self) -> Standing;
     /// The request with which this node would ask for votes now.
     fn pre_vote_request(&self) -> VoteRequest<Types>;
     /// Sets whether this replica may stand for election.
@@ -106,6 +108,7 @@ impl<M: Machine> Peer for Inner<M> {
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
     ) -> BoxStream<'static, Result<Appended, String>> {
+        let requests = requests.take_until(self.closing.clone().cancelled_owned()).boxed();
         let (answers, heard) = (self.raft.stream_append(requests), self.heard.clone());
         Box::pin(answers.map(move |answer| {
             if !matches!(answer, Err(_) | Ok(Err(Refusal::HigherVote(_)))) {
@@ -133,11 +136,14 @@ impl<M: Machine> Peer for Inner<M> {
         self.raft.runtime_config().elect(may);
     }
 
-    /// openraft has no call by which a leader resigns without naming a successor. So the leader stops its heartbeats,
-    /// and the others elect another one.
+    /// openraft has no call by which a leader resigns without naming a successor. So the leader stops its heartbeats
+    /// and gives up its claim, and the others elect another one.
     fn allow_leading(&self, may: bool) {
         self.raft.runtime_config().heartbeat(may);
         let resigned = self.is_resigning.swap(!may, atomic::Ordering::Relaxed);
+        if resigned == may {
+            self.news.changed(self.id);
+        }
         if !may && !resigned {
             tracing::info!(group = %self.id, "this replica must not stay leader: it cannot read entries that it may have to send");
         }
@@ -159,7 +165,13 @@ impl<M: Machine> Peer for Inner<M> {
             if !self.may_take_over(None) {
                 return Ok(false);
             }
-            let answer = self.raft.handle_transfer_leader(request).await;
+            // The old leader has given up its claim, and the new one needs a moment.
+            self.heard.renew();
+            // openraft waits for the leader's last entry as long as its election timeout, which may be endless.
+            let answer = self.raft.handle_transfer_leader(request);
+            let Ok(answer) = tokio::time::timeout(self.config.lease(), answer).await else {
+                return Ok(false);
+            };
             answer.map(|answer| answer.is_ok()).map_err(|e| e.to_string())
         })
     }
@@ -183,26 +195,44 @@ impl<M: Machine> Peer for Inner<M> {
     }
 
     fn transfer_leadership(&self, to: u64) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(
-            async move { self.raft.trigger().transfer_leader(to).await.map_err(|e| e.to_string()) },
-        )
+        Box::pin(async move {
+            let now = *self.leadership.borrow();
+            if now.leader != Some(self.me) {
+                return Ok(());
+            }
+            // Without the claim, the others elect a leader even if the transfer fails.
+            self.handed_over_in.store(now.term, atomic::Ordering::Relaxed);
+            self.news.changed(self.id);
+            self.raft.trigger().transfer_leader(to).await.map_err(|e| e.to_string())
+        })
     }
 
     fn campaign(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             self.check_candidacy()?;
             let vote = self.raft.server_metrics().borrow_watched().vote;
+            if !vote.is_committed()
+                && vote.leader_id().node_id == self.me.0
+                && vote.leader_id().term == self.opened_in
+            {
+                // A leader that has restarted: openraft took back its vote in memory only, and refuses a transfer while that
+                // differs from the saved one. Voters that miss the leader take an ordinary request, too.
+                return self.raft.trigger().elect(false).await.map_err(|e| e.to_string());
+            }
             let request = TransferLeaderRequest::new(vote, self.me.0, None);
             let answer = self.raft.handle_transfer_leader(request).await;
             answer.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
         })
     }
 
-    fn elect(&self) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async move {
-            self.check_candidacy()?;
-            self.raft.trigger().elect(true).await.map_err(|e| e.to_string())
-        })
+    fn heartbeat(&self) -> bool {
+        // Unconstrained: the call is pending only if the group's queue is full.
+        let send = || tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
+        matches!(self.standing(), Standing::Leads { .. }) && send().is_some()
+    }
+
+    fn standing(&self) -> Standing {
+        Inner::standing(self)
     }
 
     fn pre_vote_request(&self) -> VoteRequest<Types> {

@@ -1,5 +1,5 @@
-//! One pipelined gRPC stream to one peer, shared by all groups: one such stream carries the entries, another, on a
-//! connection of its own, the heartbeats.
+//! One pipelined gRPC stream to one peer, shared by all groups: one such stream carries the entries; three more, on a
+//! connection of their own, the heartbeats, the pulses and the votes.
 //!
 //! Owns the connection and the sessions on it. Invariants: the answers of a session arrive in order; a session has at
 //! most `IN_FLIGHT_MAX` unanswered requests, so a slow group never blocks the others; when the connection breaks,
@@ -44,7 +44,7 @@ pub(super) const NO_SESSION: u64 = u64::MAX;
 pub(super) enum Lane {
     /// Appends with entries: one session per group, answered in order.
     Entries,
-    /// Appends without entries: one session per request.
+    /// Appends without entries, pulses or votes: one session per request.
     Heartbeats,
 }
 
@@ -121,12 +121,11 @@ impl PeerStream {
     /// Sends one request in a session of its own, and waits for the answer. Dropping the future ends the session.
     pub(super) async fn ask(
         &self,
-        group: u64,
-        append: wire::AppendRequest,
+        frame: wire::ReplicateFrame,
     ) -> Result<wire::AppendAnswer, String> {
-        let mut session = self.session(group).await?;
+        let mut session = self.session(frame.group).await?;
         let broke = || format!("the stream to node {} broke", self.peer);
-        let frame = session.frame(append);
+        let frame = wire::ReplicateFrame { session: session.id, ..frame };
         session.connection.permit().await.ok_or_else(broke)?.send(frame);
         session.answers.recv().await.ok_or_else(broke)
     }
@@ -232,6 +231,7 @@ impl Session {
             group: self.group,
             session: self.id,
             append: Some(append),
+            ..Default::default()
         }
     }
 }

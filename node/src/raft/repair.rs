@@ -256,10 +256,19 @@ fn was_never_committed(here: EntryId, there: Option<EntryId>, committed: Option<
 pub(super) async fn run(repair: Arc<Repair>, groups: impl Fn() -> Option<Groups>) {
     // The damaged entries that a peer has purged.
     let mut purged = Indexes::new();
+    let mut restricts = false;
     for look in 0.. {
         sleep(INTERVAL).await;
         let damaged = repair.damaged();
         let Some(here) = groups() else { return };
+        // Spares the pass over all groups. Only those with timers need one: they may have been damaged when they opened.
+        if !std::mem::replace(&mut restricts, !damaged.is_empty())
+            && damaged.is_empty()
+            && here.config().knows_pulses
+        {
+            here.peer(GroupId::META).inspect(|metadata| metadata.allow_candidacy(true));
+            continue;
+        }
         here.allow_candidacy(|group| !damaged.contains_key(&group));
         let fetch = |(group, indexes)| {
             let fetch = repair.fetch(group, next_to_ask(indexes, look));
@@ -268,6 +277,7 @@ pub(super) async fn run(repair: Arc<Repair>, groups: impl Fn() -> Option<Groups>
         let asked = futures::stream::iter(damaged).map(fetch).buffer_unordered(GROUPS_AT_ONCE);
         let asked: Vec<(GroupId, Vec<u64>)> = asked.collect().await;
         let still = repair.damaged();
+        restricts |= !still.is_empty();
         asked.into_iter().for_each(|(group, gone)| purged.entry(group).or_default().extend(gone));
         for (group, gone) in &mut purged {
             gone.retain(|index| {

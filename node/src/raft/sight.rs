@@ -1,21 +1,52 @@
-//! Whether a group is led, and which peers live, as far as this node can know without asking.
+//! Whether a group is led, as far as this node can know without asking.
 //!
-//! Owns the one rule for it: a leader counts while this node has proof that is not older than the leader's lease. The
-//! leader's proof is the answer of a majority, a follower's is a message of its leader. Without it the node that
-//! openraft names may be dead, replaced or cut off. Must not know who asks.
+//! Owns the one rule for it: a leader counts while this node has young proof of it. The leader's proof is the answer of
+//! a majority, to its entries or to the node's pulses. A follower's is a message of its leader, or a pulse that claims
+//! the group. Without proof the node that openraft names may be dead, replaced or cut off. No ack and no read rests on
+//! this. Must not know who asks.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use openraft::ServerState;
+use openraft::alias::SerdeInstantOf;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::metrics::RaftMetrics;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tristream_proto::domain::NodeId;
 
-use super::Status;
+use super::group::Inner;
+use super::neighbours::is_within;
+use super::types::Types;
+use super::{Machine, Status};
 
-/// When a follower last accepted a message of its leader. Clones share it.
+/// Where a replica stands in its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    Stopped,
+    Leads {
+        term: u64,
+    },
+    /// It is the leader, and waits to be replaced.
+    Yields,
+    /// It has young proof of a leader. `claimed_by`: that leader, if its pulses renew the proof.
+    Follows {
+        claimed_by: Option<NodeId>,
+    },
+    /// It has none.
+    Unled {
+        term: u64,
+        /// Who led in this term.
+        former: Option<NodeId>,
+        /// Somebody has stood for election since the group was opened, or the group awaits its first one.
+        is_electing: bool,
+        heard: Option<Instant>,
+    },
+}
+
+/// When a follower last had a message of its leader. Clones share it.
 #[derive(Clone, Default)]
 pub(super) struct Heard(Arc<Mutex<Option<Instant>>>);
 
@@ -25,78 +56,137 @@ impl Heard {
         *self.0.lock() = Some(Instant::now());
     }
 
-    /// How long the leader has been silent; `None` if this replica never heard one.
-    pub(super) fn age(&self) -> Option<Duration> {
-        self.0.lock().map(|at| at.elapsed())
+    /// The same, by a message that does not tell what is committed: it does not count as the first one.
+    pub(super) fn renew(&self) {
+        if let Some(at) = &mut *self.0.lock() {
+            *at = Instant::now();
+        }
     }
-}
 
-/// The leader that openraft names, if the proof for it is young enough.
-pub(super) fn led_by(
-    leader: Option<NodeId>,
-    proof_age: Option<Duration>,
-    lease: Duration,
-) -> Option<NodeId> {
-    leader.filter(|_| proof_age.is_some_and(|age| age <= lease))
+    fn at(&self) -> Option<Instant> {
+        *self.0.lock()
+    }
 }
 
 impl Status {
     /// Who leads the group with a majority behind it. `None` if nobody does, as far as this node can know.
     pub fn led_by(&self) -> Option<NodeId> {
-        let proof_age = self.proof_age_ms.map(Duration::from_millis);
-        led_by(self.leader, proof_age, Duration::from_millis(self.lease_ms))
+        self.leader.filter(|_| self.proof_age_ms.is_some_and(|age| age <= self.lease_ms))
     }
 }
 
-/// A replica that no leader has heard for longer may be down.
-const QUIET_MS: u64 = 2_000;
-
-/// What this node knows of the lives of its peers.
-#[derive(Debug, Default)]
-pub struct Neighbours {
-    /// When each peer last called this node.
-    callers: Mutex<BTreeMap<NodeId, Instant>>,
-    /// Whether the leaders on this node miss a replica.
-    is_one_quiet: AtomicBool,
-}
-
-impl Neighbours {
-    /// A peer has called this node, so it lives.
-    pub(super) fn called(&self, node: NodeId) {
-        self.callers.lock().insert(node, Instant::now());
+impl<M: Machine> Inner<M> {
+    pub(super) fn led_by(&self) -> Option<NodeId> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics
+            .current_leader
+            .map(NodeId)
+            .filter(|_| is_within(self.proof(&metrics), self.config.lease()))
     }
 
-    pub(super) fn replicas(&self, replicas: Replicas) {
-        self.is_one_quiet.store(replicas.is_one_quiet(), Ordering::Relaxed);
+    /// See [`Group::in_touch`](super::Group::in_touch).
+    pub(super) fn in_touch(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let lease = self.config.lease();
+        // The first answer is the usual one while a shard is written.
+        metrics.last_quorum_acked.as_ref().is_none_or(|at| age(at) <= lease)
+            || is_within(self.proof(&metrics), lease)
     }
 
-    /// Whether a peer has called this node within `time`.
-    pub fn has_called(&self, node: NodeId, time: Duration) -> bool {
-        self.callers.lock().get(&node).is_some_and(|at| at.elapsed() <= time)
-    }
-
-    /// Whether a node has been silent for a while to all leaders on this one.
-    pub fn is_one_quiet(&self) -> bool {
-        self.is_one_quiet.load(Ordering::Relaxed)
-    }
-}
-
-/// The least silence of each replica, over the groups that this node leads.
-#[derive(Debug, Default)]
-pub(super) struct Replicas(BTreeMap<NodeId, u64>);
-
-impl Replicas {
-    /// Takes the `silent_ms` of one group.
-    pub(super) fn note(&mut self, silent_ms: &[(NodeId, Option<u64>)]) {
-        for (node, silent) in silent_ms {
-            let least = self.0.entry(*node).or_insert(u64::MAX);
-            *least = silent.unwrap_or(u64::MAX).min(*least);
+    /// By the leadership that was published last: `takeover` is told of each change of it.
+    pub(super) fn standing(&self) -> Standing {
+        if self.has_ended.load(Ordering::Relaxed) {
+            return Standing::Stopped;
+        }
+        let now = *self.leadership.borrow();
+        let (term, timeout) = (now.term, self.config.election_timeout_min);
+        match now.leader {
+            Some(leader) if leader == self.me && self.yields(term) => Standing::Yields,
+            Some(leader) if leader == self.me => Standing::Leads { term },
+            Some(leader) if is_within(self.claim(leader, term), timeout) => {
+                Standing::Follows { claimed_by: Some(leader) }
+            }
+            Some(leader) if is_within(self.message(leader), timeout) => {
+                Standing::Follows { claimed_by: None }
+            }
+            former => {
+                let is_electing = former.is_none() && (term == 0 || term != self.opened_in);
+                Standing::Unled { term, former, is_electing, heard: self.heard.at() }
+            }
         }
     }
 
-    fn is_one_quiet(&self) -> bool {
-        self.0.values().any(|silent| *silent > QUIET_MS)
+    pub(super) fn yields(&self, term: u64) -> bool {
+        self.is_resigning.load(Ordering::Relaxed)
+            || self.handed_over_in.load(Ordering::Relaxed) == term
     }
+
+    /// When this replica last had proof that the leader leads.
+    pub(super) fn proof(&self, metrics: &RaftMetrics<Types>) -> Option<Instant> {
+        let leader = NodeId(metrics.current_leader?);
+        if leader != self.me {
+            return self.message(leader).max(self.claim(leader, metrics.current_term));
+        }
+        let is_alone = metrics.membership_config.voter_ids().count() == 1;
+        if is_alone && metrics.state == ServerState::Leader {
+            return Some(Instant::now());
+        }
+        self.quorum_answer(metrics)
+    }
+
+    /// When the leader last sent something, if its process lives.
+    fn message(&self, leader: NodeId) -> Option<Instant> {
+        let peer = self.transport.neighbours.get(leader)?;
+        self.heard.at().filter(|at| !peer.has_died_since(*at))
+    }
+
+    /// When the leader last vouched for its claim. It counts only once this replica has had a message, too: one that
+    /// has just opened may not know what is committed.
+    fn claim(&self, leader: NodeId, term: u64) -> Option<Instant> {
+        self.heard.at()?;
+        self.transport.neighbours.get(leader)?.vouched_for(self.id, term)
+    }
+
+    /// On the leader: when a majority last answered.
+    pub(super) fn quorum_answer(&self, metrics: &RaftMetrics<Types>) -> Option<Instant> {
+        let acked = instant(metrics.last_quorum_acked.as_ref()?);
+        let mut others: Vec<_> =
+            self.answers(metrics).filter(|(node, _)| *node != self.me).map(|(_, at)| at).collect();
+        others.sort_unstable();
+        acked.max(others.get(others.len() / 2).copied().flatten())
+    }
+
+    /// On the leader: when each replica last answered. Once it has answered in this term, its node's answers to pulses
+    /// count for it, up to the time when a request of the group failed.
+    pub(super) fn answers<'a>(
+        &'a self,
+        metrics: &'a RaftMetrics<Types>,
+    ) -> impl Iterator<Item = (NodeId, Option<Instant>)> + 'a {
+        let (neighbours, term) = (&self.transport.neighbours, metrics.current_term);
+        let pulses_count = metrics.heartbeat.is_some()
+            && !self.yields(term)
+            && !neighbours.has_replaced(self.id, term, self.me);
+        let pulse = move |node| {
+            let answered = neighbours.get(node)?.last_answer().filter(|_| pulses_count)?;
+            let failing = self.transport.arrears(node)?.failing_since(self.id);
+            Some(failing.map_or(answered, |since| since.min(answered)))
+        };
+        metrics.heartbeat.iter().flatten().map(move |(node, at)| {
+            let node = NodeId(*node);
+            let at = at.as_ref().and_then(|at| instant(at).max(pulse(node)));
+            (node, if node == self.me { Some(Instant::now()) } else { at })
+        })
+    }
+}
+
+fn age(at: &SerdeInstantOf<Types>) -> Duration {
+    openraft::Instant::elapsed(&**at)
+}
+
+fn instant(at: &SerdeInstantOf<Types>) -> Option<Instant> {
+    Instant::now().checked_sub(age(at))
 }
 
 #[cfg(test)]
@@ -115,14 +205,5 @@ mod tests {
         assert_eq!(status(Some(2), Some(1_001)).led_by(), None, "it may be dead, or replaced");
         assert_eq!(status(Some(2), None).led_by(), None, "it was never heard");
         assert_eq!(status(None, Some(0)).led_by(), None, "an election is under way");
-    }
-
-    #[test]
-    fn a_replica_is_missed_when_no_leader_hears_it() {
-        let mut replicas = Replicas::default();
-        replicas.note(&[(NodeId(2), Some(30)), (NodeId(3), None)]);
-        assert!(replicas.is_one_quiet(), "3 never answered");
-        replicas.note(&[(NodeId(2), Some(9_000)), (NodeId(3), Some(30))]);
-        assert!(!replicas.is_one_quiet(), "one group hears each");
     }
 }

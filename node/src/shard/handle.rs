@@ -119,6 +119,9 @@ impl Handle {
         let Inner { metrics, load, tally, .. } = &*self.inner;
         let glance = load.glance(begun, &records);
         let result = self.inner.appender.append(records, takes_part, begun + deadline).await;
+        if let Err(AppendError::NotLeader { .. }) = result {
+            self.inner.group.want_leader();
+        }
         let count = result.as_ref().map_or(sizes.len(), Vec::len);
         if let Ok(_) | Err(AppendError::Unknown(_)) = result {
             let bytes = sizes[..count].iter().sum();

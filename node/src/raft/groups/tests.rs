@@ -1,5 +1,6 @@
 //! Groups of one member, whose machine refuses on demand.
 
+mod at_rest;
 mod barrier;
 mod checkpoint_recovery;
 mod lost_memory;
@@ -76,6 +77,7 @@ async fn groups_of(disk: &SimulatedDisk, members: &Members, tasks: &Tasks) -> Gr
         heartbeat: Duration::from_millis(50),
         election_timeout_min: Duration::from_millis(1_000),
         election_timeout_max: Duration::from_millis(1_500),
+        knows_pulses: true,
     };
     let log = log.expect("an empty log opens");
     Groups::new(&config, log, &peers, members, &OsEntropy, tasks.clone(), metrics).expect("groups")

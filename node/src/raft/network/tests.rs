@@ -13,9 +13,12 @@ use tonic::{Request, Response, Status, Streaming};
 use tristream_proto::wire::raft_server::{Raft, RaftServer};
 
 use super::*;
+use crate::disk::FreeSpace;
 use crate::log::{Entry, EntryId, EntryKind};
-use crate::members::Member;
-use crate::net::{Net, TcpNet};
+use crate::members::{Member, Members};
+use crate::net::{Net, Peers, TcpNet};
+use crate::tasks::Tasks;
+use crate::warnings::Warnings;
 
 #[derive(Clone, Default)]
 struct Seen {
@@ -179,7 +182,14 @@ async fn connections(seen: &Seen) -> Factory {
     };
     let net: Arc<dyn Net> = Arc::new(TcpNet);
     let peers = Peers::new(&net, &members).expect("peers");
-    let transport = Transport::new(&peers, &members, 7, &FreeSpace::new(), &Tasks::new());
+    let transport = Transport::new(
+        &peers,
+        &members,
+        7,
+        Duration::from_secs(1),
+        &FreeSpace::new(),
+        &Tasks::new(),
+    );
     Factory { transport: Arc::new(transport), group: GroupId(5) }
 }
 

@@ -67,6 +67,7 @@ async fn bench(disk: SimulatedDisk) -> Bench {
         heartbeat: Duration::from_millis(50),
         election_timeout_min: Duration::from_millis(200),
         election_timeout_max: Duration::from_millis(300),
+        knows_pulses: true,
     };
     let (of_log, of_tasks) = (log.clone(), tasks.clone());
     let groups =

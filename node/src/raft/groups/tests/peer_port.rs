@@ -23,6 +23,10 @@ pub(super) struct Line {
     pub(super) deaf_to: Vec<NodeId>,
     /// Answers to the entries of these nodes wait here.
     pub(super) mute_to: Vec<NodeId>,
+    /// Appends without entries, which only tell what is committed, arrive unreadable.
+    pub(super) spoils_commits: bool,
+    /// Counts the appends that have arrived.
+    pub(super) appends: AtomicU64,
 }
 
 /// Passes requests on to the node that is running.
@@ -50,14 +54,22 @@ impl PeerPort {
         passes: fn(&Line, NodeId) -> bool,
     ) -> BoxStream<'static, Result<wire::ReplicateFrame, Status>> {
         let line = self.line.clone();
-        let frames = request.into_inner().then(move |frame| {
+        let frames = request.into_inner().then(move |mut frame| {
+            if let Ok(wire::ReplicateFrame { append: Some(append), .. }) = &mut frame {
+                let line = line.borrow();
+                line.appends.fetch_add(1, Ordering::Relaxed);
+                append.vote.take_if(|_| line.spoils_commits && append.entries.is_empty());
+            }
             if let Ok(wire::ReplicateFrame { hello: Some(hello), .. }) = &frame {
                 from.store(hello.node, Ordering::Relaxed);
             }
             let (mut line, from) = (line.clone(), NodeId(from.load(Ordering::Relaxed)));
             async move {
+                let is_free = frame
+                    .as_ref()
+                    .is_ok_and(|frame| frame.hello.is_some() || frame.pre_vote.is_some());
                 // Fails when the test is over.
-                let _ = line.wait_for(|line| passes(line, from)).await;
+                let _ = line.wait_for(|line| is_free || passes(line, from)).await;
                 frame
             }
         });

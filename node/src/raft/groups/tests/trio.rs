@@ -215,6 +215,14 @@ impl Trio {
         self.change_line(node, |line| line.holds_entries = are_held);
     }
 
+    /// How many appends, with entries or without, have reached the nodes.
+    pub(super) fn appends(&self) -> u64 {
+        self.seats
+            .iter()
+            .map(|seat| seat.line.borrow().appends.load(atomic::Ordering::Relaxed))
+            .sum()
+    }
+
     /// Changes what this node's port withholds.
     pub(super) fn change_line(&self, node: usize, change: impl FnOnce(&mut Line)) {
         self.seats[node].line.send_modify(change);

@@ -1,0 +1,60 @@
+//! Keeps the metrics of terms, leaderships and replication lags, and stops the node when its metadata group has stopped.
+//!
+//! Invariant: it changes no group. Must not know what a group is for.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, interval};
+use tristream_proto::domain::GroupId;
+
+use super::{Groups, Registry};
+use crate::tasks::{Kind, pause_between_passes};
+
+const TICK: Duration = Duration::from_secs(1);
+
+/// Runs until `groups` returns `None`: the node has closed its groups.
+pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
+    let (mut every, mut due) = (interval(TICK), None::<Instant>);
+    loop {
+        let now = every.tick().await;
+        let Some(groups) = groups() else { return };
+        // Without its metadata group a node would serve ever older stream data. `placement` opens those of shards again.
+        if let Some(reason) = groups.status(GroupId::META).and_then(|status| status.stopped) {
+            return groups.inner.tasks.failed(Kind::Metadata, reason);
+        }
+        if due <= Some(now) {
+            due = Some(now + pause_between_passes(TICK, groups.count()));
+            groups.inner.observe();
+        }
+    }
+}
+
+impl Registry {
+    fn observe(&self) {
+        let open: Vec<_> = self.open.read().iter().map(|(id, g)| (*id, g.clone())).collect();
+        let (mut running, mut led, mut leads) = (0, 0, BTreeSet::new());
+        for (id, group) in &open {
+            let status = group.status();
+            if status.stopped.is_some() {
+                continue;
+            }
+            running += 1;
+            self.metrics.set_term(id.0, status.term);
+            led += usize::from(status.led_by() == Some(self.me));
+            // Also without a majority: then all others lag.
+            let here = status.leader == Some(self.me);
+            leads.extend(here.then_some(*id));
+            for (node, matched) in status.matched.iter().filter(|_| here) {
+                let lag = status.last_index.map_or(0, |last| last + 1)
+                    - matched.map_or(0, |at| at + 1).min(status.last_index.map_or(0, |l| l + 1));
+                self.metrics.set_replica_lag(id.0, node.0, lag);
+            }
+        }
+        self.transport.forget_closed(|id| self.open.read().contains_key(&id));
+        self.metrics.set_groups(running, led);
+        let warnings = self.metrics.warnings();
+        let lost = self.transport.lost_memories(|id| leads.contains(&id), warnings);
+        self.metrics.set_lost_memories(lost);
+    }
+}

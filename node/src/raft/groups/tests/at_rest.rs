@@ -1,0 +1,127 @@
+//! A group without timers: what it costs, and what repairs all that heartbeats would.
+
+use super::trio::{Trio, collect, in_time, pause};
+use super::*;
+use crate::raft::Inbound;
+use crate::raft::types::Command;
+
+/// Longer than the lease.
+const A_WHILE: Duration = Duration::from_millis(2_000);
+
+async fn led_by_the_first() -> Trio {
+    let trio = Trio::open(GroupId(6)).await;
+    trio.led_by(NodeId(1)).await;
+    trio.collect(0..2).await;
+    trio
+}
+
+async fn until(is_so: impl Fn() -> bool) {
+    while !is_so() {
+        pause().await;
+    }
+}
+
+#[tokio::test]
+async fn a_group_at_rest_sends_nothing_and_stays_led() {
+    in_time(async {
+        let trio = led_by_the_first().await;
+        let mut before = None;
+        while before.replace(trio.appends()) != before {
+            tokio::time::sleep(A_WHILE).await;
+        }
+        until(|| trio.groups.iter().all(|group| group.led_by() == Some(NodeId(1)))).await;
+        trio.collect(2..3).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_leader_is_replaced_only_when_both_others_miss_it() {
+    in_time(async {
+        let trio = led_by_the_first().await;
+        let term = trio.groups[0].status().term;
+        trio.change_line(1, |line| line.deaf_to = vec![NodeId(1)]);
+        until(|| trio.groups[1].led_by().is_none()).await;
+        tokio::time::sleep(A_WHILE / 2).await;
+        assert!(trio.groups.iter().all(|group| group.status().term == term));
+
+        trio.change_line(2, |line| line.deaf_to = vec![NodeId(1)]);
+        collect(&trio.groups[1..], 2..3).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_group_that_closes_on_a_node_that_lives_gets_another_leader() {
+    in_time(async {
+        let trio = led_by_the_first().await;
+        trio.running[0].groups.close(trio.id).await;
+        collect(&trio.groups[1..], 2..3).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_transfer_that_fails_is_followed_by_an_election() {
+    in_time(async {
+        let mut trio = led_by_the_first().await;
+        trio.stop().await;
+        trio.groups[0].inner.transfer_leadership(3).await.expect("begins");
+        collect(&trio.groups[1..], 2..3).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_leader_that_comes_back_with_the_longest_log_is_elected_again() {
+    in_time(async {
+        let mut trio = led_by_the_first().await;
+        trio.stop().await;
+        trio.running[1].groups.close_stopped(trio.id).await;
+        let known = trio.groups[0].status().last_index;
+        let _alone = trio.groups[0].inner.raft.write(Command("word 002".into())).await;
+        until(|| trio.groups[0].inner.log.state().last.map(|id| id.index) > known).await;
+        trio.running[0].groups.close_stopped(trio.id).await;
+        for node in 0..2 {
+            trio.groups[node] = trio.open_at(node).await.expect("opens");
+        }
+        collect(&trio.groups, 3..4).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_follower_learns_of_a_commit_whose_message_was_lost() {
+    in_time(async {
+        let trio = led_by_the_first().await;
+        trio.change_line(2, |line| line.spoils_commits = true);
+        // The third node makes the majority, so its answer is there before the commit.
+        trio.hold_entries(1, true);
+        collect(&trio.groups[..1], 2..3).await;
+        let arrears = trio.running[0].groups.transport().arrears(NodeId(3)).expect("a peer");
+        until(|| !arrears.failing().is_empty()).await;
+        assert!(trio.groups[2].status().committed < trio.groups[0].status().committed);
+        trio.change_line(2, |line| line.spoils_commits = false);
+        until(|| trio.groups[2].status().committed == trio.groups[0].status().committed).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_node_does_not_vote_in_the_place_of_another() {
+    let trio = Trio::open(GroupId(6)).await;
+    let inbound = Inbound::new(trio.running[0].groups.clone(), "c".to_owned());
+    let vote = Some(wire::RaftVote { term: 9, node: 3, committed: false });
+    let ask = |to| wire::GroupVote {
+        group: 6,
+        vote,
+        cluster: "c".to_owned(),
+        node: 3,
+        to,
+        ..Default::default()
+    };
+    let refused = inbound.vote(ask(2)).await.expect_err("it is node 1");
+    assert!(refused.message().contains("not node 2"), "{refused}");
+    assert!(inbound.vote(ask(1)).await.is_ok());
+    assert!(inbound.vote(ask(0)).await.is_ok(), "an older program names nobody");
+}

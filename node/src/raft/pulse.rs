@@ -1,0 +1,108 @@
+//! Pulses: the one sign of life that a node sends to each peer, in the place of heartbeats for every shard's group.
+//!
+//! Owns this node's claims: the groups that it leads, with their terms. A pulse carries them until the peer has them,
+//! and then only their version. Invariant: a node vouches for its claims only while a majority answers its pulses and
+//! its disk completes writes. Must not know openraft, nor what a peer concludes (`neighbours`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::wire;
+
+use super::Config;
+use super::groups::Groups;
+use super::network::Transport;
+use crate::log::Log;
+
+/// How often a peer's port must refuse before its process counts as dead, and the pause between two attempts.
+const REFUSALS: usize = 3;
+const REFUSAL_PAUSE: Duration = Duration::from_millis(15);
+
+/// The groups that this node leads and means to go on leading.
+pub(super) struct Claims(Mutex<Versioned>);
+
+struct Versioned {
+    version: u64,
+    terms: BTreeMap<GroupId, u64>,
+}
+
+impl Claims {
+    /// Versions count on from a random `incarnation`, so that a peer takes none for that of an earlier process.
+    pub(super) fn new(incarnation: u64) -> Claims {
+        Claims(Mutex::new(Versioned { version: incarnation, terms: BTreeMap::new() }))
+    }
+
+    /// Claims `group` for a term, or gives it up.
+    pub(super) fn set(&self, group: GroupId, term: Option<u64>) {
+        let mut claims = self.0.lock();
+        let before = match term {
+            Some(term) => claims.terms.insert(group, term),
+            None => claims.terms.remove(&group),
+        };
+        if before != term {
+            claims.version = claims.version.wrapping_add(1);
+        }
+    }
+
+    pub(super) fn groups(&self) -> Vec<GroupId> {
+        self.0.lock().terms.keys().copied().collect()
+    }
+
+    /// A pulse for a peer that has the claims of the version `known`.
+    fn pulse(&self, known: Option<u64>, vouches: bool) -> wire::Pulse {
+        let Versioned { version, terms } = &*self.0.lock();
+        let claims = (known != Some(*version)).then(|| wire::Claims {
+            groups: terms.keys().map(|group| group.0).collect(),
+            terms: terms.values().copied().collect(),
+        });
+        wire::Pulse { claims_version: *version, claims, vouches }
+    }
+}
+
+/// Sends pulses to one peer until the node stops. None waits for the answer to the one before: the way may be long.
+pub(super) async fn send(transport: Arc<Transport>, to: NodeId, log: Log, config: Config) {
+    let neighbours = &transport.neighbours;
+    let Some(peer) = neighbours.get(to) else { return };
+    let mut every = interval(config.pulse());
+    every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut asked, mut known) = (FuturesUnordered::new(), None);
+    loop {
+        tokio::select! {
+            _ = every.tick() => {
+                let is_in_touch = neighbours.are_majority(|peer| peer.has_answered(config.lease()));
+                let vouches = config.knows_pulses && is_in_touch && log.stalled_for() < config.stall_max();
+                let pulse = transport.claims.pulse(known, vouches);
+                asked.push(timeout(config.lease(), transport.pulse(to, pulse)));
+            }
+            Some(answer) = asked.next() => if let Ok(Ok(answer)) = answer {
+                known = answer.claims_version;
+                peer.answered(known.is_some());
+            },
+        }
+    }
+}
+
+/// Finds out whether the process of `node` died, after a stream of it broke: then its port refuses connections, and
+/// nobody needs to wait for its pulses.
+pub(super) async fn suspect(groups: &Groups, node: NodeId) {
+    let Some(peer) = groups.neighbours().get(node) else { return };
+    for attempt in 0..REFUSALS {
+        if attempt > 0 {
+            sleep(REFUSAL_PAUSE).await;
+        }
+        if !groups.refuses_connections(node).await {
+            return;
+        }
+    }
+    if peer.last_answer().is_some() {
+        tracing::info!(%node, "a node's process died: taking over the groups that it led");
+    }
+    peer.died();
+    groups.news().wake();
+}

@@ -1,0 +1,100 @@
+//! One attempt to become a group's leader, and what the other replicas answer to it.
+//!
+//! A pre-vote asks whether they miss the leader, too (Ongaro, Consensus: Bridging Theory and Practice, 2014, section
+//! 9.6). Only then does the replica stand, in the way of a leader transfer, which passes openraft's lease (4.2.3).
+//! Invariant: a node that alone misses a leader deposes nobody. Must not know other groups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use openraft::raft::{VoteRequest, VoteResponse};
+use tokio::time::{Instant, timeout, timeout_at};
+use tristream_proto::domain::{GroupId, NodeId};
+
+use crate::raft::groups::Groups;
+use crate::raft::network::Connection;
+use crate::raft::peer::Peer;
+use crate::raft::sight::Standing;
+use crate::raft::types::Types;
+
+/// Stands for election if a majority would vote for this node, and waits a while for the outcome. Once a peer has
+/// refused, the others have `pause` to answer: the next attempt is due then.
+pub(super) async fn stand(groups: &Groups, id: GroupId, pause: Duration) {
+    let Some(group) = groups.peer(id) else { return };
+    let Standing::Unled { term, .. } = group.standing() else { return };
+    // Asks even if this replica cannot stand: a leader answers the question with a heartbeat.
+    if !would_win(groups, id, &*group, pause).await {
+        return;
+    }
+    let is_vacant = matches!(group.standing(), Standing::Unled { term: now, .. } if now == term);
+    if !is_vacant || groups.is_stalled() {
+        return;
+    }
+    let mut leadership = group.leadership();
+    let elected = async {
+        group.campaign().await?;
+        let me = groups.me();
+        let decided = leadership.wait_for(|now| {
+            now.term > term && now.leader.is_some_and(|leader| leader != me || now.ready_here)
+        });
+        decided.await.map(drop).map_err(|error| error.to_string())
+    };
+    if let Ok(Err(error)) = timeout(groups.config().lease(), elected).await {
+        tracing::debug!(group = %id, %error, "could not stand for election");
+    }
+}
+
+async fn would_win(groups: &Groups, id: GroupId, group: &dyn Peer, pause: Duration) -> bool {
+    let (members, request) = (group.status().members, group.pre_vote_request());
+    let lease = groups.config().lease();
+    let answering = groups.neighbours().iter().filter(|(_, peer)| peer.signs().answers);
+    let ask = |(to, _): (NodeId, _)| {
+        let (connection, request) = (Connection::new(groups.transport().clone(), id, to), &request);
+        async move {
+            connection.ask_pre_vote(request, lease).await.is_ok_and(|answer| answer.vote_granted)
+        }
+    };
+    let mut answers: FuturesUnordered<_> = answering.map(ask).collect();
+    let (mut needed, mut until) = (members.len() / 2, Instant::now() + lease);
+    while needed > 0 {
+        match timeout_at(until, answers.next()).await {
+            Ok(Some(true)) => needed -= 1,
+            Ok(Some(false)) => until = until.min(Instant::now() + pause),
+            Ok(None) | Err(_) => return false,
+        }
+    }
+    members.contains(&groups.me())
+}
+
+/// Answers whether a peer would get this replica's vote. Changes no vote and no log.
+pub(in crate::raft) async fn answer_pre_vote(
+    groups: &Groups,
+    id: GroupId,
+    group: Arc<dyn Peer>,
+    request: VoteRequest<Types>,
+) -> Result<VoteResponse<Types>, String> {
+    let theirs = request.last_log_id;
+    let mut answer = group.pre_vote(request).await?;
+    // If this node leads, the peer learns of it; or this node learns that it was replaced.
+    group.heartbeat();
+    if misses_leader(groups, &*group) {
+        answer.vote_granted = theirs >= answer.last_log_id;
+        // A leader that only asks whether it is followed names no entry (`confirmation`).
+        if !answer.vote_granted && theirs.is_some() {
+            groups.news().urge(id);
+        }
+    }
+    Ok(answer)
+}
+
+/// Whether this replica would vote for another leader.
+pub(in crate::raft) fn misses_leader(groups: &Groups, group: &dyn Peer) -> bool {
+    groups.news().is_attentive()
+        && match group.standing() {
+            Standing::Leads { .. } => group.led_by().is_none(),
+            Standing::Yields | Standing::Unled { .. } => true,
+            Standing::Follows { .. } | Standing::Stopped => false,
+        }
+}
