@@ -14,7 +14,7 @@
 //!
 //! Memory: every shard that is still to be read, and about forty bytes for each one that was.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use tristream_proto::domain::{HashKeyRange, Shard, ShardId};
@@ -25,6 +25,8 @@ use crate::subscription::Start;
 pub(crate) struct Walker {
     start: Start,
     shards: BTreeMap<ShardId, Known>,
+    /// Those of them that may be read next.
+    ready: BTreeSet<ShardId>,
     /// Shards that were read to their ends, or lie before the start.
     done: BTreeMap<ShardId, HashKeyRange>,
 }
@@ -53,7 +55,12 @@ impl Walker {
     /// A walk over the shards of a listing that have records from `start` on, and over all their descendants. `start`
     /// is not a sequence number.
     pub(crate) fn new<'a>(listing: impl IntoIterator<Item = &'a Shard>, start: Start) -> Walker {
-        let mut walker = Walker { start, shards: BTreeMap::new(), done: BTreeMap::new() };
+        let mut walker = Walker {
+            start,
+            shards: BTreeMap::new(),
+            ready: BTreeSet::new(),
+            done: BTreeMap::new(),
+        };
         for shard in listing {
             let belongs = match start {
                 Start::Latest => shard.is_open(),
@@ -85,6 +92,7 @@ impl Walker {
     /// The shard was read to its end, which names these children. (For an expired shard there are none, because a
     /// listing has named them.)
     pub(crate) fn ended(&mut self, shard: ShardId, children: &[Shard]) {
+        self.ready.remove(&shard);
         let range = self.shards.remove(&shard).map(|known| known.shard.range);
         if let Some(range) = range {
             self.done.insert(shard, range);
@@ -97,12 +105,13 @@ impl Walker {
     pub(crate) fn lost(&mut self, shard: ShardId) {
         if let Some(known) = self.shards.get_mut(&shard) {
             known.state = State::Lost;
+            self.ready.remove(&shard);
         }
     }
 
     /// The next shard to read, and where to begin.
     pub(crate) fn next(&mut self) -> Option<(Shard, Start)> {
-        let known = self.shards.values_mut().find(|known| known.state == State::Ready)?;
+        let known = self.shards.get_mut(&self.ready.pop_first()?)?;
         known.state = State::Open;
         let start = match self.start {
             Start::Latest if !known.first => Start::TrimHorizon,
@@ -142,21 +151,24 @@ impl Walker {
     /// Makes the shards `Ready` for which no older one has to be read first. With `within`, checks only those that
     /// overlap this range.
     fn promote(&mut self, within: Option<HashKeyRange>) {
-        let is_free = |known: &Known| {
-            let mut older = self.shards.range(..known.shard.id).map(|(_, older)| older);
-            known.state == State::Waiting
-                && within.is_none_or(|within| overlap(&within, &known.shard.range))
-                && !older.any(|older| overlap(&older.shard.range, &known.shard.range))
-        };
-        let free: Vec<ShardId> = self
-            .shards
-            .values()
-            .filter(|known| is_free(known))
-            .map(|known| known.shard.id)
-            .collect();
-        for shard in free {
-            if let Some(known) = self.shards.get_mut(&shard) {
+        // The keys of the older shards, as ranges that do not overlap, by their first keys.
+        let mut taken = BTreeMap::new();
+        for known in self.shards.values_mut() {
+            let (mut range, mut is_free) = (known.shard.range, true);
+            while let Some((&first, &last)) = taken.range(..=range.last).next_back()
+                && last >= range.first
+            {
+                taken.remove(&first);
+                range = HashKeyRange { first: range.first.min(first), last: range.last.max(last) };
+                is_free = false;
+            }
+            taken.insert(range.first, range.last);
+            if is_free
+                && known.state == State::Waiting
+                && within.is_none_or(|within| overlap(&within, &range))
+            {
                 known.state = State::Ready;
+                self.ready.insert(known.shard.id);
             }
         }
     }

@@ -30,9 +30,9 @@ const CRC_BYTES: usize = 4;
 const GROUP_BYTES: usize = 8 + 4;
 const MARK_BYTES: usize = 8 + 8;
 /// A longer file is damaged.
-const FILE_BYTES_MAX: usize = 96 << 20;
+const FILE_BYTES_MAX: usize = 384 << 20;
 /// Groups in the file. Those beyond it count as seen just now after a start.
-const GROUPS_MAX: usize = 10_000;
+const GROUPS_MAX: usize = 40_000;
 const _: () = assert!(
     HEAD_BYTES + GROUPS_MAX * (GROUP_BYTES + MARKS_MAX * MARK_BYTES) + CRC_BYTES <= FILE_BYTES_MAX
 );

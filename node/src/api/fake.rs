@@ -13,7 +13,6 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tristream_proto::domain::limits::ACCOUNT_SHARDS_MAX;
 use tristream_proto::domain::{
     GroupId, HashKey, HashKeyRange, Incarnation, MapVersion, Origin, ReadFrom, Record,
     RecordPosition, SequenceNumber, Shard, ShardId, ShardMap, StoredRecord, StreamName, Timestamp,
@@ -262,8 +261,8 @@ impl State {
         if self.view.stream(&new.name).is_some() {
             return Err(Error::AlreadyExists(new.name));
         }
-        if open + new.shard_count as usize > ACCOUNT_SHARDS_MAX {
-            return Err(Error::ShardLimit { open, limit: ACCOUNT_SHARDS_MAX });
+        if open + new.shard_count as usize > View::default().shards_max() {
+            return Err(Error::ShardLimit { open, limit: View::default().shards_max() });
         }
         let shards = shards(self.view.next_group + 1, new.shard_count, now.seconds());
         self.view.next_group += u64::from(new.shard_count);

@@ -210,7 +210,9 @@ fn shards_at(map: &ShardMap, time: Timestamp) -> BTreeSet<ShardId> {
         let is_whole = children.iter().all(|child| shards.contains(&child.id))
             && parents.iter().all(|parent| map.get(*parent).is_some());
         if is_later && is_whole {
-            shards.retain(|id| children.iter().all(|child| child.id != *id));
+            for child in children {
+                shards.remove(&child.id);
+            }
             shards.extend(parents);
         }
     }

@@ -1,6 +1,5 @@
 //! SplitShard: one shard becomes two (docs/kinesis-api.md, "Changing shards").
 
-use tristream_proto::domain::limits::ACCOUNT_SHARDS_MAX;
 use tristream_proto::domain::{HashKey, Shard, StreamName};
 
 use super::address::Address;
@@ -28,8 +27,8 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let shard = found.shard(api, id)?;
     found.eligible(api, shard)?;
     let open = found.view.open_shards();
-    if open >= ACCOUNT_SHARDS_MAX {
-        return Err(api.shard_limit(open, ACCOUNT_SHARDS_MAX, 1));
+    if open >= found.view.shards_max() {
+        return Err(api.shard_limit(open, found.view.shards_max(), 1));
     }
     let key = key.unwrap_or_default();
     let at = inside(shard, &key).ok_or_else(|| outside(api, &name, shard, &key))?;

@@ -5,8 +5,6 @@
 //! account): only there can no other change come between the check and this one. AWS looks at the
 //! account first, so the operation does that already before it proposes the change.
 
-use tristream_proto::domain::limits::ACCOUNT_SHARDS_MAX;
-
 use super::address::Address;
 use super::control::Changeable;
 use super::validate::Checks;
@@ -35,8 +33,8 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let refusal = |all, limit| too_many(api, open, target, all, limit);
     let all = found.view.shards_held();
     let more = (target as usize).saturating_sub(open);
-    if more > 0 && all.saturating_add(more) > ACCOUNT_SHARDS_MAX {
-        return Err(refusal(all, ACCOUNT_SHARDS_MAX));
+    if more > 0 && all.saturating_add(more) > found.view.shards_max() {
+        return Err(refusal(all, found.view.shards_max()));
     }
     match api.streams.update_shard_count(stream, target, CONTROL_DEADLINE).await {
         Ok(()) => {}

@@ -6,6 +6,8 @@
 //!
 //! Pure. Must not know how a split or merge is carried out.
 
+use std::collections::BTreeMap;
+
 use tristream_proto::domain::limits::ACCOUNT_SHARDS_MAX;
 use tristream_proto::domain::{HashKey, HashKeyRange, Shard, ShardId, ShardMap};
 
@@ -52,6 +54,10 @@ pub fn goal(map: &ShardMap, target: u32) -> Goal {
         pieces = pieces.iter().zip(&points).flat_map(|(piece, at)| halves(*piece, *at)).collect();
         splits.extend(points.into_iter().flatten());
     }
+    if pieces.len() > ACCOUNT_SHARDS_MAX {
+        // Refused by its splits alone.
+        return Goal { target, splits, keep: vec![] };
+    }
     let edges: Vec<HashKey> = pieces.iter().map(|piece| piece.first).collect();
     Goal { target, splits, keep: nearest(&edges, &ideal) }
 }
@@ -81,7 +87,12 @@ fn split_point(piece: HashKeyRange, ideal: &[HashKey]) -> Option<HashKey> {
             && at.0 - piece.first.0 > ROUNDING_KEYS
             && piece.last.0 - at.0 > ROUNDING_KEYS
     };
-    let nearest = ideal.iter().filter(inside).min_by_key(|at| at.0.abs_diff(middle.0));
+    let from_first = &ideal[ideal.partition_point(|at| *at < piece.first)..];
+    let nearest = from_first
+        .iter()
+        .take_while(|at| **at <= piece.last)
+        .filter(inside)
+        .min_by_key(|at| at.0.abs_diff(middle.0));
     Some(*nearest.unwrap_or(&middle)).filter(|&at| piece.can_split_at(at))
 }
 
@@ -93,24 +104,25 @@ fn nearest(edges: &[HashKey], ideal: &[HashKey]) -> Vec<HashKey> {
     };
     // Shifted so that a sum of as many as there can be shards does not overflow.
     let distance = |edge: HashKey, ideal: HashKey| edge.0.abs_diff(ideal.0) >> 16;
-    // least[i][j]: the smallest sum for the first i ideal ones, among the first j edges.
-    let mut least = vec![vec![Some(0u128); edges.len() + 1]];
+    // least[s]: the smallest sum for the ideal ones so far, if up to s edges are skipped.
+    let mut least = vec![0u128; edges.len().saturating_sub(ideal.len()) + 1];
+    // takes[i][s]: whether that sum takes edge i + s for ideal one i.
+    let mut takes = vec![];
     for (i, &want) in ideal.iter().enumerate() {
-        let mut row = vec![None; edges.len() + 1];
-        for (j, &edge) in edges.iter().enumerate() {
-            let taken = least[i][j].map(|sum| sum + distance(edge, want));
-            row[j + 1] = [row[j], taken].into_iter().flatten().min();
-        }
-        least.push(row);
+        let mut best = u128::MAX;
+        let row = least.iter_mut().zip(edges.iter().skip(i)).map(|(sum, &edge)| {
+            let taken = *sum + distance(edge, want);
+            let is_better = taken < best;
+            best = best.min(taken);
+            *sum = best;
+            is_better
+        });
+        takes.push(row.collect::<Vec<bool>>());
     }
-    let mut keep = vec![];
-    let mut j = edges.len();
-    for i in (1..=ideal.len()).rev() {
-        while j > 0 && least[i][j - 1].is_some() && least[i][j - 1] == least[i][j] {
-            j -= 1;
-        }
-        j = j.saturating_sub(1);
-        keep.extend(edges.get(j));
+    let (mut keep, mut skipped) = (vec![], least.len() - 1);
+    for (i, row) in takes.iter().enumerate().rev() {
+        skipped = row.iter().take(skipped + 1).rposition(|takes| *takes).unwrap_or(0);
+        keep.extend(edges.get(i + skipped));
     }
     keep.push(*zero);
     keep.reverse();
@@ -123,16 +135,16 @@ pub fn next(stream: &Stream) -> Vec<Step> {
     let (Some(goal), StreamStatus::Updating) = (&stream.goal, stream.status) else {
         return vec![];
     };
-    let mut steps = vec![];
+    let (mut steps, splits) = (vec![], splits(goal));
     // The shard before, if it may be merged with the one that follows.
     let mut before: Option<&Shard> = None;
     for shard in stream.map.by_range() {
         if stream.reshard_of(shard.id).is_some() {
             before = None;
-        } else if let Some(at) = pending(goal, shard) {
+        } else if let Some(at) = pending(&splits, shard) {
             steps.push(Step::Split { shard: shard.id, at });
             before = None;
-        } else if let Some(lower) = before.filter(|_| !goal.keep.contains(&shard.range.first)) {
+        } else if let Some(lower) = before.filter(|_| !is_kept(goal, shard)) {
             steps.push(Step::Merge { shard: lower.id, adjacent: shard.id });
             before = None;
         } else {
@@ -145,32 +157,45 @@ pub fn next(stream: &Stream) -> Vec<Step> {
 /// Whether nothing is left to do for the stream's goal. Every replica must find the same: commands
 /// are refused by it.
 pub(super) fn is_reached(stream: &Stream, goal: &Goal) -> bool {
-    let stays = |shard: &&Shard| shard.range.first.0 == 0 || goal.keep.contains(&shard.range.first);
+    let stays = |shard: &&Shard| shard.range.first.0 == 0 || is_kept(goal, shard);
+    let splits = splits(goal);
     stream.reshards.is_empty()
-        && stream.map.open().all(|shard| pending(goal, shard).is_none() && stays(&shard))
+        && stream.map.open().all(|shard| pending(&splits, shard).is_none() && stays(&shard))
+}
+
+fn is_kept(goal: &Goal, shard: &Shard) -> bool {
+    goal.keep.binary_search(&shard.range.first).is_ok()
+}
+
+/// The points of the goal's splits, each with its place in the goal.
+fn splits(goal: &Goal) -> BTreeMap<HashKey, usize> {
+    goal.splits.iter().copied().zip(0..).collect()
 }
 
 /// Where the shard is still to be split. In order of the goal, which has the points of a shard
 /// before those of its parts. A point that no longer fits is passed over.
-fn pending(goal: &Goal, shard: &Shard) -> Option<HashKey> {
-    goal.splits.iter().copied().find(|&at| shard.range.can_split_at(at))
+fn pending(splits: &BTreeMap<HashKey, usize>, shard: &Shard) -> Option<HashKey> {
+    let inside = splits.range(shard.range.first..=shard.range.last);
+    let fitting = inside.filter(|(at, _)| shard.range.can_split_at(**at));
+    fitting.min_by_key(|(_, place)| **place).map(|(at, _)| *at)
 }
 
 /// Why a goal, made elsewhere, does not fit the map: carrying it out must leave its target.
 pub(super) fn check(map: &ShardMap, goal: &Goal) -> Result<(), &'static str> {
-    let mut pieces: Vec<HashKeyRange> = map.by_range().iter().map(|shard| shard.range).collect();
+    let mut pieces: BTreeMap<HashKey, HashKeyRange> =
+        map.open().map(|shard| (shard.range.first, shard.range)).collect();
     for &at in &goal.splits {
-        let piece = pieces.iter_mut().find(|piece| piece.can_split_at(at));
-        let lower = piece.ok_or("a shard cannot be split there")?;
+        let piece = pieces.range_mut(..=at).next_back().filter(|(_, piece)| piece.can_split_at(at));
+        let (_, lower) = piece.ok_or("a shard cannot be split there")?;
         let upper = HashKeyRange { first: at, last: lower.last };
         lower.last = HashKey(at.0 - 1);
-        pieces.push(upper);
+        pieces.insert(at, upper);
     }
     let rises = goal.keep.windows(2).all(|pair| pair[0] < pair[1]);
     if !rises || goal.keep.first() != Some(&HashKey(0)) || goal.keep.len() != goal.target as usize {
         return Err("what is kept does not make the target");
     }
-    if goal.keep.iter().any(|&first| pieces.iter().all(|piece| piece.first != first)) {
+    if goal.keep.iter().any(|first| !pieces.contains_key(first)) {
         return Err("no shard begins where one is kept");
     }
     Ok(())

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tristream_proto::domain::limits::ACCOUNT_SHARDS_MAX;
 use tristream_proto::domain::{
     HashKey, Incarnation, MapVersion, NodeId, Shard, ShardId, ShardMap, StreamName, Timestamp,
 };
@@ -189,7 +188,7 @@ pub(super) fn check_view(view: &View) {
         }
     }
     assert!(view.open_shards() <= view.shards_held());
-    assert!(view.shards_held() <= ACCOUNT_SHARDS_MAX);
+    assert!(view.shards_held() <= view.shards_max());
 }
 
 fn check_stream(stream: &Stream) {

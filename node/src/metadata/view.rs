@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tristream_proto::domain::limits::RETENTION_HOURS_DEFAULT;
+use tristream_proto::domain::limits::{ACCOUNT_SHARDS_MAX, RETENTION_HOURS_DEFAULT};
 use tristream_proto::domain::{
     HashKey, Incarnation, MapVersion, Shard, ShardId, ShardMap, StreamName, Timestamp,
 };
@@ -68,6 +68,12 @@ impl View {
             let mut meant = self.streams.values().filter(is_meant);
             meant.next().filter(|_| meant.next().is_none())
         })
+    }
+
+    /// The limit on open shards. Commands are refused by it, so it is that of the older programs as long as one of them
+    /// may apply the same commands, and wherever their log is applied again.
+    pub fn shards_max(&self) -> usize {
+        if self.cluster_version < cluster_version::PULSES { 200 } else { ACCOUNT_SHARDS_MAX }
     }
 
     /// Open shards of all streams, those being deleted too.

@@ -2,8 +2,8 @@
 //! through whatever node leads.
 //!
 //! Owns what is told while it cannot: the text of `/readyz`, one line in the log when it begins and one when it is
-//! over, and the warnings of `tristream status`. The children of reshards under way do not count: no client uses them
-//! yet, and their parents serve. Nor does a full disk: it refuses puts, and whoever makes room needs the node.
+//! over, and the warnings of `tristream status`. Streams in CREATING and the children of reshards under way do not count:
+//! no client uses them yet. Nor does a full disk: it refuses puts, and whoever makes room needs the node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -40,16 +40,17 @@ enum Lack {
 }
 
 fn lack(groups: &Groups, view: &View, groups_open: bool) -> Option<Lack> {
-    let reshards = view.streams.values().flat_map(|stream| &stream.reshards);
-    let children: BTreeSet<GroupId> =
-        reshards.flat_map(|reshard| &reshard.children).map(|child| child.group).collect();
-    let unled: Vec<GroupId> =
-        groups.unled().into_iter().filter(|group| !children.contains(group)).collect();
+    let mut unled = groups.unled();
+    if !unled.is_empty() {
+        let new: BTreeSet<GroupId> =
+            crate::placement::new_shards(view).map(|shard| shard.group).collect();
+        unled.retain(|group| !new.contains(group));
+    }
     let founded = groups.led_by(GroupId::META).is_some();
     match (unled.len(), groups_open) {
         (0, true) if founded => None,
         (0, false) if founded => Some(Lack::Shards),
-        (unled, _) => Some(Lack::Leaders { unled: unled.max(1), of: groups.ids().len(), founded }),
+        (unled, _) => Some(Lack::Leaders { unled: unled.max(1), of: groups.count(), founded }),
     }
 }
 

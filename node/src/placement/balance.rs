@@ -2,8 +2,9 @@
 //! restart.
 //!
 //! The group's present leader acts, by leader transfer, once the preferred leader has kept up for a while without a
-//! break. Invariant: a node has at most one transfer under way. If transfers to a node fail, the next one waits
-//! longer each time. Must not know what the groups are for.
+//! break. Invariant: a node moves a small part of its groups at a time, and only after the first one of the last
+//! part has moved. If transfers to a node fail, the next one waits longer each time.
+//! Must not know what the groups are for.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use tristream_proto::domain::{GroupId, NodeId};
 use super::retries::Retries;
 use crate::metadata::{self, Stream, StreamStatus, View};
 use crate::raft::{Groups, Status};
-use crate::tasks::{Kind, Tasks};
+use crate::tasks::{Kind, Tasks, pause_between_passes};
 
 /// How often the groups are examined. It is also the least time between two transfers.
 const TICK: Duration = Duration::from_millis(500);
@@ -22,6 +23,9 @@ const TICK: Duration = Duration::from_millis(500);
 const SILENCE_MS_MAX: u64 = 2_000;
 /// A transfer that takes longer than this has failed.
 const TRANSFER_DEADLINE: Duration = Duration::from_secs(3);
+/// One more group moves for so many that are misplaced, up to this number.
+const MISPLACED_PER_COMPANION: usize = 4;
+const COMPANIONS_MAX: usize = 127;
 const NODE_PAUSE_MIN: Duration = Duration::from_secs(10);
 const NODE_PAUSE_MAX: Duration = Duration::from_secs(300);
 
@@ -84,16 +88,27 @@ impl Balance {
             }
             self.under_way = None;
         }
-        let ripe = |led: &&Misplaced| {
-            let since = self.kept_up.get(&led.group).and_then(|kept| kept.since);
-            since.is_some_and(|since| now >= since + self.after)
-                && self.nodes.is_due(led.preferred, now)
-        };
+        let ripe = |led: &&Misplaced| self.is_ripe(led, now);
         // A group whose transfer failed has a new `since`, so it comes after the others.
         let since = |led: &&Misplaced| self.kept_up.get(&led.group).and_then(|kept| kept.since);
         let led = misplaced.iter().filter(ripe).min_by_key(|led| (since(led), led.group))?;
         self.under_way = Some((led.group, led.preferred, now + TRANSFER_DEADLINE));
         Some((led.group, led.preferred))
+    }
+
+    /// The groups that go to the same node together with the one that `look` has chosen.
+    pub(super) fn companions(&self, misplaced: &[Misplaced], now: Instant) -> Vec<GroupId> {
+        let Some((first, to, _)) = self.under_way else { return Vec::new() };
+        let goes_along =
+            |led: &&Misplaced| led.group != first && led.preferred == to && self.is_ripe(led, now);
+        let count = (misplaced.len() / MISPLACED_PER_COMPANION).min(COMPANIONS_MAX);
+        misplaced.iter().filter(goes_along).take(count).map(|led| led.group).collect()
+    }
+
+    fn is_ripe(&self, led: &Misplaced, now: Instant) -> bool {
+        let since = self.kept_up.get(&led.group).and_then(|kept| kept.since);
+        since.is_some_and(|since| now >= since + self.after)
+            && self.nodes.is_due(led.preferred, now)
     }
 
     /// Notes that the transfer under way has failed.
@@ -142,11 +157,21 @@ pub(super) fn spawn(
 async fn run(me: NodeId, metadata: metadata::Handle, groups: Groups, after: Duration) {
     let mut balance = Balance::new(after);
     loop {
-        sleep(TICK).await;
-        let misplaced = misplaced(me, &metadata.view(), |group| groups.status(group));
+        let has_work = balance.kept_up.values().any(|kept| kept.since.is_some());
+        sleep(if has_work { TICK } else { pause_between_passes(TICK, groups.count()) }).await;
+        let misplaced = misplaced(me, &metadata.view(), |group| {
+            let leads = groups.leadership(group)?.borrow().leader == Some(me);
+            leads.then(|| groups.status(group))?
+        });
         let Some((group, to)) = balance.look(&misplaced, Instant::now()) else { continue };
-        match timeout(TRANSFER_DEADLINE, groups.transfer_leadership(group, to)).await {
-            Ok(Ok(())) => tracing::info!(%group, %to, "leadership handed to the preferred leader"),
+        let transfer = |group| timeout(TRANSFER_DEADLINE, groups.transfer_leadership(group, to));
+        match transfer(group).await {
+            Ok(Ok(())) => {
+                let companions = balance.companions(&misplaced, Instant::now());
+                tracing::info!(%group, %to, more = companions.len(), "leadership handed to the preferred leader");
+                // One that fails stays misplaced, and is tried again.
+                futures::future::join_all(companions.into_iter().map(transfer)).await;
+            }
             Ok(Err(error)) => {
                 tracing::info!(%group, %to, error = format!("{error:#}"), "a leader transfer was refused");
                 balance.failed(Instant::now());

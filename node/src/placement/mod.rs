@@ -58,7 +58,7 @@ pub struct Parts {
 /// What placement tells the rest of the node. Clones are cheap.
 #[derive(Clone)]
 pub struct Handle {
-    /// Whether the groups of all shards that the view places here are open. Children of unfinished reshards do not
+    /// Whether the groups of all shards that the view places here are open. New shards do not
     /// count, because they get no requests yet. The view may be old.
     pub groups_open: watch::Receiver<bool>,
 }
@@ -77,7 +77,7 @@ pub fn start(parts: Parts, tasks: &Tasks) -> Handle {
 /// The shards whose groups may have no entries on any replica yet: those of streams in CREATING, and the children of
 /// unfinished reshards. A shard takes requests only once a majority has an entry of its group, so no such shard is
 /// among them.
-fn new_shards(view: &View) -> impl Iterator<Item = &Shard> {
+pub fn new_shards(view: &View) -> impl Iterator<Item = &Shard> {
     view.streams.values().flat_map(|stream| {
         let (mapped, children) = match stream.status {
             StreamStatus::Creating => (stream.map.shards(), &stream.reshards[..]),

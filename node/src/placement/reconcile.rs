@@ -25,9 +25,9 @@ use crate::shard::Shards;
 use crate::tasks::{Kind, Tasks};
 
 /// How many groups are opened or destroyed at a time.
-const JOBS_AT_ONCE: usize = 8;
+const JOBS_AT_ONCE: usize = 32;
 /// How many jobs are planned at a time.
-const JOBS_PLANNED_MAX: usize = 64;
+const JOBS_PLANNED_MAX: usize = 512;
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The pause until a closed shard is examined again whose seal this replica has not applied yet.
@@ -40,7 +40,7 @@ const FAILURES_MAX: u32 = 20;
 pub(super) struct Plan {
     /// Shards that the view places here and whose group is not open.
     pub(super) open: Vec<Shard>,
-    /// How many of `open` are in a shard map. The others are children of unfinished reshards.
+    /// How many of `open` are in the shard map of a stream that serves. The others are new.
     pub(super) open_of_maps: usize,
     /// Groups that were deleted, by rising id.
     pub(super) destroy: Vec<GroupId>,
@@ -65,7 +65,9 @@ pub(super) fn plan(
             alive.insert(shard.group);
             if shard.replicas.contains(&me) && !open.contains(&shard.group) {
                 plan.open.push(shard.clone());
-                plan.open_of_maps += usize::from(place < stream.map.shards().len());
+                let serves =
+                    stream.status != StreamStatus::Creating && place < stream.map.shards().len();
+                plan.open_of_maps += usize::from(serves);
             }
         }
     }
@@ -193,10 +195,16 @@ impl Reconciler {
             tokio::select! {
                 // The jobs are polled first, so that each has begun and can be cancelled when the view changes.
                 biased;
-                Some((result, job)) = jobs.next() => is_stale |= self.finish(result, &job),
+                Some((result, job)) = jobs.next() => {
+                    is_stale |= self.finish(result, &job);
+                    // One look at all groups does for the jobs that have ended together.
+                    while let Some(Some((result, job))) = jobs.next().now_or_never() {
+                        is_stale |= self.finish(result, &job);
+                    }
+                }
                 () = wait => is_stale = true,
                 // The sender lives as long as `groups`.
-                _ = ends.changed() => is_stale = true,
+                _ = ends.changed(), if self.planned.is_empty() => is_stale = true,
                 changed = views.changed() => if changed.is_err() {
                     return tracing::warn!("the metadata group is closed: groups stay as they are");
                 } else {
@@ -321,7 +329,7 @@ impl Reconciler {
             (Ok(()), Job::Destroy(_)) => {
                 self.retries.succeeded(key);
                 self.logged.remove(&group);
-                true
+                false
             }
             (Err(error), Job::Open(..)) if was_given_up => {
                 tracing::debug!(%group, %error, "cancelled the opening of a deleted group");

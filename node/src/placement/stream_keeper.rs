@@ -17,6 +17,8 @@ use crate::tasks::{Kind, Tasks};
 
 /// How often streams in CREATING or DELETING are examined, which costs no call to another node.
 const TICK: Duration = Duration::from_millis(20);
+/// What each open group adds to that: all may have to be examined.
+const TICK_PER_GROUP: Duration = Duration::from_micros(50);
 /// The pause after a proposal failed.
 const FAILED_PAUSE: Duration = Duration::from_millis(500);
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
@@ -62,7 +64,7 @@ async fn run(metadata: metadata::Handle, groups: Groups, present: Present) {
         if leads && on_their_way(&view) {
             let pause =
                 if keep(&metadata, &groups, &present, &view).await { TICK } else { FAILED_PAUSE };
-            sleep(pause).await;
+            sleep(pause + TICK_PER_GROUP * groups.count() as u32).await;
             continue;
         }
         let changed = tokio::select! {

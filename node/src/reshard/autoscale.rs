@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tristream_proto::domain::limits::ACCOUNT_SHARDS_MAX;
 use tristream_proto::domain::{GroupId, ShardId, StreamName};
 
 use super::autoscale_rule::{self, Decision, HotKey};
@@ -66,7 +65,7 @@ impl Parts {
         let loads = self.router.shard_loads().await;
         // Read after the loads, so that the view has every step whose effect the loads do not show yet.
         let view = self.router.view();
-        let mut room = ACCOUNT_SHARDS_MAX.saturating_sub(planned_shards(&view));
+        let mut room = view.shards_max().saturating_sub(planned_shards(&view));
         let mut hot_keys = 0;
         for stream in view.streams.values() {
             let Decision { steps, hot_keys: hot, wanted } =

@@ -29,12 +29,12 @@ use crate::metadata::{self, Stream, StreamStatus, View};
 use crate::metrics::Metrics;
 use crate::router::Router;
 use crate::shard;
-use crate::tasks::{Kind, Tasks};
+use crate::tasks::{Kind, Tasks, pause_between_passes};
 
 use due::Memory;
 use seed::Seeds;
 
-/// Time between two passes over all shards.
+/// Least time between two passes over all shards.
 const TICK: Duration = Duration::from_secs(1);
 /// Shards that are worked on at a time.
 const AT_ONCE: usize = 8;
@@ -91,7 +91,7 @@ struct Open {
 impl Retention {
     async fn run(mut self) {
         loop {
-            sleep(TICK).await;
+            sleep(pause_between_passes(TICK, self.memory.len())).await;
             let open = self.open();
             self.memory.retain(|group, _| open.contains_key(group));
             self.see(&open);

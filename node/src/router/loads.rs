@@ -15,7 +15,9 @@ use crate::metadata::{StreamMode, View};
 use crate::shard::Observed;
 
 /// Sampled hash keys per shard in an answer to clients, which need no more to show the load.
-const CLIENT_KEYS_MAX: usize = 128;
+pub(super) const CLIENT_KEYS_MAX: usize = 128;
+/// Sampled hash keys in one message, which takes 9 MB then.
+const MESSAGE_KEYS_MAX: usize = 500_000;
 
 impl Router {
     /// The loads of the open shards of streams on demand. Those whose leader did not answer within a second are
@@ -63,12 +65,20 @@ pub fn observed(load: wire::ShardLoad) -> Observed {
     }
 }
 
-/// Keeps at most `CLIENT_KEYS_MAX` keys. The keys are sorted, so an even selection keeps their distribution.
-pub(super) fn thin(load: &mut wire::ShardLoad) {
+/// Thins the samples of these groups to `each_max` keys, and to `MESSAGE_KEYS_MAX` in all.
+pub(super) fn thin_all(groups: &mut [wire::GroupStatus], each_max: usize) {
+    let loads = groups.iter_mut().filter_map(|group| group.load.as_mut());
+    let sampled: Vec<_> = loads.filter(|load| !load.sampled_hash_keys.is_empty()).collect();
+    let count = each_max.min(MESSAGE_KEYS_MAX / sampled.len().max(1));
+    sampled.into_iter().for_each(|load| thin(load, count));
+}
+
+/// Keeps at most `count` keys. The keys are sorted, so an even selection keeps their distribution.
+fn thin(load: &mut wire::ShardLoad, count: usize) {
     let keys = &mut load.sampled_hash_keys;
     let all = keys.len();
-    if all > CLIENT_KEYS_MAX {
-        *keys = (0..CLIENT_KEYS_MAX).map(|i| keys[i * all / CLIENT_KEYS_MAX].clone()).collect();
+    if all > count {
+        *keys = (0..count).map(|i| keys[i * all / count].clone()).collect();
     }
 }
 
@@ -86,7 +96,7 @@ mod tests {
         };
         assert_eq!(observed(to_wire(load.clone())), load);
         let mut thinned = to_wire(load.clone());
-        thin(&mut thinned);
+        thin(&mut thinned, CLIENT_KEYS_MAX);
         let thinned = observed(thinned);
         assert_eq!(thinned.sampled.len(), CLIENT_KEYS_MAX);
         assert_eq!(thinned.sampled[64], load.sampled[512]);

@@ -8,7 +8,7 @@ use tristream_proto::domain::{Durability, GroupId, NodeId};
 use tristream_proto::wire;
 
 use super::Router;
-use super::loads::{on_demand, thin};
+use super::loads::{CLIENT_KEYS_MAX, on_demand, thin_all};
 use crate::metadata::{View, cluster_version};
 use crate::raft::Status;
 
@@ -21,10 +21,10 @@ impl Router {
     pub async fn cluster_status(&self) -> wire::ClusterStatusResponse {
         let members = &self.inner.members;
         let (answers, mut groups) = self.all_groups().await;
-        groups.iter_mut().filter_map(|group| group.load.as_mut()).for_each(thin);
         let set = self.inner.groups.copies().levels().set;
         let agree = answers.values().all(|answer| Durability::from_wire(&answer.durability) == set);
         let durability = if agree { set } else { Durability::QuorumFsync }.to_string();
+        thin_all(&mut groups, CLIENT_KEYS_MAX);
         let node = |member: &crate::members::Member| {
             let answer = answers.get(&member.node);
             let is_me = member.node == members.me;
@@ -116,7 +116,9 @@ impl Router {
     /// What this node reports to a peer that collects the status: the groups that it leads, and its disk space.
     pub fn led_groups(&self) -> wire::LedGroupsResponse {
         let me = self.inner.members.me.0;
-        let groups = self.known_groups().into_iter().filter(|group| group.leader == me).collect();
+        let mut groups = self.known_groups();
+        groups.retain(|group| group.leader == me);
+        thin_all(&mut groups, usize::MAX);
         let (version, storage) = (VERSION.to_owned(), self.storage());
         let cluster_version_max = self.inner.metadata.cluster_version_max();
         let warnings = self.inner.groups.warnings().texts();

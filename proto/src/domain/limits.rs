@@ -37,9 +37,8 @@ pub const CONSUMERS_MAX: usize = 20;
 pub const COMMITTED_CONSUMERS_MAX: usize = 50;
 /// Largest resource policy, in bytes.
 pub const POLICY_BYTES_MAX: usize = 20 << 10;
-/// Most open shards of one cluster. It bounds the Raft groups, because each has heartbeats and elections of
-/// its own (docs/decisions/002).
-pub const ACCOUNT_SHARDS_MAX: usize = 200;
+/// Most open shards of one cluster. Each is a Raft group on every node, and takes memory there.
+pub const ACCOUNT_SHARDS_MAX: usize = 10_000;
 /// Shards of a stream created without a count.
 pub const SHARDS_DEFAULT: u32 = 4;
 /// Bytes (data and keys) that a shard is meant to take in a second. Streams on demand are scaled by it; no

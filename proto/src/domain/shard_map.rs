@@ -64,9 +64,29 @@ pub enum InvalidShardMap {
 
 /// A stream's shards, in order of their ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Stored")]
 pub struct ShardMap {
     version: MapVersion,
     shards: Vec<Shard>,
+    /// The places of the open ones in `shards`, by rising range.
+    #[serde(skip)]
+    by_range: Vec<usize>,
+}
+
+/// What is stored of a map.
+#[derive(Deserialize)]
+struct Stored {
+    version: MapVersion,
+    shards: Vec<Shard>,
+}
+
+impl From<Stored> for ShardMap {
+    fn from(Stored { version, shards }: Stored) -> ShardMap {
+        let mut by_range: Vec<usize> =
+            (0..shards.len()).filter(|at| shards[*at].is_open()).collect();
+        by_range.sort_by_key(|at| shards[*at].range.first);
+        ShardMap { version, shards, by_range }
+    }
 }
 
 impl ShardMap {
@@ -75,18 +95,16 @@ impl ShardMap {
         if let Some(pair) = shards.windows(2).find(|pair| pair[0].id >= pair[1].id) {
             return Err(InvalidShardMap::Order(pair[1].id));
         }
-        let mut open: Vec<HashKeyRange> =
-            shards.iter().filter(|s| s.is_open()).map(|s| s.range).collect();
-        open.sort_by_key(|range| range.first);
+        let map = ShardMap::from(Stored { version, shards });
         let mut expected = Some(0u128);
-        for range in &open {
+        for Shard { range, .. } in map.by_range() {
             if Some(range.first.0) != expected || range.last < range.first {
                 return Err(InvalidShardMap::Tiling(range.first));
             }
             expected = range.last.0.checked_add(1);
         }
         match expected {
-            None => Ok(ShardMap { version, shards }),
+            None => Ok(map),
             Some(at) => Err(InvalidShardMap::Tiling(HashKey(at))),
         }
     }
@@ -121,7 +139,7 @@ impl ShardMap {
     pub fn without(&self, expired: &[ShardId]) -> ShardMap {
         let stays = |shard: &&Shard| shard.is_open() || !expired.contains(&shard.id);
         let shards = self.shards.iter().filter(stays).cloned().collect();
-        ShardMap { version: self.version, shards }
+        Stored { version: self.version, shards }.into()
     }
 
     /// Rises with every change of the open shards; not when a closed one expires.
@@ -141,9 +159,7 @@ impl ShardMap {
 
     /// The open shards, by rising range.
     pub fn by_range(&self) -> Vec<&Shard> {
-        let mut open: Vec<&Shard> = self.open().collect();
-        open.sort_by_key(|shard| shard.range.first);
-        open
+        self.by_range.iter().map(|at| &self.shards[*at]).collect()
     }
 
     /// The shard of this id.
@@ -153,9 +169,9 @@ impl ShardMap {
 
     /// The open shard that owns `key`.
     pub fn owner(&self, key: HashKey) -> &Shard {
-        let owner = self.shards.iter().find(|shard| shard.is_open() && shard.range.contains(key));
-        match owner {
-            Some(shard) => shard,
+        let place = self.by_range.partition_point(|at| self.shards[*at].range.last < key);
+        match self.by_range.get(place) {
+            Some(at) => &self.shards[*at],
             None => unreachable!("open shards tile the key space, checked on construction"),
         }
     }

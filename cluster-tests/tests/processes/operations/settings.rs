@@ -132,7 +132,7 @@ where
 
 async fn on_demand(one: &Client, other: &Client) -> anyhow::Result<()> {
     let limits = one.describe_limits().send().await?;
-    ensure!(limits.shard_limit() == 200 && limits.on_demand_stream_count() == 0);
+    ensure!(limits.shard_limit() == 10_000 && limits.on_demand_stream_count() == 0);
     let mode = StreamModeDetails::builder().stream_mode(StreamMode::OnDemand).build()?;
     one.update_stream_mode().stream_arn(ARN).stream_mode_details(mode).send().await?;
     // The stream grows to 4 shards now, and changes only while it is ACTIVE.

@@ -1,6 +1,5 @@
 //! Rescales a stream to another number of shards: sets its goal, and removes it when it is reached.
 
-use tristream_proto::domain::limits::ACCOUNT_SHARDS_MAX;
 use tristream_proto::domain::{MapVersion, Timestamp};
 
 use super::{Applied, invalid, noted, recent, serving, with};
@@ -41,8 +40,8 @@ pub(super) fn begin(
     // All splits may be done before the first merge.
     let added = goal.splits.len().max(target.saturating_sub(open));
     let held = view.shards_held();
-    if held.saturating_add(added) > ACCOUNT_SHARDS_MAX {
-        return Err(Outcome::ShardLimit { open: held, limit: ACCOUNT_SHARDS_MAX });
+    if held.saturating_add(added) > view.shards_max() {
+        return Err(Outcome::ShardLimit { open: held, limit: view.shards_max() });
     }
     plan::check(&stream.map, goal).map_err(invalid)?;
     let mut stream = Stream { goal: Some(goal.clone()), ..stream.clone() };

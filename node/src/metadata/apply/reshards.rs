@@ -4,7 +4,6 @@
 //! Invariant: a shard has at most one reshard, a child's creation second lies above those of its parents, and no shard
 //! index or group id is used twice. Must not know how the groups carry out a reshard.
 
-use tristream_proto::domain::limits::ACCOUNT_SHARDS_MAX;
 use tristream_proto::domain::{
     GroupId, HashKey, HashKeyRange, MapVersion, Shard, ShardId, Timestamp,
 };
@@ -29,8 +28,8 @@ pub(super) fn split(
     let planned = stream.goal.as_ref().is_some_and(|goal| goal.splits.contains(&at));
     let open = view.shards_held();
     // The splits of a goal were counted when the goal was set.
-    if !planned && open >= ACCOUNT_SHARDS_MAX {
-        return Err(Outcome::ShardLimit { open, limit: ACCOUNT_SHARDS_MAX });
+    if !planned && open >= view.shards_max() {
+        return Err(Outcome::ShardLimit { open, limit: view.shards_max() });
     }
     let HashKeyRange { first, last } = parent.range;
     if !parent.range.can_split_at(at) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tristream_proto::domain::limits::{ACCOUNT_SHARDS_MAX, RETENTION_HOURS_DEFAULT};
+use tristream_proto::domain::limits::RETENTION_HOURS_DEFAULT;
 use tristream_proto::domain::{
     GroupId, HashKeyRange, Incarnation, MapVersion, NodeId, Shard, ShardId, ShardMap, StreamName,
     Timestamp,
@@ -36,8 +36,8 @@ pub(super) fn create(view: &View, new: NewStream<'_>) -> Applied {
     }
     check(&new).map_err(invalid)?;
     let open = view.shards_held();
-    if new.shard_count as usize > ACCOUNT_SHARDS_MAX.saturating_sub(open) {
-        return Err(Outcome::ShardLimit { open, limit: ACCOUNT_SHARDS_MAX });
+    if new.shard_count as usize > view.shards_max().saturating_sub(open) {
+        return Err(Outcome::ShardLimit { open, limit: view.shards_max() });
     }
     let mut after = view.clone();
     after.map_version += 1;

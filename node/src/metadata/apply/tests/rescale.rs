@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use tristream_proto::domain::HashKey;
-use tristream_proto::domain::limits::ACCOUNT_SHARDS_MAX;
 
 use super::*;
 use crate::metadata::StreamMode;
@@ -182,7 +181,7 @@ fn a_goal_that_makes_no_sense_is_refused() {
 
 #[test]
 fn all_the_splits_of_a_goal_count_against_the_limit() {
-    let limit = ACCOUNT_SHARDS_MAX;
+    let limit = crate::metadata::View::default().shards_max();
     let mut trial = provisioned(20);
     trial.done(&create("b", limit as u32 - 39, StreamMode::Provisioned));
     let open = limit - 19;

@@ -1,6 +1,5 @@
 //! Splits and merges, from the intent to the expiry of the parents.
 
-use tristream_proto::domain::limits::ACCOUNT_SHARDS_MAX;
 use tristream_proto::domain::{GroupId, HashKey, MapVersion, NodeId, Shard, ShardId};
 
 use super::*;
@@ -263,7 +262,7 @@ fn a_deleted_stream_keeps_the_groups_of_its_reshards_until_it_is_forgotten() {
 
 #[test]
 fn splits_under_way_count_against_the_limit() {
-    let limit = ACCOUNT_SHARDS_MAX;
+    let limit = crate::metadata::View::default().shards_max();
     let mut trial = Trial::with(2, StreamMode::OnDemand);
     trial.done(&create("b", limit as u32 - 3, StreamMode::Provisioned));
     trial.done(&split(&trial.a(), 0, QUARTER, true));

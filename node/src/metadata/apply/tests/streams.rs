@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tristream_proto::domain::limits::{ACCOUNT_SHARDS_MAX, RETENTION_HOURS_DEFAULT};
+use tristream_proto::domain::limits::RETENTION_HOURS_DEFAULT;
 use tristream_proto::domain::{HashKeyRange, NodeId, Timestamp};
 
 use super::*;
@@ -155,7 +155,7 @@ fn leaders_spread_within_a_stream_and_over_streams() {
 
 #[test]
 fn shards_are_limited_and_those_being_deleted_count() {
-    let limit = ACCOUNT_SHARDS_MAX;
+    let limit = crate::metadata::View::default().shards_max();
     let refused = |open| (Outcome::ShardLimit { open, limit }, false);
     let rest = limit as u32 - 10;
     let (view, outcomes) = run(&[
@@ -187,6 +187,16 @@ fn shards_are_limited_and_those_being_deleted_count() {
         ]
     );
     assert_eq!(view.open_shards(), limit);
+}
+
+/// A log in which an older program has refused a stream gives the same group ids when it is applied again.
+#[test]
+fn the_limit_on_shards_rises_with_the_cluster_version() {
+    let raise = Command::RaiseClusterVersion { to: crate::metadata::cluster_version::PULSES };
+    let (view, outcomes) = run(&[create("a", 201), raise, create("b", 10_001), create("c", 201)]);
+    assert_eq!(outcomes[0].0, Outcome::ShardLimit { open: 0, limit: 200 });
+    assert_eq!(outcomes[2].0, Outcome::ShardLimit { open: 0, limit: 10_000 });
+    assert_eq!(view.open_shards(), 201);
 }
 
 #[test]
