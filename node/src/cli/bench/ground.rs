@@ -69,7 +69,8 @@ impl<'a> Ground<'a> {
             if Instant::now() >= until {
                 bail!("not done within {} s: see `tristream status`", CHANGE_MAX.as_secs());
             }
-            sleep(CHECK_PAUSE).await;
+            // An answer names every shard.
+            sleep(CHECK_PAUSE * (1 + now.map.shards().len() as u32 / 200)).await;
         }
     }
 }

@@ -4,12 +4,14 @@
 //! clients do.
 
 mod cost;
+mod failover;
 mod ground;
 mod http;
 mod idle;
 mod latency;
 mod load;
 mod put;
+mod read;
 mod report;
 mod reshard;
 mod subscribe;
@@ -28,10 +30,14 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Bench {
+    /// Kill or pause a node under load, and measure how long puts wait.
+    Failover(failover::Args),
     /// Measure what a cluster costs that nobody uses.
     Idle(idle::Args),
     /// Measure how many records a cluster stores, how fast, and at what cost.
     Put(put::Args),
+    /// Measure how fast a consumer reads stored records, and at what cost.
+    Read(read::Args),
     /// Split and merge shards under load, and measure how long puts wait and how long each step takes.
     Reshard(reshard::Args),
     /// Measure how long after its ack a record reaches those who subscribe.
@@ -40,8 +46,10 @@ enum Bench {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     match args.bench {
+        Bench::Failover(args) => failover::run(args).await,
         Bench::Idle(args) => idle::run(args).await,
         Bench::Put(args) => put::run(args).await,
+        Bench::Read(args) => read::run(args).await,
         Bench::Reshard(args) => reshard::run(args).await,
         Bench::Subscribe(args) => subscribe::run(args).await,
     }

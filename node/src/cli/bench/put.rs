@@ -21,7 +21,7 @@ use crate::cli::screen;
 use crate::cli::table::{Align, Table, WIDTH};
 
 /// Load before the measurement, which opens connections and fills caches.
-const WARM_UP: Duration = Duration::from_secs(2);
+pub(super) const WARM_UP: Duration = Duration::from_secs(2);
 
 const HELP: &str = "\
 The bench creates a stream, puts records for --seconds, and deletes the stream. It counts a record once
@@ -39,7 +39,7 @@ Examples:
 #[command(after_help = HELP)]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
-    endpoints: Endpoints,
+    pub(super) endpoints: Endpoints,
     /// Put through the Kinesis API, as an AWS SDK does.
     #[arg(long)]
     http: bool,
@@ -66,18 +66,27 @@ pub(in crate::cli) struct Args {
     json: bool,
 }
 
+impl Args {
+    /// Single records through the native client, at a steady rate.
+    pub(super) fn steady(
+        endpoints: Endpoints,
+        shards: u32,
+        rate: u32,
+        seconds: u32,
+        json: bool,
+    ) -> Args {
+        let (calls, rate) = (rate.min(128), Some(rate));
+        Args { endpoints, http: false, calls, batch: 1, bytes: 1024, shards, rate, seconds, json }
+    }
+}
+
 pub(in crate::cli) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let bench = async |ground: &Ground<'_>| measure(ground, &args).await;
     let report = Ground::with(&args.endpoints, "put", args.shards, bench).await?;
-    if args.json {
-        screen::line(report.as_json(&args).to_string())?;
-    } else {
-        screen::line(report.show(&args).join("\n"))?;
-    }
-    Ok(if report.tally.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    report.print(&args)
 }
 
-async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Report> {
+pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Report> {
     let nodes = addresses(&ground.control).await;
     let nodes = nodes.map_err(|error| explain(error, &args.endpoints))?;
     let client = args.endpoints.client()?;
@@ -276,12 +285,21 @@ impl Tally {
 }
 
 #[derive(Debug)]
-struct Report {
+pub(super) struct Report {
     tally: Tally,
     cost: Cost,
 }
 
 impl Report {
+    pub(super) fn print(&self, args: &Args) -> anyhow::Result<ExitCode> {
+        if args.json {
+            screen::line(self.as_json(args).to_string())?;
+        } else {
+            screen::line(self.show(args).join("\n"))?;
+        }
+        Ok(if self.tally.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
     fn per_second(&self, args: &Args) -> f64 {
         self.tally.acked as f64 / f64::from(args.seconds)
     }
