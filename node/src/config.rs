@@ -110,7 +110,7 @@ pub struct NodeAddress {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Raft {
-    /// Time between two heartbeats of a leader.
+    /// Time between two heartbeats of the metadata group, and twice the time between two pulses.
     pub heartbeat_ms: u64,
     /// A follower campaigns when it has heard nothing from a leader for a random time between this ...
     pub election_timeout_ms_min: u64,

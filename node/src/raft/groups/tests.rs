@@ -120,6 +120,7 @@ fn snapshot(group: u64) -> wire::GroupSnapshot {
     let head = serde_json::to_vec(&((5, 2, 3), membership)).expect("a head");
     let state = [&(head.len() as u32).to_le_bytes()[..], &head, &33u64.to_le_bytes()].concat();
     wire::GroupSnapshot {
+        to: 0,
         group,
         vote: Some(wire::RaftVote { term: 5, node: 2, committed: true }),
         last: Some(wire::LogId { term: 4, node: 3, index: 40 }),

@@ -18,7 +18,6 @@ use crate::log::{Entry, EntryId, EntryKind};
 use crate::members::{Member, Members};
 use crate::net::{Net, Peers, TcpNet};
 use crate::tasks::Tasks;
-use crate::warnings::Warnings;
 
 #[derive(Clone, Default)]
 struct Seen {
