@@ -211,7 +211,7 @@ impl<M: Machine> Peer for Inner<M> {
         Box::pin(async move {
             self.check_candidacy()?;
             let vote = self.raft.server_metrics().borrow_watched().vote;
-            if !vote.is_committed()
+            if vote.is_committed()
                 && vote.leader_id().node_id == self.me.0
                 && vote.leader_id().term == self.opened_in
             {
