@@ -65,6 +65,8 @@ pub struct Settings {
     pub seed: u64,
     /// How many producers: every second one uses the native client, the others HTTP.
     pub producers: usize,
+    /// Shards of the stream at the beginning.
+    pub shards: u16,
     /// The level of the cluster.
     pub durability: Durability,
     /// The file for the history, for `verify`. Without it only the history of a broken run is kept.
@@ -99,7 +101,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     progress("three nodes serve");
     let load = Load {
         stream: "chaos",
-        shards: 2,
+        shards: settings.shards.into(),
         producers: settings.producers,
         clients: [clients::Kind::Native, clients::Kind::Http],
         pace: Pace { batch_max: 10, pause: Duration::from_millis(10), again: false },
@@ -137,8 +139,10 @@ impl Storm {
             over.send_replace(true);
             came
         };
-        let (mut came, ()) =
-            tokio::join!(faults, reshards::run(addresses, stream, settings.seed, ended));
+        let (mut came, ()) = tokio::join!(
+            faults,
+            reshards::run(addresses, stream, settings.shards, settings.seed, ended)
+        );
         for zone in ZONES {
             came = came.and(inflict::heal(cluster, zone).await);
         }

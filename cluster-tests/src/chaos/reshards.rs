@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::history::{Event, History};
 use crate::sdk;
 
-/// Shards at most.
+/// Shards at most. A stream that begins with more loses one with each change: to grow, it would split them all.
 const SHARDS_MAX: i32 = 4;
 /// For one change. Then the next one is requested.
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
@@ -23,14 +23,16 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(10);
 pub(super) async fn run(
     addresses: &[String],
     stream: &str,
+    shards: u16,
     seed: u64,
     mut ended: watch::Receiver<bool>,
 ) {
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x5ca1e);
+    let mut target = i32::from(shards);
     loop {
         let calm = Duration::from_millis(rng.random_range(1_000..4_000));
         let client = sdk::client(&addresses[rng.random_range(0..addresses.len())], 1);
-        let target = rng.random_range(1..=SHARDS_MAX);
+        target = if target > SHARDS_MAX { target - 1 } else { rng.random_range(1..=SHARDS_MAX) };
         let change = async {
             tokio::time::sleep(calm).await;
             // The next change is requested whether or not this one succeeded.

@@ -23,6 +23,7 @@ async fn no_promise_breaks_in_half_a_minute_of_chaos() -> anyhow::Result<()> {
         storm,
         seed,
         producers: 4,
+        shards: 2,
         durability: Default::default(),
         history: Some(history.clone()),
     };

@@ -33,6 +33,9 @@ pub(super) struct Arguments {
     /// Decides the faults and the records; by default a random one, which is printed.
     #[arg(long)]
     seed: Option<u64>,
+    /// Shards of the stream at the beginning.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    shards: u16,
     /// How many producers: every second one uses the native client, the others HTTP.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u8).range(1..=64))]
     producers: u8,
@@ -64,6 +67,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let settings = Settings {
         storm: Duration::from_secs_f64(arguments.minutes * 60.0),
         seed,
+        shards: arguments.shards,
         producers: arguments.producers.into(),
         durability: arguments.durability,
         history: Some(history.clone()),
