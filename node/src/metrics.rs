@@ -9,7 +9,7 @@ mod acks;
 mod cloudwatch;
 mod log;
 mod process;
-mod pulse;
+mod totals;
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub use cloudwatch::Sample;
 use crate::warnings::Warnings;
 
 pub use process::processor_seconds;
-pub use pulse::Pulse;
+pub use totals::Totals;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Operation {
@@ -108,7 +108,7 @@ pub struct Metrics {
     durability_disagreement: Gauge,
     refusals: Family<Reason, Counter>,
     append_seconds: Histogram,
-    ack_times: pulse::AckTimes,
+    ack_times: totals::AckTimes,
     deduplicated_records: Counter,
     forgotten_calls: Counter,
     read_records: Counter,
@@ -190,7 +190,7 @@ impl Metrics {
             durability_disagreement: Gauge::default(),
             refusals: Family::default(),
             append_seconds: latency(),
-            ack_times: pulse::AckTimes::default(),
+            ack_times: totals::AckTimes::default(),
             deduplicated_records: Counter::default(),
             forgotten_calls: Counter::default(),
             read_records: Counter::default(),

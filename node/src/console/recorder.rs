@@ -13,7 +13,7 @@ use tristream_proto::domain::{GroupId, Shard};
 
 use super::Console;
 use super::sample::{Load, STEP_MS, Sample};
-use crate::metrics::Pulse;
+use crate::metrics::Totals;
 use crate::shard::Told;
 
 /// A sample names so many shards at most, and none with less load than this.
@@ -23,16 +23,16 @@ const BUSY_PERCENT_MIN: u16 = 20;
 /// The counters as the last sample left them.
 struct Recorder {
     at: Instant,
-    pulse: Pulse,
+    totals: Totals,
     told: BTreeMap<GroupId, Told>,
     /// The terms of the groups that this node led.
     terms: BTreeMap<GroupId, u64>,
 }
 
 pub(super) async fn run(console: Arc<Console>) {
-    let (clock, pulse) = (&console.parts.clock, console.parts.metrics.pulse());
+    let (clock, totals) = (&console.parts.clock, console.parts.metrics.totals());
     let mut recorder =
-        Recorder { at: Instant::now(), pulse, told: BTreeMap::new(), terms: BTreeMap::new() };
+        Recorder { at: Instant::now(), totals, told: BTreeMap::new(), terms: BTreeMap::new() };
     let nearest = |time: u64| (time + STEP_MS / 2) / STEP_MS * STEP_MS;
     loop {
         let now = clock.now().0;
@@ -46,8 +46,8 @@ impl Recorder {
     fn sample(&mut self, console: &Console) -> Sample {
         let parts = &console.parts;
         let seconds = std::mem::replace(&mut self.at, Instant::now()).elapsed().as_secs_f32();
-        let now = parts.metrics.pulse();
-        let before = std::mem::replace(&mut self.pulse, now.clone());
+        let now = parts.metrics.totals();
+        let before = std::mem::replace(&mut self.totals, now.clone());
         let loads = if now == before { BTreeMap::new() } else { self.loads(console, seconds) };
         let (elected, returned) =
             if now.elections == before.elections { (0, 0) } else { self.elections(console) };

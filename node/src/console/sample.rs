@@ -10,7 +10,7 @@ use tristream_proto::domain::GroupId;
 use tristream_proto::domain::limits::{SHARD_BYTES_PER_SECOND, SHARD_RECORDS_PER_SECOND};
 
 use super::ZONES;
-use crate::metrics::Pulse;
+use crate::metrics::Totals;
 
 /// Time between two samples. All nodes take them at its multiples.
 pub(super) const STEP_MS: u64 = 5_000;
@@ -111,7 +111,7 @@ fn percentile(acks: &BTreeMap<u8, u64>, percent: u64) -> Option<f32> {
         seen += **count;
         seen >= rank
     })?;
-    Some(Pulse::step_ms(*step) as f32)
+    Some(Totals::step_ms(*step) as f32)
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ impl AckTimes {
 
 /// What the leaders on a node have done since its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pulse {
+pub struct Totals {
     /// Records that were acked.
     pub records: u64,
     /// Bytes that were accepted.
@@ -39,11 +39,11 @@ pub struct Pulse {
     pub throttled: u64,
     /// Elections that were won.
     pub elections: u64,
-    /// Acks by the step of their time: see [`Pulse::step_ms`].
+    /// Acks by the step of their time: see [`Totals::step_ms`].
     pub acks: Vec<u64>,
 }
 
-impl Pulse {
+impl Totals {
     /// The time of the acks of a step, to within a tenth.
     pub fn step_ms(step: u8) -> f64 {
         (f64::from(step) / STEPS_PER_DOUBLING).exp2() / 1e3
@@ -52,9 +52,9 @@ impl Pulse {
 
 impl Metrics {
     /// The counters now.
-    pub fn pulse(&self) -> Pulse {
+    pub fn totals(&self) -> Totals {
         let throttled = self.refusals.get(&super::Reason { reason: super::Refusal::Throttled });
-        Pulse {
+        Totals {
             records: self.ack_records.get(),
             bytes: self.put_bytes.get(),
             throttled: throttled.map_or(0, |counter| counter.get()),
