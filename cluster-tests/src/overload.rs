@@ -121,7 +121,7 @@ async fn phases(
     };
     let (taken, ()) = tokio::try_join!(offer(&nodes[..2], shards, much, PHASE), killing)?;
     // While it has no leader, a shard takes nothing; of that time one second at most is granted later.
-    note(taken.judge("the same while a third of the leaders die", much, 20.0));
+    note(taken.judge("the same while a third of the leaders die", much, TOLERANCE));
     cluster.restart(ZONES[2])?;
     cluster.wait_ready(ZONES[2]).await?;
     admin::wait_caught_up(&nodes[0], ZONES[2], PROCESS_LIMIT).await?;

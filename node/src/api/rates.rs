@@ -13,7 +13,7 @@ use crate::quotas::Per;
 /// Counts a call, or refuses it.
 pub(super) fn check(api: &Api, operation: &str, input: &Members) -> Result<(), Error> {
     let Some(per) = api.calls.counts(operation) else { return Ok(()) };
-    let (stream, shard) = (stream(input), input.peek("ShardId"));
+    let (stream, shard) = (stream(input), input.peek("ShardId").and_then(ShardId::parse_lenient));
     let of_whom = match per {
         Per::Account => (None, None, None),
         Per::Stream => (stream, None, None),
@@ -26,7 +26,7 @@ pub(super) fn check(api: &Api, operation: &str, input: &Members) -> Result<(), E
     let account = api.account.clone();
     // GetShardIterator, the only operation that counts for each shard, has no LimitExceededException.
     if per == Per::Shard
-        && let Some(shard) = shard.and_then(ShardId::parse_lenient)
+        && let Some(shard) = shard
         && let Some(stream) = stream.and_then(|stream| stream.parse().ok())
     {
         return Err(Error::Throttled { shard, stream, account });

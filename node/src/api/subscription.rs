@@ -158,7 +158,12 @@ impl Subscription {
         let Portion { page, children, .. } = portion;
         let behind = millis_behind(&page, self.api.clock.now());
         self.position = page.next;
-        self.pace.count(page.records.iter().map(|record| record.data.len()).sum());
+        self.pace.count(
+            page.records
+                .iter()
+                .map(|record| record.data.len() + record.partition_key.as_str().len())
+                .sum(),
+        );
         let records = page.records;
         if children.is_empty() {
             return self.event(records, behind);
