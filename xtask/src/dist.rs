@@ -136,14 +136,14 @@ impl Contents {
     }
 }
 
-/// The Markdown files of a folder of the checkout and of those in it.
+/// The pages, pictures and samples in a folder of the checkout and of those in it.
 fn pages(folder: &str, found: &mut Vec<(String, Vec<u8>)>) -> anyhow::Result<()> {
     for entry in fs::read_dir(root().join(folder)).with_context(|| folder.to_owned())? {
         let entry = entry?;
         let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
         if entry.file_type()?.is_dir() {
             pages(&path, found)?;
-        } else if path.ends_with(".md") {
+        } else {
             found.push((path.clone(), read(&path)?));
         }
     }
