@@ -15,3 +15,4 @@ mod resharding;
 mod restart;
 mod retention;
 mod rot;
+mod subscribers;

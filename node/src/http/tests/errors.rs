@@ -113,8 +113,8 @@ async fn at_its_limits() -> World {
     server.fake.fail_puts(2, Error::Throttled("busy".into()));
     server.fake.fail_puts(1, Error::Damaged("bit rot".into()));
     server.fake.fail_reads(Error::Throttled("busy".into()));
-    let figures =
-        "calls_per_second = { ListStreams = 1, DescribeStream = 1, GetShardIterator = 1 }";
+    let figures = "calls_per_second = { ListStreams = 1, DescribeStream = 1, ListShards = 1, \
+                   GetShardIterator = 1 }";
     let figures: Figures = toml::from_str(figures).unwrap();
     let calls = Arc::new(Calls::new(Some(&figures)));
     server.api.send_replace(Some(Arc::new(Api { calls, ..Api::clone(&server.fake.api()) })));

@@ -10,6 +10,7 @@ mod connections;
 mod consumers;
 mod distribution;
 mod errors;
+mod fuzz;
 mod reading;
 mod regions;
 mod resharding;

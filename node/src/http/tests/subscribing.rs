@@ -1,5 +1,7 @@
 //! SubscribeToShard, over HTTP/1.1 and HTTP/2.
 
+mod over_time;
+
 use std::time::Duration;
 
 use hyper::body::Incoming;
