@@ -6,11 +6,13 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::marker::PhantomData;
 
 use base64::Engine;
 use bytes::{Bytes, BytesMut};
 use serde::Deserialize;
-use serde::de::{Deserializer, Error, SeqAccess, Visitor};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use tristream_proto::domain::limits::PUT_RECORDS_COUNT_MAX;
 use tristream_proto::domain::{PartitionKey, Record};
 
@@ -37,7 +39,7 @@ pub fn read(operation: Operation, encoding: Encoding, body: &Bytes) -> Option<Pu
 
 fn parse<'a, T: Deserialize<'a>>(encoding: Encoding, body: &'a [u8]) -> Option<T> {
     match encoding {
-        Encoding::Json => serde_json::from_slice(body).ok(),
+        Encoding::Json => serde_json::from_slice(body).ok().map(|Object(input)| input),
         Encoding::Cbor => {
             let mut reader = minicbor_serde::Deserializer::new(body);
             let input = T::deserialize(&mut reader).ok()?;
@@ -163,6 +165,29 @@ impl<'de: 'a, 'a> Deserialize<'de> for Scalar<'a> {
     }
 }
 
+/// A structure with the names of its members. By itself serde would also take a list of their values.
+struct Object<T>(T);
+
+struct ObjectVisitor<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
+    type Value = T;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a structure")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<T, A::Error> {
+        T::deserialize(MapAccessDeserializer::new(map))
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Object<T>, D::Error> {
+        deserializer.deserialize_map(ObjectVisitor(PhantomData)).map(Object)
+    }
+}
+
 struct EntriesVisitor;
 
 impl<'de> Visitor<'de> for EntriesVisitor {
@@ -174,7 +199,7 @@ impl<'de> Visitor<'de> for EntriesVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Entries<'de>, A::Error> {
         let mut entries = Vec::new();
-        while let Some(entry) = seq.next_element()? {
+        while let Some(Object(entry)) = seq.next_element()? {
             if entries.len() == PUT_RECORDS_COUNT_MAX {
                 return Err(A::Error::invalid_length(entries.len() + 1, &self));
             }
@@ -202,6 +227,16 @@ mod tests {
         read(operation, encoding, &body)?;
         let Many { records: Entries(entries), .. } = parse(encoding, &body)?;
         records(entries, &body)
+    }
+
+    #[test]
+    fn a_list_is_no_structure() {
+        assert!(
+            many(Encoding::Json, r#"{"StreamName":"s","Records":[["k",null,"AAEC"]]}"#).is_none()
+        );
+        assert!(
+            many(Encoding::Json, r#"["s",null,[{"PartitionKey":"k","Data":"AAEC"}]]"#).is_none()
+        );
     }
 
     /// A PutRecords, written by the codec that writes answers.
