@@ -182,7 +182,9 @@ impl Consumer {
     }
 
     fn go_on(&mut self, since: Instant, mut subscription: Subscription, may_wait: bool) {
-        if may_wait && !self.parked.is_empty() && since.elapsed() >= TURN {
+        // A shard that was never read does not wait for one that has nothing more.
+        let is_due = |next: &Subscription| !next.was_parked || since.elapsed() >= TURN;
+        if may_wait && self.parked.front().is_some_and(is_due) {
             subscription.park();
             self.parked.push_back(subscription);
         } else {

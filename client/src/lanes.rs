@@ -7,8 +7,12 @@
 //! ended. A lane whose request was refused for an outdated map is held until there is a newer one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound::{Excluded, Unbounded};
 
 use tristream_proto::domain::{HashKey, HashKeyRange, ShardId, ShardMap};
+
+/// Requests in flight at a time. Those for thousands of shards at once would all miss their deadlines together.
+const IN_FLIGHT_MAX: usize = 512;
 
 /// An item with a hash key and a size.
 pub(crate) trait Keyed {
@@ -32,6 +36,8 @@ pub(crate) struct Lanes<T> {
     /// Requests in flight to shards that are closed in the current map.
     leaving: BTreeMap<ShardId, HashKeyRange>,
     held: BTreeSet<ShardId>,
+    /// The lane that took the last free place. Those after it go first, so that all get their turn.
+    last: Option<ShardId>,
 }
 
 impl<T: Keyed> Lanes<T> {
@@ -45,6 +51,7 @@ impl<T: Keyed> Lanes<T> {
             in_flight: BTreeSet::new(),
             leaving: BTreeMap::new(),
             held: BTreeSet::new(),
+            last: None,
         }
     }
 
@@ -56,7 +63,12 @@ impl<T: Keyed> Lanes<T> {
 
     /// The next request that may be sent, if there is one.
     pub(crate) fn take(&mut self) -> Option<(ShardId, Vec<T>)> {
-        let shard = *self.waiting.keys().find(|shard| self.may_send(**shard))?;
+        if self.in_flight.len() >= IN_FLIGHT_MAX {
+            return None;
+        }
+        let later =
+            self.last.into_iter().flat_map(|last| self.waiting.range((Excluded(last), Unbounded)));
+        let (&shard, _) = later.chain(&self.waiting).find(|(shard, _)| self.may_send(**shard))?;
         let lane = self.waiting.get_mut(&shard)?;
         let (mut taken, mut bytes, mut company_max) = (Vec::new(), 0, self.records_max);
         while let Some(item) = lane.front()
@@ -71,6 +83,9 @@ impl<T: Keyed> Lanes<T> {
             self.waiting.remove(&shard);
         }
         self.in_flight.insert(shard);
+        if self.in_flight.len() == IN_FLIGHT_MAX {
+            self.last = Some(shard);
+        }
         Some((shard, taken))
     }
 

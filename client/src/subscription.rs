@@ -61,6 +61,8 @@ pub struct End {
 
 /// A subscription to one shard.
 pub struct Subscription {
+    /// Whether it has had a turn in its consumer.
+    pub(crate) was_parked: bool,
     client: Client,
     stream: StreamName,
     shard: Shard,
@@ -83,6 +85,7 @@ impl Subscription {
             shard: shard.clone(),
             place: Place { start, last: None, next: None },
             open: None,
+            was_parked: false,
             retries,
             attempt: 0,
             failing_since: None,
@@ -129,6 +132,7 @@ impl Subscription {
 
     /// Closes the connection and keeps the position. The next call opens another connection.
     pub(crate) fn park(&mut self) {
+        self.was_parked = true;
         self.open = None;
     }
 

@@ -212,3 +212,30 @@ fn keys_keep_their_order_whatever_happens() {
         assert_eq!(stored.len(), 300, "seed {seed}: nothing is lost");
     }
 }
+
+impl Keyed for HashKey {
+    fn hash_key(&self) -> HashKey {
+        *self
+    }
+
+    fn bytes(&self) -> usize {
+        10
+    }
+}
+
+#[test]
+fn requests_in_flight_are_bounded_and_every_shard_gets_its_turn() {
+    let (most, like) = (IN_FLIGHT_MAX as u32, halves().shards()[0].clone());
+    let ranges = HashKeyRange::uniform(most + 1);
+    let shards = (0..).zip(&ranges).map(|(id, range)| Shard {
+        id: shard(id),
+        range: *range,
+        ..like.clone()
+    });
+    let mut lanes =
+        Lanes::new(&ShardMap::new(MapVersion(1), shards.collect()).expect("tiles"), 1, 1000);
+    ranges.iter().chain(&ranges).for_each(|range| lanes.push(range.first));
+    assert_eq!(std::iter::from_fn(|| lanes.take()).count(), IN_FLIGHT_MAX);
+    lanes.done(shard(0));
+    assert_eq!(lanes.take().map(|(next, _)| next), Some(shard(most)));
+}

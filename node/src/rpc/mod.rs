@@ -45,7 +45,7 @@ const WRITE_WAIT: Duration = Duration::from_secs(60);
 /// Connections of native clients at a time.
 pub const CLIENTS_MAX: usize = 4_096;
 /// Calls at a time on one connection; the other side holds back further ones. Room for the subscriptions of several
-/// consumers to all shards of a cluster.
+/// consumers.
 const CALLS_MAX: u32 = 4_096;
 
 /// Through these the start hands over the floors below, once they run.
@@ -92,6 +92,8 @@ pub fn serve(door: Door, services: Services, faults: Option<Faults>, tasks: &Tas
         .http2_keepalive_interval(Some(PING_EVERY))
         .http2_keepalive_timeout(Some(PING_EVERY))
         .max_concurrent_streams(CALLS_MAX)
+        // Callers give up many calls at once while this node is busy. By default the 21st would close their connection.
+        .http2_max_pending_accept_reset_streams(Some(CALLS_MAX as usize))
         .layer(InterceptorLayer::new(admit))
         .layer(option_layer(faults.map(gate::Gate::new)))
         .add_service(raft)
