@@ -305,7 +305,8 @@ async fn a_consumer_does_not_go_on_in_another_stream_of_the_name() {
 async fn more_shards_than_may_be_read_at_a_time_take_turns() {
     let fake = Fake::start(3).await;
     fake.state.lock().live = true;
-    let narrow = Options { subscriptions_max: 1, ..options() };
+    // The fake sends no heartbeats, so silence ends the turn of an idle shard.
+    let narrow = Options { subscriptions_max: 1, silence_max: Duration::from_secs(2), ..options() };
     let client = fake.client(&[1], narrow);
     let consumer = client.consumer(&orders(), Start::TrimHorizon).await.expect("a stream");
     let writing = async {
