@@ -10,8 +10,11 @@ use bytes::Bytes;
 use super::frame::{HEAD_BYTES, Head};
 use crate::disk::File;
 
-/// Two pieces with a smaller gap between them are read at once, gap included.
+/// Two pieces with a smaller gap between them are read at once, gap included, ...
 const GAP_BYTES_MAX: u64 = 64 << 10;
+/// ... if the gap is at most this many times the piece behind it. Gaps stay in memory as long as the frames do: small
+/// frames among those of many other groups would hold the whole segment there, once for each reader.
+const GAP_TIMES_MAX: u64 = 16;
 /// Pieces are joined into reads of at most this size.
 const READ_BYTES_MAX: u64 = 4 << 20;
 /// Payloads up to this size are read together with their heads.
@@ -129,9 +132,10 @@ fn join(mut pieces: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     pieces.sort_unstable();
     let mut joined: Vec<(u64, u64)> = Vec::new();
     for (from, to) in pieces {
+        let gap_max = GAP_BYTES_MAX.min((to - from) * GAP_TIMES_MAX);
         match joined.last_mut() {
             Some(last) if from < last.1 => last.1 = last.1.max(to),
-            Some(last) if from - last.1 <= GAP_BYTES_MAX && to - last.0 <= READ_BYTES_MAX => {
+            Some(last) if from - last.1 <= gap_max && to - last.0 <= READ_BYTES_MAX => {
                 last.1 = to;
             }
             _ => joined.push((from, to)),
