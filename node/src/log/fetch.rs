@@ -160,6 +160,8 @@ mod tests {
         let far = GAP_BYTES_MAX + 1;
         let joined = join(vec![(0, 10), (50, 60), (60 + far, 70 + far), (5, 12)]);
         assert_eq!(joined, [(0, 60), (60 + far, 70 + far)]);
+        assert_eq!(join(vec![(0, 100), (8_000, 8_100)]).len(), 2, "the gap would be most of it");
+        assert_eq!(join(vec![(0, 4_096), (60_000, 64_096)]).len(), 1);
         let long = READ_BYTES_MAX;
         assert_eq!(join(vec![(0, long), (long, long + 1)]).len(), 2);
         assert_eq!(join(vec![(0, 2 * long), (5, 9)]), [(0, 2 * long)]);
