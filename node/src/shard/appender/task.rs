@@ -25,8 +25,9 @@ use crate::shard::machine::{self, Appended, Closed, Outcome};
 use crate::shard::queue::{Put, Queue};
 use crate::shard::{AppendError, command};
 
-/// How many entries of one shard may be in flight: enough to keep the log and the network busy.
-pub(super) const ENTRIES_IN_FLIGHT_MAX: usize = 4;
+/// How many entries of one shard may be in flight: while one is synced, the next one is on its way. More would only
+/// be smaller, and an entry costs as much as twenty records in it.
+pub(super) const ENTRIES_IN_FLIGHT_MAX: usize = 2;
 // The dedupe window remembers at least the entries that have just ended, for the puts that waited for them.
 const _: () = assert!(
     ENTRIES_IN_FLIGHT_MAX * tristream_proto::domain::limits::BATCH_RECORDS_MAX

@@ -244,8 +244,8 @@ fn stored(arrival: u64, records: Vec<Record>) -> Bytes {
 async fn puts_that_wait_share_an_entry_and_get_consecutive_numbers() {
     let bench = bench(leading(3, true));
     let mut first = vec![];
-    for key in ["a", "b", "c", "d"] {
-        first.push(bench.put(&[key]).await);
+    for _ in 0..ENTRIES_IN_FLIGHT_MAX {
+        first.push(bench.put(&["a"]).await);
         until(|| bench.group.script.lock().proposed.len() == first.len()).await;
     }
     // As many entries as may be are in flight, so the next two puts wait together.
@@ -256,7 +256,7 @@ async fn puts_that_wait_share_an_entry_and_get_consecutive_numbers() {
     let placed = first.remove(0).await.expect("no panic").expect("stored");
     assert_eq!(positions(&placed), [(10, 0)]);
     until(|| bench.group.script.lock().proposed.len() == ENTRIES_IN_FLIGHT_MAX).await;
-    let shared = bench.group.script.lock().proposed.pop_back().expect("four of them");
+    let shared = bench.group.script.lock().proposed.pop_back().expect("the newest");
     assert_eq!(
         (shared.keys(), shared.term),
         (vec!["e".to_owned(), "f".to_owned(), "g".to_owned()], 3)
