@@ -4,20 +4,23 @@
 //! the window is a set of rows, bounded by count, bytes and age; the oldest rows go first, and the same insertions
 //! give the same window on every replica. Pure. Must not know the log, or who asks.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+mod table;
+
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tristream_proto::domain::{
-    CallId, CallRun, Origin, RecordPosition, SequenceNumber, ShardId, ShardIndex, Timestamp,
+    CallId, CallRun, Origin, RecordPosition, SequenceNumber, ShardId, Timestamp,
 };
+
+use self::table::Table;
 
 /// How many rows a shard remembers.
 pub(super) const ROWS_MAX: usize = 65_536;
-/// The bounds of every window. Replicas with other bounds would have another state, so a change needs a new format of
-/// the checkpoint.
-const BOUNDS: Bounds = Bounds { rows: ROWS_MAX, bytes: 8 << 20, age: Duration::from_secs(10 * 60) };
+/// How long it remembers one.
+pub(super) const AGE_MAX: Duration = Duration::from_secs(10 * 60);
+/// The bounds of every window. `dedupe_budget` bounds all of a node together.
+const BOUNDS: Bounds = Bounds { rows: ROWS_MAX, bytes: 8 << 20, age: AGE_MAX };
 /// The time between two rows counts for at most this. A longer one may be a clock that was set, which must not make the
 /// shard forget calls.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -79,47 +82,42 @@ pub(super) struct Rows(Vec<(Place, Row)>);
 /// The calls that a shard remembers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DedupeWindow {
-    rows: BTreeMap<Place, Row>,
-    by_call: BTreeSet<(CallId, Place)>,
-    bytes: usize,
-    /// Time between the oldest row and the newest one, without long pauses.
-    span: Duration,
+    rows: Table,
 }
 
 impl DedupeWindow {
     /// The sequence number of the record that came from `origin`, if the window has it.
     pub(super) fn find(&self, origin: Origin) -> Option<SequenceNumber> {
-        let of_call = (origin.call, Place::FIRST)..=(origin.call, Place::LAST);
-        self.by_call.range(of_call).find_map(|(_, place)| {
-            let row = self.rows.get(place)?;
-            let rank = row.ordinals.rank(origin.ordinal)?;
-            let position = place.start.saturating_add(rank);
-            let position = RecordPosition { index: place.index, position };
-            Some(SequenceNumber {
-                creation_second: row.creation_second,
-                shard: place.shard,
-                counter: position.counter(),
-                record_second: place.arrival.seconds(),
-            })
+        let ranked = self.rows.of_call(origin.call);
+        let ranked = ranked
+            .filter_map(|(place, row)| Some((place, row, row.ordinals.rank(origin.ordinal)?)));
+        let (place, row, rank) = ranked.min_by_key(|(place, ..)| **place)?;
+        let position =
+            RecordPosition { index: place.index, position: place.start.saturating_add(rank) };
+        Some(SequenceNumber {
+            creation_second: row.creation_second,
+            shard: place.shard,
+            counter: position.counter(),
+            record_second: place.arrival.seconds(),
         })
     }
 
     /// Adds the calls of an entry of this shard whose first record is `first`.
     pub(super) fn store(&mut self, first: SequenceNumber, arrival: Timestamp, runs: Vec<CallRun>) {
         let index = first.position().index;
-        for CallRun { call, start, ordinals } in runs {
+        let row = |CallRun { call, start, ordinals }| {
             let place = Place { arrival, shard: first.shard, index, start };
             let creation_second = first.creation_second;
             let ordinals = Ordinals::new(&ordinals);
-            self.insert(place, Row { call, creation_second, learned: index, ordinals });
-        }
+            (place, Row { call, creation_second, learned: index, ordinals })
+        };
+        self.rows.insert(runs.into_iter().map(row).collect());
     }
 
     /// Adds rows of another shard, which entry `learned` of this shard brought.
     pub(super) fn absorb(&mut self, rows: Rows, learned: u64) {
-        for (place, row) in rows.0 {
-            self.insert(place, Row { learned, ..row });
-        }
+        let learn = |(place, row)| (place, Row { learned, ..row });
+        self.rows.insert(rows.0.into_iter().map(learn).collect());
     }
 
     /// Removes rows that are too old at `now`, the stamp of the shard's newest record, and the oldest rows beyond the
@@ -129,26 +127,38 @@ impl DedupeWindow {
     }
 
     fn evict_to(&mut self, now: Timestamp, bounds: Bounds) -> u32 {
-        let newest = self.rows.last_key_value().map_or(now, |(place, _)| place.arrival);
+        let idle = self
+            .rows
+            .iter()
+            .next_back()
+            .map_or(Duration::ZERO, |(newest, _)| pause(newest.arrival, now));
         let mut early = 0;
-        while let Some(oldest) = self.rows.first_entry() {
-            let is_late = self.span + pause(newest, now) > bounds.age;
-            if !is_late && self.by_call.len() <= bounds.rows && self.bytes <= bounds.bytes {
+        while self.rows.len() > 0 {
+            let is_late = self.rows.span() + idle > bounds.age;
+            if !is_late && self.rows.len() <= bounds.rows && self.bytes() <= bounds.bytes {
                 break;
             }
-            let (place, row) = oldest.remove_entry();
-            self.by_call.remove(&(row.call, place));
-            self.bytes -= row.cost_bytes();
-            let next = self.rows.first_key_value().map_or(place, |(next, _)| *next);
-            self.span -= pause(place.arrival, next.arrival);
+            self.rows.pop_oldest();
             early += u32::from(!is_late);
         }
         early
     }
 
+    /// Removes the oldest rows beyond `bytes`, but none that an entry after `upto` brought. Returns how many.
+    pub(super) fn shrink(&mut self, bytes: usize, upto: u64) -> u32 {
+        let mut removed = 0;
+        while self.bytes() > bytes
+            && self.rows.iter().next().is_some_and(|(_, row)| row.learned <= upto)
+        {
+            self.rows.pop_oldest();
+            removed += 1;
+        }
+        removed
+    }
+
     /// Bytes of all rows: at least as many as `encode` needs.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.rows.bytes()
     }
 
     /// Encodes all rows, in their order:
@@ -186,31 +196,6 @@ impl DedupeWindow {
         rows.truncate(cut.map_or(rows.len(), |last| last + 1));
         (encode(rows.into_iter()), upto)
     }
-
-    fn insert(&mut self, place: Place, row: Row) {
-        self.by_call.insert((row.call, place));
-        self.bytes += row.cost_bytes();
-        // A part that overlaps another one brings the same row again, which replaces the old one.
-        if let Some(old) = self.rows.insert(place, row) {
-            self.bytes -= old.cost_bytes();
-            if self.rows.get(&place).is_some_and(|row| row.call != old.call) {
-                self.by_call.remove(&(old.call, place));
-            }
-        } else {
-            self.span += self.widened_by(place);
-        }
-    }
-
-    /// By how much the row at this place makes the span longer.
-    fn widened_by(&self, place: Place) -> Duration {
-        let before = self.rows.range(..place).next_back().map(|(before, _)| before.arrival);
-        let after = self.rows.range((Bound::Excluded(place), Bound::Unbounded)).next();
-        let after = after.map(|(after, _)| after.arrival);
-        let here = place.arrival;
-        let to_both = before.map_or(Duration::ZERO, |before| pause(before, here))
-            + after.map_or(Duration::ZERO, |after| pause(here, after));
-        to_both - before.zip(after).map_or(Duration::ZERO, |(before, after)| pause(before, after))
-    }
 }
 
 /// The time between two stamps, as far as it counts.
@@ -247,20 +232,9 @@ impl Rows {
     /// A window of these rows.
     pub(super) fn into_window(self) -> DedupeWindow {
         let mut window = DedupeWindow::default();
-        self.0.into_iter().for_each(|(place, row)| window.insert(place, row));
+        window.rows.insert(self.0);
         window
     }
-}
-
-impl Place {
-    const FIRST: Place =
-        Place { arrival: Timestamp(0), shard: ShardId(ShardIndex(0)), index: 0, start: 0 };
-    const LAST: Place = Place {
-        arrival: Timestamp(u64::MAX),
-        shard: ShardId(ShardIndex(u32::MAX)),
-        index: u64::MAX,
-        start: u32::MAX,
-    };
 }
 
 impl Row {

@@ -192,6 +192,21 @@ impl Handle {
         self.inner.group.amend(ShardMachine::drop_window)
     }
 
+    pub(super) fn window_bytes(&self) -> usize {
+        self.inner.group.inspect(ShardMachine::window_bytes)
+    }
+
+    /// Has this replica forget the oldest calls beyond `bytes`, as far as entries up to `upto` brought them.
+    pub(super) fn shrink_window(&self, bytes: usize, upto: u64) {
+        let forgotten = self.inner.group.amend(|machine| machine.shrink_window(bytes, upto));
+        self.inner.metrics.observe_forgotten(forgotten);
+    }
+
+    /// Has this replica forget the calls that entries up to `upto` brought, which are too old to matter.
+    pub(super) fn expire_window(&self, upto: u64) {
+        self.inner.group.amend(|machine| machine.shrink_window(0, upto));
+    }
+
     /// The leading field of the shard's sequence numbers, according to its own log; `None` while a child is not open.
     pub fn creation_second(&self) -> Option<u64> {
         let opened = self.inner.group.inspect(ShardMachine::opened);

@@ -220,6 +220,15 @@ impl ShardMachine {
         is_sealed
     }
 
+    pub(super) fn window_bytes(&self) -> usize {
+        self.window.bytes()
+    }
+
+    /// See [`DedupeWindow::shrink`].
+    pub(super) fn shrink_window(&mut self, bytes: usize, upto: u64) -> u32 {
+        self.window.shrink(bytes, upto)
+    }
+
     /// The number of the first record of an entry.
     pub(super) fn first_number(
         &self,

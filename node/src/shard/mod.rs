@@ -9,7 +9,7 @@
 //! | topic | file |
 //! |---|---|
 //! | batching of puts into entries | `appender/task`, `queue` |
-//! | deduplication of puts that are sent again | `dedupe_window`, `appender/in_flight` |
+//! | deduplication of puts that are sent again | `dedupe_window`, `dedupe_budget`, `appender/in_flight` |
 //! | reads, read barrier | `reader`, `handle`, `coalesce` |
 //! | the replicated state, checkpoints | `machine` |
 //! | splits and merges: seal and handover | `handover`, `appender/control` |
@@ -20,6 +20,7 @@
 mod appender;
 mod coalesce;
 mod command;
+mod dedupe_budget;
 mod dedupe_window;
 mod handle;
 mod handover;

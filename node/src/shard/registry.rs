@@ -64,7 +64,20 @@ impl Shards {
         let figures = quotas.figures().cloned().map(Arc::new);
         let inner =
             Inner { groups, me, clock, tasks, metrics, depth, figures, load_window, open, opened };
-        Shards { inner: Arc::new(inner) }
+        let inner = Arc::new(inner);
+        let weak = Arc::downgrade(&inner);
+        let handles = move || {
+            Some(
+                weak.upgrade()?
+                    .open
+                    .lock()
+                    .values()
+                    .filter_map(|cell| cell.get().cloned())
+                    .collect(),
+            )
+        };
+        inner.tasks.spawn(Kind::Helper, super::dedupe_budget::run(handles));
+        Shards { inner }
     }
 
     /// Opens the shard's group on this node. `is_new`: the group may not have any entry on any replica yet. Does

@@ -225,7 +225,7 @@ proptest! {
             }
             prop_assert_eq!(window.bytes(), naive.rows.iter().map(|row| row.0).sum::<usize>());
             prop_assert!(window.encode().len() <= window.bytes() + 1);
-            prop_assert_eq!(window.by_call.len(), window.rows.len());
+            prop_assert_eq!(window.rows.len(), naive.rows.len());
         }
     }
 

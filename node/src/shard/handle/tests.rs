@@ -224,3 +224,32 @@ async fn what_cannot_be_read_is_not_inherited() {
     let waits = merged.append(records(&["k"]), LONG).await;
     assert!(matches!(waits, Err(AppendError::Unavailable(_))), "{waits:?}");
 }
+
+#[tokio::test]
+async fn above_the_budget_of_the_node_the_largest_window_forgets_its_oldest_calls() {
+    let bench = bench(SimulatedDisk::new()).await;
+    let shards = [bench.open(3, &shard()).await, bench.open(4, &shard()).await];
+    let [quiet, busy] = &shards;
+    let only = put(quiet, sent(1, &[0])).await;
+    let row = quiet.window_bytes();
+    let mut numbers = vec![];
+    for call in 0..10 {
+        numbers.push(put(busy, sent(call, &[0])).await);
+    }
+    let mut budget = crate::shard::dedupe_budget::Budget::new(4 * row);
+    budget.pass(&shards);
+    for call in 10..15 {
+        numbers.push(put(busy, sent(call, &[0])).await);
+    }
+    budget.pass(&shards);
+    assert_eq!(busy.window_bytes(), 5 * row, "what came since the last pass stays");
+    budget.pass(&shards);
+    assert_eq!(put(quiet, sent(1, &[0])).await, only);
+    assert_eq!(put(busy, sent(12, &[0])).await, numbers[12]);
+    assert_ne!(put(busy, sent(11, &[0])).await, numbers[11]);
+    for call in 0..crate::shard::dedupe_budget::IDLE_PASSES {
+        put(busy, sent(20 + call as u8, &[0])).await;
+        budget.pass(&shards);
+    }
+    assert_eq!(shards.each_ref().map(Handle::window_bytes), [0, 4 * row], "old calls go first");
+}

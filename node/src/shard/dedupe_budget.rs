@@ -1,0 +1,100 @@
+//! One budget of memory for the dedupe windows of all shards of a node.
+//!
+//! Above it the windows of long idle shards go, and then the largest ones lose their oldest rows, on this node only. That is
+//! safe, because only a leader asks its window, before it proposes: what an entry does never depends on one. Invariant: a
+//! row stays for at least the time between two passes. Must not know what a row holds.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tristream_proto::domain::GroupId;
+
+use super::Handle;
+use super::dedupe_window::AGE_MAX;
+
+/// Bytes of the rows of all windows: those of four million single puts. In memory they take a third more.
+const BYTES_MAX: usize = 256 << 20;
+/// Between two passes: the longest deadline of a put.
+const PAUSE: Duration = Duration::from_secs(30);
+/// After so many passes without an entry, all calls of a shard are older than any that it must remember.
+pub(super) const IDLE_PASSES: u64 = AGE_MAX.as_secs() / PAUSE.as_secs();
+
+/// Keeps the windows within the budget, until `shards` returns `None`.
+pub(super) async fn run(shards: impl Fn() -> Option<Vec<Handle>>) {
+    let mut budget = Budget::new(BYTES_MAX);
+    while let Some(open) = shards() {
+        budget.pass(&open);
+        drop(open);
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+pub(super) struct Budget {
+    bytes: usize,
+    /// What each shard had applied at the last pass, and at how many passes before it.
+    applied: BTreeMap<GroupId, (u64, u64)>,
+}
+
+impl Budget {
+    pub(super) fn new(bytes: usize) -> Budget {
+        Budget { bytes, applied: BTreeMap::new() }
+    }
+
+    pub(super) fn pass(&mut self, shards: &[Handle]) {
+        let before = std::mem::take(&mut self.applied);
+        let is_exceeded = shards.iter().map(Handle::window_bytes).sum::<usize>() > self.bytes;
+        for shard in shards {
+            let (group, applied) =
+                (shard.shard().group, shard.watch_applied().borrow().unwrap_or(0));
+            let idle = before
+                .get(&group)
+                .filter(|(then, _)| *then == applied)
+                .map_or(0, |(_, idle)| idle + 1);
+            self.applied.insert(group, (applied, idle));
+            if is_exceeded && idle >= IDLE_PASSES {
+                shard.expire_window(applied);
+            }
+        }
+        let sizes = shards.iter().map(Handle::window_bytes).collect();
+        let Some(share) = share(sizes, self.bytes) else { return };
+        for shard in shards {
+            if let Some(&(upto, _)) = before.get(&shard.shard().group) {
+                shard.shrink_window(share, upto);
+            }
+        }
+    }
+}
+
+/// The most that a window may keep so that all fit (max-min fairness). `None` if they fit as they are.
+fn share(mut sizes: Vec<usize>, mut left: usize) -> Option<usize> {
+    sizes.sort_unstable();
+    for (served, &size) in sizes.iter().enumerate() {
+        let equal = left / (sizes.len() - served);
+        if size > equal {
+            return Some(equal);
+        }
+        left -= size;
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::share;
+
+    proptest! {
+        #[test]
+        fn the_share_is_the_largest_with_which_all_fit(
+            sizes in proptest::collection::vec(0usize..100, 0..12),
+            budget in 0usize..600,
+        ) {
+            let kept = |share: usize| sizes.iter().map(|size| share.min(*size)).sum::<usize>();
+            match share(sizes.clone(), budget) {
+                None => prop_assert!(kept(usize::MAX) <= budget),
+                Some(share) => prop_assert!(kept(share) <= budget && kept(share + 1) > budget),
+            }
+        }
+    }
+}
