@@ -156,7 +156,7 @@ impl Default for Log {
     fn default() -> Self {
         Log {
             segment_bytes: 256 << 20,
-            tail_bytes: 128 << 20,
+            tail_bytes: 64 << 20,
             queue_bytes: 64 << 20,
             rewrite_bytes_per_second: 64 << 20,
             scrub_bytes_per_second: 8 << 20,

@@ -38,15 +38,18 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
-/// Runs a read on a blocking thread when it is its turn.
+/// Runs a read on a blocking thread when it is its turn, into a buffer of `len` bytes.
 async fn reading<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    len: usize,
+    work: impl FnOnce(BytesMut) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let turn = READS.acquire().await.map_err(io::Error::other)?;
+    // Made here: the allocator keeps memory for each thread that has allocated, and blocking threads are many.
+    let buffer = BytesMut::with_capacity(len);
     // The thread keeps the turn: it reads on when the caller has stopped waiting.
     let read = move || {
         let _turn = turn;
-        work()
+        work(buffer)
     };
     blocking(read).await
 }
@@ -71,8 +74,9 @@ fn write_parts(file: &fs::File, offset: u64, parts: &[Bytes]) -> io::Result<()> 
     Ok(())
 }
 
-fn read(file: &fs::File, offset: u64, len: usize) -> io::Result<Bytes> {
-    let mut bytes = BytesMut::zeroed(len);
+fn read(file: &fs::File, offset: u64, len: usize, buffer: &mut BytesMut) -> io::Result<Bytes> {
+    buffer.resize(len, 0);
+    let mut bytes = buffer.split();
     file.read_exact_at(&mut bytes, offset)?;
     Ok(bytes.freeze())
 }
@@ -152,7 +156,7 @@ impl File for RealFile {
 
     fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
         let file = self.0.clone();
-        Box::pin(reading(move || read(&file, offset, len)))
+        Box::pin(reading(len, move |mut buffer| read(&file, offset, len, &mut buffer)))
     }
 
     // One switch to a blocking thread for all ranges, and the disk reads them in parallel: on a
@@ -161,18 +165,20 @@ impl File for RealFile {
         let file = self.0.clone();
         Box::pin(async move {
             let count = ranges.len();
-            let all = move || {
+            let len = |range: &Range<u64>| (range.end - range.start) as usize;
+            let (bytes, mut results) = (ranges.iter().map(len).sum(), Vec::with_capacity(count));
+            let all = move |mut buffer| {
                 announce(&file, &ranges);
-                let read = |range: &Range<u64>| {
-                    read(&file, range.start, (range.end - range.start) as usize)
-                };
-                Ok(ranges.iter().map(read).collect::<Vec<_>>())
+                results.extend(
+                    ranges.iter().map(|range| read(&file, range.start, len(range), &mut buffer)),
+                );
+                Ok(results)
             };
             let failed = |error: io::Error| {
                 let one = || Err(io::Error::new(error.kind(), error.to_string()));
                 (0..count).map(|_| one()).collect()
             };
-            reading(all).await.unwrap_or_else(failed)
+            reading(bytes, all).await.unwrap_or_else(failed)
         })
     }
 
@@ -240,7 +246,7 @@ mod tests {
             let held = Arc::new(Mutex::new(held));
             let slow = |_| {
                 let held = held.clone();
-                reading(move || Ok(held.lock().recv().is_err()))
+                reading(0, move |_| Ok(held.lock().recv().is_err()))
             };
             let mut slow: FuturesUnordered<_> = (0..2 * READS_MAX).map(slow).collect();
             assert!(slow.next().now_or_never().is_none());
