@@ -4,6 +4,7 @@
 mod clocks;
 mod deletion;
 mod durability;
+mod forwarding;
 mod full_disk;
 mod large_records;
 mod old_folder;

@@ -4,6 +4,8 @@
 //! and cannot be repeated fails with `Retry` only when the request certainly reached no handler, or the handler said
 //! that it had no effect. Must not know which node should be asked.
 
+mod put_stream;
+
 use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use tristream_proto::wire::peer_client::PeerClient;
 use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::tristream_client::TristreamClient;
 
+use self::put_stream::{PutStream, Turn};
 use super::Error;
 use super::attempt::AttemptError;
 use super::gather::{self, Gather, Target, WasSent};
@@ -43,6 +46,7 @@ pub(super) struct Forward {
     /// The AZ of each node, by which errors name it.
     zones: Arc<BTreeMap<NodeId, String>>,
     gather: Gather,
+    streams: Arc<BTreeMap<NodeId, Arc<PutStream>>>,
     tasks: Tasks,
 }
 
@@ -50,7 +54,13 @@ impl Forward {
     pub(super) fn new(peers: Peers, members: &Members, tasks: Tasks) -> Forward {
         let zone = |member: &Member| (member.node, member.az.clone());
         let zones = Arc::new(members.members.iter().map(zone).collect());
-        Forward { peers, zones, gather: Gather::default(), tasks }
+        let stream = |&Member { node: to, .. }: &Member| {
+            let cluster = members.cluster.clone();
+            let hello = wire::Hello { cluster, node: members.me.0, to: to.0, ..Default::default() };
+            Some((to, Arc::new(PutStream::new(peer_client(peers.requests(to)?), hello))))
+        };
+        let streams = Arc::new(members.others().filter_map(stream).collect());
+        Forward { peers, zones, gather: Gather::default(), streams, tasks }
     }
 
     /// Sends a put to the leader of its shard, together with others that wait for the same.
@@ -61,7 +71,7 @@ impl Forward {
         left: Duration,
     ) -> Result<PutAnswer, AttemptError> {
         if !gather::is_shared(&put, left) {
-            return self.put_alone(node, put, left).await;
+            return self.send(node, None, put, left).await;
         }
         let until = Instant::now() + left;
         let (ticket, carry) = self.gather.join(node, put.clone(), left);
@@ -72,11 +82,16 @@ impl Forward {
         match ticket.wait().await {
             Ok(Some(answer)) => answer,
             Ok(None) => {
-                self.put_alone(node, put, until.saturating_duration_since(Instant::now())).await
+                self.send(node, None, put, until.saturating_duration_since(Instant::now())).await
             }
-            Err(WasSent(false)) => Err(AttemptError::retry(silent(self.zone(node)))),
-            Err(WasSent(true)) => Err(AttemptError::Final(Error::Unknown(silent(self.zone(node))))),
+            Err(sent) => Err(self.unanswered(node, sent)),
         }
+    }
+
+    fn unanswered(&self, node: NodeId, WasSent(was_sent): WasSent) -> AttemptError {
+        let why =
+            format!("{} does not answer (timed out, or the connection broke)", self.zone(node));
+        if was_sent { AttemptError::Final(Error::Unknown(why)) } else { AttemptError::retry(why) }
     }
 
     /// Sends the puts that wait for a shard, one batch after the other, until none is left.
@@ -84,22 +99,34 @@ impl Forward {
         while let Some(mut batch) = self.gather.next(&target) {
             let request = std::mem::take(&mut batch.request);
             let left = batch.until.saturating_duration_since(Instant::now());
-            let answer = self.put_alone(target.node, request, left).await;
+            let turn = self.streams.get(&target.node).and_then(|stream| stream.turn(&self.tasks));
+            let answer = self.send(target.node, turn, request, left).await;
             let is_ones_fault = matches!(answer, Err(AttemptError::Final(Error::Invalid(_))));
             batch.answer(&answer, is_ones_fault);
         }
     }
 
-    async fn put_alone(
+    /// Sends one request: on the stream, or without a turn there as a call.
+    async fn send(
         &self,
         node: NodeId,
+        turn: Option<Turn<'_>>,
         mut put: wire::PutRequest,
         left: Duration,
     ) -> Result<PutAnswer, AttemptError> {
-        let mut client = self.tristream(node)?;
         let (count, routed_by) = (put.records.len(), MapVersion(put.map_version));
-        put.deadline_ms = leader_deadline_ms(left);
-        let answer = once(self.zone(node), client.put(bounded(put, left)), left).await?;
+        let answer = match turn {
+            Some(turn) => turn
+                .put(put, Instant::now() + left)
+                .await
+                .map_err(|sent| self.unanswered(node, sent))?,
+            None => {
+                let mut client = self.tristream(node)?;
+                put.deadline_ms = leader_deadline_ms(left);
+                // Boxed, or every forwarded put would carry its kilobytes of state.
+                Box::pin(once(self.zone(node), client.put(bounded(put, left)), left)).await?
+            }
+        };
         if let Some(refusal) = &answer.refusal
             && refusal.kind() == Kind::StaleMap
         {
@@ -310,15 +337,19 @@ impl Forward {
     }
 
     fn peer(&self, node: NodeId) -> Result<PeerClient<Channel>, AttemptError> {
-        Ok(PeerClient::new(self.channel(node)?)
-            .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX))
+        self.channel(node).map(peer_client)
     }
 
     fn channel(&self, node: NodeId) -> Result<Channel, AttemptError> {
         let unknown = || AttemptError::retry(format!("node {node} is not in the members"));
         self.peers.requests(node).ok_or_else(unknown)
     }
+}
+
+fn peer_client(channel: Channel) -> PeerClient<Channel> {
+    PeerClient::new(channel)
+        .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX)
 }
 
 /// The sequence numbers of an answer, one per record.

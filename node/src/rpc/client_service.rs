@@ -5,6 +5,7 @@
 //! every answer is "unavailable".
 
 mod control;
+mod forwarded;
 mod subscribe;
 
 use std::collections::HashSet;
@@ -125,6 +126,11 @@ impl ClientService {
         router.receipt(&stream, number).await.map_err(|e| status::of_router(&e))
     }
 
+    async fn answer(&self, put: wire::PutRequest) -> wire::PutResponse {
+        let refused = |refusal| wire::PutResponse { refusal: Some(refusal), ..Default::default() };
+        self.store(put).await.unwrap_or_else(refused)
+    }
+
     async fn store(&self, request: wire::PutRequest) -> Result<wire::PutResponse, wire::Refusal> {
         let (router, name) = (self.router()?, stream_name(&request.stream)?);
         let deadline = match request.deadline_ms {
@@ -240,10 +246,7 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::PutRequest>,
     ) -> Result<Response<wire::PutResponse>, Status> {
-        Ok(Response::new(match self.store(request.into_inner()).await {
-            Ok(stored) => stored,
-            Err(refusal) => wire::PutResponse { refusal: Some(refusal), ..Default::default() },
-        }))
+        Ok(Response::new(self.answer(request.into_inner()).await))
     }
 
     async fn subscribe(

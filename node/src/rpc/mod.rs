@@ -42,6 +42,8 @@ const PING_EVERY: Duration = Duration::from_secs(20);
 /// How long the other side may read nothing of what is sent to it.
 const WRITE_WAIT: Duration = Duration::from_secs(60);
 
+/// Largest HTTP/2 frame that the other side may send. By default a megabyte takes 64 frames, each with a write and a read.
+const FRAME_BYTES: u32 = 1 << 20;
 /// Connections of native clients at a time.
 pub const CLIENTS_MAX: usize = 4_096;
 /// Calls at a time on one connection; the other side holds back further ones. Room for the subscriptions of several
@@ -72,10 +74,12 @@ pub fn services(
 ) -> (Services, Slots) {
     let (inbound, inbound_rx) = watch::channel(None);
     let (router, router_rx) = watch::channel(None);
+    let client =
+        ClientService::new(router_rx.clone(), tasks.clone(), world.clock.clone(), put_deadline);
     let services = Services {
         raft: RaftService::new(inbound_rx),
-        peer: PeerService::new(portrait, router_rx.clone()),
-        client: ClientService::new(router_rx, tasks.clone(), world.clock.clone(), put_deadline),
+        peer: PeerService::new(portrait, router_rx, client.clone()),
+        client,
     };
     (services, Slots { inbound, router })
 }
@@ -89,6 +93,7 @@ pub fn serve(door: Door, services: Services, faults: Option<Faults>, tasks: &Tas
     let server = Server::builder()
         .initial_stream_window_size(BULK_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES)
         .http2_keepalive_interval(Some(PING_EVERY))
         .http2_keepalive_timeout(Some(PING_EVERY))
         .max_concurrent_streams(CALLS_MAX)

@@ -1,4 +1,4 @@
-//! The gRPC service for the other nodes of the cluster, apart from Raft: founding, forwarded metadata commands, read
+//! The gRPC service for the other nodes of the cluster, apart from Raft: founding, forwarded puts and metadata commands, read
 //! barriers, the steps of splits and merges, clocks and status.
 //!
 //! It answers from the start of the node, because founding needs it; calls that need a founded cluster are refused as
@@ -11,14 +11,14 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 use tristream_proto::domain::GroupId;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
 use tristream_proto::wire;
 use tristream_proto::wire::peer_server::{Peer, PeerServer};
 use tristream_proto::wire::refusal::Kind;
 
-use super::status;
+use super::{ClientService, status};
 use crate::founding::SelfPortrait;
 use crate::router::{Claim, Router};
 
@@ -35,12 +35,17 @@ const NOT_YET: &str = "this node does not serve yet";
 pub struct PeerService {
     portrait: SelfPortrait,
     router: watch::Receiver<Option<Router>>,
+    puts: ClientService,
 }
 
 impl PeerService {
     /// A service that answers only the calls of founding until `router` has a value.
-    pub fn new(portrait: SelfPortrait, router: watch::Receiver<Option<Router>>) -> PeerService {
-        PeerService { portrait, router }
+    pub fn new(
+        portrait: SelfPortrait,
+        router: watch::Receiver<Option<Router>>,
+        puts: ClientService,
+    ) -> PeerService {
+        PeerService { portrait, router, puts }
     }
 
     /// The service as tonic wants it, with our message limits.
@@ -140,6 +145,15 @@ fn hold(
 impl Peer for PeerService {
     type HoldSubscriptionStream =
         BoxStream<'static, Result<wire::HoldSubscriptionResponse, Status>>;
+
+    type ForwardPutsStream = BoxStream<'static, Result<wire::ForwardedAnswer, Status>>;
+
+    async fn forward_puts(
+        &self,
+        request: Request<Streaming<wire::ForwardedPut>>,
+    ) -> Result<Response<Self::ForwardPutsStream>, Status> {
+        self.puts.forwarded(request.into_inner()).await.map(Response::new)
+    }
 
     async fn hold_subscription(
         &self,
@@ -258,6 +272,8 @@ impl Peer for PeerService {
 mod tests {
     use super::*;
     use crate::identity::Identity;
+    use crate::tasks::Tasks;
+    use crate::world::World;
 
     fn empty() -> SelfPortrait {
         let identity = Identity {
@@ -272,8 +288,9 @@ mod tests {
 
     #[tokio::test]
     async fn before_the_cluster_is_founded_only_probes_are_answered() {
-        let (_slot, router) = watch::channel(None);
-        let service = PeerService::new(empty(), router);
+        let (services, _slots) =
+            crate::rpc::services(empty(), PROPOSE_TIME, &World::real(), &Tasks::new());
+        let service = services.peer;
         let request = wire::ProbeRequest { az: "az-a".to_owned() };
         let answer = Peer::probe(&service, Request::new(request)).await.expect("answers");
         assert_eq!((answer.get_ref().az.as_str(), answer.get_ref().nonce.as_str()), ("az-a", "n"));

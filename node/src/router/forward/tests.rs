@@ -4,7 +4,10 @@ use std::io;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use tokio::io::AsyncReadExt;
+use futures::{StreamExt, TryStreamExt};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::{AsyncReadExt, DuplexStream};
+use tokio::time::sleep;
 
 use super::*;
 use crate::net::{Listener, Net, Stream};
@@ -20,6 +23,8 @@ enum Peer {
     HangsUp,
     /// A connection that takes everything and answers nothing.
     Swallows,
+    /// It serves the stream of puts, and no call: see `serve`.
+    Streams,
 }
 
 impl Net for Peer {
@@ -34,10 +39,13 @@ impl Net for Peer {
             match peer {
                 Peer::Refuses => return Err(io::ErrorKind::ConnectionRefused.into()),
                 Peer::Silent => std::future::pending::<()>().await,
-                Peer::HangsUp | Peer::Swallows => {}
+                Peer::HangsUp | Peer::Swallows | Peer::Streams => {}
             }
             let (ours, mut theirs) = tokio::io::duplex(1 << 20);
             tokio::spawn(async move {
+                if matches!(peer, Peer::Streams) {
+                    return serve(theirs).await;
+                }
                 let mut seen = [0; 1 << 10];
                 while let Ok(1..) = theirs.read(&mut seen).await {
                     if matches!(peer, Peer::HangsUp) {
@@ -48,6 +56,37 @@ impl Net for Peer {
             Ok(Stream::new(ours))
         })
     }
+}
+
+/// Throttles a put after as many seconds as its group says, with that number as the reason. Group 0 breaks the stream.
+async fn serve(connection: DuplexStream) {
+    async fn answer(sent: wire::ForwardedPut) -> Result<wire::ForwardedAnswer, Status> {
+        let group = sent.put.expect("a put").group;
+        sleep(Duration::from_secs(group)).await;
+        let refusal = wire::Refusal {
+            kind: Kind::Throttled.into(),
+            message: group.to_string(),
+            ..Default::default()
+        };
+        let answer = Some(wire::PutResponse { refusal: Some(refusal), ..Default::default() });
+        (group > 0)
+            .then_some(wire::ForwardedAnswer { id: sent.id, answer })
+            .ok_or(Status::internal("broken"))
+    }
+    let service =
+        hyper::service::service_fn(|request: http::Request<hyper::body::Incoming>| async {
+            let puts = tower::service_fn(|puts: Request<tonic::Streaming<wire::ForwardedPut>>| {
+                let answers = puts.into_inner().skip(1).map_ok(answer).try_buffer_unordered(8);
+                std::future::ready(Ok::<_, Status>(Response::new(answers)))
+            });
+            let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
+            io::Result::Ok(match request.uri().path().ends_with("/ForwardPuts") {
+                true => grpc.streaming(puts, request).await,
+                false => Status::unimplemented("a call").into_http(),
+            })
+        });
+    let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+    let _ = server.serve_connection(TokioIo::new(connection), service).await;
 }
 
 fn forward(peer: Peer) -> Forward {
@@ -86,6 +125,27 @@ async fn once_a_byte_may_have_been_sent_the_outcome_is_unknown() {
     for (peer, left) in [(Peer::HangsUp, LONG), (Peer::Swallows, SHORT)] {
         let miss = put(peer, left).await;
         assert!(matches!(miss, Err(AttemptError::Final(Error::Unknown(_)))), "{miss:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn puts_share_a_stream_and_go_as_calls_while_there_is_none() {
+    let forward = forward(Peer::Streams);
+    let put =
+        |group| forward.put(NodeId(2), wire::PutRequest { group, ..Default::default() }, LONG);
+    let answer = |group: &str| Err(AttemptError::Final(Error::Throttled(group.to_owned())));
+    let unknown = || {
+        Err(AttemptError::Final(Error::Unknown(
+            "az-2 does not answer (timed out, or the connection broke)".to_owned(),
+        )))
+    };
+    for _ in 0..2 {
+        assert_eq!(put(1).await, Err(AttemptError::retry("az-2: a call")));
+        sleep(SHORT).await;
+        assert_eq!(tokio::join!(put(99), put(3), put(1)), (unknown(), answer("3"), answer("1")));
+        let broken = timeout(SHORT, async { tokio::join!(put(3), put(0)) }).await;
+        assert_eq!(broken, Ok((unknown(), unknown())), "either may have been stored");
+        sleep(LONG).await;
     }
 }
 
