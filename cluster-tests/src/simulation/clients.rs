@@ -9,7 +9,9 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};
-use tristream_client::domain::{Effect, PartitionKey, Record, SequenceNumber, Shard, StoredRecord};
+use tristream_client::domain::{
+    Effect, PartitionKey, Record, SequenceNumber, Shard, StoredRecord, StreamName,
+};
 use tristream_client::wire::subscribe_request::From as WireFrom;
 use tristream_client::{
     Client, Connection, Connector, Error, Options, Start, StreamDescription, StreamStatus,
@@ -50,22 +52,24 @@ pub(super) fn native_client() -> Result<Client, Error> {
 
 /// Creates the stream, and lets the faults begin when it is active.
 pub(super) async fn founder(board: Arc<Board>) -> turmoil::Result {
+    create(&board.stream, board.shard_count).await?;
+    board.enter(Phase::Storm);
+    Ok(())
+}
+
+/// Creates a stream, and waits until it is active.
+pub(super) async fn create(name: &StreamName, shards: u32) -> turmoil::Result {
     let client = native_client()?;
     loop {
-        match client.create_stream(&board.stream, Some(board.shard_count)).await {
+        match client.create_stream(name, Some(shards)).await {
             Ok(()) | Err(Error::AlreadyExists(_)) => break,
             Err(error) => tracing::info!(%error, "not created yet"),
         }
         sleep(PAUSE).await;
     }
-    loop {
-        let stream = client.describe_stream(&board.stream).await;
-        if stream.is_ok_and(|stream| stream.status == StreamStatus::Active) {
-            break;
-        }
+    while !client.describe_stream(name).await.is_ok_and(|it| it.status == StreamStatus::Active) {
         sleep(PAUSE).await;
     }
-    board.enter(Phase::Storm);
     Ok(())
 }
 

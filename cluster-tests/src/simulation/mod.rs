@@ -36,6 +36,7 @@ mod blocks;
 mod board;
 mod clients;
 mod cluster;
+mod crowd;
 mod fan_out;
 mod fault;
 mod inject;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -28,7 +28,7 @@ use super::place::AZS;
 use super::plant::Plant;
 use super::report::Report;
 use super::trace::Trace;
-use super::{fan_out, iterator_client, kinesis, operator, resharder, surveyor, tuner};
+use super::{crowd, fan_out, iterator_client, kinesis, operator, resharder, surveyor, tuner};
 use crate::history::{self, History, Hope, RecordId};
 use crate::losses::{self, Losses};
 use crate::promises::{self, About, Verdict};
@@ -76,6 +76,8 @@ pub struct Settings {
     pub plant: Option<Plant>,
     /// The level of the cluster, for a run that counts its losses. Its records must not expire.
     pub durability: Option<Durability>,
+    /// Shards of a second stream, if there is one. Its records must not expire.
+    pub shards: Option<u32>,
 }
 
 /// For how many seconds a seed keeps records. In one seed of three they expire while faults come.
@@ -125,7 +127,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     }
     let is_watched = settings.history.is_some() || settings.durability.is_some();
     cluster.onlooker = is_watched.then(Onlooker::default);
-    cluster.add_clients(all_clients(seed, &board));
+    cluster.add_clients(all_clients(seed, settings.shards, &board));
     let script = settings.script.clone();
     let script = script.unwrap_or_else(|| schedule(seed, settings.storm_ms, settings.storm));
     let (mut violations, mut fault_notes) = (Vec::new(), Vec::new());
@@ -168,8 +170,16 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     Ok(Report { seed, hash, log_lines, simulated_ms, violations, stories, coverage, losses })
 }
 
-fn all_clients(seed: u64, board: &Arc<Board>) -> Vec<Client> {
-    let mut all = vec![clients::founder(board.clone()).boxed_local()];
+fn all_clients(seed: u64, crowd: Option<u32>, board: &Arc<Board>) -> Vec<Client> {
+    let (mut founder, mut auditor) = (
+        clients::founder(board.clone()).boxed_local(),
+        clients::auditor(board.clone()).boxed_local(),
+    );
+    if let Some(shards) = crowd {
+        founder = crowd::create(shards).and_then(|()| founder).boxed_local();
+        auditor = crowd::write_and_read(seed, board.clone()).and_then(|()| auditor).boxed_local();
+    }
+    let mut all = vec![founder];
     for number in 0..PRODUCERS {
         all.push(clients::producer(number, seed, board.clone()).boxed_local());
     }
@@ -181,7 +191,7 @@ fn all_clients(seed: u64, board: &Arc<Board>) -> Vec<Client> {
     all.push(kinesis::reader(seed, board.clone()).boxed_local());
     all.push(fan_out::reader(seed, board.clone()).boxed_local());
     all.push(iterator_client::iterator_client(seed, board.clone()).boxed_local());
-    all.push(clients::auditor(board.clone()).boxed_local());
+    all.push(auditor);
     if board.expires() {
         all.extend((0..3).map(|node| surveyor::surveyor(node, board.clone()).boxed_local()));
     }

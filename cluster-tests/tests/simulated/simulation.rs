@@ -182,3 +182,10 @@ fn a_sweep_that_met_nothing_says_so() {
         assert!(missing.iter().any(|missed| missed == what), "{what} of {missing:?}");
     }
 }
+
+#[test]
+fn each_shard_of_a_second_stream_is_written_and_read() {
+    let report = report(&["simulate", "--seconds", "3", "--shards", "30", "--json"]);
+    assert_eq!(report.violations, [""; 0]);
+    assert!(report.coverage["crowd_records_read"] > 30, "{report:?}");
+}

@@ -107,6 +107,7 @@ pub(super) fn one_seed(arguments: &OneSeed) -> anyhow::Result<bool> {
         history: arguments.run.history.clone(),
         plant: arguments.run.plant()?,
         durability: arguments.run.durability,
+        shards: arguments.run.shards,
     })?;
     say(&serde_json::to_string(&report)?)?;
     Ok(report.violations.is_empty())

@@ -147,5 +147,6 @@ fn settings(plant: &Plant, arguments: &Arguments) -> Run {
         plant: Some(plant.to_string()),
         pinned: false,
         durability: None,
+        shards: None,
     }
 }

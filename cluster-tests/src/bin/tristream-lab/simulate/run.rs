@@ -49,6 +49,9 @@ pub(super) struct Run {
     /// what is lost, and no record expires.
     #[arg(long, value_name = "LEVEL")]
     pub(super) durability: Option<Durability>,
+    /// Also write and read a second stream of so many shards. Then no record expires, and no node runs an older program.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=5_000))]
+    pub(super) shards: Option<u32>,
 }
 
 /// Places in a list of faults.
@@ -132,7 +135,7 @@ impl Run {
     /// A script's, or the seed's where there is none.
     pub(super) fn retention_seconds(&self, seed: u64) -> anyhow::Result<Option<u64>> {
         // A record that has expired could not be told from one that was lost.
-        if self.durability.is_some() {
+        if self.durability.is_some() || self.shards.is_some() {
             return Ok(None);
         }
         let script = self.script()?;
@@ -142,6 +145,9 @@ impl Run {
 
     /// A script's, or the seed's where there is none.
     pub(super) fn older(&self, seed: u64) -> anyhow::Result<Vec<usize>> {
+        if self.shards.is_some() {
+            return Ok(Vec::new());
+        }
         let script = self.script()?;
         Ok(script.map_or_else(|| simulation::older_nodes(seed), |script| script.older))
     }
@@ -170,7 +176,8 @@ impl Run {
         let pinned = if self.pinned { " --pinned" } else { "" };
         let faults = self.faults.word().map(|word| ("faults", word));
         let durability = self.durability.map(|level| ("durability", level.to_string()));
-        let options = [faults, script, plant, only, durability].into_iter().flatten();
+        let shards = self.shards.map(|count| ("shards", count.to_string()));
+        let options = [faults, script, plant, only, durability, shards].into_iter().flatten();
         let options = options.map(|(name, value)| format!(" --{name} {value}"));
         let (seconds, options) = (self.seconds()?, options.collect::<String>());
         Ok(format!(
@@ -221,6 +228,9 @@ pub(super) fn in_a_process(seed: u64, run: &Run) -> anyhow::Result<Report> {
     }
     if let Some(word) = run.faults.word() {
         command.args(["--faults", &word]);
+    }
+    if let Some(count) = run.shards {
+        command.args(["--shards", &count.to_string()]);
     }
     if let Some(level) = run.durability {
         command.args(["--durability", level.name()]);
