@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tristream_client::domain::limits::SHARD_WAITING_BYTES_MAX;
-use tristream_client::{Error, Options};
+use tristream_client::wire::refusal::Kind;
+use tristream_client::wire::tristream_client::TristreamClient;
+use tristream_client::{Options, wire};
 use tristream_cluster_tests::in_process::load::put;
 use tristream_cluster_tests::in_process::reading::read_all;
 use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
@@ -28,33 +31,38 @@ async fn a_full_shard_throttles_and_recovers() -> anyhow::Result<()> {
     .await?;
     cluster.create_stream(STREAM, 1).await?;
     let leader = cluster.leader(&[0, 1, 2], STREAM).await?;
+    let client = cluster.client(&[0, 1, 2], Options::default())?;
+    let stream = client.describe_stream(&STREAM.parse()?).await?;
     // Two disks hang, so no put is acknowledged and all of them wait.
     for seat in [leader, (leader + 1) % 3] {
         cluster.disk(seat).hold_syncs();
     }
-    // No put gives up before all have arrived, also on a machine that is busy with other tests.
-    let deadline = Duration::from_secs(10);
-    let options = Options { deadline, attempt_timeout: 2 * deadline, ..Options::default() };
-    let count = 2 * SHARD_WAITING_BYTES_MAX / RECORD_BYTES;
-    let puts = (0..count).map(|number| {
-        // One client would hold most of them back itself.
-        let client = cluster.client(&[0, 1, 2], options.clone());
-        async move {
-            let client = client.expect("legal addresses");
-            let data = Bytes::from(vec![b'x'; RECORD_BYTES]);
-            put(&client, STREAM, &format!("k{number}"), data).await
-        }
-    });
-    let outcomes = join_all(puts).await;
-    let throttled = outcomes.iter().filter(|o| matches!(o, Err(Error::Throttled(_)))).count();
-    ensure!(outcomes.iter().all(Result::is_err), "acked with two of three disks held");
-    // Twice as many bytes were sent as may wait. (A change of leaders may refuse some of the rest.)
-    ensure!(throttled > count / 4, "only {throttled} of {count} were throttled");
+    // Without the client, which would try again until a waiting put gives up its room.
+    let peer = format!("http://{}", cluster.config(leader).nodes[leader].peer);
+    let node = TristreamClient::new(tonic::transport::Endpoint::new(peer)?.connect().await?);
+    let data = Bytes::from(vec![b'x'; RECORD_BYTES]);
+    let request = wire::PutRequest {
+        stream: STREAM.to_owned(),
+        incarnation: stream.incarnation.0,
+        map_version: stream.map.version().0,
+        group: stream.map.shards()[0].group.0,
+        records: vec![wire::Record { partition_key: "k".to_owned(), data, ..Default::default() }],
+        deadline_ms: 30_000,
+        ..Default::default()
+    };
+    let room = SHARD_WAITING_BYTES_MAX / RECORD_BYTES;
+    let mut puts: FuturesUnordered<_> =
+        (0..2 * room).map(|_| async { node.clone().put(request.clone()).await }).collect();
+    for number in 0..room {
+        let answer = puts.next().await.context("an answer")??.into_inner();
+        let kind = answer.refusal.as_ref().map(wire::Refusal::kind);
+        ensure!(kind == Some(Kind::Throttled), "answer {number} of {room}: {answer:?}");
+    }
+    drop(puts);
 
     for seat in [leader, (leader + 1) % 3] {
         cluster.disk(seat).release_syncs();
     }
-    let client = cluster.client(&[0, 1, 2], Options::default())?;
     for number in 0..50 {
         let data = Bytes::from(vec![b'y'; RECORD_BYTES]);
         put(&client, STREAM, &format!("k{number}"), data).await.context("the room came back")?;

@@ -19,7 +19,12 @@ const RECORDS: usize = 24;
 const LIMIT: Duration = Duration::from_secs(30);
 
 async fn cluster() -> anyhow::Result<Cluster> {
+    cluster_with_lease(1_000).await
+}
+
+async fn cluster_with_lease(lease_ms: u64) -> anyhow::Result<Cluster> {
     let cluster = Cluster::start_with(Storage::Real, |config| {
+        config.raft.election_timeout_ms_max = lease_ms;
         config.log.segment_bytes = 1 << 20;
         // Payloads are read from the files, not from memory.
         config.log.tail_bytes = 1 << 20;
@@ -184,10 +189,14 @@ fn put_body(data: &str) -> serde_json::Value {
 /// Puts records to a leader that is cut off. Before it notices, it writes them to its log, each in a block of its own,
 /// and acknowledges none.
 async fn put_alone(cluster: &Cluster, leader: usize) -> anyhow::Result<()> {
-    let alone = (RECORDS..RECORDS + 8).map(|number| {
+    let alone = (RECORDS..RECORDS + 2).map(|number| {
         let (address, body) = (cluster.kinesis(leader), put_body(&data(number)));
         async move {
-            tokio::time::sleep(Duration::from_millis(50) * (number - RECORDS) as u32).await;
+            // In a block of its own, which proves that the one before it was synced.
+            wait_until("the record before is written", async || {
+                copies(cluster, leader, number - 1).is_ok_and(|it| !it.is_empty())
+            })
+            .await?;
             kinesis(address, "PutRecord", &body, LIMIT).await
         }
     });
@@ -201,7 +210,8 @@ async fn put_alone(cluster: &Cluster, leader: usize) -> anyhow::Result<()> {
 /// needs them.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_never_committed_and_rots_does_not_keep_its_node_away() -> anyhow::Result<()> {
-    let mut cluster = cluster().await?;
+    // The leader takes puts only within its lease.
+    let mut cluster = cluster_with_lease(4_000).await?;
     let old = cluster.leader(&[0, 1, 2], STREAM).await?;
     let rest: Vec<usize> = (0..3).filter(|seat| *seat != old).collect();
     cluster.wires().isolate(old);
@@ -213,7 +223,7 @@ async fn what_was_never_committed_and_rots_does_not_keep_its_node_away() -> anyh
         put(&client, STREAM, "k", Bytes::from_static(b"<later>")).await.is_ok()
     })
     .await?;
-    rot(&cluster, old, RECORDS + 1)?;
+    rot(&cluster, old, RECORDS)?;
     cluster.run(old).await?;
     cluster.wires().rejoin(old);
     cluster.wait_ready(&[old]).await?;
