@@ -69,8 +69,7 @@ fn copies(cluster: &Cluster, seat: usize, number: usize) -> anyhow::Result<Vec<(
             continue;
         }
         let bytes = std::fs::read(&path)?;
-        let starts = (0..bytes.len()).filter(|&at| bytes[at] == b'<');
-        let found = starts.filter(|&at| bytes[at..].starts_with(mark.as_bytes()));
+        let found = memchr::memmem::find_iter(&bytes, &mark);
         copies.extend(found.map(|at| (path.clone(), at + mark.len())));
     }
     Ok(copies)
