@@ -90,6 +90,15 @@ fn newest(path: &Path) -> anyhow::Result<SystemTime> {
 fn build(folder: &Path) -> anyhow::Result<()> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
+    // The build script of `ring` watches what cargo has set for this program, and all above it would be compiled again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"]
+            .iter()
+            .any(|own| name.to_string_lossy().starts_with(own))
+        {
+            command.env_remove(name);
+        }
+    }
     command.current_dir(workspace_root()).args(["build", "--quiet", "--workspace"]);
     command.args(["--bin", "tristream"]);
     if folder.ends_with("release") {

@@ -95,6 +95,15 @@ fn run((name, arguments, environment): Step) -> bool {
     println!("x: {name}: cargo {}", arguments.join(" "));
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
+    // The build script of `ring` watches what cargo has set for this program, and all above it would be compiled again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"]
+            .iter()
+            .any(|own| name.to_string_lossy().starts_with(own))
+        {
+            command.env_remove(name);
+        }
+    }
     command.args(arguments).envs(environment);
     let started = tick();
     let good = match command.status() {
