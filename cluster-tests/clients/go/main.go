@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"net"
 	"os"
 	"reflect"
 	"time"
@@ -101,22 +102,40 @@ func readAll() map[string][]string {
 func subscribeAll(consumer *string) map[string][]string {
 	read := map[string][]string{}
 	for _, shard := range shards() {
-		answer := must(client.SubscribeToShard(ctx, &kinesis.SubscribeToShardInput{
+		input := &kinesis.SubscribeToShardInput{
 			ConsumerARN: consumer, ShardId: shard.ShardId,
 			StartingPosition: &types.StartingPosition{Type: types.ShardIteratorTypeTrimHorizon},
-		}))
-		events := answer.GetStream()
-		for event := range events.Events() {
-			pushed := event.(*types.SubscribeToShardEventStreamMemberSubscribeToShardEvent).Value
-			collect(read, pushed.Records)
-			if *pushed.MillisBehindLatest == 0 {
-				break
-			}
 		}
-		check(events.Err() == nil, events.Err())
-		events.Close()
+		err := follow(input, read)
+		// The SDK has closed its own connection (docs/kinesis-api.md). A node that closes one causes another error.
+		for tries := 0; errors.Is(err, net.ErrClosed) && tries < 5; tries++ {
+			time.Sleep(time.Second)
+			err = follow(input, read)
+		}
+		check(err == nil, err)
 	}
 	return read
+}
+
+// Reads up to the tip of the shard, and leaves in input where to go on.
+func follow(input *kinesis.SubscribeToShardInput, read map[string][]string) error {
+	answer, err := client.SubscribeToShard(ctx, input)
+	if err != nil {
+		return err
+	}
+	events := answer.GetStream()
+	defer events.Close()
+	for event := range events.Events() {
+		pushed := event.(*types.SubscribeToShardEventStreamMemberSubscribeToShardEvent).Value
+		collect(read, pushed.Records)
+		if *pushed.MillisBehindLatest == 0 {
+			return nil
+		}
+		input.StartingPosition = &types.StartingPosition{
+			Type: types.ShardIteratorTypeAfterSequenceNumber, SequenceNumber: pushed.ContinuationSequenceNumber,
+		}
+	}
+	return events.Err()
 }
 
 func waitActive() {
