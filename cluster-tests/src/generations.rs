@@ -38,9 +38,14 @@ pub const LIVE: &str = "live";
 
 /// All shards that the node lists, by rising id: parents before children.
 pub async fn shards(client: &Client, stream: &str) -> anyhow::Result<Vec<ShardSeen>> {
-    let listed = client.list_shards().stream_name(stream).send().await?;
-    ensure!(listed.next_token().is_none(), "more shards than one answer holds");
-    let mut seen = listed.shards().iter().map(seen).collect::<anyhow::Result<Vec<_>>>()?;
+    let mut page = client.list_shards().stream_name(stream).send().await?;
+    let mut listed = page.shards().to_vec();
+    while let Some(token) = page.next_token() {
+        ensure!(!page.shards().is_empty(), "a page without shards, and more to come");
+        page = client.list_shards().next_token(token).send().await?;
+        listed.extend_from_slice(page.shards());
+    }
+    let mut seen = listed.iter().map(seen).collect::<anyhow::Result<Vec<_>>>()?;
     seen.sort_by(|one, other| one.shard.cmp(&other.shard));
     Ok(seen)
 }
