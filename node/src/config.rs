@@ -68,6 +68,9 @@ pub struct Config {
     /// Whether a put that is sent again is stored once (docs/deduplication.md). Default: yes.
     #[serde(default = "yes")]
     pub deduplicate: bool,
+    /// Whether the node also gives those answers of AWS that help no client (docs/kinesis-api.md, "Quirks").
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub aws_quirks: bool,
     /// Where a record must be before its put is acknowledged (docs/durability.md). Every level but the default,
     /// `quorum-fsync`, can lose acknowledged records, and is in force only if all three nodes are set to it.
     #[serde(default, skip_serializing_if = "Durability::is_full")]

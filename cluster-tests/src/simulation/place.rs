@@ -256,6 +256,7 @@ impl Place {
             raft: Raft::default(),
             log: self.log.clone(),
             iterator_seconds: 300,
+            aws_quirks: false,
             put_deadline_ms: 5_000,
             http_idle_seconds: 180,
             quotas: false.into(),

@@ -3,11 +3,15 @@
 //! Invariant: names that disagree find nothing.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::resource::ConsumerArn;
 use super::validate::{CONSUMER_ARN, Checks, NAME, STREAM_ARN};
 use super::{Api, Error, Members};
 use crate::metadata::{Consumer, Stream};
+
+/// For how long a new consumer is CREATING, with `aws_quirks`.
+const CREATING_TIME: Duration = Duration::from_secs(5);
 
 /// A consumer as a request names it.
 pub(super) struct ConsumerAddress {
@@ -65,6 +69,26 @@ impl ConsumerAddress {
             found.ok_or_else(|| api.no_such_consumer(arn.as_deref().unwrap_or(wanted)))?;
         Ok((stream, consumer))
     }
+}
+
+fn is_creating(api: &Api, consumer: &Consumer) -> bool {
+    api.aws_quirks && api.clock.now().since(consumer.created) < CREATING_TIME
+}
+
+/// `ConsumerStatus`.
+pub(super) fn status(api: &Api, consumer: &Consumer) -> &'static str {
+    if is_creating(api, consumer) { "CREATING" } else { "ACTIVE" }
+}
+
+/// Refuses a consumer that is not ACTIVE. `under` names its stream, which each operation does in its own way.
+pub(super) fn check_active(api: &Api, consumer: &Consumer, under: &str) -> Result<(), Error> {
+    if !is_creating(api, consumer) {
+        return Ok(());
+    }
+    let (name, created, account) = (&consumer.name, consumer.created.seconds(), &api.account);
+    Err(Error::InUse(format!(
+        "Consumer {name} with creation timestamp {created} under {under} account {account} is not in ACTIVE status."
+    )))
 }
 
 /// `Consumer`.

@@ -1,6 +1,6 @@
 //! DescribeStreamConsumer: one registered consumer.
 
-use super::consumers::{ConsumerAddress, shape};
+use super::consumers::{ConsumerAddress, shape, status};
 use super::validate::Checks;
 use super::{Api, Error, Members, Reply};
 
@@ -12,7 +12,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     checks.finish()?;
 
     let (stream, consumer) = address.find(api).await?;
-    let description =
-        shape(api, &stream, &consumer, "ACTIVE").with("StreamARN", api.arn(&stream.name));
+    let description = shape(api, &stream, &consumer, status(api, &consumer))
+        .with("StreamARN", api.arn(&stream.name));
     Ok(Members::new().with("ConsumerDescription", description).into())
 }

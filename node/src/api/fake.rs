@@ -105,6 +105,7 @@ impl Fake {
             region: "us-east-1".to_owned(),
             is_home: true,
             token_key: TokenKey::derived_from("otter"),
+            aws_quirks: false,
             iterator_life: Duration::from_secs(300),
             put_deadline: Duration::from_secs(5),
             deduplicate: true,

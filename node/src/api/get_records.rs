@@ -36,10 +36,13 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let gone = || api.no_such_shard(name, iterator.shard);
     let known = (iterator.incarnation, iterator.shard);
     let stream = api.serving_since(name, known.0, known.1).await?.ok_or_else(gone)?;
-    if stream.incarnation != iterator.incarnation {
-        return Err(gone());
-    }
     let shard = stream.map.get(iterator.shard).ok_or_else(gone)?;
+    if stream.incarnation != iterator.incarnation {
+        return Err(match api.aws_quirks {
+            true => Error::Internal("an iterator of a former stream of this name".to_owned()),
+            false => gone(),
+        });
+    }
     if dry_run {
         return Err(Error::DryRun);
     }

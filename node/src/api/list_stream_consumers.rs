@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tristream_proto::domain::{Incarnation, StreamName};
 
-use super::consumers::shape;
+use super::consumers::{shape, status};
 use super::validate::{Checks, NEXT_TOKEN, STREAM_ARN};
 use super::{Api, Error, Members, Reply, Value, page_token};
 
@@ -60,7 +60,9 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         }
         _ => None,
     };
-    let consumers = page.into_iter().map(|consumer| shape(api, &stream, consumer, "ACTIVE").into());
+    let consumers = page
+        .into_iter()
+        .map(|consumer| shape(api, &stream, consumer, status(api, consumer)).into());
     let output = Members::new().with("Consumers", consumers.collect::<Vec<Value>>());
     Ok(output.with_some("NextToken", token).into())
 }

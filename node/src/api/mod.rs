@@ -143,6 +143,8 @@ pub struct Api {
     pub put_deadline: Duration,
     /// Whether a put that a client sends again is stored once.
     pub deduplicate: bool,
+    /// Whether to give those answers of AWS, too, that help no client.
+    pub aws_quirks: bool,
     /// How often each operation may be called.
     pub calls: Arc<Calls>,
     /// Bytes per second that a registered consumer gets from a shard, if that is limited.

@@ -191,9 +191,13 @@ pub(super) fn check_size(
     if record.bytes() <= max {
         return Ok(());
     }
-    let path = path();
+    let (path, length) = (path(), record.data.len());
+    let shown = match length > max {
+        true => format!(" 'java.nio.HeapByteBuffer[pos=0 lim={length} cap={length}]'"),
+        false => String::new(),
+    };
     Err(Error::Validation(format!(
-        "1 validation error detected: Value at '{path}data' failed to satisfy constraint: Member \
+        "1 validation error detected: Value{shown} at '{path}data' failed to satisfy constraint: Member \
          must have length less than or equal to {max}"
     )))
 }

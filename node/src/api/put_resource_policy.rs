@@ -4,6 +4,7 @@
 use serde_json::Value as Json;
 use tristream_proto::domain::limits::POLICY_BYTES_MAX;
 
+use super::consumers::check_active;
 use super::resource::ResourceArn;
 use super::validate::Checks;
 use super::{Api, Error, Members, Reply};
@@ -20,6 +21,9 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
 
     let resource = resource.find(api).await?;
     resource.check_lives(api)?;
+    if let Some(consumer) = &resource.consumer {
+        check_active(api, consumer, &format!("stream {} and", resource.stream.name.plain()))?;
+    }
     let policy = policy.unwrap_or_default();
     check_form(&policy).map_err(|why| {
         Error::InvalidArgument(format!("Policy is not a resource policy: {why}."))

@@ -1,6 +1,7 @@
 //! RegisterStreamConsumer: a consumer may subscribe to the shards of its stream.
 //!
-//! The answer says CREATING, as AWS's does. The consumer is ACTIVE by the time that the caller reads it.
+//! The answer says CREATING, as AWS's does. The consumer is ACTIVE by the time that the caller reads it, unless
+//! `aws_quirks` is set.
 
 use super::consumers::shape;
 use super::validate::{Checks, NAME, STREAM_ARN};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tristream_proto::domain::ShardId;
 
+use super::consumers::check_active;
 use super::get_shard_iterator::{Start, TYPES};
 use super::resource::ConsumerArn;
 use super::subscription::{Subscriber, events};
@@ -43,6 +44,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let consumer = ConsumerArn::split(&arn).ok_or_else(|| api.no_such_consumer(&arn))?;
     let (stream, id) = find(api, &arn, &consumer, &shard).await?;
     let consumer = consumer.find(&stream).ok_or_else(|| api.no_such_consumer(&arn))?.clone();
+    check_active(api, &consumer, &format!("stream: {} ,", stream.name.plain()))?;
     let shard = stream.map.get(id).ok_or_else(|| api.no_such_shard(&stream.name, id))?.clone();
     let kind = kind.unwrap_or_default();
     let start = Start { operation: "SubscribeToShard", kind, number, time };

@@ -81,7 +81,7 @@ pub(super) fn legal(tags: TextMap, failed: &str) -> Result<BTreeMap<String, Stri
         )));
     }
     match tags.len() > TAGS_MAX {
-        true => Err(too_many(failed)),
+        true => Err(too_many(failed, TAGS_MAX)),
         false => Ok(tags),
     }
 }
@@ -112,10 +112,13 @@ pub(super) fn check_texts<'a>(
     Ok(())
 }
 
+/// The limit that AWS names, although it allows `TAGS_MAX`.
+const TAGS_MAX_TOLD_BY_AWS: usize = 10;
+
 /// More tags than a stream or consumer may have.
-fn too_many(failed: &str) -> Error {
+fn too_many(failed: &str, max: usize) -> Error {
     Error::InvalidArgument(format!(
-        "{failed} because a given stream cannot have more than {TAGS_MAX} tags associated with it."
+        "{failed} because a given stream cannot have more than {max} tags associated with it."
     ))
 }
 
@@ -129,7 +132,9 @@ impl Api {
     ) -> Result<Reply, Error> {
         match self.streams.change_stream(stream, change, CONTROL_DEADLINE).await {
             Ok(()) => Ok(Reply::default()),
-            Err(router::Error::ChangeLimit(_)) => Err(too_many(failed)),
+            Err(router::Error::ChangeLimit(_)) => {
+                Err(too_many(failed, if self.aws_quirks { TAGS_MAX_TOLD_BY_AWS } else { TAGS_MAX }))
+            }
             Err(error) => Err(self.refused(&stream.name, error).await),
         }
     }

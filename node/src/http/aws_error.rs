@@ -98,6 +98,14 @@ impl Exception {
         exception(&Error::Unavailable(why.to_owned()))
     }
 
+    /// Its name among the exceptions that the model has for an event stream, if it is one of them.
+    pub(super) fn name_in_stream(&self) -> Option<&'static str> {
+        match self.name {
+            "ResourceNotFoundException" | "ResourceInUseException" => Some(self.name),
+            _ => self.status.is_server_error().then_some("InternalFailureException"),
+        }
+    }
+
     /// The members of the body.
     pub(super) fn members(&self) -> Members {
         self.with_text(Members::new().with("__type", self.name))

@@ -25,8 +25,8 @@ use super::reply::{Answer, answer};
 use crate::api::{Event, Events};
 
 const CONTENT_TYPE: &str = "application/vnd.amazon.eventstream";
-/// The event stream of the model has no other exception for failures of the service.
-const FAILURE: &str = "InternalFailureException";
+/// A longer text of an error is cut: it goes into a header.
+const ERROR_CHARS_MAX: usize = 1_024;
 
 /// The answers that go on.
 pub(super) struct Pushing {
@@ -68,15 +68,22 @@ fn encode(event: Event) -> Bytes {
         }
         Event::Failed(error) => {
             let exception = aws_error::exception(&error);
-            let is_ours = exception.status.is_server_error();
-            let name = if is_ours { FAILURE } else { exception.name };
+            let Some(name) = exception.name_in_stream() else {
+                let text: String = error.to_string().chars().take(ERROR_CHARS_MAX).collect();
+                let headers = [
+                    (":message-type", "error"),
+                    (":error-code", exception.name),
+                    (":error-message", &text),
+                ];
+                return message(&headers, b"");
+            };
             let headers = [(":exception-type", name), TYPE, (":message-type", "exception")];
             message(&headers, &Encoding::Json.encode(&exception.text()))
         }
     }
 }
 
-/// A message. Names and texts of headers are constants of at most 255 bytes.
+/// A message. Names of headers have at most 255 bytes, their texts 65,535.
 fn message(headers: &[(&str, &str)], payload: &[u8]) -> Bytes {
     const TEXT: u8 = 7;
     let headers_length: usize =
@@ -112,6 +119,16 @@ mod tests {
             0x36,
         ];
         assert_eq!(message(&[], b"{'foo':'bar'}"), expected[..]);
+    }
+
+    #[test]
+    fn an_error_that_the_model_does_not_name_goes_in_headers() {
+        let sent = encode(Event::Failed(crate::api::Error::LimitExceeded("Slow.".to_owned())));
+        let headers = b"\x0d:message-type\x07\x00\x05error\
+            \x0b:error-code\x07\x00\x16LimitExceededException\
+            \x0e:error-message\x07\x00\x05Slow.";
+        assert_eq!(sent[12..sent.len() - 4], headers[..]);
+        assert_eq!(read(&sent).1, b"");
     }
 
     /// The parts of a message, read by the rules at the head of this file.

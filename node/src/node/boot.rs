@@ -231,6 +231,7 @@ impl Boot {
             iterator_life: Duration::from_secs(self.config.iterator_seconds),
             put_deadline: Duration::from_millis(self.config.put_deadline_ms),
             deduplicate: self.config.deduplicate,
+            aws_quirks: self.config.aws_quirks,
             calls: Arc::new(Calls::new(self.config.quotas.figures())),
             consumer_bytes_per_second: (self.config.quotas.figures())
                 .map(|figures| figures.consumer_bytes_per_second),

@@ -1,4 +1,5 @@
-//! The errors of the API: every one that AWS was seen to answer, but for those of authentication, byte by byte.
+//! The errors of the API: those that AWS was seen to answer, byte by byte. Left out: authentication, and members of the type
+//! Long, which no input has.
 //!
 //! The tables in `errors/` have a paragraph for each: the operation with its input, and the answer, indented. Requests in
 //! one paragraph have the same answer. `<WORDS>` stand for what is long or differs each time. Each request is sent in
@@ -49,6 +50,25 @@ async fn limits() {
     at_its_limits().await.answers(include_str!("errors/limits.txt")).await;
 }
 
+#[tokio::test]
+async fn quirks() {
+    let world = usual().await;
+    let server = &world.server;
+    let api = Api { aws_quirks: true, ..Api::clone(&server.fake.api()) };
+    server.api.send_replace(Some(Arc::new(api)));
+    let stream = "arn:aws:kinesis:us-east-1:000000000000:stream/s";
+    let consumer = json!({"StreamARN": stream, "ConsumerName": "new"});
+    server.call("RegisterStreamConsumer", consumer.clone()).await.ok();
+    world.answers(include_str!("errors/quirks.txt")).await;
+    for status in ["CREATING", "ACTIVE"] {
+        let described = server.call("DescribeStreamConsumer", consumer.clone()).await.ok();
+        assert_eq!(described["ConsumerDescription"]["ConsumerStatus"], status);
+        let listed = server.call("ListStreamConsumers", json!({"StreamARN": stream})).await.ok();
+        assert_eq!(listed["Consumers"][0]["ConsumerStatus"], status);
+        server.fake.clock.pass(Duration::from_secs(5));
+    }
+}
+
 /// A server, and the words for what it has.
 struct World {
     server: TestServer,
@@ -76,6 +96,10 @@ async fn usual() -> World {
         (
             "IncreaseStreamRetentionPeriod",
             json!({"StreamName": "rich", "RetentionPeriodHours": 25}),
+        ),
+        (
+            "IncreaseStreamRetentionPeriod",
+            json!({"StreamName": "updating", "RetentionPeriodHours": 25}),
         ),
         ("RegisterStreamConsumer", json!({"StreamARN": rich, "ConsumerName": "c"})),
     ] {
@@ -114,7 +138,7 @@ async fn at_its_limits() -> World {
     server.fake.fail_puts(1, Error::Damaged("bit rot".into()));
     server.fake.fail_reads(Error::Throttled("busy".into()));
     let figures = "calls_per_second = { ListStreams = 1, DescribeStream = 1, ListShards = 1, \
-                   GetShardIterator = 1 }";
+                   GetShardIterator = 1, SubscribeToShard = 1 }";
     let figures: Figures = toml::from_str(figures).unwrap();
     let calls = Arc::new(Calls::new(Some(&figures)));
     server.api.send_replace(Some(Arc::new(Api { calls, ..Api::clone(&server.fake.api()) })));
@@ -124,10 +148,14 @@ async fn at_its_limits() -> World {
 fn long_words() -> Words {
     let record = r#"{"PartitionKey": "", "Data": ""}"#;
     let shown = "com.amazonaws.kinesis.v20131202.PutRecordsRequestEntry@c965e310";
+    let large =
+        json!({"PartitionKey": "a", "Data": STANDARD.encode(vec![7; 1_000_000])}).to_string();
     let words = [
         ("<129 a>", "a".repeat(129)),
         ("<257 b>", "b".repeat(257)),
         ("<10 MiB and 1>", STANDARD.encode(vec![7; (10 << 20) + 1])),
+        ("<1 MiB and 1>", STANDARD.encode(vec![7; (1 << 20) + 1])),
+        ("<11 records of 1 MB>", vec![large; 11].join(", ")),
         ("<501 records without a key>", vec![record; 501].join(", ")),
         ("<501 records as shown>", vec![shown; 501].join(", ")),
     ];
@@ -160,7 +188,7 @@ impl World {
             for (content_type, body, expected) in
                 [(JSON, input.into_bytes(), answer), (cbor::TYPE, in_cbor, answer_in_cbor)]
             {
-                let got = self.ask(operation, content_type, body, expected.status).await;
+                let got = self.ask(operation, content_type, body, &expected).await;
                 let difference = expected.difference(&got, content_type);
                 wrong.extend(difference.map(|difference| format!("{asked}\n{difference}")));
             }
@@ -170,12 +198,19 @@ impl World {
     }
 
     /// Asks until it is refused, if it shall be: of calls that are counted the first ones pass.
-    async fn ask(&self, operation: &str, content_type: &str, body: Vec<u8>, status: u16) -> Got {
+    async fn ask(
+        &self,
+        operation: &str,
+        content_type: &str,
+        body: Vec<u8>,
+        expected: &Expected,
+    ) -> Got {
+        let is_rate = |body: &[u8]| String::from_utf8_lossy(body).contains("Rate exceeded");
         for _ in 0..1_000 {
             let mut request = post(operation, body.clone());
             request.headers_mut().insert("content-type", content_type.parse().unwrap());
             let got = self.server.send(request).await;
-            if got.status != 200 || status == 200 {
+            if is_rate(&got.body) || !is_rate(expected.in_json.as_ref()) {
                 return got;
             }
         }
