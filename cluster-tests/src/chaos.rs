@@ -17,7 +17,9 @@
 //! | changes the number of shards | `chaos/reshards.rs` |
 //! | leaders, faults and the end, for the page | `chaos/notes.rs` |
 //! | the report | `chaos/report.rs` |
+//! | another run: how soon every shard is led after each of a fixed list of faults | `chaos/calm.rs` |
 
+pub mod calm;
 mod fault_log;
 mod inflict;
 mod notes;

@@ -1,5 +1,6 @@
 //! `tristream-lab`: tests that users can run themselves. One file per subcommand; the library does the work.
 
+mod calm;
 mod chaos;
 mod clients;
 mod expiry;
@@ -52,6 +53,8 @@ enum Command {
     KillAll(kill_all::Arguments),
     /// Kill, pause, cut off and slow real processes under load, then check every promise.
     Chaos(chaos::Arguments),
+    /// Measure how long shards lack a leader after partitions, stalls and starts in every order.
+    Calm(calm::Arguments),
     /// Let unmodified Kinesis clients of several languages use a cluster.
     Clients(clients::Arguments),
     /// Offer shards more than their limit per second, and just less, and count what they take.
@@ -95,6 +98,7 @@ fn main() -> ExitCode {
         Command::Expiry(arguments) => expiry::run(&arguments),
         Command::KillAll(arguments) => kill_all::run(&arguments),
         Command::Chaos(arguments) => chaos::run(&arguments),
+        Command::Calm(arguments) => calm::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),
         Command::Overload(arguments) => overload::run(&arguments),
         Command::Subscribers(arguments) => subscribers::run(&arguments),
