@@ -49,6 +49,9 @@ pub(in crate::cli) struct Args {
     /// Records in a call.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=500))]
     batch: u32,
+    /// Give all records of a call one key, so that they go to one shard. Each call has another key.
+    #[arg(long)]
+    one_key: bool,
     /// Bytes of data in a record.
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     bytes: u32,
@@ -76,7 +79,18 @@ impl Args {
         json: bool,
     ) -> Args {
         let (calls, rate) = (rate.min(128), Some(rate));
-        Args { endpoints, http: false, calls, batch: 1, bytes: 1024, shards, rate, seconds, json }
+        Args {
+            endpoints,
+            http: false,
+            calls,
+            batch: 1,
+            one_key: false,
+            bytes: 1024,
+            shards,
+            rate,
+            seconds,
+            json,
+        }
     }
 }
 
@@ -123,6 +137,7 @@ struct Load {
     /// The same data as JSON has it.
     base64: String,
     batch: u32,
+    one_key: bool,
     /// Time from one call of a caller to its next.
     every: Option<Duration>,
 }
@@ -134,7 +149,7 @@ impl Load {
         let base64 = base64::engine::general_purpose::STANDARD.encode(&data);
         let calls = f64::from(args.calls) * f64::from(args.batch);
         let every = args.rate.map(|rate| Duration::from_secs_f64(calls / f64::from(rate)));
-        Load { stream, data, base64, batch: args.batch, every }
+        Load { stream, data, base64, batch: args.batch, one_key: args.one_key, every }
     }
 }
 
@@ -184,8 +199,9 @@ impl Caller {
     async fn call(&mut self) -> anyhow::Result<u32> {
         let first = self.next;
         self.next += u64::from(self.load.batch);
-        let number = self.number;
-        let keys = (first..self.next).map(|at| format!("{number}-{at}"));
+        let (number, one_key) = (self.number, self.load.one_key);
+        let keys =
+            (first..self.next).map(|at| format!("{number}-{}", if one_key { first } else { at }));
         match &mut self.way {
             Way::Native(client) => put_native(client, &self.load, keys).await,
             Way::Http(connection) => put_http(connection, &self.load, keys).await,
@@ -347,6 +363,7 @@ impl Report {
             "shards": args.shards,
             "calls": args.calls,
             "batch": args.batch,
+            "one_key": args.one_key,
             "record_bytes": args.bytes,
             "seconds": args.seconds,
             "acked": self.tally.acked,
@@ -368,7 +385,7 @@ mod tests {
     fn load(batch: u32) -> Load {
         let stream = "s".parse().expect("a name");
         let data = Bytes::from_static(b"hi");
-        Load { stream, data, base64: "aGk=".to_owned(), batch, every: None }
+        Load { stream, data, base64: "aGk=".to_owned(), batch, one_key: false, every: None }
     }
 
     #[test]
