@@ -23,6 +23,9 @@ pub struct View {
     pub nodes: Vec<Node>,
     /// The metadata group and one group per shard.
     pub groups: Vec<Group>,
+    /// Closed shards that need no leader.
+    #[serde(default)]
+    pub dormant_groups: Vec<Group>,
     /// The cluster version; older programs know none.
     #[serde(default)]
     pub cluster_version: Option<u32>,
@@ -180,7 +183,7 @@ pub async fn wait_leader(
     .await
 }
 
-/// Waits until the node asked names a leader for each of the stream's shards.
+/// Waits until the node asked names a leader for each of the stream's shards that is not dormant.
 pub async fn wait_all_led(
     kinesis: &str,
     stream: &str,
@@ -190,7 +193,9 @@ pub async fn wait_all_led(
     wait(&format!("leaders of the {shards} shards of {stream}"), limit, async || {
         let view = view(kinesis).await?;
         let leaders = view.leaders(stream);
-        let all = leaders.len() == shards && leaders.iter().all(|(_, az)| az.is_some());
+        let dormant = view.dormant_groups.iter().filter(|it| it.stream.as_deref() == Some(stream));
+        let all =
+            leaders.len() + dormant.count() == shards && leaders.iter().all(|(_, az)| az.is_some());
         Ok(all.then_some(view))
     })
     .await

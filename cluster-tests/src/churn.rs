@@ -61,13 +61,19 @@ pub async fn cycle(address: &str) -> anyhow::Result<()> {
 pub async fn wait_expired(addresses: &[String]) -> anyhow::Result<()> {
     for address in addresses {
         admin::wait("the groups of expired shards to be gone", STEP_LIMIT, async || {
-            let groups = admin::metric(address, "tristream_groups").await?;
+            let groups = groups(address).await?;
             Ok((groups == f64::from(GROUPS)).then_some(()))
         })
         .await
         .with_context(|| format!("at {address}"))?;
     }
     Ok(())
+}
+
+/// How many groups a node has, dormant ones too.
+async fn groups(address: &str) -> anyhow::Result<f64> {
+    let awake = admin::metric(address, "tristream_groups").await?;
+    Ok(awake + admin::metric(address, "tristream_dormant_groups").await?)
 }
 
 async fn call(address: &str, operation: &str, body: Value) -> anyhow::Result<Value> {
@@ -214,7 +220,7 @@ fn leaks(before: &[Footprint], after: &[Footprint]) -> Vec<String> {
 async fn footprints(cluster: &Cluster, addresses: &[String]) -> anyhow::Result<Vec<Footprint>> {
     let mut all = Vec::new();
     for (zone, address) in ZONES.into_iter().zip(addresses) {
-        let groups = admin::metric(address, "tristream_groups").await?;
+        let groups = groups(address).await?;
         let process = format!("/proc/{}", cluster.pid(zone)?.as_raw_nonzero());
         let status = std::fs::read_to_string(format!("{process}/status"))
             .with_context(|| format!("{zone}: only Linux tells what a process takes"))?;

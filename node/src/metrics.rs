@@ -133,6 +133,7 @@ pub struct Metrics {
     torn_tails: Counter,
     groups: Gauge,
     led_groups: Gauge,
+    dormant_groups: Gauge,
     terms: Family<Group, Gauge>,
     elections: Counter,
     reshards: Counter,
@@ -215,6 +216,7 @@ impl Metrics {
             torn_tails: Counter::default(),
             groups: Gauge::default(),
             led_groups: Gauge::default(),
+            dormant_groups: Gauge::default(),
             terms: Family::default(),
             elections: Counter::default(),
             reshards: Counter::default(),
@@ -326,6 +328,11 @@ impl Metrics {
         );
         r.register("groups", "Raft groups open on this node", self.groups.clone());
         r.register("led_groups", "Raft groups that this node leads", self.led_groups.clone());
+        r.register(
+            "dormant_groups",
+            "Closed shards that are read without a Raft group",
+            self.dormant_groups.clone(),
+        );
         r.register("term", "Current term of a Raft group", self.terms.clone());
         r.register("elections", "Elections that this node won", self.elections.clone());
         r.register(
@@ -523,7 +530,8 @@ impl Metrics {
     }
 
     /// Groups open and led here.
-    pub fn set_groups(&self, open: usize, led: usize) {
+    pub fn set_groups(&self, open: usize, led: usize, dormant: usize) {
+        self.dormant_groups.set(dormant as i64);
         self.groups.set(open as i64);
         self.led_groups.set(led as i64);
     }

@@ -194,6 +194,7 @@ pub(super) async fn auditor(board: Arc<Board>) -> turmoil::Result {
         }
     };
     board.count("cluster_version_raised", u64::from(status.cluster_version > 1));
+    board.count("dormant_groups", status.dormant_groups.len() as u64);
     board.count("terms", status.groups.iter().map(|group| group.term).sum());
     board.enter(Phase::Done);
     Ok(())

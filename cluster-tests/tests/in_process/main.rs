@@ -3,6 +3,7 @@
 
 mod clocks;
 mod deletion;
+mod dormancy;
 mod durability;
 mod forwarding;
 mod full_disk;

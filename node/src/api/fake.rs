@@ -590,6 +590,7 @@ impl Streams for Fake {
             cluster: "otter".to_owned(),
             nodes: vec![node],
             groups: vec![group(0, "", 3), group(9, "orders", 0)],
+            dormant_groups: vec![],
             cluster_version: 1,
             durability: String::new(),
         })

@@ -299,6 +299,7 @@ fn as_json(status: &wire::ClusterStatusResponse, faults: &Faults) -> serde_json:
         "groups": status.groups.iter().map(group).collect::<Vec<_>>(),
         "cluster_version": status.cluster_version,
         "durability": Durability::from_wire(&status.durability),
+        "dormant_groups": status.dormant_groups.iter().map(group).collect::<Vec<_>>(),
     })
 }
 
@@ -340,6 +341,7 @@ mod tests {
             cluster: "c0ffee".to_owned(),
             nodes: vec![node(1, "az-a", true), node(2, "az-b", true), node(3, "az-c", false)],
             groups: vec![group(0, "", 1), group(7, stream, 2), group(8, stream, 0)],
+            dormant_groups: vec![],
             cluster_version: 1,
             durability: String::new(),
         }

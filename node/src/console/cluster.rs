@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use serde::Serialize;
-use tristream_proto::domain::{GroupId, MapVersion, ShardId, StreamName, Timestamp};
+use tristream_proto::domain::{GroupId, MapVersion, Shard, ShardId, StreamName, Timestamp};
 
 use super::report::{Health, Lag, Led, Link, Report};
 use super::sample::Point;
@@ -49,6 +49,8 @@ struct Stream {
     /// The parents of the splits and merges under way.
     changing: Vec<ShardId>,
     shards: Vec<(ShardId, Group)>,
+    /// The closed shards that need no leader.
+    retired: Vec<ShardId>,
 }
 
 /// The zone that leads a group, and what it says of it.
@@ -72,6 +74,7 @@ impl Console {
         let led = leaders(&reports);
         let group = |id| led.get(&id).copied().unwrap_or_else(|| self.group_here(id));
         let (view, now) = (self.parts.router.view(), self.parts.clock.now());
+        let is_retired = |it: &&Shard| !it.is_open() && self.parts.router.is_retired(it.group);
         let streams = view.streams.values().map(|stream| Stream {
             name: stream.name.clone(),
             status: stream.status,
@@ -79,6 +82,7 @@ impl Console {
             version: stream.map_version(),
             changing: stream.reshards.iter().flat_map(|it| &it.parents).copied().collect(),
             shards: stream.map.shards().iter().map(|it| (it.id, group(it.group))).collect(),
+            retired: stream.map.shards().iter().filter(is_retired).map(|it| it.id).collect(),
         });
         Cluster {
             now,

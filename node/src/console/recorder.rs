@@ -88,6 +88,7 @@ impl Recorder {
     fn elections(&mut self, console: &Console) -> (u32, u32) {
         let (view, me) = (console.parts.router.view(), console.parts.router.members().me);
         let shards = view.streams.values().flat_map(|stream| stream.all_shards());
+        let shards = shards.filter(|shard| shard.is_open());
         // The first election of a new group may take several terms.
         let new_from =
             console.parts.clock.now().before(Duration::from_millis(2 * STEP_MS)).seconds();
@@ -108,7 +109,7 @@ impl Recorder {
     }
 }
 
-/// Per second, to a tenth. The counters of a shard that was opened again begin anew.
+/// Per second, to a tenth.
 fn rate(now: u64, before: u64, seconds: f32) -> f32 {
     (10.0 * now.saturating_sub(before) as f32 / seconds).round() / 10.0
 }

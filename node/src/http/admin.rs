@@ -71,6 +71,8 @@ struct Cluster {
     cluster_version: u32,
     /// Every level but `quorum-fsync` can lose acknowledged records.
     durability: Durability,
+    /// Closed shards, which need no leader.
+    dormant_groups: Vec<Group>,
 }
 
 #[derive(Serialize)]
@@ -137,6 +139,7 @@ impl From<ClusterStatusResponse> for Cluster {
             groups: status.groups.into_iter().map(Group::from).collect(),
             cluster_version: status.cluster_version,
             durability: Durability::from_wire(&status.durability),
+            dormant_groups: status.dormant_groups.into_iter().map(Group::from).collect(),
         }
     }
 }

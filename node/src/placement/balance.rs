@@ -182,7 +182,7 @@ async fn run(me: NodeId, metadata: metadata::Handle, groups: Groups, after: Dura
     }
 }
 
-/// The groups that this node leads although they prefer another leader. Without those of unfinished reshards: a
+/// The open shards that this node leads although they prefer another leader. Without those of unfinished reshards: a
 /// transfer between their steps would make puts wait longer, and the parents are about to close.
 pub(super) fn misplaced(
     me: NodeId,
@@ -196,7 +196,7 @@ pub(super) fn misplaced(
     };
     let alive = view.streams.values().filter(|stream| stream.status != StreamStatus::Deleting);
     let settled = |stream: &Stream| {
-        let shards = stream.map.shards().iter();
+        let shards = stream.map.shards().iter().filter(|shard| shard.is_open());
         let settled = shards.filter(|shard| stream.reshard_of(shard.id).is_none());
         settled.filter_map(led).collect::<Vec<_>>()
     };

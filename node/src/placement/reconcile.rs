@@ -1,5 +1,5 @@
 //! Opens the groups that the metadata view places on this node, and destroys those that the view proves to be deleted.
-//! Opens a shard's group again when it has stopped.
+//! Opens a shard's group again when it has stopped, or is woken from dormancy.
 //!
 //! Invariant: see `plan`. The view may be old, so a group that it does not have is destroyed only if the group's id
 //! shows that the view is newer than the group. A group has at most one job at a time. A group that waits for the
@@ -21,7 +21,7 @@ use super::restarts::Restarts;
 use super::retries::Retries;
 use crate::metadata::{self, StreamStatus, View};
 use crate::raft::Groups;
-use crate::shard::Shards;
+use crate::shard::{self, Shards};
 use crate::tasks::{Kind, Tasks};
 
 /// How many groups are opened or destroyed at a time.
@@ -31,7 +31,7 @@ const JOBS_PLANNED_MAX: usize = 512;
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The pause until a closed shard is examined again whose seal this replica has not applied yet.
-const DROP_WINDOW_PAUSE: Duration = Duration::from_secs(1);
+const RETIRE_PAUSE: Duration = Duration::from_secs(1);
 /// After so many failures of one group in a row, which take about 8 minutes, the node stops.
 const FAILURES_MAX: u32 = 20;
 
@@ -71,6 +71,8 @@ pub(super) fn plan(
             }
         }
     }
+    // Puts wait for the open shards.
+    plan.open.sort_by_key(|shard| !shard.is_open());
     let deleted =
         |group: &GroupId| !group.is_meta() && group.0 < view.next_group && !alive.contains(group);
     plan.destroy = open.union(here).copied().filter(deleted).collect();
@@ -105,11 +107,12 @@ pub(super) fn spawn(
         groups,
         logged: logged.into_iter().collect(),
         planned: VecDeque::new(),
+        has_more: false,
         busy: BTreeSet::new(),
         given_up: BTreeSet::new(),
         retries: Retries::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX),
         restarts: Restarts::new(),
-        without_window: BTreeSet::new(),
+        retired: BTreeSet::new(),
         all_open,
         present,
         tasks: tasks.clone(),
@@ -128,6 +131,8 @@ struct Reconciler {
     logged: BTreeSet<GroupId>,
     /// The jobs to start next.
     planned: VecDeque<Job>,
+    /// Whether a look is due once all of them have started.
+    has_more: bool,
     /// Groups whose job is running.
     busy: BTreeSet<GroupId>,
     /// Those of `busy` whose opening is cancelled, because the group was deleted.
@@ -135,8 +140,8 @@ struct Reconciler {
     retries: Retries<(GroupId, bool)>,
     /// Groups that were open and have stopped.
     restarts: Restarts,
-    /// Closed shards whose dedupe window is dropped here.
-    without_window: BTreeSet<GroupId>,
+    /// Closed shards that are retired here.
+    retired: BTreeSet<GroupId>,
     all_open: watch::Sender<bool>,
     present: watch::Sender<Arc<BTreeSet<GroupId>>>,
     tasks: Tasks,
@@ -147,6 +152,8 @@ enum Job {
     Open(Shard, bool),
     /// Opens a group again that has stopped.
     Reopen(GroupId),
+    /// The same for a dormant one. It comes often, so it costs no look at all groups.
+    Wake(GroupId),
     Destroy(GroupId),
 }
 
@@ -154,7 +161,7 @@ impl Job {
     fn group(&self) -> GroupId {
         match self {
             Job::Open(shard, _) => shard.group,
-            Job::Reopen(group) | Job::Destroy(group) => *group,
+            Job::Reopen(group) | Job::Wake(group) | Job::Destroy(group) => *group,
         }
     }
 
@@ -173,15 +180,18 @@ impl Reconciler {
         let mut jobs = Jobs::new();
         let (mut is_stale, mut look_again) = (true, None);
         loop {
-            if is_stale || self.planned.is_empty() {
+            if is_stale || (self.has_more && self.planned.is_empty()) {
                 is_stale = false;
                 ends.mark_unchanged();
                 let view = views.borrow_and_update().clone();
                 self.look(&view);
-                let all_dropped = self.drop_windows(&view);
-                look_again = (!all_dropped).then(|| Instant::now() + DROP_WINDOW_PAUSE);
+                let all_retired = self.retire(&view);
+                look_again = (!all_retired).then(|| Instant::now() + RETIRE_PAUSE);
             }
             self.start(&mut jobs);
+            if self.has_more && jobs.is_empty() {
+                continue;
+            }
             let retry = self.next_retry().filter(|_| self.planned.is_empty());
             let restart = self.restarts.next(|group| self.busy.contains(&group));
             let restart = restart.filter(|_| self.planned.is_empty());
@@ -209,6 +219,9 @@ impl Reconciler {
                     return tracing::warn!("the metadata group is closed: groups stay as they are");
                 } else {
                     is_stale = true;
+                },
+                woken = self.groups.woken() => {
+                    woken.into_iter().for_each(|group| self.planned.push_front(Job::Wake(group)));
                 }
             }
         }
@@ -236,7 +249,6 @@ impl Reconciler {
         self.restarts.retain(|group| open.contains(&group) && !plan.destroy.contains(&group));
         self.look_for_stopped(&open, now);
         let reopens = self.restarts.due(now).into_iter().map(Job::Reopen);
-
         let new: BTreeSet<GroupId> = super::new_shards(view).map(|shard| shard.group).collect();
         let opens = plan.open.into_iter().map(|shard| {
             let is_new = new.contains(&shard.group);
@@ -247,9 +259,15 @@ impl Reconciler {
         self.retries.retain(|key| wanted.contains(&key));
         jobs.sort_by_key(|job| self.retries.times(job.key()));
         let is_due = |job: &Job| self.retries.is_due(job.key(), now);
-        let jobs = jobs.into_iter().filter(is_due).chain(reopens);
+        let wakes = closed(view).filter(|group| self.is_woken(*group)).map(Job::Wake);
+        let jobs = wakes.chain(jobs.into_iter().filter(is_due)).chain(reopens);
         let may_start = |job: &Job| !self.busy.contains(&job.group());
         self.planned = jobs.filter(may_start).take(JOBS_PLANNED_MAX).collect();
+        self.has_more = self.planned.len() == JOBS_PLANNED_MAX;
+    }
+
+    fn is_woken(&self, group: GroupId) -> bool {
+        !self.restarts.is_down(group) && self.shards.get(group).is_some_and(|it| it.is_woken())
     }
 
     /// Notes which of the `open` groups have stopped since the last look, and which of them are sound again.
@@ -272,18 +290,17 @@ impl Reconciler {
         }
     }
 
-    /// Drops the dedupe windows of closed shards, which only their children needed. Returns `false` if this replica
-    /// of one has not applied its seal yet.
-    fn drop_windows(&mut self, view: &View) -> bool {
+    /// Retires the closed shards. Returns `false` if this replica of one has not applied its seal yet.
+    fn retire(&mut self, view: &View) -> bool {
         let closed: BTreeSet<GroupId> = closed(view).collect();
-        self.without_window.retain(|group| closed.contains(group));
-        for &group in closed.difference(&self.without_window.clone()) {
-            if self.shards.get(group).is_some_and(|shard| shard.drop_window()) {
-                self.without_window.insert(group);
+        self.retired.retain(|group| closed.contains(group));
+        for &group in closed.difference(&self.retired.clone()) {
+            if self.shards.get(group).is_some_and(|shard| shard.retire()) {
+                self.retired.insert(group);
             }
         }
         let is_open = |group: &&GroupId| self.shards.get(**group).is_some();
-        closed.difference(&self.without_window).find(is_open).is_none()
+        closed.difference(&self.retired).find(is_open).is_none()
     }
 
     /// When the next failed job is due, among those that are not running.
@@ -296,7 +313,13 @@ impl Reconciler {
         while self.busy.len() < JOBS_AT_ONCE
             && let Some(job) = self.planned.pop_front()
         {
-            self.busy.insert(job.group());
+            // A wake may be planned twice, or beside the end of its group.
+            if matches!(job, Job::Wake(group) if !self.is_woken(group))
+                || !self.busy.insert(job.group())
+            {
+                self.has_more = true;
+                continue;
+            }
             let shards = self.shards.clone();
             jobs.push(Box::pin(async move { (do_job(&shards, &job).await, job) }));
         }
@@ -306,6 +329,7 @@ impl Reconciler {
     fn finish(&mut self, result: anyhow::Result<()>, job: &Job) -> bool {
         let (group, key) = (job.group(), job.key());
         self.busy.remove(&group);
+        self.has_more |= !matches!(job, Job::Wake(_));
         let was_given_up = self.given_up.remove(&group);
         match (result, job) {
             (Ok(()), Job::Open(..)) => {
@@ -314,11 +338,20 @@ impl Reconciler {
             }
             (Ok(()), Job::Reopen(_)) => {
                 self.restarts.opened(group, Instant::now());
-                // The state that it was restored to may have one.
-                self.without_window.remove(&group);
+                // The state that it was restored to may lack the seal.
+                self.retired.remove(&group);
                 true
             }
-            (Err(error), Job::Reopen(_)) => {
+            (Ok(()), Job::Wake(_)) => {
+                let runs =
+                    |it: shard::Handle| it.is_retired() && !it.is_woken() && it.stopped().is_none();
+                let runs = self.shards.get(group).is_some_and(runs);
+                if !runs {
+                    self.retired.remove(&group);
+                }
+                was_given_up || !runs
+            }
+            (Err(error), Job::Reopen(_) | Job::Wake(_)) => {
                 let reason = format!("{error:#}");
                 // Does not stop the node: all its other groups run.
                 if self.restarts.stopped(group, &reason, Instant::now()) && !was_given_up {
@@ -358,7 +391,7 @@ async fn do_job(shards: &Shards, job: &Job) -> anyhow::Result<()> {
             shards.open(shard, *is_new).await?;
             tracing::info!(group = %shard.group, shard = %shard.id, "group opened");
         }
-        Job::Reopen(group) => {
+        Job::Reopen(group) | Job::Wake(group) => {
             shards.reopen(*group).await?;
             tracing::debug!(%group, "group opened again");
         }

@@ -219,6 +219,7 @@ pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
     wire::AppendAnswer {
         claims_version: None,
         voted: None,
+        knows_dormancy: false,
         result: result.into(),
         id: id.map(to_wire_id),
         vote,

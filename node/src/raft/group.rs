@@ -16,12 +16,14 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use openraft::impls::ProgressResponder;
 use openraft::metrics::RaftDataMetrics;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire::GroupCheckpoint;
 
 use super::copies::Copies;
+use super::dormancy::{By, Dormancy, Retired};
 use super::network::Transport;
 use super::repairing_log::{READER_TIMEOUT, RepairingLog};
 use super::sight::Heard;
@@ -62,6 +64,10 @@ pub(super) struct Inner<M: Machine> {
     pub(super) is_resigning: AtomicBool,
     /// Cancelled when the group closes; ends all waits for repairs.
     pub(super) closing: CancellationToken,
+    /// Cancelled when the group closes or falls dormant: consensus ends on purpose.
+    pub(super) ending: CancellationToken,
+    pub(super) dormancy: Mutex<Dormancy>,
+    pub(super) retired: Arc<Retired>,
     /// Set when openraft's task has ended, however it did.
     pub(super) has_ended: AtomicBool,
 }
@@ -92,6 +98,7 @@ impl<M: Machine> Group<M> {
         command: Bytes,
         term: Option<u64>,
     ) -> Result<Proposal<M::Reply>, ProposeError> {
+        self.inner.rouse(By::Group);
         if !self.in_touch() {
             let refused = ProposeError::Unavailable(OUT_OF_TOUCH.to_owned());
             return Ok(Box::pin(std::future::ready(Err(refused))));
@@ -229,7 +236,9 @@ impl<M: Machine> Group<M> {
     }
 
     /// A request has found no leader here. If the group has none, its election goes before those that nobody waits for.
+    /// Wakes a dormant replica.
     pub fn want_leader(&self) {
+        self.inner.rouse(By::Request);
         self.inner.news.want(self.inner.id);
     }
 
@@ -295,6 +304,7 @@ impl<M: Machine> Group<M> {
         if log.state().purged.is_some_and(|purged| purged.index >= upto) {
             return Ok(None);
         }
+        self.inner.check_awake()?;
         // openraft purges only what a snapshot covers. The snapshot is this checkpoint, and not a newer one,
         // so that a replica that installs it still gets all retained entries.
         let is_built =
@@ -349,7 +359,8 @@ impl<M: Machine> Inner<M> {
         Ok(found)
     }
 
-    async fn checkpoint(&self) -> io::Result<()> {
+    pub(super) async fn checkpoint(&self) -> io::Result<()> {
+        self.check_awake()?;
         let done = self.raft.with_state_machine(|driver: &mut StateMachine<M>| {
             Box::pin(async move { driver.checkpoint_now().await })
         });
@@ -357,7 +368,7 @@ impl<M: Machine> Inner<M> {
     }
 
     pub(super) fn stopped(&self) -> Option<String> {
-        if self.closing.is_cancelled() {
+        if self.ending.is_cancelled() {
             return None;
         }
         let metrics = self.raft.metrics();
@@ -372,16 +383,16 @@ impl<M: Machine> Inner<M> {
     }
 
     pub(super) fn status(&self) -> Status {
-        let stopped = self.stopped();
+        let (stopped, is_retired, runs) = (self.stopped(), self.is_retired(), !self.is_dormant());
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let mut members: Vec<NodeId> = metrics.membership_config.voter_ids().map(NodeId).collect();
         members.sort_unstable();
-        let matched = metrics.replication.iter().flatten();
+        let matched = metrics.replication.iter().filter(|_| runs).flatten();
         let age_ms =
             |at: Option<tokio::time::Instant>| at.map(|at| at.elapsed().as_millis() as u64);
         Status {
-            leader: metrics.current_leader.map(NodeId),
+            leader: metrics.current_leader.filter(|_| runs).map(NodeId),
             proof_age_ms: age_ms(self.proof(&metrics)),
             lease_ms: self.config.lease().as_millis() as u64,
             term: metrics.current_term,
@@ -396,6 +407,7 @@ impl<M: Machine> Inner<M> {
             quorum_ack_age_ms: age_ms(self.quorum_answer(&metrics)),
             silent_ms: self.answers(&metrics).map(|(node, at)| (node, age_ms(at))).collect(),
             stopped,
+            is_retired,
         }
     }
 

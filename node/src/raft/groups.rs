@@ -4,24 +4,25 @@
 //! consensus starts only once every entry that may be uncommitted can be read; a group that was destroyed is
 //! never opened again. Must not know which group is for what.
 
+mod leadership;
 mod observer;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{self, AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use anyhow::Context;
 use futures::StreamExt;
-use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tristream_proto::domain::{GroupId, NodeId};
 
 use super::copies::Copies;
+use super::dormancy::{self, Retired};
 use super::group::{Group, Inner};
 use super::log_store::LogStore;
 use super::neighbours::Neighbours;
@@ -71,6 +72,7 @@ struct Registry {
     opening: Mutex<BTreeMap<GroupId, CancellationToken>>,
     /// Counts the groups whose consensus has ended.
     ends: watch::Sender<u64>,
+    retired: Arc<Retired>,
 }
 
 /// Keeps a group in `Registry::opening` until it is dropped.
@@ -123,6 +125,7 @@ impl Groups {
                 open: RwLock::default(),
                 opening: Mutex::default(),
                 ends: watch::channel(0).0,
+                retired: Arc::default(),
             }),
         };
         groups.spawn_tasks();
@@ -135,6 +138,7 @@ impl Groups {
         let here = move || weak.upgrade().map(|inner| Groups { inner });
         tasks.spawn(Kind::Helper, observer::run(here.clone()));
         tasks.spawn(Kind::Helper, repair::run(repair.clone(), here.clone()));
+        tasks.spawn(Kind::Helper, dormancy::run(self.inner.retired.clone(), here.clone()));
         tasks.spawn(Kind::Failover, heartbeats::run(config.clone(), here.clone()));
         tasks.spawn(Kind::Failover, takeover::run(here));
         for (to, _) in transport.neighbours.iter() {
@@ -205,7 +209,10 @@ impl Groups {
             log,
             repairing_log,
             transport: registry.transport.clone(),
+            ending: closing.child_token(),
             closing,
+            dormancy: Mutex::default(),
+            retired: registry.retired.clone(),
             shared,
             leadership: watch::channel(Leadership::default()).0,
             config: registry.config.clone(),
@@ -221,43 +228,6 @@ impl Groups {
         self.spawn_leadership(&inner);
         tracing::debug!(group = %id, "group is open");
         Ok(Group { inner })
-    }
-
-    /// Keeps `Inner::leadership` up to date, whenever openraft's vote or the newest applied term changes.
-    fn spawn_leadership<M: Machine>(&self, inner: &Arc<Inner<M>>) {
-        let mut server = inner.raft.server_metrics();
-        let mut applied = inner.shared.applied_leader.subscribe();
-        let (group, metrics) = (Arc::downgrade(inner), self.inner.metrics.clone());
-        let ends = self.inner.ends.clone();
-        self.inner.tasks.spawn(Kind::Helper, async move {
-            let mut was_ready = false;
-            loop {
-                let Some(inner) = group.upgrade() else { return };
-                let now = inner.refresh_leadership();
-                inner.news.changed(inner.id);
-                if now.ready_here && !was_ready {
-                    metrics.observe_election();
-                    tracing::info!(group = %inner.id, term = now.term, "leads");
-                }
-                was_ready = now.ready_here;
-                drop(inner);
-                let changed = tokio::select! {
-                    changed = server.changed() => changed.is_ok(),
-                    changed = applied.changed() => changed.is_ok(),
-                };
-                if !changed {
-                    break;
-                }
-            }
-            if let Some(inner) = group.upgrade() {
-                inner.has_ended.store(true, atomic::Ordering::Relaxed);
-                inner.leadership.send_modify(|now| {
-                    *now = Leadership { leader: None, ready_here: false, ..*now };
-                });
-                inner.news.changed(inner.id);
-            }
-            ends.send_modify(|count| *count += 1);
-        });
     }
 
     /// Stands for election without waiting for this replica's turn, if the group has no leader: for new groups.
@@ -393,6 +363,11 @@ impl Groups {
         self.inner.ends.subscribe()
     }
 
+    /// Waits for dormant groups that are to be opened again. For one caller; dropping the future loses none.
+    pub async fn woken(&self) -> BTreeSet<GroupId> {
+        self.inner.retired.woken().await
+    }
+
     /// Closes all groups. First transfers the leaderships of this node to the peers with the longest logs, so that the
     /// cluster need not wait for election timeouts.
     pub async fn close_all(&self) {
@@ -470,7 +445,7 @@ impl Groups {
         }
         let is_unled = |group: &Arc<dyn Peer>| {
             // The other nodes serve a group that has stopped here, and `placement` opens it again.
-            group.led_by().is_none() && group.standing() != Standing::Stopped
+            group.led_by().is_none() && group.standing() != Standing::Stopped && !group.is_retired()
         };
         doubted.into_iter().filter(|id| self.peer(*id).as_ref().is_some_and(is_unled)).collect()
     }

@@ -120,7 +120,11 @@ impl Inbound {
                 let changed = |id| self.groups.news().changed(id);
                 let claims_version =
                     self.groups.neighbours().get(from).map(|peer| peer.pulsed(pulse, changed));
-                Ok(wire::AppendAnswer { claims_version, ..Default::default() })
+                Ok(wire::AppendAnswer {
+                    claims_version,
+                    knows_dormancy: true,
+                    ..Default::default()
+                })
             }
             wire::ReplicateFrame { vote: Some(vote), .. } => self.vote(vote).await.map(voted),
             wire::ReplicateFrame { pre_vote: Some(vote), .. } => {
@@ -229,7 +233,8 @@ impl Inbound {
 
     fn group(&self, id: u64) -> Result<std::sync::Arc<dyn peer::Peer>, Status> {
         let group = self.groups.peer(GroupId(id));
-        group.ok_or_else(|| Status::not_found(format!("group {id} is not open here")))
+        let awake = group.filter(|group| group.rouse());
+        awake.ok_or_else(|| Status::not_found(format!("group {id} is not open here")))
     }
 
     /// Answers a candidate of an election that asks for this node's vote.

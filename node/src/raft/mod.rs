@@ -19,6 +19,7 @@
 //! | timeouts, settings of openraft | `config` |
 //! | signs of life between nodes: sending, receiving | `pulse`, `heartbeats`; `neighbours` |
 //! | elections, failover | `takeover` |
+//! | closed shards, which need no consensus | `dormancy` |
 //! | replication: sending, receiving | `network`, `peer_stream`; `inbound`, `peer` |
 //! | snapshots, purges | `snapshot`, `state_machine` |
 //! | a peer that lacks what it had acked | `lost_memory` |
@@ -31,6 +32,7 @@ mod config;
 mod confirmation;
 mod convert;
 mod copies;
+mod dormancy;
 mod founding;
 mod group;
 mod groups;
@@ -154,6 +156,8 @@ pub struct Status {
     pub silent_ms: Vec<(NodeId, Option<u64>)>,
     /// Why the group has stopped on this node. `None` while it runs, and once it was closed.
     pub stopped: Option<String>,
+    /// See [`Group::retire`].
+    pub is_retired: bool,
 }
 
 /// Who leads a group.

@@ -43,6 +43,7 @@ struct Life {
     died: Option<Instant>,
     /// By its last answer. An older program does not.
     knows_pulses: bool,
+    knows_dormancy: bool,
     claims_version: u64,
     /// The groups that it leads, and in which terms.
     claims: BTreeSet<(GroupId, u64)>,
@@ -123,10 +124,11 @@ impl Neighbour {
         life.claims_version
     }
 
-    /// The peer has answered a pulse; without `knows_pulses`, as an older program does.
-    pub(super) fn answered(&self, knows_pulses: bool) {
+    /// The peer has answered a pulse.
+    pub(super) fn answered(&self, answer: &wire::AppendAnswer) {
         let mut life = self.life.lock();
-        life.knows_pulses = knows_pulses;
+        life.knows_pulses = answer.claims_version.is_some();
+        life.knows_dormancy = answer.knows_dormancy;
         let before = life.answered.replace(Instant::now());
         drop(life);
         if !is_within(before, self.timeout) {
@@ -164,6 +166,12 @@ impl Neighbour {
     pub(super) fn needs_heartbeats(&self) -> bool {
         let life = self.life.lock();
         !life.knows_pulses && is_within(life.answered, self.timeout)
+    }
+
+    /// Whether it runs an older program, which elects leaders for closed shards too.
+    pub(super) fn needs_every_leader(&self) -> bool {
+        let life = self.life.lock();
+        !life.knows_dormancy && is_within(life.answered, self.timeout)
     }
 
     /// When the peer last vouched that it leads `group` in `term`.
@@ -227,7 +235,9 @@ mod tests {
     async fn a_peer_is_quiet_until_it_answers_and_some_time_after() {
         let all = Neighbours::new([PEER].into_iter(), TIMEOUT);
         assert!(all.is_one_quiet());
-        all.get(PEER).expect("is known").answered(true);
+        all.get(PEER)
+            .expect("is known")
+            .answered(&wire::AppendAnswer { claims_version: Some(0), ..Default::default() });
         assert!(!all.is_one_quiet());
         tokio::time::sleep(2 * QUIET).await;
         assert!(all.is_one_quiet());

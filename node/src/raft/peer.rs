@@ -18,6 +18,7 @@ use tristream_proto::domain::NodeId;
 use tristream_proto::wire::GroupCheckpoint;
 
 use super::convert::{self, Appended};
+use super::dormancy::By;
 use super::group::Inner;
 use super::sight::Standing;
 use super::snapshot::SnapshotOf;
@@ -63,6 +64,11 @@ pub(super) trait Peer: Send + Sync {
     /// Sends a heartbeat, if this replica leads and is to stay leader. Returns whether it does. Never waits.
     fn heartbeat(&self) -> bool;
     fn standing(&self) -> Standing;
+    /// A peer needs this replica. Returns whether it is awake; if not, it soon will be.
+    fn rouse(&self) -> bool;
+    /// Takes the next step towards dormancy, if one is due.
+    fn doze(&self) -> BoxFuture<'_, ()>;
+    fn is_retired(&self) -> bool;
     /// The request with which this node would ask for votes now.
     fn pre_vote_request(&self) -> VoteRequest<Types>;
     /// Sets whether this replica may stand for election.
@@ -108,7 +114,7 @@ impl<M: Machine> Peer for Inner<M> {
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
     ) -> BoxStream<'static, Result<Appended, String>> {
-        let requests = requests.take_until(self.closing.clone().cancelled_owned()).boxed();
+        let requests = requests.take_until(self.ending.clone().cancelled_owned()).boxed();
         let (answers, heard) = (self.raft.stream_append(requests), self.heard.clone());
         Box::pin(answers.map(move |answer| {
             if !matches!(answer, Err(_) | Ok(Err(Refusal::HigherVote(_)))) {
@@ -233,6 +239,18 @@ impl<M: Machine> Peer for Inner<M> {
 
     fn standing(&self) -> Standing {
         Inner::standing(self)
+    }
+
+    fn rouse(&self) -> bool {
+        Inner::rouse(self, By::Group)
+    }
+
+    fn doze(&self) -> BoxFuture<'_, ()> {
+        Box::pin(Inner::doze(self))
+    }
+
+    fn is_retired(&self) -> bool {
+        Inner::is_retired(self)
     }
 
     fn pre_vote_request(&self) -> VoteRequest<Types> {

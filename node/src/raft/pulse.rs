@@ -82,7 +82,7 @@ pub(super) async fn send(transport: Arc<Transport>, to: NodeId, log: Log, config
             }
             Some(answer) = asked.next() => if let Ok(Ok(answer)) = answer {
                 known = answer.claims_version;
-                peer.answered(known.is_some());
+                peer.answered(&answer);
             },
         }
     }

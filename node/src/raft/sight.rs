@@ -35,12 +35,15 @@ pub(super) enum Standing {
     Follows {
         claimed_by: Option<NodeId>,
     },
-    /// It has none.
+    /// It has none, and needs no leader (`dormancy`).
+    Idle,
+    /// It has none, and needs one.
     Unled {
         term: u64,
         /// Who led in this term.
         former: Option<NodeId>,
-        /// Somebody has stood for election since the group was opened, or the group awaits its first one.
+        /// Somebody has stood for election since the group was opened, or the group awaits its first one, or a peer may
+        /// have woken it in order to stand.
         is_electing: bool,
         heard: Option<Instant>,
     },
@@ -73,10 +76,18 @@ impl Status {
     pub fn led_by(&self) -> Option<NodeId> {
         self.leader.filter(|_| self.proof_age_ms.is_some_and(|age| age <= self.lease_ms))
     }
+
+    /// Whether the group is shown as dormant: it is retired and has no leader. Also while it falls dormant or wakes.
+    pub fn is_dormant(&self) -> bool {
+        self.is_retired && self.led_by().is_none()
+    }
 }
 
 impl<M: Machine> Inner<M> {
     pub(super) fn led_by(&self) -> Option<NodeId> {
+        if self.is_dormant() {
+            return None;
+        }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics
@@ -111,8 +122,10 @@ impl<M: Machine> Inner<M> {
             Some(leader) if is_within(self.message(leader), timeout) => {
                 Standing::Follows { claimed_by: None }
             }
+            _ if self.needs_no_leader() => Standing::Idle,
             former => {
-                let is_electing = former.is_none() && (term == 0 || term != self.opened_in);
+                let is_electing =
+                    self.is_retired() || former.is_none() && (term == 0 || term != self.opened_in);
                 Standing::Unled { term, former, is_electing, heard: self.heard.at() }
             }
         }

@@ -83,6 +83,12 @@ impl Lookout {
         if lives_changed {
             self.peers = peers;
             doubted.extend(groups.ids());
+            // An older program does not ask for a group of which it has no entry.
+            if groups.neighbours().iter().any(|(_, peer)| peer.needs_every_leader()) {
+                for group in doubted.iter().filter_map(|id| groups.peer(*id)) {
+                    group.rouse();
+                }
+            }
         }
         doubted.retain(|id| !self.examine(groups, *id, now));
         self.unclaimed = doubted;
@@ -98,7 +104,7 @@ impl Lookout {
     fn examine(&mut self, groups: &Groups, id: GroupId, now: Instant) -> bool {
         let standing = groups.peer(id).map_or(Standing::Stopped, |group| group.standing());
         let (claim, vacancy, is_settled) = match standing {
-            Standing::Stopped => (None, None, true),
+            Standing::Stopped | Standing::Idle => (None, None, true),
             Standing::Leads { term } => {
                 (Some(term), None, !groups.neighbours().has_replaced(id, term, groups.me()))
             }

@@ -2,7 +2,7 @@
 //!
 //! One loop serves all shards of the node. The leader of a shard *trims* it: an entry in the shard's log says up to
 //! where readers find no records any more. Every replica then *purges* its own log up to its newest checkpoint at or
-//! before the trim point, so the loop also takes checkpoints often enough.
+//! before the trim point, so the loop also takes checkpoints often enough. `dormant` trims the shards without a leader.
 //!
 //! Invariant: a leader trims only what a node has held for the retention, by the time that it has run (`ages`). No wall
 //! clock decides, so none can be wrong. The retention is that of a metadata view that a quorum confirms: a stream whose
@@ -14,6 +14,7 @@
 //!  ages <------> other nodes ----'              '--> trim                  on the shard's leader
 //! ```
 
+mod dormant;
 mod due;
 mod seed;
 
@@ -64,8 +65,10 @@ pub struct Parts {
     pub without_ages: Vec<GroupId>,
 }
 
-/// Starts the task of retention. It ends with the node.
+/// Starts the tasks of retention. They end with the node.
 pub fn start(mut parts: Parts, tasks: &Tasks) {
+    let (router, metrics) = (parts.router.clone(), parts.metrics.clone());
+    tasks.spawn(Kind::Helper, dormant::Dormant { router, metrics, day: parts.day }.run());
     let seeds = Seeds::new(std::mem::take(&mut parts.without_ages));
     let (memory, saved) = (BTreeMap::new(), Instant::now());
     let retention = Retention { parts, memory, seeds, saved, fails_to_save: false };

@@ -50,7 +50,7 @@ impl Seeds {
             let (retained, now) = (handle.retained(), router.now());
             // Before a replica knows a leader it may not have applied its whole log.
             if !self.wants(group)
-                || handle.leadership().leader.is_none()
+                || (handle.leadership().leader.is_none() && !handle.is_retired())
                 || !clocks::agree(others, nodes, &retained, *kept, now)
             {
                 continue;

@@ -60,6 +60,9 @@ impl Router {
         replicas: &[NodeId],
         until: Instant,
     ) -> Result<u64, Error> {
+        if let Some(last) = self.local_shard(group).and_then(|shard| shard.last_barrier()) {
+            return Ok(last);
+        }
         let share = self.inner.barriers.share(group);
         let round = share.round.join(self.ask_barrier(group, replicas, until));
         timeout_at(until, round)

@@ -157,7 +157,9 @@ impl Router {
             return Err(ReadError::NotLeader { leader: now.leader });
         }
         let Some(taken) = self.inner.holds.take(claim) else { return Ok(None) };
+        let awake = shard.keep_awake();
         let lost = async move {
+            let _awake = awake;
             tokio::select! {
                 biased;
                 taken = taken => taken,
@@ -171,7 +173,11 @@ impl Router {
     /// Asks the leader of a shard, on this node or one hop away.
     async fn claim(&self, shard: &Shard, claim: Claim) -> Result<Option<Lost>, Error> {
         let search = Search::new(self.inner.members.me, &shard.replicas);
-        let leader = || self.leader_of(claim.group);
+        let leader = || {
+            let replica = self.local_shard(claim.group)?;
+            replica.wake();
+            replica.leadership().leader
+        };
         let attempt = |route, left: Duration| -> BoxFuture<'_, Result<_, AttemptError>> {
             let left = left.min(ATTEMPT_TIME);
             Box::pin(async move {

@@ -236,6 +236,11 @@ impl Router {
         self.local_shard(group).and_then(|shard| shard.leadership().leader)
     }
 
+    /// Whether a group is that of a closed shard which this node reads without a leader.
+    pub fn is_retired(&self, group: GroupId) -> bool {
+        self.local_shard(group).is_some_and(|shard| shard.is_retired())
+    }
+
     /// This node's replica of a shard, when it is open.
     pub fn local_shard(&self, group: GroupId) -> Option<shard::Handle> {
         self.inner.shards.get(group)

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tristream_proto::domain::{GroupId, RecordPosition, Shard};
+use tristream_proto::domain::{GroupId, NodeId, RecordPosition, Shard};
 
 use super::{Error, Router};
 use crate::shard::Page;
@@ -52,13 +52,24 @@ impl Router {
 
     /// Counts an answer at the leader, or here if there is none: a stale page means that no leader answers.
     async fn admit_read(&self, group: GroupId, bytes: u64, is_stale: bool) -> Result<(), Duration> {
-        let leader = self.leader_of(group).filter(|_| !is_stale);
+        let leader = self.counter_of(group).filter(|_| !is_stale);
         if let Some(node) = leader.filter(|node| *node != self.inner.members.me)
             && let Ok(wait) = self.inner.forward.admit_read(node, group, bytes, ASK_TIME).await
         {
             return wait.map_or(Ok(()), Err);
         }
         self.admit_read_here(group, bytes)
+    }
+
+    /// Who counts the reads of a shard: its leader, or for a closed one the first of its replicas that lives.
+    fn counter_of(&self, group: GroupId) -> Option<NodeId> {
+        let shard = self.local_shard(group)?;
+        if !shard.is_retired() {
+            return shard.leadership().leader;
+        }
+        let (me, neighbours) = (self.inner.members.me, self.inner.groups.neighbours());
+        let lives = |node: &NodeId| *node == me || neighbours.has_called(*node, 2 * ASK_TIME);
+        shard.shard().replicas.iter().copied().find(lives)
     }
 
     /// Counts an answer to a reader at this node, or returns after which time readers may have more.

@@ -62,7 +62,17 @@ impl Router {
         };
         let nodes = members.members.iter().map(node).collect();
         let (cluster, cluster_version) = (members.cluster.clone(), self.view().cluster_version);
-        wire::ClusterStatusResponse { cluster, nodes, groups, cluster_version, durability }
+        let (dormant_groups, groups) = groups
+            .into_iter()
+            .partition(|group| group.leader == 0 && self.is_retired(GroupId(group.group)));
+        wire::ClusterStatusResponse {
+            cluster,
+            nodes,
+            groups,
+            dormant_groups,
+            cluster_version,
+            durability,
+        }
     }
 
     /// The newest cluster version that each other node speaks; `None` for one that does not answer as a node of this

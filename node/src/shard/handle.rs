@@ -27,6 +27,7 @@ use crate::metrics::{Metrics, Refusal};
 use crate::raft::{Group, Leadership, Status};
 
 mod peek;
+mod retirement;
 mod trimming;
 
 pub use trimming::Retained;
@@ -48,7 +49,7 @@ struct Inner {
     applied: watch::Receiver<Option<u64>>,
     barrier: Coalesce<u64>,
     load: Load,
-    tally: Tally,
+    tally: Arc<Tally>,
     metrics: Arc<Metrics>,
     /// Ends the appender's task.
     closing: CancellationToken,
@@ -60,7 +61,7 @@ impl Handle {
         group: Group<ShardMachine>,
         appender: Appender,
         load: Load,
-        tally: Tally,
+        tally: Arc<Tally>,
         metrics: Arc<Metrics>,
         closing: CancellationToken,
     ) -> Handle {
@@ -185,13 +186,6 @@ impl Handle {
         Ok(inherited)
     }
 
-    /// Drops the dedupe window, which takes memory and space in checkpoints. Only for a shard whose children have
-    /// opened (the metadata shows it as closed), because they need the window. Does nothing and returns `false` while
-    /// the shard is not sealed on this replica.
-    pub fn drop_window(&self) -> bool {
-        self.inner.group.amend(ShardMachine::drop_window)
-    }
-
     pub(super) fn window_bytes(&self) -> usize {
         self.inner.group.inspect(ShardMachine::window_bytes)
     }
@@ -281,6 +275,10 @@ impl Handle {
         self.inner.tally.read_refused();
     }
 
+    pub(super) fn tally(&self) -> Arc<Tally> {
+        self.inner.tally.clone()
+    }
+
     /// What went in and out of the shard at this node.
     pub fn told(&self) -> Told {
         self.inner.tally.told()
@@ -334,9 +332,9 @@ impl Handle {
         self.inner.leader.clone()
     }
 
-    /// Whether a leader with a majority behind it is in sight. If not, newer records may exist elsewhere.
+    /// Whether a leader with a majority behind it is in sight, or none is needed. If not, newer records may exist elsewhere.
     pub fn is_led(&self) -> bool {
-        self.inner.group.led_by().is_some()
+        self.inner.group.led_by().is_some() || self.is_retired()
     }
 
     /// The load of the shard, observed since the first such call in the term of this leader. `None` if this node does
@@ -386,6 +384,10 @@ impl Handle {
         let mut extent = self.extent();
         for _ in 0..HORIZON_MOVES_MAX {
             let answer = read(extent).await;
+            // A handle that was replaced repairs nothing any more.
+            if answer.is_err() && self.inner.closing.is_cancelled() {
+                return Err(ReadError::Unavailable("the shard closed on this node".to_owned()));
+            }
             let now = self.extent();
             if answer.is_ok() || now.kept_from <= extent.kept_from {
                 return answer;

@@ -84,7 +84,7 @@ impl Shards {
     /// nothing if the shard is open.
     pub async fn open(&self, shard: &Shard, is_new: bool) -> anyhow::Result<Handle> {
         let cell = self.inner.open.lock().entry(shard.group).or_default().clone();
-        let handle = cell.get_or_try_init(|| self.open_group(shard, is_new)).await?.clone();
+        let handle = cell.get_or_try_init(|| self.open_group(shard, is_new, None)).await?.clone();
         let is_kept =
             self.inner.open.lock().get(&shard.group).is_some_and(|kept| Arc::ptr_eq(kept, &cell));
         if !is_kept {
@@ -128,13 +128,13 @@ impl Shards {
         Ok(())
     }
 
-    /// Opens a shard again whose group has stopped on this node. Until it is open, its old handle reads what had been
-    /// applied. After an error this can be tried again.
+    /// Opens a shard again whose group has stopped on this node, or was woken. Until it is open, its old handle reads what
+    /// had been applied. After an error this can be tried again.
     pub async fn reopen(&self, group: GroupId) -> anyhow::Result<()> {
         let old = self.get(group).with_context(|| format!("group {group} is not open here"))?;
         old.close();
         self.inner.groups.close_stopped(group).await;
-        let handle = self.open_group(old.shard(), false).await?;
+        let handle = self.open_group(old.shard(), false, Some(&old)).await?;
         match self.inner.open.lock().get_mut(&group) {
             Some(cell) => *cell = Arc::new(OnceCell::from(handle)),
             None => {
@@ -146,7 +146,12 @@ impl Shards {
         Ok(())
     }
 
-    async fn open_group(&self, shard: &Shard, is_new: bool) -> anyhow::Result<Handle> {
+    async fn open_group(
+        &self,
+        shard: &Shard,
+        is_new: bool,
+        former: Option<&Handle>,
+    ) -> anyhow::Result<Handle> {
         let Inner { groups, me, clock, tasks, metrics, depth, figures, load_window, .. } =
             &*self.inner;
         let founders = if is_new { &shard.replicas[..] } else { &[] };
@@ -163,7 +168,16 @@ impl Shards {
             }
         });
         let load = Load::new(shard.group, *load_window);
-        let tally = Tally::new(figures.as_ref());
-        Ok(Handle::new(shard.clone(), group, appender, load, tally, metrics.clone(), closing))
+        let tally = former.map_or_else(|| Arc::new(Tally::new(figures.as_ref())), Handle::tally);
+        let handle =
+            Handle::new(shard.clone(), group, appender, load, tally, metrics.clone(), closing);
+        // Before it stands for election, which would wake its peers.
+        if !shard.is_open() {
+            handle.retire();
+        }
+        if let Some(former) = former {
+            handle.succeed(former);
+        }
+        Ok(handle)
     }
 }

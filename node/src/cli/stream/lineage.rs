@@ -67,14 +67,17 @@ impl Lineage {
     ) -> Lineage {
         let zones: BTreeMap<u64, &str> =
             cluster.nodes.iter().map(|node| (node.id, node.az.as_str())).collect();
+        let led = cluster.groups.iter().filter(|group| group.leader != 0);
         let groups: BTreeMap<u64, &wire::GroupStatus> =
-            cluster.groups.iter().map(|group| (group.group, group)).collect();
+            led.chain(&cluster.dormant_groups).map(|group| (group.group, group)).collect();
         let mut nodes: BTreeMap<ShardId, Node> = BTreeMap::new();
         for shard in stream.map.shards() {
-            let told = groups.get(&shard.group.0).filter(|group| group.leader != 0);
-            let az = told.map(|group| match zones.get(&group.leader) {
-                Some(az) => (*az).to_owned(),
-                None => format!("node {}", group.leader),
+            let told = groups.get(&shard.group.0);
+            let az = told.filter(|group| group.leader != 0).map(|group| {
+                match zones.get(&group.leader) {
+                    Some(az) => (*az).to_owned(),
+                    None => format!("node {}", group.leader),
+                }
             });
             let last = told.map(|group| group.last_sequence_number.clone());
             let node = Node {
@@ -269,6 +272,7 @@ pub(super) mod sample {
             cluster: "otter".to_owned(),
             nodes: [(1, "az-a"), (2, "az-b"), (3, "az-c")].map(node).to_vec(),
             groups: stream.map.shards().iter().map(group).collect(),
+            dormant_groups: vec![],
         }
     }
 

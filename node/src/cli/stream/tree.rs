@@ -94,7 +94,9 @@ fn cells(line: &Line, node: &Node) -> Vec<String> {
             (None, Some(_)) => "-".to_owned(),
             (None, None) => unknown(),
         },
-        node.leader.clone().unwrap_or_else(|| "none".to_owned()),
+        node.leader
+            .clone()
+            .unwrap_or_else(|| if node.records.is_some() { "-" } else { "none" }.to_owned()),
     ]
 }
 

@@ -33,10 +33,16 @@ pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
 impl Registry {
     fn observe(&self) {
         let open: Vec<_> = self.open.read().iter().map(|(id, g)| (*id, g.clone())).collect();
-        let (mut running, mut led, mut leads) = (0, 0, BTreeSet::new());
+        let (mut running, mut led, mut dormant, mut leads) = (0, 0, 0, BTreeSet::new());
         for (id, group) in &open {
             let status = group.status();
             if status.stopped.is_some() {
+                continue;
+            }
+            if status.is_dormant() {
+                dormant += 1;
+                let nodes: Vec<u64> = status.members.iter().map(|node| node.0).collect();
+                self.metrics.forget_group(id.0, &nodes);
                 continue;
             }
             running += 1;
@@ -52,7 +58,7 @@ impl Registry {
             }
         }
         self.transport.forget_closed(|id| self.open.read().contains_key(&id));
-        self.metrics.set_groups(running, led);
+        self.metrics.set_groups(running, led, dormant);
         let warnings = self.metrics.warnings();
         let lost = self.transport.lost_memories(|id| leads.contains(&id), warnings);
         self.metrics.set_lost_memories(lost);

@@ -3,12 +3,14 @@
 mod at_rest;
 mod barrier;
 mod checkpoint_recovery;
+mod dormancy;
 mod lost_memory;
 mod peer_port;
 mod reopening;
 mod trio;
 
 use bytes::Bytes;
+use std::sync::atomic;
 
 use super::*;
 use crate::disk::{Disk, Open, SimulatedDisk};

@@ -106,7 +106,7 @@ impl Agenda {
     }
 
     /// The groups that are due, the most urgent first: the metadata, those that requests wait for, those in which it is
-    /// this replica's turn, those that were written last. Closed shards come last, since nobody writes them.
+    /// this replica's turn, those that were written last.
     pub(super) fn due(&self, now: Instant) -> Vec<GroupId> {
         let mut due: Vec<_> = self.items.iter().filter(|(_, item)| item.due() <= now).collect();
         due.sort_by_key(|(id, Item { vacancy, is_wanted, attempts, .. })| {

@@ -57,7 +57,9 @@ async fn would_win(groups: &Groups, id: GroupId, group: &dyn Peer, pause: Durati
         }
     };
     let mut answers: FuturesUnordered<_> = answering.map(ask).collect();
-    let (mut needed, mut until) = (members.len() / 2, Instant::now() + lease);
+    // A replica without entries knows no members. It asks all the same, because that wakes dormant ones.
+    let mut needed = if members.is_empty() { answers.len() } else { members.len() / 2 };
+    let mut until = Instant::now() + lease;
     while needed > 0 {
         match timeout_at(until, answers.next()).await {
             Ok(Some(true)) => needed -= 1,
@@ -94,7 +96,7 @@ pub(in crate::raft) fn misses_leader(groups: &Groups, group: &dyn Peer) -> bool 
     groups.news().is_attentive()
         && match group.standing() {
             Standing::Leads { .. } => group.led_by().is_none(),
-            Standing::Yields | Standing::Unled { .. } => true,
+            Standing::Yields | Standing::Idle | Standing::Unled { .. } => true,
             Standing::Follows { .. } | Standing::Stopped => false,
         }
 }

@@ -205,10 +205,10 @@ async fn a_merge_hands_everything_over_and_a_restart_changes_nothing() {
     assert_eq!(put(&handles[2], sent(1, &[0])).await, first);
     assert_eq!(keys(&handles[2]).await.0, ["1.0"]);
     // Its parents are not needed any more.
-    handles[0].drop_window();
+    handles[0].retire();
     let refused = handles[0].append(sent(7, &[0]), LONG).await;
     assert_eq!(refused, Err(AppendError::Sealed), "it has forgotten, and refuses all the same");
-    handles[2].drop_window();
+    handles[2].retire();
     assert_eq!(put(&handles[2], sent(7, &[0])).await[0].shard.index(), 3, "it is open: no effect");
 }
 

@@ -26,7 +26,9 @@ export async function fetchCluster() {
   };
   const streams = told.streams.map((stream) => {
     const groups = stream.shards.map(([shard, state]) => Object.assign(group(`${stream.name} shard ${shard}`, state), { stream: stream.name, shard }));
-    return { ...stream, groups, shards: new Map(groups.map((one) => [one.shard, one])), rate: groups.reduce((sum, { rate }) => sum + rate, 0) };
+    const retired = new Set(stream.retired);
+    const awake = groups.filter(({ shard, leader }) => leader || !retired.has(shard));
+    return { ...stream, groups: awake, shards: new Map(groups.map((one) => [one.shard, one])), rate: groups.reduce((sum, { rate }) => sum + rate, 0) };
   });
   const groups = [group('metadata', told.metadata), ...streams.flatMap((stream) => stream.groups)];
   const byId = new Map(groups.map((one) => [one.id, one]));

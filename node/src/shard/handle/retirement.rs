@@ -1,0 +1,53 @@
+//! A closed shard: its replica has every record, so it is read without a leader, and its group falls dormant.
+//!
+//! Invariant: a replica retires only after it has applied the seal. Must not know how a dormant group is opened again.
+
+use super::Handle;
+use crate::shard::machine::ShardMachine;
+
+impl Handle {
+    /// Drops the dedupe window, and lets the group fall dormant. Only for a shard whose children have opened (the
+    /// metadata shows it as closed), because they need both. Does nothing and returns `false` while the shard is not
+    /// sealed on this replica.
+    pub fn retire(&self) -> bool {
+        let is_sealed = self.inner.group.amend(ShardMachine::drop_window);
+        if is_sealed {
+            self.inner.group.retire();
+        }
+        is_sealed
+    }
+
+    /// Whether the shard needs no leader here.
+    pub fn is_retired(&self) -> bool {
+        self.inner.group.is_retired()
+    }
+
+    /// The read barrier of a retired shard, which needs no quorum: no record follows.
+    pub fn last_barrier(&self) -> Option<u64> {
+        self.is_retired().then(|| *self.inner.applied.borrow())?
+    }
+
+    /// Has a retired shard elect a leader, or keep it for a moment longer. A dormant one gets another handle for that.
+    pub fn wake(&self) {
+        if self.is_retired() {
+            self.inner.group.want_leader();
+        }
+    }
+
+    /// Whether the group is dormant and waits to be opened again.
+    pub fn is_woken(&self) -> bool {
+        self.inner.group.is_woken()
+    }
+
+    /// The group does not fall dormant here while the result lives.
+    pub fn keep_awake(&self) -> impl Send + use<> {
+        self.inner.group.keep_awake()
+    }
+
+    /// Goes on where the shard's former handle was.
+    pub(in crate::shard) fn succeed(&self, former: &Handle) {
+        if former.is_retired() && self.retire() {
+            self.inner.group.succeed(&former.inner.group);
+        }
+    }
+}
