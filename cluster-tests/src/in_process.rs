@@ -317,7 +317,7 @@ impl Cluster {
         }
     }
 
-    /// Which seat leads the stream's first shard, as far as `asked` knows.
+    /// Which seat leads the stream's first open shard, as far as `asked` knows.
     pub async fn leader(&self, asked: &[usize], name: &str) -> anyhow::Result<usize> {
         let name: StreamName = name.parse()?;
         let client = self.client(asked, Options::default())?;
@@ -325,7 +325,8 @@ impl Cluster {
         loop {
             let described = client.describe_stream(&name).await;
             if let Ok(stream) = &described
-                && let Some(Some(node)) = stream.leaders.first()
+                && let Some(open) = stream.map.shards().iter().position(|shard| shard.is_open())
+                && let Some(Some(node)) = stream.leaders.get(open)
             {
                 // Nodes are numbered from 1 by AZ, and the seats are in that order.
                 return Ok(node.0 as usize - 1);

@@ -46,9 +46,12 @@ async fn walk(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
     ensure!(weak == json!([]), "too little contrast: {weak}");
     reshard(page).await?;
     records(page).await?;
+    // The three closed shards fall dormant.
+    visit(page, "cluster").await?;
+    page.sees("#condition", "All 5 groups led").await?;
     faults(cluster, page).await?;
     visit(page, "cluster").await?;
-    page.sees("#condition", "All 8 groups led").await?;
+    page.sees("#condition", "All 5 groups led").await?;
     ensure!(page.errors.is_empty(), "the browser's log: {:#?}", page.errors);
     Ok(())
 }
@@ -109,7 +112,7 @@ async fn faults(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
         page.sees("#imposed", told).await?;
         page.sees("#fault-words", "az-b has not answered for").await?;
         page.sees("#fault-words", "puts go on with two copies").await?;
-        page.sees("#fault-words", "All 8 groups led").await?;
+        page.sees("#fault-words", "All 5 groups led").await?;
         page.sees(".lane.b", "az-b leads 0").await?;
         ensure!(cluster.is_running("az-b") == (fault != "kill"));
         page.click("#heal button").await?;

@@ -313,7 +313,9 @@ fn shard_table(stream: &StreamDescription) -> Table {
         table.row(vec![
             format!("{}{closed}", shard.id),
             shard.group.to_string(),
-            leader.map_or("none".to_owned(), |leader| leader.to_string()),
+            leader.map_or(if shard.is_open() { "none" } else { "-" }.to_owned(), |leader| {
+                leader.to_string()
+            }),
             nodes.join(","),
             format!("{:032x}", shard.range.first.0),
         ]);
