@@ -274,6 +274,10 @@ impl Shared {
                 let pause = pace::pause(piece, by_now - written, now - since);
                 (since, written) = (now, by_now);
                 tokio::time::sleep(pause).await;
+                while pace::is_outrun(self.written() - written, since.elapsed()) {
+                    (since, written) = (Instant::now(), self.written());
+                    tokio::time::sleep(pace::OUTRUN_PAUSE).await;
+                }
             }
             self.make_ready(&*file).await?;
             self.disk.rename(&unfinished, &path)

@@ -62,12 +62,9 @@ pub(super) enum Outline {
 
 /// The command that stores `batch`.
 pub(super) fn append(batch: &Batch) -> Bytes {
-    let batch = batch.encode();
-    let mut command = BytesMut::with_capacity(1 + batch.len());
-    command.put_u8(TAG_APPEND);
-    command.put_slice(&batch);
+    let command = batch.encode_after(&[TAG_APPEND]);
     assert!(command.len() <= ENTRY_BYTES_MAX, "the appender bounds what it gathers");
-    command.freeze()
+    command
 }
 
 /// The command that seals the shard.

@@ -116,11 +116,20 @@ pub struct BatchError(pub &'static str);
 impl Batch {
     /// The batch as a log payload.
     pub fn encode(&self) -> Bytes {
+        self.encode_after(&[])
+    }
+
+    /// The same behind `prefix`, which saves a copy.
+    pub fn encode_after(&self, prefix: &[u8]) -> Bytes {
         debug_assert!(self.records.len() <= BATCH_RECORDS_MAX);
-        let each = RECORD_HEADER_BYTES + 16 + RUN_BYTES_MAX;
-        let bytes: usize = self.records.iter().map(|r| r.bytes() + each).sum();
-        let mut out = BytesMut::with_capacity(HEADER_BYTES + 4 + bytes);
         let runs = runs(&self.records);
+        // Hardly more than is needed, since the log keeps the buffer. A run may list the ordinal of each record.
+        let each = |r: &Record| {
+            r.bytes() + RECORD_HEADER_BYTES + 2 + r.explicit_hash_key.map_or(0, |_| 16)
+        };
+        let bytes = self.records.iter().map(each).sum::<usize>() + runs.len() * RUN_BYTES_MAX;
+        let mut out = BytesMut::with_capacity(prefix.len() + HEADER_BYTES + 4 + bytes);
+        out.put_slice(prefix);
         out.put_u8(if runs.is_empty() { FORMAT_PLAIN } else { FORMAT_WITH_CALLS });
         out.put_u64_le(self.arrival.0);
         out.put_u32_le(self.records.len() as u32);

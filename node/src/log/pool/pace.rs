@@ -14,6 +14,14 @@ const BYTES_PER_SECOND_MIN: u64 = 8 << 20;
 /// cost little beside that much data.
 const BYTES_PER_SECOND_MAX: u64 = 64 << 20;
 
+/// How long filling rests while the log outruns it.
+pub(super) const OUTRUN_PAUSE: Duration = Duration::from_millis(500);
+
+/// Whether the log writes so fast that no file would be ready in time: zeros would only take from its speed.
+pub(super) fn is_outrun(log_bytes: u64, took: Duration) -> bool {
+    (log_bytes.saturating_mul(TIMES_LOG)) as f64 > BYTES_PER_SECOND_MAX as f64 * took.as_secs_f64()
+}
+
 /// How long to wait after a piece of `piece` bytes, when the log wrote `log_bytes` in the time
 /// `took` since the piece before.
 pub(super) fn pause(piece: u64, log_bytes: u64, took: Duration) -> Duration {
@@ -28,6 +36,12 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn zeros_rest_while_they_could_not_keep_up() {
+        assert!(!is_outrun(32 * MIB, Duration::from_secs(1)) && !is_outrun(0, Duration::ZERO));
+        assert!(is_outrun(33 * MIB, Duration::from_secs(1)));
+    }
 
     #[test]
     fn zeros_are_twice_as_fast_as_the_log_within_bounds() {
