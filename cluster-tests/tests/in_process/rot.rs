@@ -16,6 +16,8 @@ use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
 
 const STREAM: &str = "orders";
 const RECORDS: usize = 24;
+/// All together are too few for a checkpoint, so a node that starts reads them again.
+const RECORD_BYTES: usize = 140 << 10;
 const LIMIT: Duration = Duration::from_secs(30);
 
 async fn cluster() -> anyhow::Result<Cluster> {
@@ -55,7 +57,7 @@ async fn is_on_every_disk(cluster: &Cluster, number: usize) -> anyhow::Result<()
 
 fn data(number: usize) -> String {
     let mut data = format!("<record {number}>");
-    data.extend(std::iter::repeat_n('x', 200 << 10));
+    data.extend(std::iter::repeat_n('x', RECORD_BYTES));
     data
 }
 

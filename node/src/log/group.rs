@@ -337,7 +337,7 @@ impl Group {
             last,
             vote: self.vote.as_ref().map(|kept| kept.value.clone()),
             committed,
-            checkpoint: self.checkpoints().last().copied(),
+            checkpoint: self.checkpoints().next_back(),
         }
     }
 

@@ -414,7 +414,7 @@ impl GroupLog {
     /// point, and the one at it.
     pub fn checkpoints(&self) -> Vec<EntryId> {
         let state = self.shared.state.lock();
-        state.groups.get(&self.group).map(Group::checkpoints).unwrap_or_default()
+        state.groups.get(&self.group).map(|group| group.checkpoints().collect()).unwrap_or_default()
     }
 
     /// The state of the checkpoint that covers exactly up to `applied`; `None` when the log has

@@ -26,6 +26,9 @@ use crate::tasks::{Kind, Tasks};
 
 /// How many groups are opened or destroyed at a time.
 const JOBS_AT_ONCE: usize = 32;
+/// The same in the first moment of a start: the first shards take puts sooner if they share the disk with few others.
+const FIRST_JOBS_AT_ONCE: usize = 4;
+const FIRST_TIME: Duration = Duration::from_millis(500);
 /// How many jobs are planned at a time.
 const JOBS_PLANNED_MAX: usize = 512;
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
@@ -177,7 +180,7 @@ type Jobs = FuturesUnordered<BoxFuture<'static, (anyhow::Result<()>, Job)>>;
 impl Reconciler {
     async fn run(mut self) {
         let (mut views, mut ends) = (self.metadata.watch(), self.groups.watch_ends());
-        let mut jobs = Jobs::new();
+        let (mut jobs, first_until) = (Jobs::new(), Instant::now() + FIRST_TIME);
         let (mut is_stale, mut look_again) = (true, None);
         loop {
             if is_stale || (self.has_more && self.planned.is_empty()) {
@@ -188,14 +191,15 @@ impl Reconciler {
                 let all_retired = self.retire(&view);
                 look_again = (!all_retired).then(|| Instant::now() + RETIRE_PAUSE);
             }
-            self.start(&mut jobs);
+            let widens = Some(first_until).filter(|until| Instant::now() < *until);
+            self.start(&mut jobs, widens.map_or(JOBS_AT_ONCE, |_| FIRST_JOBS_AT_ONCE));
             if self.has_more && jobs.is_empty() {
                 continue;
             }
             let retry = self.next_retry().filter(|_| self.planned.is_empty());
             let restart = self.restarts.next(|group| self.busy.contains(&group));
             let restart = restart.filter(|_| self.planned.is_empty());
-            let due = [retry, restart, look_again].into_iter().flatten().min();
+            let due = [retry, restart, look_again, widens].into_iter().flatten().min();
             let wait = async {
                 match due {
                     Some(due) => sleep_until(due).await,
@@ -309,8 +313,8 @@ impl Reconciler {
     }
 
     /// Starts planned jobs, as many as may run at a time.
-    fn start(&mut self, jobs: &mut Jobs) {
-        while self.busy.len() < JOBS_AT_ONCE
+    fn start(&mut self, jobs: &mut Jobs, at_once: usize) {
+        while self.busy.len() < at_once
             && let Some(job) = self.planned.pop_front()
         {
             // A wake may be planned twice, or beside the end of its group.

@@ -49,6 +49,8 @@ const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 const YIELD_ALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// ... and how many at a time.
 const YIELDS_AT_ONCE: usize = 64;
+/// How long it takes checkpoints, which shorten its next start.
+const CHECKPOINT_ALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The groups open on this node. Clones are handles.
 #[derive(Clone)]
@@ -386,6 +388,12 @@ impl Groups {
             }
             tokio::time::sleep(Duration::from_millis(25)).await;
         }
+        let preparing = futures::stream::iter(&ids).for_each_concurrent(16, |&id| async move {
+            if let Some(group) = self.peer(id) {
+                group.prepare_restart().await;
+            }
+        });
+        let _ = tokio::time::timeout(CHECKPOINT_ALL_TIMEOUT, preparing).await;
         futures::stream::iter(ids).for_each_concurrent(16, |id| self.close(id)).await;
     }
 

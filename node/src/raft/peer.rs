@@ -81,6 +81,8 @@ pub(super) trait Peer: Send + Sync {
     /// Who leads with a majority behind it. Cheaper than `status`.
     fn led_by(&self) -> Option<NodeId>;
     fn leadership(&self) -> watch::Receiver<Leadership>;
+    /// Shortens the next opening by a checkpoint, if it can.
+    fn prepare_restart(&self) -> BoxFuture<'_, ()>;
     fn shutdown(&self) -> BoxFuture<'_, ()>;
     /// After `shutdown`: ends what is left of the group, and waits until nothing of it can write to the log.
     fn end(&self) -> BoxFuture<'_, ()>;
@@ -269,6 +271,14 @@ impl<M: Machine> Peer for Inner<M> {
 
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
+    }
+
+    fn prepare_restart(&self) -> BoxFuture<'_, ()> {
+        Box::pin(
+            self.raft
+                .with_state_machine(|driver| Box::pin(driver.checkpoint_for_restart()))
+                .map(drop),
+        )
     }
 
     fn shutdown(&self) -> BoxFuture<'_, ()> {

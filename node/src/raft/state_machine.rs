@@ -23,6 +23,9 @@ use super::types::{RaftLogId, RaftMembership, Reply, Types};
 use super::{Machine, MachineError, convert};
 use crate::log::{EntryId, GroupLog};
 
+/// Bytes of commands that a node which is stopped leaves to its next start, in each group.
+const RESTART_BYTES_MAX: u64 = 256 << 10;
+
 /// The part of the state that the group's handles read.
 pub(super) struct Shared<M> {
     pub(super) machine: Mutex<M>,
@@ -100,6 +103,14 @@ impl<M: Machine> StateMachine<M> {
             self.bytes_since_checkpoint >= machine.checkpoint_every_bytes()
         };
         if is_due { self.checkpoint_now().await } else { Ok(()) }
+    }
+
+    /// Checkpoints if the next opening would have much to apply.
+    pub(super) async fn checkpoint_for_restart(&mut self) -> io::Result<()> {
+        if self.bytes_since_checkpoint < RESTART_BYTES_MAX {
+            return Ok(());
+        }
+        self.checkpoint_now().await
     }
 
     /// Checkpoints the state as of `applied`, unless the newest checkpoint is as new.

@@ -41,6 +41,11 @@ impl Group {
     /// durable.
     pub(in crate::log) fn add_checkpoint(&mut self, mut checkpoint: Checkpoint) {
         let index = checkpoint.id.index;
+        // The usual case, which must not cost more with each checkpoint that is kept.
+        if self.checkpoints.last().is_none_or(|newest| newest.id.index < checkpoint.id.index) {
+            self.checkpoints.push(checkpoint);
+            return self.drop_old_checkpoints();
+        }
         let same = self.checkpoints.iter().find(|kept| kept.id == checkpoint.id);
         checkpoint.place = checkpoint.place.or(same.and_then(|kept| kept.place));
         self.checkpoints.retain(|kept| kept.id.index != index);
@@ -58,9 +63,9 @@ impl Group {
     }
 
     /// Ids of the checkpoints whose entry is in the log or is the purge point, rising.
-    pub(in crate::log) fn checkpoints(&self) -> Vec<EntryId> {
+    pub(in crate::log) fn checkpoints(&self) -> impl DoubleEndedIterator<Item = EntryId> {
         let ids = self.checkpoints.iter().map(|kept| kept.id);
-        ids.filter(|&id| self.holds(id)).collect()
+        ids.filter(|&id| self.holds(id))
     }
 
     /// The checkpoint that covers up to exactly this entry.

@@ -163,7 +163,7 @@ fn a_checkpoint_of_another_entry_than_the_one_in_the_log_is_not_told() {
     let mut group = filled(5);
     group.add_checkpoint(checkpoint(1, 1));
     group.add_checkpoint(checkpoint(2, 3));
-    assert_eq!(group.checkpoints(), [id(1, 1)]);
+    assert_eq!(group.checkpoints().collect::<Vec<_>>(), [id(1, 1)]);
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn purging_lets_go_of_the_checkpoints_below_the_newest_that_it_reached() {
         group.add_checkpoint(checkpoint(1, index));
     }
     group.purge(id(1, 5), &mut Dying::default());
-    assert_eq!(group.checkpoints(), [id(1, 5), id(1, 7)]);
+    assert_eq!(group.checkpoints().collect::<Vec<_>>(), [id(1, 5), id(1, 7)]);
     group.add_checkpoint(checkpoint(1, 2));
     assert_eq!(group.checkpoints.len(), 2, "too late");
 }

@@ -45,3 +45,23 @@ async fn a_replica_that_is_opened_again_gets_the_next_entry() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_node_that_is_stopped_leaves_little_to_apply_again() {
+    in_time(async {
+        let mut trio = Trio::open(GroupId(6)).await;
+        let at = loop {
+            let (leader, _) = tip(&trio.groups).await;
+            let proposed = leader.propose(vec![b'x'; 300 << 10].into(), None).await;
+            if let Ok((at, ())) = proposed.expect("taken").await {
+                break Some(at.index);
+            }
+        };
+        trio.groups[2].applied().wait_for(|applied| *applied >= at).await.expect("open");
+        assert_eq!(trio.groups[2].checkpointed(), None);
+        trio.stop().await;
+        trio.start(2).await.expect("opens");
+        assert!(trio.groups[2].checkpointed() >= at);
+    })
+    .await;
+}
