@@ -122,7 +122,8 @@ async fn a_node_that_never_saw_a_shard_wakes_it() -> anyhow::Result<()> {
     }
     ensure!(is_dormant, "the closed shard is led after every start");
     cluster.run(2).await?;
-    wait_until("it has the records", async || read(&cluster, 2, "TRIM_HORIZON").await > Some(0))
-        .await?;
-    dormant(&cluster, &[0, 1, 2]).await.map(drop)
+    // Before any read, which would wake the others too.
+    dormant(&cluster, &[2, 1, 0]).await?;
+    ensure!(read(&cluster, 2, "TRIM_HORIZON").await > Some(0));
+    Ok(())
 }

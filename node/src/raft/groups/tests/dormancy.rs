@@ -54,7 +54,7 @@ async fn a_leader_stays_awake_for_a_replica_that_lags() {
             group.retire();
         }
         tokio::time::sleep(A_WHILE).await;
-        assert!(!trio.groups.iter().all(has_ended));
+        assert!(!trio.groups[0].inner.is_dormant());
     })
     .await;
 }
