@@ -82,13 +82,11 @@ impl Report {
 /// Runs it all. An error means that it could not be tried, or that a call got an answer that cannot be right.
 pub async fn run(settings: &Settings, progress: &dyn Fn(&Phase)) -> anyhow::Result<Report> {
     ensure!((1..=500 / PER_CALL).contains(&settings.shards), "1 to {} shards", 500 / PER_CALL);
-    let options = Options { binary: settings.binary.clone(), ..Options::default() };
-    let change = |table: &mut toml::Table| {
-        let limit = LIMIT.cast_signed();
-        let quotas = [("write_records_per_second".to_owned(), limit.into())];
-        table.insert("quotas".to_owned(), toml::Table::from_iter(quotas).into());
-    };
-    let mut cluster = Cluster::start_with(options, change).await?;
+    let quotas = tempfile::NamedTempFile::with_suffix(".toml")?;
+    std::fs::write(&quotas, format!("write_records_per_second = {LIMIT}\n"))?;
+    let up_arguments = vec!["--quotas".to_owned(), quotas.path().display().to_string()];
+    let options = Options { binary: settings.binary.clone(), up_arguments, ..Options::default() };
+    let mut cluster = Cluster::start(options).await?;
     let phases = phases(&mut cluster, settings, progress).await;
     let phases = phases.with_context(|| cluster.last_words())?;
     cluster.stop().await?;
