@@ -265,7 +265,16 @@ impl Shared {
             // In one step, so that the file is in one piece on disk, and a full disk shows now.
             file.allocate(self.segment_bytes).await?;
             let (mut at, mut since, mut written) = (0, Instant::now(), self.written());
+            let mut judged = (since, written);
             while at < self.segment_bytes {
+                // Over a longer time than one piece, because the log writes in bursts.
+                while judged.0.elapsed() >= pace::OUTRUN_PAUSE {
+                    let (then, before) =
+                        std::mem::replace(&mut judged, (Instant::now(), self.written()));
+                    if pace::is_outrun(judged.1 - before, judged.0 - then) {
+                        tokio::time::sleep(pace::OUTRUN_PAUSE).await;
+                    }
+                }
                 let piece = PIECE_BYTES.min(self.segment_bytes - at);
                 file.write_synced(at, zeros(piece)).await?;
                 self.metrics.observe_zero_fill(piece);
@@ -274,10 +283,6 @@ impl Shared {
                 let pause = pace::pause(piece, by_now - written, now - since);
                 (since, written) = (now, by_now);
                 tokio::time::sleep(pause).await;
-                while pace::is_outrun(self.written() - written, since.elapsed()) {
-                    (since, written) = (Instant::now(), self.written());
-                    tokio::time::sleep(pace::OUTRUN_PAUSE).await;
-                }
             }
             self.make_ready(&*file).await?;
             self.disk.rename(&unfinished, &path)

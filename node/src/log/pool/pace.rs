@@ -14,7 +14,7 @@ const BYTES_PER_SECOND_MIN: u64 = 8 << 20;
 /// cost little beside that much data.
 const BYTES_PER_SECOND_MAX: u64 = 64 << 20;
 
-/// How long filling rests while the log outruns it.
+/// Over which time the log's speed is judged, and how long filling then rests if the log outruns it.
 pub(super) const OUTRUN_PAUSE: Duration = Duration::from_millis(500);
 
 /// Whether the log writes so fast that no file would be ready in time: zeros would only take from its speed.
