@@ -225,7 +225,8 @@ impl Reconciler {
                     is_stale = true;
                 },
                 woken = self.groups.woken() => {
-                    woken.into_iter().for_each(|group| self.planned.push_front(Job::Wake(group)));
+                    let planned: BTreeSet<GroupId> = self.planned.iter().map(Job::group).collect();
+                    woken.difference(&planned).for_each(|group| self.planned.push_front(Job::Wake(*group)));
                 }
             }
         }
@@ -317,7 +318,7 @@ impl Reconciler {
         while self.busy.len() < at_once
             && let Some(job) = self.planned.pop_front()
         {
-            // A wake may be planned twice, or beside the end of its group.
+            // A wake may have been done since it was planned, or its group may have another job.
             if matches!(job, Job::Wake(group) if !self.is_woken(group))
                 || !self.busy.insert(job.group())
             {

@@ -35,8 +35,9 @@ impl Dormant {
                 count += stream.map.shards().len();
                 let closed = stream.map.shards().iter().filter(|shard| !shard.is_open());
                 let here = closed.filter_map(|shard| self.router.local_shard(shard.group));
-                let expired =
-                    here.filter(|it| self.expired(stream, it).is_some() && is_dormant(it));
+                let expired = here.filter(|it| {
+                    self.expired(stream, it).is_some() && is_dormant(it) && !it.is_woken()
+                });
                 due.extend(expired.map(|it| (stream.name.clone(), it.shard().group)));
             }
             if !due.is_empty() && self.router.fresh_view().await.is_confirmed {
