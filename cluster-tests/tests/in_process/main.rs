@@ -6,6 +6,7 @@ mod deletion;
 mod dormancy;
 mod durability;
 mod forwarding;
+mod founding;
 mod full_disk;
 mod large_records;
 mod old_folder;
