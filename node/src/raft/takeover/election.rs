@@ -83,8 +83,9 @@ pub(in crate::raft) async fn answer_pre_vote(
     group.heartbeat();
     if misses_leader(groups, &*group) {
         answer.vote_granted = theirs >= answer.last_log_id;
-        // A leader that only asks whether it is followed names no entry (`confirmation`).
-        if !answer.vote_granted && theirs.is_some() {
+        // A leader that only asks whether it is followed names no entry (`confirmation`). In a retired group the one that
+        // names none is empty, and this replica may fall dormant again before its turn comes.
+        if !answer.vote_granted && (theirs.is_some() || group.is_retired()) {
             groups.news().urge(id);
         }
     }
