@@ -42,7 +42,7 @@ impl State {
             What::Purge { .. } => set_place(group.purged.as_mut(), place),
             What::Committed { .. } => set_place(group.committed.as_mut(), place),
             What::Checkpoint { applied } => {
-                let kept = group.checkpoints.iter_mut().find(|kept| kept.id == applied);
+                let kept = group.checkpoints.iter_mut().rfind(|kept| kept.id == applied);
                 if let Some(kept) = kept {
                     kept.place = Some(place);
                     kept.state = None;
