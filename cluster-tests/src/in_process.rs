@@ -297,7 +297,7 @@ impl Cluster {
         self.wait_active(name.as_str()).await
     }
 
-    /// The stream, once it is active and each of its shards is led.
+    /// The stream, once it is active and each of its open shards is led.
     pub async fn wait_active(&self, name: &str) -> anyhow::Result<StreamDescription> {
         let name: StreamName = name.parse()?;
         let client = self.client(&[0, 1, 2], Options::default())?;
@@ -306,7 +306,8 @@ impl Cluster {
             let described = client.describe_stream(&name).await;
             if let Ok(stream) = &described
                 && stream.status == StreamStatus::Active
-                && stream.leaders.iter().all(Option::is_some)
+                && (stream.map.shards().iter().zip(&stream.leaders))
+                    .all(|(shard, leader)| leader.is_some() || !shard.is_open())
             {
                 return Ok(StreamDescription::clone(stream));
             }

@@ -13,6 +13,7 @@ use tristream_cluster_tests::in_process::reading::kinesis;
 use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
 
 const STREAM: &str = "orders";
+const OTHER: &str = "other";
 const ARN: &str = "arn:aws:kinesis:us-east-1:000000000000:stream/orders";
 const PARENT: &str = "shardId-000000000000";
 const LIMIT: Duration = Duration::from_secs(20);
@@ -76,15 +77,19 @@ async fn a_dormant_shard_is_read_and_wakes_for_a_subscriber_and_to_expire() -> a
     let (node, from) = (cluster.kinesis(1), json!({"Type": "TRIM_HORIZON"}));
     let consumer = &consumer["Consumer"]["ConsumerARN"];
     let input = json!({"ConsumerARN": consumer, "ShardId": PARENT, "StartingPosition": from});
-    let Answer::Begun(mut events) =
-        subscribe(TcpStream::connect(node).await?, node, &input).await?
-    else {
-        bail!("the subscription was refused");
-    };
-    let event = events.next().await?.context("no event")?.payload;
-    ensure!(event["Records"][0]["Data"] == "b25l" && event["ChildShards"].is_array(), "{event}");
-    let was_led = async || dormant(&cluster, &[0, 1, 2]).await.is_ok_and(|now| now > term);
-    wait_until("a leader has decided on the subscription", was_led).await?;
+    // A subscription is served without a leader, too, if the election takes long.
+    admin::wait("a leader that decides on a subscription", 3 * LIMIT, async || {
+        let Answer::Begun(mut events) =
+            subscribe(TcpStream::connect(node).await?, node, &input).await?
+        else {
+            bail!("the subscription was refused");
+        };
+        let event = events.next().await?.context("no event")?.payload;
+        let is_whole = event["Records"][0]["Data"] == "b25l" && event["ChildShards"].is_array();
+        assert!(is_whole, "{event}");
+        Ok((dormant(&cluster, &[0, 1, 2]).await? > term).then_some(()))
+    })
+    .await?;
 
     call(&cluster, "DecreaseStreamRetentionPeriod", json!({"RetentionPeriodHours": 24})).await?;
     wait_until("the shard has expired", async || {
@@ -97,18 +102,15 @@ async fn a_dormant_shard_is_read_and_wakes_for_a_subscriber_and_to_expire() -> a
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_never_saw_a_shard_wakes_it() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Storage::Real).await?;
-    // The cluster version rises only with all three nodes.
-    call(
-        &cluster,
-        "CreateStream",
-        json!({"StreamName": "first", "ShardCount": 1, "Tags": {"a": ""}}),
-    )
-    .await?;
+    cluster.create_stream(OTHER, 1).await?;
     cluster.crash(2).await?;
     close_a_shard(&cluster).await?;
     // A leader would wait for the third node. Replicas that start with all of the shard elect none.
     let mut is_dormant = false;
     for _ in 0..10 {
+        // A log saves what is committed only with its next write.
+        let client = cluster.client(&[0, 1], Options::default())?;
+        wait_until("an ack", async || put(&client, OTHER, "k", "one".into()).await.is_ok()).await?;
         cluster.crash(0).await?;
         cluster.crash(1).await?;
         cluster.run(0).await?;

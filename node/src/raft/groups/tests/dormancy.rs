@@ -4,7 +4,7 @@ use super::trio::{Trio, Words, in_time, pause, purge};
 use super::*;
 
 /// Longer than a replica stays awake.
-const A_WHILE: Duration = Duration::from_millis(3_500);
+const A_WHILE: Duration = Duration::from_secs(5);
 
 async fn led_by_the_first() -> Trio {
     let trio = Trio::open(GroupId(6)).await;
