@@ -1,5 +1,5 @@
-//! The errors of the API: those that AWS was seen to answer, byte by byte. Left out: authentication, and members of the type
-//! Long, which no input has.
+//! The errors of the API: those that AWS was seen to answer, byte by byte. Left out: authentication; members of the type
+//! Long, which no input has; and what AWS has since replaced (XML errors for unknown targets, the limit of 5 MB).
 //!
 //! The tables in `errors/` have a paragraph for each: the operation with its input, and the answer, indented. Requests in
 //! one paragraph have the same answer. `<WORDS>` stand for what is long or differs each time. Each request is sent in

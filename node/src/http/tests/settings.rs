@@ -149,6 +149,9 @@ async fn warm_throughput_wants_a_commitment() {
         json!({"StreamName": "s", "StreamARN": ARN, "WarmThroughput": told})
     );
     assert_eq!(summary(&server).await["WarmThroughput"], told);
+    server.fake.set_status("s", StreamStatus::Updating);
+    let busy = "Stream s under account 000000000000 not ACTIVE, instead in state UPDATING";
+    warm(16).await.is_error(400, "ResourceInUseException", busy);
 }
 
 #[tokio::test]

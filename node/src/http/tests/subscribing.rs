@@ -14,7 +14,6 @@ const SHARD: &str = "shardId-000000000000";
 struct Subscription {
     body: Incoming,
     unread: Vec<u8>,
-    headers: HeaderMap,
 }
 
 /// A message: the name of its event or exception, and its payload.
@@ -48,7 +47,11 @@ impl TestServer {
         };
         assert_eq!(response.status(), 200);
         let (parts, body) = response.into_parts();
-        let mut subscription = Subscription { body, unread: vec![], headers: parts.headers };
+        let header = |name: &str| parts.headers.get(name).and_then(|it| it.to_str().ok());
+        assert_eq!(header("content-type"), Some("application/vnd.amazon.eventstream"));
+        let ids = ["x-amzn-requestid", "x-amz-id-2"].map(|name| header(name).map(str::len));
+        assert_eq!(ids, [Some(36), Some(96)]);
+        let mut subscription = Subscription { body, unread: vec![] };
         let begin = subscription.next().await.unwrap();
         assert_eq!(begin, ("initial-response".to_owned(), json!({})));
         subscription
@@ -103,18 +106,21 @@ impl Subscription {
             let lengths = (name.len() as u8, value.len() as u8);
             [&[lengths.0], name.as_bytes(), &[7, 0, lengths.1], value.as_bytes()].concat()
         };
-        let expected = [
+        let headers = [
             header(":exception-type", name),
             header(":content-type", JSON),
             header(":message-type", "exception"),
-            json!({"message": text}).to_string().into_bytes(),
         ];
+        let (headers, payload) = (headers.concat(), json!({"message": text}).to_string());
+        let checked =
+            |bytes: Vec<u8>| [&bytes[..], &crc32fast::hash(&bytes).to_be_bytes()].concat();
+        let lengths = [16 + headers.len() + payload.len(), headers.len()];
+        let prelude = checked(lengths.map(|length| (length as u32).to_be_bytes()).concat());
+        let expected = checked([prelude, headers, payload.into_bytes()].concat());
         loop {
             let message = self.next_bytes().await.expect("an exception");
             if read(&message).0 != "SubscribeToShardEvent" {
-                // Between the lengths and the checksum.
-                let came = message[12..message.len() - 4].escape_ascii().to_string();
-                assert_eq!(came, expected.concat().escape_ascii().to_string());
+                assert_eq!(message.escape_ascii().to_string(), expected.escape_ascii().to_string());
                 assert_eq!(self.next().await, None, "nothing follows");
                 return;
             }
@@ -146,10 +152,6 @@ async fn records_are_pushed_as_they_come() {
     for h2 in [false, true] {
         let mut subscription =
             server.subscribe_over(&consumer, json!({"Type": "LATEST"}), h2).await;
-        let expected = Some("application/vnd.amazon.eventstream");
-        let header = |name: &str| subscription.headers.get(name).and_then(|it| it.to_str().ok());
-        assert_eq!(header("content-type"), expected);
-        assert!(header("x-amzn-requestid").is_some() && header("x-amz-id-2").is_some());
         assert_eq!(subscription.event().await["Records"], json!([]), "begins with an empty event");
         for data in ["AAAA", "AAAB"] {
             let number = server.put(data).await;

@@ -76,7 +76,7 @@ async fn a_subscriber_that_reads_nothing_holds_back_no_other_one() {
         let request = post("SubscribeToShard", from_the_oldest(consumer));
         let (parts, body) = sender.send_request(request).await.unwrap().into_parts();
         assert_eq!(parts.status, 200);
-        let mut subscription = Subscription { body, unread: vec![], headers: parts.headers };
+        let mut subscription = Subscription { body, unread: vec![] };
         assert_eq!(subscription.next().await.unwrap().0, "initial-response");
         subscription
     };
