@@ -26,9 +26,9 @@ use crate::consumer::Consumer;
 use crate::error::{Error, accepted};
 use crate::map_cache::{MapCache, StreamDescription, StreamStatus};
 use crate::options::Options;
-use crate::producer::{self, Producer};
+use crate::producer::Producer;
 use crate::retry::{Policy, Retries, Step};
-use crate::singles::{self, Singles};
+use crate::small_puts::{self, SmallPuts};
 use crate::subscription::{Start, Subscription};
 use crate::successor::Looks;
 
@@ -43,7 +43,7 @@ struct Inner {
     connections: Connections,
     maps: MapCache,
     random: Mutex<SmallRng>,
-    singles: Singles,
+    small_puts: SmallPuts,
     looks: Looks,
 }
 
@@ -70,8 +70,8 @@ impl Client {
         let addresses = addresses.into_iter().map(Into::into).collect();
         let connections = Connections::new(addresses, &options)?;
         let random = Mutex::new(SmallRng::from_os_rng());
-        let (maps, singles, looks) = Default::default();
-        let inner = Inner { options, connections, maps, random, singles, looks };
+        let (maps, small_puts, looks) = Default::default();
+        let inner = Inner { options, connections, maps, random, small_puts, looks };
         Ok(Client { inner: Arc::new(inner) })
     }
 
@@ -200,15 +200,7 @@ impl Client {
         stream: &StreamName,
         records: Vec<Record>,
     ) -> Vec<Result<SequenceNumber, Error>> {
-        // Who sets an origin may repeat a put while the first one is under way: they must not be in one request. And who
-        // judges unknown outcomes must not get one because of another caller's deadline.
-        match <[Record; 1]>::try_from(records) {
-            Ok([record]) if record.origin.is_none() && self.options().retry_unknown => {
-                vec![singles::put(self, stream, record).await]
-            }
-            Ok(record) => producer::put_all(self, stream, record.into()).await,
-            Err(records) => producer::put_all(self, stream, records).await,
-        }
+        small_puts::put(self, stream, records).await
     }
 
     /// Starts a [`Producer`], which stores many records.
@@ -254,8 +246,8 @@ impl Client {
         self.inner.connections.node(node)
     }
 
-    pub(crate) fn singles(&self) -> &Singles {
-        &self.inner.singles
+    pub(crate) fn small_puts(&self) -> &SmallPuts {
+        &self.inner.small_puts
     }
 
     pub(crate) fn options(&self) -> &Options {

@@ -28,7 +28,7 @@ mod options;
 mod producer;
 mod put;
 mod retry;
-mod singles;
+mod small_puts;
 mod subscription;
 mod successor;
 #[cfg(test)]

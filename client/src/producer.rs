@@ -2,7 +2,7 @@
 //! bytes.
 //!
 //! One `Driver` owns the lanes of one stream; it takes one event at a time and applies it. A `Producer` runs a driver
-//! in a task of its own; `put_all` runs one in the caller's task until all records have their outcomes.
+//! in a task of its own; `put_to` runs one in the caller's task until all records have their outcomes.
 //!
 //! Invariant: records of a key are stored in the order in which they were given, also through splits and merges. Each
 //! record gets its origin before it is first sent, and keeps it. A record that fails leaves a gap: the later ones are
@@ -17,8 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tristream_proto::domain::{
-    CallId, Effect, HashKey, MapVersion, Origin, Record, SequenceNumber, ShardId, StreamName,
-    limits,
+    CallId, Effect, HashKey, MapVersion, Origin, Record, SequenceNumber, ShardId, limits,
 };
 
 use crate::client::Client;
@@ -82,8 +81,8 @@ impl Producer {
         // Neither the semaphore nor the channel closes while `self` exists. If one did, the receipt would report the
         // dropped `reply`.
         if let Ok(room) = self.room.clone().acquire_many_owned(bytes as u32).await {
-            let is_single = until.is_some();
-            let item = Item { until, is_single, ..Item::new(record, reply, Some(room)) };
+            let is_withdrawable = until.is_some();
+            let item = Item { until, is_withdrawable, ..Item::new(record, reply, Some(room)) };
             let _ = self.sender.send(item).await;
         }
         Receipt(receipt)
@@ -97,18 +96,6 @@ impl Producer {
 }
 
 /// Stores `records` and returns their outcomes in the same order.
-pub(crate) async fn put_all(
-    client: &Client,
-    name: &StreamName,
-    records: Vec<Record>,
-) -> Vec<Outcome> {
-    match client.stream(name).await {
-        Ok(stream) => put_to(client, stream, records).await,
-        Err(error) => records.iter().map(|_| Err(error.clone())).collect(),
-    }
-}
-
-/// The same for a stream that is known.
 pub(crate) async fn put_to(
     client: &Client,
     stream: Arc<StreamDescription>,
@@ -122,6 +109,11 @@ pub(crate) async fn put_to(
         driver.lanes.push(Item::new(record, reply, None));
     }
     driver.run(None).await;
+    outcomes(receipts).await
+}
+
+/// Waits for the outcomes of these records.
+pub(crate) async fn outcomes(receipts: Vec<Receipt>) -> Vec<Outcome> {
     let mut outcomes = Vec::with_capacity(receipts.len());
     for receipt in receipts {
         outcomes.push(receipt.outcome().await);
@@ -138,8 +130,8 @@ struct Item {
     doubtful: bool,
     /// With how many records it may be in a request: fewer and fewer while such a request is refused as invalid.
     company_max: usize,
-    /// Its caller waits for this record alone, and withdraws it by going away.
-    is_single: bool,
+    /// Its caller shares the producer with others, and withdraws it by going away.
+    is_withdrawable: bool,
     reply: oneshot::Sender<Outcome>,
     _room: Option<OwnedSemaphorePermit>,
 }
@@ -155,7 +147,7 @@ impl Item {
             until: None,
             doubtful: false,
             company_max: usize::MAX,
-            is_single: false,
+            is_withdrawable: false,
             reply,
             _room: room,
         }
@@ -378,7 +370,7 @@ impl Driver {
         }
     }
 
-    /// The records that are to be sent. The others have waited beyond their deadlines, or are single puts whose callers
+    /// The records that are to be sent. The others have waited beyond their deadlines, or are of small puts whose callers
     /// have gone: these must not be stored later than what the callers put since.
     fn still_wanted(&self, items: Vec<Item>) -> Vec<Item> {
         let now = Instant::now();
@@ -387,7 +379,7 @@ impl Driver {
         let waited = "the records before this one got no answer".to_owned();
         let error = Error::Unavailable(waited).at_deadline(self.client.options().deadline);
         late.into_iter().for_each(|item| item.fail(&error));
-        rest.into_iter().filter(|item| !(item.is_single && item.reply.is_closed())).collect()
+        rest.into_iter().filter(|item| !(item.is_withdrawable && item.reply.is_closed())).collect()
     }
 
     fn send(&self, shard: ShardId, mut items: Vec<Item>) -> BoxFuture<'static, Answered> {

@@ -4,4 +4,4 @@ mod fake;
 mod puts;
 mod reads;
 mod resharding;
-mod singles;
+mod small_puts;

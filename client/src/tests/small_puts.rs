@@ -1,5 +1,6 @@
-//! Tests single puts that many callers make at a time.
+//! Tests small puts that many callers make at a time.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -31,6 +32,37 @@ async fn puts_of_many_callers_share_requests() {
     assert_eq!(stored[..CALLERS], texts, "each once");
     let requests = fake.state.lock().asked.len();
     assert!(requests < CALLERS / 4, "{requests} requests");
+}
+
+#[tokio::test]
+async fn batches_that_scatter_share_requests_and_keep_the_order_of_each_key() {
+    const SHARDS: u32 = 20;
+    let fake = Fake::start(SHARDS).await;
+    let client = fake.client(&[1], options());
+    put(&client, "warm").await.expect("stored");
+    let orders: StreamName = "orders".parse().expect("a name");
+    // Each of 20 keys has two records in a batch.
+    let batch = |caller: usize| {
+        let record = |at: usize| {
+            let key = format!("{caller}-{}", at % 20);
+            let (partition_key, data) = (PartitionKey::new(&key), format!("{key} {}", at / 20));
+            let partition_key = partition_key.expect("a key");
+            Record { partition_key, explicit_hash_key: None, origin: None, data: data.into() }
+        };
+        client.put_batch(&orders, (0..40).map(record).collect())
+    };
+    let outcomes = join_all((0..CALLERS).map(batch)).await.concat();
+    assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
+    let mut turns: BTreeMap<String, String> = BTreeMap::new();
+    for text in (0..SHARDS).flat_map(|shard| fake.stored(shard)) {
+        if let Some((key, turn)) = text.split_once(' ') {
+            turns.entry(key.to_owned()).or_default().push_str(turn);
+        }
+    }
+    assert_eq!(turns.into_values().collect::<Vec<_>>(), vec!["01"; 20 * CALLERS]);
+    // Alone, each batch would take about twelve.
+    let requests = fake.state.lock().asked.len();
+    assert!(requests < 4 * CALLERS, "{requests} requests");
 }
 
 #[tokio::test]

@@ -1,0 +1,132 @@
+//! Small puts of many callers at a time: the first few go in requests of their own, the others together. A put is small
+//! if it has few records for each shard: a single record, or a batch that scatters over many shards.
+//!
+//! Invariant: a lone put waits for no other. Must not know how records are gathered: a [`Producer`] does that, which the
+//! callers that wait for it share.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tristream_proto::domain::{Incarnation, Record, SequenceNumber, StreamName};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::map_cache::StreamDescription;
+use crate::options::Options;
+use crate::producer::{self, Producer};
+
+/// Requests to a stream at a time that belong to one small put alone.
+const ALONE_MAX: usize = 4;
+/// A request with so many records is worth an entry of its own, which costs the nodes as much as they do.
+const RECORDS_WORTH_AN_ENTRY: usize = 20;
+
+/// A stream as long as it is not created anew.
+type Key = (StreamName, Incarnation);
+
+/// The small puts under way, by stream.
+#[derive(Default)]
+pub(crate) struct SmallPuts {
+    streams: Mutex<HashMap<Key, Puts>>,
+}
+
+#[derive(Default)]
+struct Puts {
+    /// The requests of the puts that go alone.
+    alone: usize,
+    together: Weak<Producer>,
+}
+
+/// A put that has requests of its own.
+struct Alone<'a> {
+    small_puts: &'a SmallPuts,
+    key: Key,
+    requests: usize,
+}
+
+impl Drop for Alone<'_> {
+    fn drop(&mut self) {
+        let mut streams = self.small_puts.streams.lock();
+        if let Some(puts) = streams.get_mut(&self.key) {
+            puts.alone -= self.requests;
+            if puts.alone == 0 && puts.together.strong_count() == 0 {
+                streams.remove(&self.key);
+            }
+        }
+    }
+}
+
+/// Stores records, together with those of other callers if they are a small put. Returns their outcomes in their order.
+pub(crate) async fn put(
+    client: &Client,
+    name: &StreamName,
+    records: Vec<Record>,
+) -> Vec<Result<SequenceNumber, Error>> {
+    let until = Instant::now() + client.options().deadline;
+    let stream = match client.stream(name).await {
+        Ok(stream) => stream,
+        Err(error) => return records.iter().map(|_| Err(error.clone())).collect(),
+    };
+    let requests = requests_if_small(client.options(), &stream, &records);
+    match requests.map(|requests| enter(client, &stream, requests)).transpose() {
+        Ok(_alone) => producer::put_to(client, stream, records).await,
+        Err(producer) => {
+            let mut receipts = Vec::with_capacity(records.len());
+            for record in records {
+                receipts.push(producer.send_until(record, until).await);
+            }
+            producer::outcomes(receipts).await
+        }
+    }
+}
+
+/// How many requests the put would take alone, if it is small and may share them.
+fn requests_if_small(
+    options: &Options,
+    stream: &StreamDescription,
+    records: &[Record],
+) -> Option<usize> {
+    // Who sets an origin may repeat a put while the first one is under way: they must not be in one request. And who
+    // judges unknown outcomes must not get one because of another caller's deadline.
+    if !options.retry_unknown || records.iter().any(|record| record.origin.is_some()) {
+        return None;
+    }
+    if records.len() == 1 {
+        return Some(1);
+    }
+    // A larger batch may need more than one deadline.
+    let fits_a_request = records.len() <= options.request_records_max
+        && records.iter().map(Record::bytes).sum::<usize>() <= options.request_bytes_max;
+    let is_scattered =
+        |shards: usize| shards > 1 && records.len() < shards * RECORDS_WORTH_AN_ENTRY;
+    if !fits_a_request || !is_scattered(stream.map.shards().len()) {
+        return None;
+    }
+    let shards: BTreeSet<_> = records.iter().map(|it| stream.map.owner(it.hash_key()).id).collect();
+    Some(shards.len()).filter(|shards| is_scattered(*shards))
+}
+
+/// Places for the requests of a put that goes alone, or else the producer that takes it.
+fn enter<'a>(
+    client: &'a Client,
+    stream: &Arc<StreamDescription>,
+    requests: usize,
+) -> Result<Alone<'a>, Arc<Producer>> {
+    let (small_puts, key) = (client.small_puts(), (stream.name.clone(), stream.incarnation));
+    let mut streams = small_puts.streams.lock();
+    if !streams.contains_key(&key) {
+        streams.retain(|_, puts| puts.alone > 0 || puts.together.strong_count() > 0);
+    }
+    let puts = streams.entry(key.clone()).or_default();
+    let is_lone = puts.alone == 0 && puts.together.strong_count() == 0;
+    if is_lone || puts.alone + requests <= ALONE_MAX {
+        puts.alone += requests;
+        return Ok(Alone { small_puts, key, requests });
+    }
+    Err(puts.together.upgrade().unwrap_or_else(|| {
+        let producer = Arc::new(Producer::start(client.clone(), stream.clone()));
+        puts.together = Arc::downgrade(&producer);
+        producer
+    }))
+}
