@@ -194,7 +194,8 @@ impl Client {
     }
 
     /// Stores records, each on the shard of its key, and the records of a key in this order. Returns one outcome per
-    /// record, in the order of `records`; some may be stored while others are not.
+    /// record, in the order of `records`; some may be stored while others are not. Calls that together would have
+    /// more than 512 requests in flight, with few records in each, share their requests.
     pub async fn put_batch(
         &self,
         stream: &StreamName,

@@ -12,7 +12,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use tristream_proto::domain::{HashKey, HashKeyRange, ShardId, ShardMap};
 
 /// Requests in flight at a time. Those for thousands of shards at once would all miss their deadlines together.
-const IN_FLIGHT_MAX: usize = 512;
+pub(crate) const IN_FLIGHT_MAX: usize = 512;
 
 /// An item with a hash key and a size.
 pub(crate) trait Keyed {
@@ -23,6 +23,10 @@ pub(crate) trait Keyed {
     /// With how many items, itself included, it may be in a request.
     fn company_max(&self) -> usize {
         usize::MAX
+    }
+    /// Whether a request should not end between this item and the next one of its lane.
+    fn belongs_with(&self, _next: &Self) -> bool {
+        false
     }
 }
 
@@ -78,6 +82,12 @@ impl<T: Keyed> Lanes<T> {
             bytes += item.bytes();
             company_max = company_max.min(item.company_max());
             taken.extend(lane.pop_front());
+        }
+        // Those that belong with what stays go in the next request, unless they fill this one by themselves.
+        if let Some(next) = lane.front()
+            && let Some(last) = taken.iter().rposition(|item: &T| !item.belongs_with(next))
+        {
+            taken.drain(last + 1..).rev().for_each(|item| lane.push_front(item));
         }
         if lane.is_empty() {
             self.waiting.remove(&shard);

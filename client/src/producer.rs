@@ -9,13 +9,14 @@
 //! still stored.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tristream_proto::domain::{
     CallId, Effect, HashKey, MapVersion, Origin, Record, SequenceNumber, ShardId, limits,
 };
@@ -26,14 +27,16 @@ use crate::lanes::{Keyed, Lanes};
 use crate::map_cache::StreamDescription;
 use crate::put::{self, Ended, Put};
 
-/// Records in the channel to the driver. A semaphore bounds their bytes.
+/// Calls in the channel to the driver. A semaphore bounds their bytes.
 const HAND_OVER_MAX: usize = 1024;
 
 type Outcome = Result<SequenceNumber, Error>;
 
 /// Stores the records of one stream, those of each key in the order in which they were sent.
 pub struct Producer {
-    sender: mpsc::Sender<Item>,
+    sender: mpsc::Sender<Vec<Item>>,
+    /// Counts the small puts.
+    puts: AtomicU64,
     room: Arc<Semaphore>,
     room_bytes: usize,
     driver: JoinSet<()>,
@@ -60,32 +63,43 @@ impl Producer {
         let (sender, input) = mpsc::channel(HAND_OVER_MAX);
         let mut driver = JoinSet::new();
         driver.spawn(Driver::new(client, stream).run(Some(input)));
-        Producer { sender, room: Arc::new(Semaphore::new(room_bytes)), room_bytes, driver }
+        let (room, puts) = (Arc::new(Semaphore::new(room_bytes)), AtomicU64::new(0));
+        Producer { sender, puts, room, room_bytes, driver }
     }
 
-    /// Accepts a record whose outcome has to come until then. It is withdrawn, while that is possible, when the receipt is
-    /// dropped.
-    pub(crate) async fn send_until(&self, record: Record, until: Instant) -> Receipt {
-        self.hand_over(record, Some(until)).await
+    /// Stores the records of a small put, those of one shard in one request. Their outcomes have to come until then.
+    /// Dropping the future withdraws them, while that is possible. `None`: there was no room until then.
+    pub(crate) async fn put_until(
+        &self,
+        records: Vec<Record>,
+        until: Instant,
+    ) -> Option<Vec<Outcome>> {
+        let mut room = timeout_at(until, self.room_for(&records)).await.ok()?;
+        let put = Some(self.puts.fetch_add(1, Ordering::Relaxed));
+        let item = |record| {
+            let (reply, receipt) = oneshot::channel();
+            let room =
+                room.as_mut().and_then(|room| room.split(cost(&record).min(room.num_permits())));
+            (Item { until: Some(until), put, ..Item::new(record, reply, room) }, Receipt(receipt))
+        };
+        let (items, receipts) = records.into_iter().map(item).unzip();
+        let _ = self.sender.send(items).await;
+        Some(outcomes(receipts).await)
     }
 
     /// Accepts a record, and waits first while too many bytes are without an outcome. The receipt gives the outcome
     /// of the record. Records that one task sends one after the other keep their order per key.
     pub async fn send(&self, record: Record) -> Receipt {
-        self.hand_over(record, None).await
+        let (reply, receipt) = oneshot::channel();
+        let room = self.room_for(std::slice::from_ref(&record)).await;
+        // The channel does not close while `self` exists. If it did, the receipt would report the dropped `reply`.
+        let _ = self.sender.send(vec![Item::new(record, reply, room)]).await;
+        Receipt(receipt)
     }
 
-    async fn hand_over(&self, record: Record, until: Option<Instant>) -> Receipt {
-        let (reply, receipt) = oneshot::channel();
-        let bytes = (record.bytes() + limits::RECORD_OVERHEAD_BYTES_MAX).min(self.room_bytes);
-        // Neither the semaphore nor the channel closes while `self` exists. If one did, the receipt would report the
-        // dropped `reply`.
-        if let Ok(room) = self.room.clone().acquire_many_owned(bytes as u32).await {
-            let is_withdrawable = until.is_some();
-            let item = Item { until, is_withdrawable, ..Item::new(record, reply, Some(room)) };
-            let _ = self.sender.send(item).await;
-        }
-        Receipt(receipt)
+    async fn room_for(&self, records: &[Record]) -> Option<OwnedSemaphorePermit> {
+        let bytes = records.iter().map(cost).sum::<usize>().min(self.room_bytes);
+        self.room.clone().acquire_many_owned(bytes as u32).await.ok()
     }
 
     /// Waits until every record has its outcome, then ends the producer.
@@ -113,12 +127,17 @@ pub(crate) async fn put_to(
 }
 
 /// Waits for the outcomes of these records.
-pub(crate) async fn outcomes(receipts: Vec<Receipt>) -> Vec<Outcome> {
+async fn outcomes(receipts: Vec<Receipt>) -> Vec<Outcome> {
     let mut outcomes = Vec::with_capacity(receipts.len());
     for receipt in receipts {
         outcomes.push(receipt.outcome().await);
     }
     outcomes
+}
+
+/// The size of a record in a request, at most.
+pub(crate) fn cost(record: &Record) -> usize {
+    record.bytes() + limits::RECORD_OVERHEAD_BYTES_MAX
 }
 
 /// A record without an outcome.
@@ -130,8 +149,8 @@ struct Item {
     doubtful: bool,
     /// With how many records it may be in a request: fewer and fewer while such a request is refused as invalid.
     company_max: usize,
-    /// Its caller shares the producer with others, and withdraws it by going away.
-    is_withdrawable: bool,
+    /// The small put of which it is a part. That caller withdraws it by going away.
+    put: Option<u64>,
     reply: oneshot::Sender<Outcome>,
     _room: Option<OwnedSemaphorePermit>,
 }
@@ -147,7 +166,7 @@ impl Item {
             until: None,
             doubtful: false,
             company_max: usize::MAX,
-            is_withdrawable: false,
+            put: None,
             reply,
             _room: room,
         }
@@ -175,11 +194,16 @@ impl Keyed for Item {
     }
 
     fn bytes(&self) -> usize {
-        self.record.bytes() + limits::RECORD_OVERHEAD_BYTES_MAX
+        cost(&self.record)
     }
 
     fn company_max(&self) -> usize {
         self.company_max
+    }
+
+    /// Else a record could fail, and a later one of its key and call be stored.
+    fn belongs_with(&self, next: &Item) -> bool {
+        self.put.is_some() && self.put == next.put
     }
 }
 
@@ -195,8 +219,8 @@ struct Answered {
 }
 
 enum Event {
-    /// A new record, or the end of the input.
-    Given(Option<Item>),
+    /// New records, or the end of the input.
+    Given(Option<Vec<Item>>),
     Answered(Answered),
     /// A newer shard map.
     Refreshed(Result<Arc<StreamDescription>, Error>),
@@ -232,7 +256,7 @@ impl Driver {
     }
 
     /// Runs until the input has ended and every record has its outcome.
-    async fn run(mut self, mut input: Option<mpsc::Receiver<Item>>) {
+    async fn run(mut self, mut input: Option<mpsc::Receiver<Vec<Item>>>) {
         loop {
             self.start_requests();
             if input.is_none() && self.lanes.is_empty() {
@@ -246,21 +270,21 @@ impl Driver {
         }
     }
 
-    async fn next_event(&mut self, input: &mut Option<mpsc::Receiver<Item>>) -> Event {
+    async fn next_event(&mut self, input: &mut Option<mpsc::Receiver<Vec<Item>>>) -> Event {
         tokio::select! {
             Some(answered) = self.running.next(), if !self.running.is_empty() => {
                 Event::Answered(answered)
             }
             refreshed = ready(&mut self.refreshing) => Event::Refreshed(refreshed),
             () = passed(self.held_until) => Event::Overdue,
-            item = given(input) => Event::Given(item),
+            items = given(input) => Event::Given(items),
         }
     }
 
     fn apply(&mut self, event: Event) {
         match event {
             Event::Given(None) => {}
-            Event::Given(Some(item)) => self.lanes.push(item),
+            Event::Given(Some(items)) => items.into_iter().for_each(|item| self.lanes.push(item)),
             Event::Answered(answered) => self.answered(answered),
             Event::Refreshed(Ok(stream)) => {
                 self.refreshing = None;
@@ -379,7 +403,7 @@ impl Driver {
         let waited = "the records before this one got no answer".to_owned();
         let error = Error::Unavailable(waited).at_deadline(self.client.options().deadline);
         late.into_iter().for_each(|item| item.fail(&error));
-        rest.into_iter().filter(|item| !(item.is_withdrawable && item.reply.is_closed())).collect()
+        rest.into_iter().filter(|item| !(item.put.is_some() && item.reply.is_closed())).collect()
     }
 
     fn send(&self, shard: ShardId, mut items: Vec<Item>) -> BoxFuture<'static, Answered> {
@@ -431,7 +455,7 @@ async fn passed(time: Option<Instant>) {
     }
 }
 
-async fn given(input: &mut Option<mpsc::Receiver<Item>>) -> Option<Item> {
+async fn given(input: &mut Option<mpsc::Receiver<Vec<Item>>>) -> Option<Vec<Item>> {
     match input {
         Some(input) => input.recv().await,
         None => std::future::pending().await,

@@ -13,17 +13,24 @@ use tristream_proto::domain::{Incarnation, Record, SequenceNumber, StreamName};
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::lanes::IN_FLIGHT_MAX;
 use crate::map_cache::StreamDescription;
 use crate::options::Options;
 use crate::producer::{self, Producer};
 
-/// Requests to a stream at a time that belong to one small put alone.
-const ALONE_MAX: usize = 4;
+/// Single puts to a stream at a time that have requests of their own.
+const SINGLES_ALONE_MAX: usize = 4;
 /// A request with so many records is worth an entry of its own, which costs the nodes as much as they do.
 const RECORDS_WORTH_AN_ENTRY: usize = 20;
 
-/// A stream as long as it is not created anew.
-type Key = (StreamName, Incarnation);
+/// A stream as long as it is not created anew, and which of its puts.
+type Key = (StreamName, Incarnation, Kind);
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Kind {
+    Single,
+    Batch,
+}
 
 /// The small puts under way, by stream.
 #[derive(Default)]
@@ -68,59 +75,62 @@ pub(crate) async fn put(
         Ok(stream) => stream,
         Err(error) => return records.iter().map(|_| Err(error.clone())).collect(),
     };
-    let requests = requests_if_small(client.options(), &stream, &records);
-    match requests.map(|requests| enter(client, &stream, requests)).transpose() {
+    let (count, small) = (records.len(), small(client.options(), &stream, &records));
+    match small.map(|(kind, requests)| enter(client, &stream, kind, requests)).transpose() {
         Ok(_alone) => producer::put_to(client, stream, records).await,
-        Err(producer) => {
-            let mut receipts = Vec::with_capacity(records.len());
-            for record in records {
-                receipts.push(producer.send_until(record, until).await);
-            }
-            producer::outcomes(receipts).await
-        }
+        Err(producer) => producer.put_until(records, until).await.unwrap_or_else(|| {
+            let error = Error::Unavailable("too many records wait for their answers".to_owned());
+            vec![Err(error.at_deadline(client.options().deadline)); count]
+        }),
     }
 }
 
-/// How many requests the put would take alone, if it is small and may share them.
-fn requests_if_small(
+/// The kind of the put and how many requests it would take alone, if it is small and may share them.
+fn small(
     options: &Options,
     stream: &StreamDescription,
     records: &[Record],
-) -> Option<usize> {
+) -> Option<(Kind, usize)> {
     // Who sets an origin may repeat a put while the first one is under way: they must not be in one request. And who
     // judges unknown outcomes must not get one because of another caller's deadline.
     if !options.retry_unknown || records.iter().any(|record| record.origin.is_some()) {
         return None;
     }
     if records.len() == 1 {
-        return Some(1);
+        return Some((Kind::Single, 1));
     }
     // A larger batch may need more than one deadline.
     let fits_a_request = records.len() <= options.request_records_max
-        && records.iter().map(Record::bytes).sum::<usize>() <= options.request_bytes_max;
+        && records.iter().map(producer::cost).sum::<usize>() <= options.request_bytes_max;
     let is_scattered =
         |shards: usize| shards > 1 && records.len() < shards * RECORDS_WORTH_AN_ENTRY;
     if !fits_a_request || !is_scattered(stream.map.shards().len()) {
         return None;
     }
     let shards: BTreeSet<_> = records.iter().map(|it| stream.map.owner(it.hash_key()).id).collect();
-    Some(shards.len()).filter(|shards| is_scattered(*shards))
+    is_scattered(shards.len()).then_some((Kind::Batch, shards.len()))
 }
 
 /// Places for the requests of a put that goes alone, or else the producer that takes it.
 fn enter<'a>(
     client: &'a Client,
     stream: &Arc<StreamDescription>,
+    kind: Kind,
     requests: usize,
 ) -> Result<Alone<'a>, Arc<Producer>> {
-    let (small_puts, key) = (client.small_puts(), (stream.name.clone(), stream.incarnation));
+    let (small_puts, key) = (client.small_puts(), (stream.name.clone(), stream.incarnation, kind));
     let mut streams = small_puts.streams.lock();
     if !streams.contains_key(&key) {
         streams.retain(|_, puts| puts.alone > 0 || puts.together.strong_count() > 0);
     }
     let puts = streams.entry(key.clone()).or_default();
-    let is_lone = puts.alone == 0 && puts.together.strong_count() == 0;
-    if is_lone || puts.alone + requests <= ALONE_MAX {
+    let goes_alone = match kind {
+        Kind::Single => puts.alone < SINGLES_ALONE_MAX,
+        // Once batches go together, one that went alone would take as many requests as all the others.
+        Kind::Batch if puts.together.strong_count() > 0 => false,
+        Kind::Batch => puts.alone == 0 || puts.alone + requests <= IN_FLIGHT_MAX,
+    };
+    if goes_alone {
         puts.alone += requests;
         return Ok(Alone { small_puts, key, requests });
     }

@@ -20,6 +20,11 @@ impl Keyed for Item {
     fn bytes(&self) -> usize {
         10
     }
+
+    /// Items of a key do if they have the same number.
+    fn belongs_with(&self, next: &Item) -> bool {
+        self == next
+    }
 }
 
 fn shard(index: u32) -> ShardId {
@@ -54,6 +59,15 @@ fn lanes(items: &[Item]) -> Lanes<Item> {
     let mut lanes = Lanes::new(&halves(), 3, 1000);
     items.iter().for_each(|item| lanes.push(*item));
     lanes
+}
+
+#[test]
+fn items_that_belong_together_are_divided_only_if_no_request_holds_them() {
+    let mut lanes = lanes(&[&[(0, 1); 2][..], &[(0, 2); 2], &[(0, 3); 4]].concat());
+    for expected in [&[(0, 1); 2][..], &[(0, 2); 2], &[(0, 3); 3], &[(0, 3)]] {
+        assert_eq!(lanes.take(), Some((shard(0), expected.to_vec())));
+        lanes.done(shard(0));
+    }
 }
 
 #[test]

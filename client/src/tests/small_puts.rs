@@ -37,6 +37,7 @@ async fn puts_of_many_callers_share_requests() {
 #[tokio::test]
 async fn batches_that_scatter_share_requests_and_keep_the_order_of_each_key() {
     const SHARDS: u32 = 20;
+    const CALLERS: usize = 400;
     let fake = Fake::start(SHARDS).await;
     let client = fake.client(&[1], options());
     put(&client, "warm").await.expect("stored");
@@ -60,7 +61,7 @@ async fn batches_that_scatter_share_requests_and_keep_the_order_of_each_key() {
         }
     }
     assert_eq!(turns.into_values().collect::<Vec<_>>(), vec!["01"; 20 * CALLERS]);
-    // Alone, each batch would take about twelve.
+    // Alone, each batch takes about thirteen. The first ones do, up to 512 requests.
     let requests = fake.state.lock().asked.len();
     assert!(requests < 4 * CALLERS, "{requests} requests");
 }
