@@ -113,6 +113,7 @@ async fn phases(
     let taken = offer(&nodes, shards, much, PHASE).await?;
     note(taken.judge("the same through all nodes", much, TOLERANCE));
 
+    let leaders = admin::view(&nodes[0]).await?.leaders(STREAM);
     let killing = async {
         tokio::time::sleep(WARM_UP + PHASE / 2).await;
         cluster.kill(ZONES[2]).await
@@ -123,6 +124,10 @@ async fn phases(
     cluster.restart(ZONES[2])?;
     cluster.wait_ready(ZONES[2]).await?;
     admin::wait_caught_up(&nodes[0], ZONES[2], PROCESS_LIMIT).await?;
+    // A new leader has saved nothing up, so it refuses a call that comes a little early.
+    let are_back =
+        async || Ok((admin::view(&nodes[0]).await?.leaders(STREAM) == leaders).then_some(()));
+    admin::wait("the leaders to move back", PROCESS_LIMIT, are_back).await?;
 
     let less = LIMIT * 98 / 100;
     let time = Duration::from_secs(60 * settings.minutes);
