@@ -30,11 +30,16 @@ pub(crate) trait Keyed {
     }
 }
 
-pub(crate) struct Lanes<T> {
+/// What has a shard map. Lanes keep it, so that those of a single put cost nothing for each shard of the stream.
+pub(crate) trait Mapped {
+    /// The map.
+    fn map(&self) -> &ShardMap;
+}
+
+pub(crate) struct Lanes<T, M> {
     records_max: usize,
     bytes_max: usize,
-    /// The open shards of the map, by their ranges, which tile the key space.
-    routes: Vec<(HashKeyRange, ShardId)>,
+    routes: M,
     waiting: BTreeMap<ShardId, VecDeque<T>>,
     in_flight: BTreeSet<ShardId>,
     /// Requests in flight to shards that are closed in the current map.
@@ -44,13 +49,13 @@ pub(crate) struct Lanes<T> {
     last: Option<ShardId>,
 }
 
-impl<T: Keyed> Lanes<T> {
+impl<T: Keyed, M: Mapped> Lanes<T, M> {
     /// A request has at most `records_max` records and `bytes_max` bytes; a single record may be larger.
-    pub(crate) fn new(map: &ShardMap, records_max: usize, bytes_max: usize) -> Lanes<T> {
+    pub(crate) fn new(routes: M, records_max: usize, bytes_max: usize) -> Lanes<T, M> {
         Lanes {
             records_max: records_max.max(1),
             bytes_max,
-            routes: routes(map),
+            routes,
             waiting: BTreeMap::new(),
             in_flight: BTreeSet::new(),
             leaving: BTreeMap::new(),
@@ -61,7 +66,7 @@ impl<T: Keyed> Lanes<T> {
 
     /// Adds an item to the end of the lane of its shard.
     pub(crate) fn push(&mut self, item: T) {
-        let (_, shard) = self.route(item.hash_key());
+        let shard = self.route(item.hash_key());
         self.waiting.entry(shard).or_default().push_back(item);
     }
 
@@ -111,7 +116,7 @@ impl<T: Keyed> Lanes<T> {
     pub(crate) fn put_back(&mut self, shard: ShardId, items: Vec<T>, hold: bool) {
         self.done(shard);
         for item in items.into_iter().rev() {
-            let (_, owner) = self.route(item.hash_key());
+            let owner = self.route(item.hash_key());
             self.waiting.entry(owner).or_default().push_front(item);
             if hold {
                 self.held.insert(owner);
@@ -120,13 +125,13 @@ impl<T: Keyed> Lanes<T> {
     }
 
     /// Sorts all waiting records by another map, and releases the held lanes. The records of a lane keep their order.
-    pub(crate) fn reroute(&mut self, map: &ShardMap) {
-        let before = std::mem::replace(&mut self.routes, routes(map));
+    pub(crate) fn reroute(&mut self, routes: M) {
+        let before = std::mem::replace(&mut self.routes, routes);
         self.held.clear();
-        let open: BTreeSet<ShardId> = self.routes.iter().map(|(_, shard)| *shard).collect();
-        for (range, shard) in before {
-            if !open.contains(&shard) && self.in_flight.remove(&shard) {
-                self.leaving.insert(shard, range);
+        let open: BTreeSet<ShardId> = self.routes.map().open().map(|shard| shard.id).collect();
+        for shard in before.map().open() {
+            if !open.contains(&shard.id) && self.in_flight.remove(&shard.id) {
+                self.leaving.insert(shard.id, shard.range);
             }
         }
         for item in std::mem::take(&mut self.waiting).into_values().flatten() {
@@ -160,9 +165,8 @@ impl<T: Keyed> Lanes<T> {
         self.waiting.is_empty() && self.in_flight.is_empty() && self.leaving.is_empty()
     }
 
-    fn route(&self, key: HashKey) -> (HashKeyRange, ShardId) {
-        let after = self.routes.partition_point(|(range, _)| range.first <= key);
-        self.routes[after - 1]
+    fn route(&self, key: HashKey) -> ShardId {
+        self.routes.map().owner(key).id
     }
 
     fn may_send(&self, shard: ShardId) -> bool {
@@ -172,19 +176,12 @@ impl<T: Keyed> Lanes<T> {
         if self.leaving.is_empty() {
             return true;
         }
-        let range = self.routes.iter().find(|(_, id)| *id == shard).map(|(range, _)| range);
+        let range = self.routes.map().get(shard).map(|shard| &shard.range);
         let overlaps = |leaving: &HashKeyRange, own: &HashKeyRange| {
             leaving.first <= own.last && own.first <= leaving.last
         };
         range.is_some_and(|own| !self.leaving.values().any(|leaving| overlaps(leaving, own)))
     }
-}
-
-/// The open shards of a map by their ranges. They tile the key space, so there is at least one.
-fn routes(map: &ShardMap) -> Vec<(HashKeyRange, ShardId)> {
-    let mut routes: Vec<_> = map.open().map(|shard| (shard.range, shard.id)).collect();
-    routes.sort_by_key(|(range, _)| range.first);
-    routes
 }
 
 #[cfg(test)]

@@ -18,12 +18,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tristream_proto::domain::{
-    CallId, Effect, HashKey, MapVersion, Origin, Record, SequenceNumber, ShardId, limits,
+    CallId, Effect, HashKey, MapVersion, Origin, Record, SequenceNumber, ShardId, ShardMap, limits,
 };
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::lanes::{Keyed, Lanes};
+use crate::lanes::{Keyed, Lanes, Mapped};
 use crate::map_cache::StreamDescription;
 use crate::put::{self, Ended, Put};
 
@@ -207,6 +207,12 @@ impl Keyed for Item {
     }
 }
 
+impl Mapped for Arc<StreamDescription> {
+    fn map(&self) -> &ShardMap {
+        &self.map
+    }
+}
+
 /// A request that has ended.
 struct Answered {
     shard: ShardId,
@@ -231,7 +237,7 @@ enum Event {
 struct Driver {
     client: Client,
     stream: Arc<StreamDescription>,
-    lanes: Lanes<Item>,
+    lanes: Lanes<Item, Arc<StreamDescription>>,
     running: FuturesUnordered<BoxFuture<'static, Answered>>,
     /// The version of the map for which the held lanes wait.
     wanted: MapVersion,
@@ -245,7 +251,7 @@ impl Driver {
         let options = client.options();
         let (records_max, bytes_max) = (options.request_records_max, options.request_bytes_max);
         Driver {
-            lanes: Lanes::new(&stream.map, records_max, bytes_max),
+            lanes: Lanes::new(stream.clone(), records_max, bytes_max),
             running: FuturesUnordered::new(),
             wanted: stream.map.version(),
             refreshing: None,
@@ -289,7 +295,7 @@ impl Driver {
             Event::Refreshed(Ok(stream)) => {
                 self.refreshing = None;
                 self.held_until = None;
-                self.lanes.reroute(&stream.map);
+                self.lanes.reroute(stream.clone());
                 self.stream = stream;
             }
             Event::Refreshed(Err(error)) => {

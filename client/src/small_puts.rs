@@ -107,7 +107,11 @@ fn small(
     if !fits_a_request || !is_scattered(stream.map.shards().len()) {
         return None;
     }
-    let shards: BTreeSet<_> = records.iter().map(|it| stream.map.owner(it.hash_key()).id).collect();
+    // Hashes a key once for each run of records that have it.
+    let runs = records.chunk_by(|a, b| {
+        (&a.partition_key, a.explicit_hash_key) == (&b.partition_key, b.explicit_hash_key)
+    });
+    let shards: BTreeSet<_> = runs.map(|run| stream.map.owner(run[0].hash_key()).id).collect();
     is_scattered(shards.len()).then_some((Kind::Batch, shards.len()))
 }
 

@@ -27,6 +27,12 @@ impl Keyed for Item {
     }
 }
 
+impl Mapped for ShardMap {
+    fn map(&self) -> &ShardMap {
+        self
+    }
+}
+
 fn shard(index: u32) -> ShardId {
     ShardId::from(index)
 }
@@ -55,8 +61,8 @@ fn halves() -> ShardMap {
     map(&[(0, 0), (1, 8)])
 }
 
-fn lanes(items: &[Item]) -> Lanes<Item> {
-    let mut lanes = Lanes::new(&halves(), 3, 1000);
+fn lanes(items: &[Item]) -> Lanes<Item, ShardMap> {
+    let mut lanes = Lanes::new(halves(), 3, 1000);
     items.iter().for_each(|item| lanes.push(*item));
     lanes
 }
@@ -86,12 +92,12 @@ fn one_request_per_shard_is_in_flight() {
 
 #[test]
 fn a_request_is_bounded_in_bytes_but_never_empty() {
-    let mut lanes = Lanes::new(&halves(), 100, 25);
+    let mut lanes = Lanes::new(halves(), 100, 25);
     for number in 0..3 {
         lanes.push((0, number));
     }
     assert_eq!(lanes.take().map(|(_, items)| items.len()), Some(2));
-    let mut tight = Lanes::new(&halves(), 100, 1);
+    let mut tight = Lanes::new(halves(), 100, 1);
     tight.push((0, 1));
     assert_eq!(tight.take().map(|(_, items)| items.len()), Some(1));
 }
@@ -107,7 +113,7 @@ fn a_refused_lane_is_held_and_the_others_go_on() {
     assert_eq!(lanes.take(), None);
     // Shard 0 is split; shard 1 is still in flight, and stays where it is.
     lanes.push((9, 10));
-    lanes.reroute(&map(&[(2, 0), (3, 4), (1, 8)]));
+    lanes.reroute(map(&[(2, 0), (3, 4), (1, 8)]));
     assert!(!lanes.awaits_map());
     assert_eq!(lanes.take(), Some((shard(2), vec![(0, 1), (0, 3)])));
     assert_eq!(lanes.take(), Some((shard(3), vec![(4, 2), (4, 4), (4, 5)])));
@@ -123,7 +129,7 @@ fn a_child_waits_for_what_its_parents_have_in_flight() {
     let (high, second) = lanes.take().expect("shard 1");
     lanes.push((0, 3));
     lanes.push((9, 4));
-    lanes.reroute(&map(&[(2, 0)]));
+    lanes.reroute(map(&[(2, 0)]));
     assert_eq!(lanes.take(), None, "both halves are on their way to the parents");
     lanes.put_back(low, first, false);
     assert_eq!(lanes.take(), None, "the upper half is still");
@@ -177,7 +183,7 @@ fn keys_keep_their_order_whatever_happens() {
     for seed in 0..400 {
         let mut random = SmallRng::seed_from_u64(seed);
         let (mut open, mut next) = (vec![(0, 0), (1, 8)], 1);
-        let mut lanes: Lanes<Item> = Lanes::new(&map(&open), 3, 1000);
+        let mut lanes: Lanes<Item, ShardMap> = Lanes::new(map(&open), 3, 1000);
         let mut flying: Vec<(ShardId, Vec<Item>)> = vec![];
         let mut stored: BTreeSet<Item> = BTreeSet::new();
         let mut last = [0u32; KEYS as usize];
@@ -220,7 +226,7 @@ fn keys_keep_their_order_whatever_happens() {
             }
             if random.random_bool(if lanes.awaits_map() { 0.3 } else { 0.03 }) {
                 open = random_map(&mut random, &mut next, &open);
-                lanes.reroute(&map(&open));
+                lanes.reroute(map(&open));
             }
         }
         assert_eq!(stored.len(), 300, "seed {seed}: nothing is lost");
@@ -247,7 +253,7 @@ fn requests_in_flight_are_bounded_and_every_shard_gets_its_turn() {
         ..like.clone()
     });
     let mut lanes =
-        Lanes::new(&ShardMap::new(MapVersion(1), shards.collect()).expect("tiles"), 1, 1000);
+        Lanes::new(ShardMap::new(MapVersion(1), shards.collect()).expect("tiles"), 1, 1000);
     ranges.iter().chain(&ranges).for_each(|range| lanes.push(range.first));
     assert_eq!(std::iter::from_fn(|| lanes.take()).count(), IN_FLIGHT_MAX);
     lanes.done(shard(0));
