@@ -26,13 +26,6 @@ impl Latency {
         self.max = self.max.max(took);
     }
 
-    /// Adds all latencies of another distribution.
-    pub(super) fn merge(&mut self, other: &Latency) {
-        // Both have the same bounds.
-        let _ = self.micros.add(&other.micros);
-        self.max = self.max.max(other.max);
-    }
-
     pub(super) fn count(&self) -> u64 {
         self.micros.len()
     }

@@ -1,10 +1,12 @@
 //! `tristream bench put`: how many records a cluster stores, how fast, and what each costs.
 
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -106,7 +108,7 @@ pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<
     let client = args.endpoints.client()?;
     let begin = Instant::now() + WARM_UP;
     let end = begin + Duration::from_secs(args.seconds.into());
-    let mut callers = JoinSet::new();
+    let (mut callers, tally) = (JoinSet::new(), Arc::<Mutex<Tally>>::default());
     for number in 0..args.calls {
         let way = match args.http {
             true => {
@@ -117,16 +119,16 @@ pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<
         };
         let load = Load::new(ground.stream.clone(), args);
         let caller = Caller { number, way, load, next: 0 };
-        callers.spawn(caller.run(begin, end));
+        callers.spawn(caller.run(begin, end, tally.clone()));
     }
     sleep_until(begin).await;
     let before = Used::now(&nodes).await;
     sleep_until(end).await;
     let cost = Used::now(&nodes).await.since(&before);
-    let mut tally = Tally::default();
     while let Some(done) = callers.join_next().await {
-        tally.add(done.context("a caller ended early")?);
+        done.context("a caller ended early")?;
     }
+    let tally = std::mem::take(&mut *tally.lock());
     Ok(Report { tally, cost })
 }
 
@@ -169,8 +171,7 @@ struct Caller {
 
 impl Caller {
     /// Counts the calls that are answered between `begin` and `end`.
-    async fn run(mut self, begin: Instant, end: Instant) -> Tally {
-        let mut tally = Tally::default();
+    async fn run(mut self, begin: Instant, end: Instant, tally: Arc<Mutex<Tally>>) {
         let mut due = Instant::now();
         if let Some(every) = self.load.every {
             // Spread evenly, so that the callers do not all call at the same time.
@@ -188,11 +189,10 @@ impl Caller {
             };
             let now = Instant::now();
             if (begin..end).contains(&now) {
-                tally.answered(self.load.batch, now - due, failed);
+                tally.lock().answered(self.load.batch, now - due, failed);
             }
             due += self.load.every.unwrap_or_default();
         }
-        tally
     }
 
     /// Makes a call, and tells how many of its records were not acked.
@@ -290,13 +290,6 @@ impl Tally {
                 self.failure.get_or_insert(why);
             }
         }
-    }
-
-    fn add(&mut self, other: Tally) {
-        self.acked += other.acked;
-        self.failed += other.failed;
-        self.failure = self.failure.take().or(other.failure);
-        self.latency.merge(&other.latency);
     }
 }
 
@@ -405,9 +398,7 @@ mod tests {
     fn a_record_that_was_not_acked_is_not_counted() {
         let mut tally = Tally::default();
         tally.answered(500, Duration::from_millis(3), None);
-        let mut other = Tally::default();
-        other.answered(500, Duration::from_millis(9), Some((20, "refused".to_owned())));
-        tally.add(other);
+        tally.answered(500, Duration::from_millis(9), Some((20, "refused".to_owned())));
         assert_eq!((tally.acked, tally.failed), (980, 20));
         assert_eq!((tally.latency.count(), tally.failure.as_deref()), (1, Some("refused")));
     }
