@@ -437,7 +437,7 @@ fn check_records(
         .map(Record::try_from)
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| status::refusal(Kind::Invalid, error))?;
-    let (mut bytes, mut origins) = (0, HashSet::new());
+    let (mut bytes, mut origins) = (0, HashSet::with_capacity(records.len()));
     for record in &records {
         let is_keyless = record.partition_key.as_str().is_empty();
         if is_keyless && stream.settings.distribution != Distribution::Auto {

@@ -3,7 +3,7 @@
 //! Invariant: an entry never contains a record twice, nor one that an earlier entry of the term contains. Must not know
 //! Raft or time.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet, hash_map};
 
 use bytes::Bytes;
 use tristream_proto::domain::{Batch, Origin, Record, SequenceNumber, Timestamp};
@@ -87,7 +87,7 @@ impl PutInEntry {
 #[derive(Debug, Default)]
 pub(super) struct RecordsInFlight {
     records: HashMap<Origin, (u64, u32)>,
-    by_entry: HashMap<u64, Vec<Origin>>,
+    by_entry: BTreeMap<u64, Vec<Origin>>,
     /// Entries whose outcome is unknown: they may still be committed, as long as the term lasts.
     lost: HashSet<u64>,
 }
@@ -106,7 +106,13 @@ impl RecordsInFlight {
 
     /// Removes the records of an entry that has an outcome.
     pub(super) fn remove(&mut self, entry_id: u64) {
-        for origin in self.by_entry.remove(&entry_id).unwrap_or_default() {
+        let Some(origins) = self.by_entry.remove(&entry_id) else { return };
+        if self.by_entry.is_empty() {
+            // Also frees the table, which a shard at rest would keep in the size of its largest entries.
+            self.records = HashMap::new();
+            return;
+        }
+        for origin in origins {
             self.records.remove(&origin);
         }
     }
@@ -119,10 +125,10 @@ impl RecordsInFlight {
     /// Notes that the record will be at `position` of the entry. `Err`: the entry contains it already, at this
     /// position.
     fn claim(&mut self, origin: Origin, entry_id: u64, position: u32) -> Result<(), u32> {
-        match self.records.get(&origin) {
-            Some((_, position)) => Err(*position),
-            None => {
-                self.records.insert(origin, (entry_id, position));
+        match self.records.entry(origin) {
+            hash_map::Entry::Occupied(claimed) => Err(claimed.get().1),
+            hash_map::Entry::Vacant(free) => {
+                free.insert((entry_id, position));
                 self.by_entry.entry(entry_id).or_default().push(origin);
                 Ok(())
             }
@@ -174,6 +180,8 @@ impl EntryBuilder<'_> {
         let mut put_in_entry =
             PutInEntry { reply: put.reply, positions: vec![], known: None, repeated: 0 };
         put_in_entry.positions.reserve_exact(put.records.len());
+        self.batch.records.reserve(put.records.len());
+        self.in_flight.records.reserve(put.records.len());
         for (at, record) in put.records.into_iter().enumerate() {
             let position = self.batch.records.len() as u32;
             let is_known = known.as_ref().is_some_and(|known| known[at].is_some());
