@@ -39,7 +39,8 @@ pub(crate) fn folder() -> tempfile::TempDir {
 
 /// The configuration of the benched logs.
 pub(crate) fn config(dir: PathBuf, segment_bytes: u64) -> Config {
-    Config { segment_bytes, tail_bytes: TAIL_BYTES, ..Config::new(dir) }
+    // Through the page cache, like the bare loop. `tristream bench put` measures direct writes.
+    Config { segment_bytes, tail_bytes: TAIL_BYTES, direct_writes: false, ..Config::new(dir) }
 }
 
 /// An open log and what it needs.

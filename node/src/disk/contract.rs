@@ -12,6 +12,7 @@ async fn every_disk(disk: &dyn Disk, root: &Path) {
     disk.create_dir_all(&dir).unwrap();
     names(disk, &dir).await;
     files(disk, &dir).await;
+    direct_writes(disk, &dir).await;
     locks(disk, &dir);
     let space = disk.space(&dir).unwrap();
     assert!(space.free_bytes <= space.total_bytes && space.total_bytes > 0);
@@ -77,6 +78,25 @@ async fn files(disk: &dyn Disk, dir: &Path) {
     assert_eq!(read.len(), 4);
 }
 
+/// Large and small, aligned and not, over bytes that were just read and beyond the end, under a new name.
+async fn direct_writes(disk: &dyn Disk, dir: &Path) {
+    let file = disk.open(&dir.join("d"), Open::New).unwrap();
+    disk.rename(&dir.join("d"), &dir.join("e")).unwrap();
+    let reader = disk.open(&dir.join("e"), Open::Existing).unwrap();
+    let mut whole = Vec::new();
+    let writes = [(0, 4096), (4096, 1 << 20), (8192, 4096), (0, 1 << 17), (1, 1 << 17)];
+    let more = [(4096, (1 << 17) + 1), (1 << 20, 1 << 18), (1 << 21, 1 << 16), (1 << 21, 4096)];
+    for (turn, (offset, len)) in writes.into_iter().chain(more).enumerate() {
+        let bytes: Bytes = (0..len).map(|at| (at % 251 + turn) as u8).collect();
+        let parts = vec![bytes.slice(..7), Bytes::new(), bytes.slice(7..)];
+        file.write_direct(offset as u64, parts).await.unwrap();
+        whole.resize(whole.len().max(offset + len), 0);
+        whole[offset..offset + len].copy_from_slice(&bytes);
+        assert_eq!(reader.len().unwrap(), whole.len() as u64);
+        assert!(reader.read_at(0, whole.len()).await.unwrap() == whole, "after write {turn}");
+    }
+}
+
 fn locks(disk: &dyn Disk, dir: &Path) {
     let guard = disk.lock(dir).unwrap();
     assert_eq!(disk.lock(dir).err().unwrap().kind(), io::ErrorKind::WouldBlock);
@@ -88,6 +108,22 @@ fn locks(disk: &dyn Disk, dir: &Path) {
 async fn the_real_disk_keeps_the_contract() {
     let root = tempfile::tempdir().unwrap();
     every_disk(&RealDisk, root.path()).await;
+}
+
+/// The kernel reads ahead of a reader, into the range that is being written.
+#[tokio::test]
+async fn a_reader_sees_a_direct_write_that_it_has_read_beside() {
+    const BYTES: usize = 128 << 10;
+    let root = tempfile::tempdir().unwrap();
+    let file = RealDisk.open(&root.path().join("f"), Open::New).unwrap();
+    file.write_synced(0, vec![vec![0; 32 * BYTES].into()]).await.unwrap();
+    for block in 0..32 {
+        let (at, bytes) = ((block * BYTES) as u64, Bytes::from(vec![block as u8 + 1; BYTES]));
+        let write = file.write_direct(at, vec![bytes.clone()]);
+        let (written, read) = tokio::join!(write, file.read_at(at, BYTES));
+        written.and(read).unwrap();
+        assert!(file.read_at(at, BYTES).await.unwrap() == bytes, "block {block}");
+    }
 }
 
 #[tokio::test]

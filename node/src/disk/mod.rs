@@ -6,6 +6,7 @@
 
 #[cfg(test)]
 mod contract;
+mod direct;
 mod file_lock;
 mod free_space;
 mod real;
@@ -93,6 +94,10 @@ pub trait File: Send + Sync + 'static {
             self.write_at(offset, parts).await?;
             self.sync().await
         })
+    }
+    /// `write_synced` of bytes that need not stay in the page cache.
+    fn write_direct(&self, offset: u64, parts: Vec<Bytes>) -> BoxFuture<'_, io::Result<()>> {
+        self.write_synced(offset, parts)
     }
     /// Cuts or extends (with zeros) the file.
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>>;

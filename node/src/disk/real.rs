@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
-use super::{Disk, File, FileLock, Open, Space};
+use super::{Disk, File, FileLock, Open, Space, direct};
 
 /// Most slices that Linux takes in one call (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
@@ -192,6 +192,20 @@ impl File for RealFile {
         let file = self.0.clone();
         Box::pin(blocking(move || {
             write_parts(&file, offset, &parts)?;
+            file.sync_data()
+        }))
+    }
+
+    fn write_direct(&self, offset: u64, parts: Vec<Bytes>) -> BoxFuture<'_, io::Result<()>> {
+        // Its buffer is made here, like that of a read.
+        let Some(direct) = direct::Write::of(offset, &parts) else {
+            return self.write_synced(offset, parts);
+        };
+        let file = self.0.clone();
+        Box::pin(blocking(move || {
+            if !direct.run(&file, offset, &parts)? {
+                write_parts(&file, offset, &parts)?;
+            }
             file.sync_data()
         }))
     }

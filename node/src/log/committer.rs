@@ -17,7 +17,7 @@ use super::pool;
 use super::segment::{HEADER_BYTES, Header, block};
 use super::state::{Segment, Stage, Stop, Write};
 use super::write::BATCH_BYTES_MAX;
-use super::writer::Writer;
+use super::writer::{Way, Writer};
 use crate::entropy::Entropy;
 use crate::tasks::Kind;
 
@@ -149,7 +149,8 @@ impl Committer {
         let mut block = active.encode(batch, batch - 1, frames);
         let zeros = active.zeros_behind(block.len, self.shared.config.segment_bytes);
         block.parts.extend(pool::zeros(zeros));
-        active.write(block.parts, block.len, block.crc, true).await?;
+        let way = if self.shared.config.direct_writes { Way::Direct } else { Way::Synced };
+        active.write(block.parts, block.len, block.crc, way).await?;
         self.shared.metrics.observe_fsync(block.len as usize, began.elapsed());
         self.shared.metrics.observe_zero_fill(zeros);
         self.shared.metrics.observe_log_padding(block.padding);

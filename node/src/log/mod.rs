@@ -171,6 +171,8 @@ pub struct Config {
     /// How fast the scrubber reads sealed segments, to find corruption while peers can still repair
     /// it. 0 turns the scrubber off.
     pub scrub_bytes_per_second: u64,
+    /// Whether large blocks pass by the page cache.
+    pub direct_writes: bool,
 }
 
 impl Config {
@@ -183,6 +185,7 @@ impl Config {
             queue_bytes: 64 << 20,
             rewrite_bytes_per_second: 64 << 20,
             scrub_bytes_per_second: 8 << 20,
+            direct_writes: true,
         }
     }
 }

@@ -35,7 +35,7 @@ use super::pool::Pool;
 use super::scan::Block;
 use super::segment::{self, HEADER_BYTES, Header, footer};
 use super::state::{Segment, Stage, State};
-use super::writer::{self, Writer};
+use super::writer::{self, Way, Writer};
 use crate::disk::Disk;
 use crate::entropy::Entropy;
 use crate::metrics::Metrics;
@@ -303,7 +303,7 @@ impl Survey {
                 account.directory.note(head, begins + at);
                 account.frames += 1;
             }
-            writer.write(block.parts, block.len, block.crc, false).await?;
+            writer.write(block.parts, block.len, block.crc, Way::Unsynced).await?;
         }
         let synced = if planted!(UnprovenTailDurable) { Ok(()) } else { writer.file.sync().await };
         synced?;

@@ -52,6 +52,7 @@ impl Bench {
             queue_bytes: 16 << 20,
             rewrite_bytes_per_second: 1 << 40,
             scrub_bytes_per_second: 1 << 40,
+            direct_writes: true,
             ..Config::new(dir)
         };
         let (metrics, tasks) = (Arc::new(Metrics::new()), Tasks::new());

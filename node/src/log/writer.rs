@@ -23,6 +23,17 @@ use crate::disk::{Disk, File};
 /// grows it; the zeros add an eighth to blocks of 1 MiB.
 const GROWS_BY: u64 = 256 << 10;
 
+/// How a block is written.
+#[derive(Clone, Copy)]
+pub(super) enum Way {
+    /// It is durable after a later sync of the file.
+    Unsynced,
+    /// It is durable at once.
+    Synced,
+    /// The same, and it need not stay in the page cache.
+    Direct,
+}
+
 /// Where the next block of a segment goes.
 pub(super) struct Writer {
     pub(super) file: Arc<dyn File>,
@@ -69,23 +80,22 @@ impl Writer {
         }
     }
 
-    /// Writes `parts`: a block of `len` bytes and the zeros behind it. With `sync` it is durable
-    /// when this returns.
+    /// Writes `parts`: a block of `len` bytes and the zeros behind it.
     pub(super) async fn write(
         &mut self,
         parts: Vec<Bytes>,
         len: u64,
         crc: u32,
-        sync: bool,
+        way: Way,
     ) -> io::Result<()> {
         let bytes: usize = parts.iter().map(Bytes::len).sum();
         self.filled = self.filled.max(self.len + bytes as u64);
-        if sync {
-            let written = self.file.write_synced(self.len, parts).await;
-            written.or_else(|error| planted!(IgnoredFsyncError).then_some(()).ok_or(error))?;
-        } else {
-            self.file.write_at(self.len, parts).await?;
-        }
+        let written = match way {
+            Way::Unsynced => self.file.write_at(self.len, parts).await,
+            Way::Synced => self.file.write_synced(self.len, parts).await,
+            Way::Direct => self.file.write_direct(self.len, parts).await,
+        };
+        written.or_else(|error| planted!(IgnoredFsyncError).then_some(()).ok_or(error))?;
         self.len += len;
         self.prev_crc = crc;
         Ok(())
@@ -126,7 +136,7 @@ mod tests {
             let zeros = writer.zeros_behind(4096, UPTO);
             let parts = vec![vec![1; 4096].into(), vec![0; zeros as usize].into()];
             let before = writer.file.len().unwrap();
-            writer.write(parts, 4096, 0, true).await.unwrap();
+            writer.write(parts, 4096, 0, Way::Synced).await.unwrap();
             if writer.file.len().unwrap() != before {
                 grew.push(writer.file.len().unwrap());
             }

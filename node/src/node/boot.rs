@@ -327,6 +327,7 @@ impl Boot {
             queue_bytes: self.config.log.queue_bytes,
             rewrite_bytes_per_second: self.config.log.rewrite_bytes_per_second,
             scrub_bytes_per_second: self.config.log.scrub_bytes_per_second,
+            direct_writes: self.config.log.direct_writes,
         };
         let log = Log::open(
             config,

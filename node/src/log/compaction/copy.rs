@@ -24,7 +24,7 @@ use crate::log::read::is_entry;
 use crate::log::segment::directory::Directory;
 use crate::log::segment::footer::offset_of;
 use crate::log::segment::{Header, damaged};
-use crate::log::writer::Writer;
+use crate::log::writer::{Way, Writer};
 use crate::log::{EntryId, Shared};
 
 /// Bytes of entries in memory at a time.
@@ -240,7 +240,7 @@ impl<'a> Copier<'a> {
                 self.moved.insert(*from, to);
             }
         }
-        self.writer.write(block.parts, block.len, block.crc, false).await?;
+        self.writer.write(block.parts, block.len, block.crc, Way::Unsynced).await?;
         self.pace.spend(block.len).await;
         let busy = self.shared.state.lock().queued_bytes > 0;
         if busy {
