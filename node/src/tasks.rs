@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
+use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -76,10 +77,11 @@ impl Kind {
     }
 }
 
-/// The pause of a task between two passes over all groups: `least`, and from some hundred groups on so long that the passes
-/// cost no more than there. With 10,000 groups it is 15 s.
+/// The pause of a task between two passes over all groups: `least`, and 10 ms for each group up to 15 s, so that more groups
+/// cost no more at rest. Beyond 10,000 groups it grows again.
 pub fn pause_between_passes(least: Duration, groups: usize) -> Duration {
-    least.max(Duration::from_micros(1_500) * groups as u32)
+    let pause = (Duration::from_millis(10) * groups as u32).min(Duration::from_secs(15));
+    pause.max(least).max(Duration::from_micros(1_500) * groups as u32)
 }
 
 /// A node's tasks. Clones are handles to the same set.
@@ -88,6 +90,7 @@ pub struct Tasks {
     tracker: TaskTracker,
     stop: CancellationToken,
     failure: Arc<watch::Sender<Option<String>>>,
+    began: Instant,
 }
 
 impl Default for Tasks {
@@ -103,7 +106,21 @@ impl Tasks {
             tracker: TaskTracker::new(),
             stop: CancellationToken::new(),
             failure: Arc::new(watch::channel(None).0),
+            began: Instant::now(),
         }
+    }
+
+    /// The next multiple of `period` since the node began: after now, and at most `period` away. Periodic tasks that
+    /// wait for it wake together. Waking a thread is most of what a node at rest costs.
+    pub fn next_tick(&self, period: Duration) -> Instant {
+        let now = Instant::now();
+        let past = (now - self.began).as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+        now + (period - Duration::from_nanos(past as u64))
+    }
+
+    /// Waits for [`Tasks::next_tick`].
+    pub fn tick(&self, period: Duration) -> Sleep {
+        sleep_until(self.next_tick(period))
     }
 
     /// Runs `work` until it ends, or until the node stops, which drops it at its next await.
@@ -179,5 +196,26 @@ impl Tasks {
         self.stop.cancel();
         self.tracker.close();
         self.tracker.wait().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn periodic_tasks_wake_together_whenever_they_began() {
+        let (tasks, began, ms) = (Tasks::new(), Instant::now(), Duration::from_millis);
+        tokio::time::sleep(ms(130)).await;
+        let next = [100, 200, 500].map(|period| tasks.next_tick(ms(period)) - began);
+        assert_eq!(next, [200, 200, 500].map(ms));
+        tasks.tick(ms(100)).await;
+        assert_eq!(tasks.next_tick(ms(100)) - began, ms(300), "a tick comes once");
+    }
+
+    #[test]
+    fn passes_over_many_groups_are_rare() {
+        let pause = |groups| pause_between_passes(Duration::from_secs(1), groups).as_secs();
+        assert_eq!([0, 100, 1_000, 2_000, 10_000, 20_000].map(pause), [1, 1, 10, 15, 15, 30]);
     }
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tristream_proto::domain::Timestamp;
 
 use super::Clock;
@@ -28,6 +28,7 @@ const SUBJECT: &str = "clock";
 
 /// Watches `clock` until the node stops.
 pub fn watch(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, tasks: &Tasks) {
+    let ticks = tasks.clone();
     tasks.spawn(Kind::Helper, async move {
         let mut steps = Steps::default();
         let mut warned: Option<Instant> = None;
@@ -44,7 +45,7 @@ pub fn watch(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, tasks: &Tasks) {
                 metrics.warnings().clear(SUBJECT);
                 warned = None;
             }
-            sleep(TICK).await;
+            ticks.tick(TICK).await;
         }
     });
 }
@@ -160,7 +161,7 @@ mod tests {
         let pass = async |seconds: u64| {
             for _ in 0..seconds {
                 clock.0.fetch_add(1_000, Ordering::Relaxed);
-                sleep(Duration::from_secs(1)).await;
+                tokio::time::sleep(Duration::from_secs(1)).await;
             }
         };
         pass(5).await;

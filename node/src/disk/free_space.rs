@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, interval};
+use tokio::time::Instant;
 use tristream_proto::domain::NodeId;
 
 use super::Disk;
@@ -23,7 +23,7 @@ use crate::tasks::{Kind, Tasks};
 pub use reserve::Reserve;
 
 /// How often the free space is measured. Much less than the reserve can be written meanwhile.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How long a peer's word counts. It repeats it with every answer, several times a second.
 const WORD_LASTS: Duration = Duration::from_secs(3);
 
@@ -87,10 +87,10 @@ impl FreeSpace {
             Err(error) => tracing::warn!(%error, "cannot measure the free disk space"),
         };
         look();
+        let ticks = tasks.clone();
         tasks.spawn(Kind::FreeSpace, async move {
-            let mut every = interval(LOOK_EVERY);
             loop {
-                every.tick().await;
+                ticks.tick(LOOK_EVERY).await;
                 look();
             }
         });

@@ -241,7 +241,9 @@ impl Boot {
             upgrade::first_rise(&router, &metadata).await;
         }
         let groups_open = placement.groups_open;
-        readiness::Watcher { groups, metadata, groups_open, router }.run(&self.ready).await;
+        readiness::Watcher { groups, metadata, groups_open, router }
+            .run(&self.ready, &self.tasks)
+            .await;
         Ok(())
     }
 

@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time::{Instant, interval};
+use tokio::time::Instant;
 use tristream_proto::domain::GroupId;
 
 use crate::metadata::{self, View};
 use crate::raft::Groups;
 use crate::router::{Absent, Router};
+use crate::tasks::Tasks;
 
 /// How often readiness is checked.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -83,15 +84,11 @@ pub(super) struct Watcher {
 
 impl Watcher {
     /// Publishes the readiness until the node stops.
-    pub(super) async fn run(self, ready: &watch::Sender<Result<(), String>>) {
-        let (mut every, mut verdict) = (interval(INTERVAL), Verdict::default());
+    pub(super) async fn run(self, ready: &watch::Sender<Result<(), String>>, tasks: &Tasks) {
+        let mut verdict = Verdict::default();
         let (mut news, mut looking) = (News::default(), None::<BoxFuture<'_, ()>>);
         let mut looked = Instant::now();
         loop {
-            tokio::select! {
-                _ = every.tick() => {}
-                () = done(&mut looking) => looking = None,
-            }
             let now = Instant::now();
             let lack = lack(&self.groups, &self.metadata.view(), *self.groups_open.borrow());
             let is_unled = matches!(lack, Some(Lack::Leaders { .. }));
@@ -114,6 +111,10 @@ impl Watcher {
             });
             if let Some(lasted) = news.look(self.trouble(is_unled), now) {
                 self.tell(&news.told, lasted);
+            }
+            tokio::select! {
+                () = tasks.tick(INTERVAL) => {}
+                () = done(&mut looking) => looking = None,
             }
         }
     }

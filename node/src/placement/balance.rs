@@ -151,14 +151,23 @@ pub(super) fn spawn(
     tasks: &Tasks,
 ) {
     // Without it the load is spread unevenly, which is no reason to stop the node.
-    tasks.spawn(Kind::Helper, run(me, metadata, groups, after));
+    tasks.spawn(Kind::Helper, run(me, metadata, groups, after, tasks.clone()));
 }
 
-async fn run(me: NodeId, metadata: metadata::Handle, groups: Groups, after: Duration) {
+async fn run(
+    me: NodeId,
+    metadata: metadata::Handle,
+    groups: Groups,
+    after: Duration,
+    tasks: Tasks,
+) {
     let mut balance = Balance::new(after);
     loop {
         let has_work = balance.kept_up.values().any(|kept| kept.since.is_some());
-        sleep(if has_work { TICK } else { pause_between_passes(TICK, groups.count()) }).await;
+        match has_work {
+            true => sleep(TICK).await,
+            false => tasks.tick(pause_between_passes(TICK, groups.count())).await,
+        }
         let misplaced = misplaced(me, &metadata.view(), |group| {
             let leads = groups.leadership(group)?.borrow().leader == Some(me);
             leads.then(|| groups.status(group))?

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tristream_proto::domain::GroupId;
 
 use super::group::{Group, Inner};
@@ -21,9 +21,11 @@ use super::groups::Groups;
 use super::neighbours::is_within;
 use super::sight::Standing;
 use super::{Machine, snapshot};
-use crate::tasks::pause_between_passes;
+use crate::tasks::Tasks;
 
 const TICK: Duration = Duration::from_millis(500);
+/// With many replicas that wait to fall dormant, the pause is this for each.
+const TICK_PER_GROUP: Duration = Duration::from_micros(1_500);
 /// How many replicas are examined at a time.
 const AT_ONCE: usize = 32;
 /// For how many leases after it was needed a replica stays awake. It stands for election only in the first one, so a
@@ -220,10 +222,10 @@ impl Dormancy {
 }
 
 /// Lets retired replicas fall dormant, until `groups` returns `None`: the node has closed its groups.
-pub(super) async fn run(retired: Arc<Retired>, groups: impl Fn() -> Option<Groups>) {
+pub(super) async fn run(retired: Arc<Retired>, tasks: Tasks, groups: impl Fn() -> Option<Groups>) {
     loop {
         let count = retired.awake.lock().len();
-        sleep(pause_between_passes(TICK, count)).await;
+        tasks.tick(TICK.max(TICK_PER_GROUP * count as u32)).await;
         let Some(groups) = groups() else { return };
         let mut steps = Vec::new();
         retired.awake.lock().retain(|id| {

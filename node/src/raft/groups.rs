@@ -139,14 +139,17 @@ impl Groups {
         let weak = Arc::downgrade(&self.inner);
         let here = move || weak.upgrade().map(|inner| Groups { inner });
         tasks.spawn(Kind::Helper, observer::run(here.clone()));
-        tasks.spawn(Kind::Helper, repair::run(repair.clone(), here.clone()));
-        tasks.spawn(Kind::Helper, dormancy::run(self.inner.retired.clone(), here.clone()));
-        tasks.spawn(Kind::Failover, heartbeats::run(config.clone(), here.clone()));
+        tasks.spawn(Kind::Helper, repair::run(repair.clone(), tasks.clone(), here.clone()));
+        tasks.spawn(
+            Kind::Helper,
+            dormancy::run(self.inner.retired.clone(), tasks.clone(), here.clone()),
+        );
+        tasks.spawn(Kind::Failover, heartbeats::run(config.clone(), tasks.clone(), here.clone()));
         tasks.spawn(Kind::Failover, takeover::run(here));
         for (to, _) in transport.neighbours.iter() {
             tasks.spawn(
                 Kind::Failover,
-                pulse::send(transport.clone(), to, log.clone(), config.clone()),
+                pulse::send(transport.clone(), to, log.clone(), config.clone(), tasks.clone()),
             );
         }
     }

@@ -2,18 +2,17 @@
 //!
 //! Invariant: a peer that does not answer pulses is sent none. Must not know what a heartbeat carries.
 
-use tokio::time::sleep;
-
 use super::Config;
 use super::groups::Groups;
+use crate::tasks::Tasks;
 
 /// How many groups send the heartbeat that they owe to one peer in one round.
 const OWED_PER_ROUND: usize = 256;
 
 /// Sends what is due, until `groups` returns `None`: the node has closed its groups.
-pub(super) async fn run(config: Config, groups: impl Fn() -> Option<Groups>) {
+pub(super) async fn run(config: Config, tasks: Tasks, groups: impl Fn() -> Option<Groups>) {
     loop {
-        sleep(config.heartbeat).await;
+        tasks.tick(config.heartbeat).await;
         let Some(groups) = groups() else { return };
         send_owed(&groups);
         if groups.neighbours().iter().any(|(_, peer)| peer.needs_heartbeats()) {

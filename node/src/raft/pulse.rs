@@ -5,13 +5,14 @@
 //! its disk completes writes. Must not know openraft, nor what a peer concludes (`neighbours`).
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
@@ -19,6 +20,7 @@ use super::Config;
 use super::groups::Groups;
 use super::network::Transport;
 use crate::log::Log;
+use crate::tasks::Tasks;
 
 /// How often a peer's port must refuse before its process counts as dead, and the pause between two attempts.
 const REFUSALS: usize = 3;
@@ -66,15 +68,21 @@ impl Claims {
 }
 
 /// Sends pulses to one peer until the node stops. None waits for the answer to the one before: the way may be long.
-pub(super) async fn send(transport: Arc<Transport>, to: NodeId, log: Log, config: Config) {
+pub(super) async fn send(
+    transport: Arc<Transport>,
+    to: NodeId,
+    log: Log,
+    config: Config,
+    tasks: Tasks,
+) {
     let neighbours = &transport.neighbours;
     let Some(peer) = neighbours.get(to) else { return };
-    let mut every = interval(config.pulse());
-    every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut due = pin!(sleep_until(Instant::now()));
     let (mut asked, mut known) = (FuturesUnordered::new(), None);
     loop {
         tokio::select! {
-            _ = every.tick() => {
+            () = &mut due => {
+                due.as_mut().reset(tasks.next_tick(config.pulse()));
                 let is_in_touch = neighbours.are_majority(|peer| peer.has_answered(config.lease()));
                 let vouches = config.knows_pulses && is_in_touch && log.stalled_for() < config.stall_max();
                 let pulse = transport.claims.pulse(known, vouches);

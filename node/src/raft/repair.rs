@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use tokio::time::sleep;
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
@@ -26,6 +25,7 @@ use super::groups::Groups;
 use super::network::{Connection, Transport};
 use super::{Status, checkpoint_recovery, convert};
 use crate::log::{Entry, EntryId, GroupLog, Log};
+use crate::tasks::Tasks;
 
 /// How often the damaged entries are looked up. Scrubbing finds them at about this pace.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
@@ -253,12 +253,12 @@ fn was_never_committed(here: EntryId, there: Option<EntryId>, committed: Option<
 }
 
 /// Repairs damaged entries in the background, until `groups` returns `None`: the node has closed its groups.
-pub(super) async fn run(repair: Arc<Repair>, groups: impl Fn() -> Option<Groups>) {
+pub(super) async fn run(repair: Arc<Repair>, tasks: Tasks, groups: impl Fn() -> Option<Groups>) {
     // The damaged entries that a peer has purged.
     let mut purged = Indexes::new();
     let mut restricts = false;
     for look in 0.. {
-        sleep(INTERVAL).await;
+        tasks.tick(INTERVAL).await;
         let damaged = repair.damaged();
         let Some(here) = groups() else { return };
         // Spares the pass over all groups. Only those with timers need one: they may have been damaged when they opened.

@@ -37,8 +37,8 @@ pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
     let (mut elections, mut running) = (FuturesUnordered::new(), BTreeSet::new());
     while let Some(groups) = groups() {
         let now = Instant::now();
+        let latest = groups.tasks().next_tick(groups.config().pulse());
         lookout.look(&groups, now);
-        let latest = now + groups.config().pulse();
         let pause = LOOK_PAUSE_MIN + LOOK_PAUSE_PER_GROUP * lookout.unclaimed.len() as u32;
         let earliest = latest.min(now + pause);
         let may_stand = groups.news().is_attentive();

@@ -15,7 +15,7 @@ use crate::metadata::{Stream, StreamStatus};
 use crate::metrics::Metrics;
 use crate::router::Router;
 use crate::shard;
-use crate::tasks::pause_between_passes;
+use crate::tasks::{Tasks, pause_between_passes};
 
 /// The pause between two looks at a shard that elects a leader.
 const WAKE_PAUSE: Duration = Duration::from_millis(10);
@@ -28,7 +28,7 @@ pub(super) struct Dormant {
 }
 
 impl Dormant {
-    pub(super) async fn run(self) {
+    pub(super) async fn run(self, tasks: Tasks) {
         loop {
             let (mut due, mut count) = (Vec::new(), 0);
             for stream in self.router.view().streams.values() {
@@ -48,7 +48,7 @@ impl Dormant {
                 };
                 futures::stream::iter(due).for_each_concurrent(AT_ONCE, trim).await;
             }
-            sleep(pause_between_passes(TICK, count)).await;
+            tasks.tick(pause_between_passes(TICK, count)).await;
         }
     }
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tristream_proto::domain::GroupId;
 
 use crate::metadata::{self, Stream, StreamStatus, View};
@@ -35,7 +35,7 @@ use crate::tasks::{Kind, Tasks, pause_between_passes};
 use due::Memory;
 use seed::Seeds;
 
-/// Least time between two passes over all shards.
+/// How often a pass goes over all shards, while they are few.
 const TICK: Duration = Duration::from_secs(1);
 /// Shards that are worked on at a time.
 const AT_ONCE: usize = 8;
@@ -68,12 +68,15 @@ pub struct Parts {
 /// Starts the tasks of retention. They end with the node.
 pub fn start(mut parts: Parts, tasks: &Tasks) {
     let (router, metrics) = (parts.router.clone(), parts.metrics.clone());
-    tasks.spawn(Kind::Helper, dormant::Dormant { router, metrics, day: parts.day }.run());
+    tasks.spawn(
+        Kind::Helper,
+        dormant::Dormant { router, metrics, day: parts.day }.run(tasks.clone()),
+    );
     let seeds = Seeds::new(std::mem::take(&mut parts.without_ages));
     let (memory, saved) = (BTreeMap::new(), Instant::now());
     let retention = Retention { parts, memory, seeds, saved, fails_to_save: false };
     // Without it the disk fills, which the node reports; that is no reason to stop the node.
-    tasks.spawn(Kind::Helper, retention.run());
+    tasks.spawn(Kind::Helper, retention.run(tasks.clone()));
 }
 
 struct Retention {
@@ -92,9 +95,9 @@ struct Open {
 }
 
 impl Retention {
-    async fn run(mut self) {
+    async fn run(mut self, tasks: Tasks) {
         loop {
-            sleep(pause_between_passes(TICK, self.memory.len())).await;
+            tasks.tick(pause_between_passes(TICK, self.memory.len())).await;
             let open = self.open();
             self.memory.retain(|group, _| open.contains_key(group));
             self.see(&open);

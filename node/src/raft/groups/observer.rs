@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::time::{Instant, interval};
+use tokio::time::{Instant, sleep_until};
 use tristream_proto::domain::GroupId;
 
 use super::{Groups, Registry};
@@ -15,9 +15,10 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// Runs until `groups` returns `None`: the node has closed its groups.
 pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
-    let (mut every, mut due) = (interval(TICK), None::<Instant>);
+    let mut due = None::<Instant>;
+    let mut now = Instant::now();
     loop {
-        let now = every.tick().await;
+        sleep_until(now).await;
         let Some(groups) = groups() else { return };
         // Without its metadata group a node would serve ever older stream data. `placement` opens those of shards again.
         if let Some(reason) = groups.status(GroupId::META).and_then(|status| status.stopped) {
@@ -27,6 +28,7 @@ pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
             due = Some(now + pause_between_passes(TICK, groups.count()));
             groups.inner.observe();
         }
+        now = groups.tasks().next_tick(TICK);
     }
 }
 
