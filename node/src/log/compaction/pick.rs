@@ -28,6 +28,8 @@ use crate::tasks::Kind;
 
 /// Runs of this length are read at the speed of the disk.
 const RUN_BYTES_WANTED: u64 = 1 << 20;
+/// Entries of this length are read quickly wherever they lie.
+const ENTRY_BYTES_LONG: u64 = 256 << 10;
 /// Most segments that are rewritten into one.
 const SOURCES_MAX: usize = 8;
 
@@ -177,7 +179,10 @@ fn gather(
     marks: &impl Fn(&Segment) -> u64,
 ) -> Option<Vec<u64>> {
     let first = adjacent.first().copied().flatten()?;
-    let is_short = |known: &Segment| known.runs > 1 && known.run_bytes < RUN_BYTES_WANTED;
+    let is_short = |known: &Segment| {
+        let has_long_entries = known.live_bytes / known.live_entries.max(1) >= ENTRY_BYTES_LONG;
+        known.runs > 1 && known.run_bytes < RUN_BYTES_WANTED && !has_long_entries
+    };
     let is_worth = |known: &&Segment| {
         !known.header.rewritten
             && (is_short(known) || (is_sparse(known, 0) && is_sparse(known, marks(known))))

@@ -170,6 +170,24 @@ async fn rewriting_brings_a_groups_entries_together_and_stays_within_its_budget(
 }
 
 #[tokio::test]
+async fn long_entries_stay_where_they_are() {
+    for (kibibytes, is_rewritten) in [(240, true), (260, false)] {
+        let mut bench = Bench::simulated();
+        let rewriting = bench.config.clone();
+        bench.config.rewrite_bytes_per_second = 0;
+        let log = bench.open().await;
+        for (index, group) in (0..8).flat_map(|index| (1..=6).map(move |group| (index, group))) {
+            let long = Entry { payload: vec![1; kibibytes << 10].into(), ..entry(1, index) };
+            append(&log.group(GroupId(group)), vec![long]).await.unwrap();
+        }
+        sealed(&log).await;
+        let step = compaction::pick::plan(&log.shared.state.lock(), &[].into(), &rewriting);
+        assert_eq!(step.is_some(), is_rewritten, "{kibibytes} KiB: {step:?}");
+        bench.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn a_small_group_alone_gives_its_space_back_without_more_writes() {
     let mut bench = small_segments();
     let log = bench.open().await;
