@@ -148,7 +148,7 @@ pub struct Log {
     pub rewrite_bytes_per_second: u64,
     /// Rate at which the node reads its segments again in search of damage. 0 turns it off.
     pub scrub_bytes_per_second: u64,
-    /// Whether large blocks pass by the page cache, which takes less processor time. Readers that lag then read the disk.
+    /// Whether large blocks bypass the page cache, which takes less processor time. Readers that lag then read the disk.
     pub direct_writes: bool,
     /// Bytes of the disk that stay free for votes, metadata, trims and deletes: with less free space the node
     /// refuses puts. 0 reserves nothing. Default: 5 % of the disk, but at least 1 GiB and at most 2 GiB; of a

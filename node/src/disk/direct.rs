@@ -1,4 +1,4 @@
-//! Large writes that pass by the page cache (direct I/O).
+//! Large writes that bypass the page cache (direct I/O).
 //!
 //! Through the cache, every byte of a growing log needs a new page of memory, which costs the kernel more than the
 //! write itself. Invariant: a direct write leaves the file as any other write would, and is durable only after a sync,

@@ -171,7 +171,7 @@ pub struct Config {
     /// How fast the scrubber reads sealed segments, to find corruption while peers can still repair
     /// it. 0 turns the scrubber off.
     pub scrub_bytes_per_second: u64,
-    /// Whether large blocks pass by the page cache.
+    /// Whether large blocks bypass the page cache.
     pub direct_writes: bool,
 }
 
