@@ -3,6 +3,7 @@
 //! | bits of | flip | because |
 //! |---|---|---|
 //! | payloads and heads of entries | yes | a node fetches them from the replicas that have them |
+//! | an entry whose head has a flipped bit | no | the head may name a wrong place for the payload |
 //! | footers | yes, but not in a run in which heads flip | a node rebuilds them from the blocks |
 //! | headers of segments and blocks, votes, lists of dropped batches, checkpoints | no | the node refuses to start |
 //! | segments without a footer | no | the same; and a node cuts damage at the very end as a torn write |
@@ -12,7 +13,7 @@
 
 use std::ops::Range;
 
-use super::blocks::{self, ALIGN, HEAD, u32_at, u64_at};
+use super::blocks::{self, ALIGN, Entry, HEAD, u32_at, u64_at};
 
 const TRAILER_MAGIC: &[u8] = b"TSLOGEND";
 /// The bytes of a group, a mark, a span of leaders and an entry in a footer.
@@ -45,11 +46,13 @@ fn rottable_of(number: u64, segment: &[u8]) -> Option<Rottable> {
     if !is_whole(segment, trailer, blocks_end)? {
         return None;
     }
+    let salt = u32_at(segment, 12)?;
+    let may_rot = |entry: &&Entry| !entry.is_repair && is_intact(segment, salt, &entry.head);
     let mut found = Rottable::default();
     let mut at = ALIGN;
     while at < blocks_end {
         let block = blocks::block(segment, at).filter(|block| block.segment == number)?;
-        for entry in block.entries.iter().filter(|entry| !entry.is_repair) {
+        for entry in block.entries.iter().filter(may_rot) {
             found.heads.push(range(&entry.head));
             found.payloads.extend((!entry.payload.is_empty()).then(|| range(&entry.payload)));
         }
@@ -57,6 +60,13 @@ fn rottable_of(number: u64, segment: &[u8]) -> Option<Rottable> {
     }
     found.footer.push(range(&(trailer..trailer + HEAD)));
     Some(found)
+}
+
+/// Whether a head matches the checksum at its end.
+fn is_intact(segment: &[u8], salt: u32, head: &Range<usize>) -> bool {
+    let crc = head.end - 4;
+    let covered = segment.get(head.start..crc);
+    covered.is_some_and(|bytes| Some(crc32c::crc32c_append(salt, bytes)) == u32_at(segment, crc))
 }
 
 /// Whether the footer that the trailer names is complete.
@@ -108,6 +118,8 @@ mod tests {
         put(5 * ALIGN + 44, &1_u32.to_le_bytes());
         put(5 * ALIGN + 52, &crc32c::crc32c_append(SALT, &[5; GROUP + MARK]).to_le_bytes());
         put(5 * ALIGN + 56, &crc32c::crc32c_append(SALT, &[6; ENTRY]).to_le_bytes());
+        let head = crc32c::crc32c_append(SALT, &bytes[block + 64..block + 124]);
+        bytes[block + 124..block + 128].copy_from_slice(&head.to_le_bytes());
         bytes
     }
 
@@ -122,6 +134,17 @@ mod tests {
             footer: vec![5 * block..5 * block + 64],
         };
         assert_eq!(rottable(7, &segment()), expected);
+    }
+
+    /// A flipped length or offset would name bytes of the footer, or of another block's header, as a payload.
+    #[test]
+    fn an_entry_whose_head_has_rotted_is_spared() {
+        for bit in 0..HEAD * 8 {
+            let mut rotten = segment();
+            rotten[ALIGN + HEAD + bit / 8] ^= 1 << (bit % 8);
+            let found = rottable(7, &rotten);
+            assert_eq!((found.payloads, found.heads), (vec![], vec![]), "bit {bit}");
+        }
     }
 
     #[test]
