@@ -16,20 +16,27 @@ use crate::map_cache::StreamDescription;
 
 /// After such a silence the client looks for the first time, ...
 const SILENCE: Duration = Duration::from_millis(500);
-/// ... and again after this pause.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// ... and again after a pause of at least this. The waiting requests read the newest answer as often.
+const PAUSE_MIN: Duration = Duration::from_millis(40);
+/// The pause is this many times as long as the look took, so that a large stream does not keep a node busy.
+const PAUSE_TIMES: u32 = 4;
+/// How long a look may take, and the longest pause.
+const LOOK_TIMEOUT: Duration = Duration::from_millis(200);
 /// A look that nobody needs any more is forgotten after this time.
 const KEPT: Duration = Duration::from_secs(10);
 
-/// The newest look for each stream.
+/// The looks for each stream.
 #[derive(Default)]
 pub(crate) struct Looks {
     streams: Mutex<HashMap<StreamName, Look>>,
 }
 
 struct Look {
+    /// When the next look is due.
+    next: Instant,
+    /// When the look began that has ended last.
     begun: Instant,
-    /// The leaders that the asked node knew; empty while there is no answer.
+    /// The leaders that the asked node knew; empty if it gave no answer.
     leaders: HashMap<GroupId, NodeId>,
 }
 
@@ -47,36 +54,41 @@ pub(crate) async fn successor_of(
         return std::future::pending().await;
     }
     sleep(SILENCE).await;
-    for other in others.iter().cycle() {
-        if client.looks().begin(&stream.name) {
+    let mut others = others.iter().cycle();
+    loop {
+        if let Some(begun) = client.looks().begin(&stream.name)
+            && let Some(other) = others.next()
+        {
             let leaders = leaders_by(client, *other, &stream.name).await;
-            client.looks().end(&stream.name, leaders);
+            client.looks().end(&stream.name, begun, leaders);
         }
         if let Some(leader) = client.looks().leader(&stream.name, shard.group, asked)
             && leader != silent
         {
             return leader;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(PAUSE_MIN).await;
     }
-    std::future::pending().await
 }
 
 impl Looks {
-    /// Whether it is time for the caller to look.
-    fn begin(&self, stream: &StreamName) -> bool {
+    /// The present time, if the caller is to look now. If it never ends its look, another request looks after the timeout.
+    fn begin(&self, stream: &StreamName) -> Option<Instant> {
         let (now, mut streams) = (Instant::now(), self.streams.lock());
-        if streams.get(stream).is_some_and(|look| now < look.begun + LOOK_EVERY) {
-            return false;
+        if streams.get(stream).is_some_and(|look| now < look.next) {
+            return None;
         }
-        streams.retain(|_, look| now < look.begun + KEPT);
-        streams.insert(stream.clone(), Look { begun: now, leaders: HashMap::new() });
-        true
+        streams.retain(|_, look| now < look.next + KEPT);
+        let none = || Look { next: now, begun: now, leaders: HashMap::new() };
+        streams.entry(stream.clone()).or_insert_with(none).next = now + LOOK_TIMEOUT;
+        Some(now)
     }
 
-    fn end(&self, stream: &StreamName, leaders: HashMap<GroupId, NodeId>) {
-        if let Some(look) = self.streams.lock().get_mut(stream) {
-            look.leaders = leaders;
+    fn end(&self, stream: &StreamName, begun: Instant, leaders: HashMap<GroupId, NodeId>) {
+        let now = Instant::now();
+        let next = now + ((now - begun) * PAUSE_TIMES).clamp(PAUSE_MIN, LOOK_TIMEOUT);
+        if let Some(look) = self.streams.lock().get_mut(stream).filter(|look| look.begun <= begun) {
+            *look = Look { next, begun, leaders };
         }
     }
 
@@ -95,7 +107,7 @@ async fn leaders_by(client: &Client, node: NodeId, name: &StreamName) -> HashMap
         let answer = client.node(node)?.describe_stream(request).await.ok()?;
         answer.into_inner().stream
     };
-    let stream = timeout(LOOK_EVERY, described).await.ok().flatten().unwrap_or_default();
+    let stream = timeout(LOOK_TIMEOUT, described).await.ok().flatten().unwrap_or_default();
     let led = stream.shards.into_iter().filter(|shard| shard.leader != 0);
     led.map(|shard| (GroupId(shard.group), NodeId(shard.leader))).collect()
 }
@@ -104,18 +116,46 @@ async fn leaders_by(client: &Client, node: NodeId, name: &StreamName) -> HashMap
 mod tests {
     use super::*;
 
+    const GROUP: GroupId = GroupId(7);
+
+    fn looks() -> (Looks, StreamName) {
+        (Looks::default(), "orders".parse().expect("a name"))
+    }
+
     #[tokio::test(start_paused = true)]
     async fn one_request_looks_for_all_and_old_looks_do_not_count() {
-        let (looks, orders) = (Looks::default(), "orders".parse().expect("a name"));
-        let asked = Instant::now();
+        let ((looks, orders), asked) = (looks(), Instant::now());
         sleep(SILENCE).await;
-        assert!(looks.begin(&orders));
-        assert!(!looks.begin(&orders), "somebody looks already");
-        looks.end(&orders, HashMap::from([(GroupId(7), NodeId(2))]));
-        assert_eq!(looks.leader(&orders, GroupId(7), asked), Some(NodeId(2)));
+        let begun = looks.begin(&orders).expect("nobody looks");
+        assert_eq!(looks.begin(&orders), None, "somebody looks already");
+        looks.end(&orders, begun, HashMap::from([(GROUP, NodeId(2))]));
+        assert_eq!(looks.leader(&orders, GROUP, asked), Some(NodeId(2)));
         assert_eq!(looks.leader(&orders, GroupId(8), asked), None);
-        assert_eq!(looks.leader(&orders, GroupId(7), Instant::now()), None, "it is too old");
-        sleep(LOOK_EVERY).await;
-        assert!(looks.begin(&orders));
+        assert_eq!(looks.leader(&orders, GROUP, Instant::now()), None, "it is too old");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_stays_while_the_next_look_is_under_way() {
+        let ((looks, orders), asked) = (looks(), Instant::now());
+        sleep(SILENCE).await;
+        let begun = looks.begin(&orders).expect("nobody looks");
+        looks.end(&orders, begun, HashMap::from([(GROUP, NodeId(2))]));
+        sleep(PAUSE_MIN).await;
+        looks.begin(&orders).expect("the pause is over");
+        assert_eq!(looks.leader(&orders, GROUP, asked), Some(NodeId(2)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_look_earns_a_long_pause_and_an_abandoned_one_is_taken_over() {
+        let (looks, orders) = looks();
+        let begun = looks.begin(&orders).expect("nobody looks");
+        sleep(PAUSE_MIN).await;
+        looks.end(&orders, begun, HashMap::new());
+        sleep(PAUSE_MIN * (PAUSE_TIMES - 1)).await;
+        assert_eq!(looks.begin(&orders), None);
+        sleep(PAUSE_MIN).await;
+        looks.begin(&orders).expect("the pause is over");
+        sleep(LOOK_TIMEOUT).await;
+        looks.begin(&orders).expect("the look was abandoned");
     }
 }
