@@ -3,7 +3,7 @@
 //! A cycle doubles the number of shards and halves it again. Closed shards expire within seconds, and the nodes close
 //! their groups. Afterwards a node must have as many groups, threads and file descriptors as before. Disk and memory
 //! are reported and not judged, since the log frees whole segments and the allocator keeps reserves;
-//! `tests/reshard_churn.rs` judges live memory. Must not know how nodes are made.
+//! `tests/processes/reshard_churn.rs` judges live memory. Must not know how nodes are made.
 
 use std::path::Path;
 use std::time::Duration;

@@ -241,23 +241,28 @@ fn a_node_left_alone_says_so_everywhere(cluster: &Cluster) {
     assert!(told.len() == 1 && told[0].contains("WARN"), "{told:?}");
     assert!(stdout(&run("status")).contains("az-a: az-b does not answer"), "{status}");
 
-    let tail = run("tail orders --from trim-horizon --no-follow --raw");
+    let record = r#"{"StreamName":"orders","PartitionKey":"k","Data":""}"#;
+    let request = format!(
+        "POST / HTTP/1.0\r\ncontent-type: application/x-amz-json-1.1\r\n\
+         x-amz-target: Kinesis_20131202.PutRecord\r\ncontent-length: {}\r\n\r\n{record}",
+        record.len()
+    );
+    // Each of these waits for its deadline.
+    let (tail, put, answer) = std::thread::scope(|scope| {
+        let put = scope.spawn(|| run("put orders hello"));
+        let answer = scope.spawn(|| ask(&request));
+        let tail = run("tail orders --from trim-horizon --no-follow --raw");
+        (tail, put.join().expect("it ran"), answer.join().expect("it ran"))
+    });
     assert_eq!(stdout(&tail), "grün\ngrün\n");
     assert!(stderr(&tail).contains("newer records may be missing"), "{tail:?}");
-    let put = run("put orders hello");
     let told = stderr(&put);
     assert!(
         !put.status.success() && told.contains("not stored") && told.contains(silent),
         "{told}"
     );
     assert!(!told.contains("tristream up") && !told.contains("os error"), "{told}");
-    let record = r#"{"StreamName":"orders","PartitionKey":"k","Data":""}"#;
-    let told = ask(&format!(
-        "POST / HTTP/1.0\r\ncontent-type: application/x-amz-json-1.1\r\n\
-         x-amz-target: Kinesis_20131202.PutRecord\r\ncontent-length: {}\r\n\r\n{record}",
-        record.len()
-    ));
-    assert!(told.contains(" 50") && told.contains(silent), "{told}");
+    assert!(answer.contains(" 50") && answer.contains(silent), "{answer}");
 }
 
 /// Looks again and again until there is something.

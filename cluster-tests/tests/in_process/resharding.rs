@@ -70,20 +70,36 @@ const VICTIMS: [Victim; 5] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_split_survives_a_death_at_any_step() -> anyhow::Result<()> {
-    at_every_step(Change::Split, 1).await
+    at_each(&STEPS, &VICTIMS, Change::Split, 1).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merge_survives_a_death_at_any_step() -> anyhow::Result<()> {
-    at_every_step(Change::Merge, 2).await
+    at_each(&STEPS, &VICTIMS, Change::Merge, 2).await
+}
+
+/// A rescale is made of splits and merges, whose drivers sleep in their own tests.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rescale_survives_a_death_at_any_step_before_a_seal() -> anyhow::Result<()> {
+    at_each(&STEPS[..3], &VICTIMS[..4], Change::Rescale, 3).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rescale_survives_a_death_at_any_step() -> anyhow::Result<()> {
-    at_every_step(Change::Rescale, 3).await
+async fn a_rescale_survives_a_death_at_any_step_after_a_seal() -> anyhow::Result<()> {
+    at_each(&STEPS[3..], &VICTIMS[..4], Change::Rescale, 4).await
 }
 
-async fn at_every_step(change: Change, seed: u64) -> anyhow::Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rescale_survives_a_death_at_its_goal() -> anyhow::Result<()> {
+    at_each(&[GOAL], &VICTIMS, Change::Rescale, 5).await
+}
+
+async fn at_each(
+    points: &[&'static str],
+    victims: &[Victim],
+    change: Change,
+    seed: u64,
+) -> anyhow::Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     // Quick elections: most of a case is waiting for them.
     let mut cluster = Cluster::start_with(Storage::Simulated, |config| {
@@ -93,10 +109,7 @@ async fn at_every_step(change: Change, seed: u64) -> anyhow::Result<()> {
         config.quotas = false.into();
     })
     .await?;
-    let goal = (change == Change::Rescale).then_some(GOAL);
-    for point in STEPS.into_iter().chain(goal) {
-        // A rescale is made of splits and merges, whose drivers sleep in their own tests.
-        let victims = if goal.is_some() && point != GOAL { &VICTIMS[..4] } else { &VICTIMS };
+    for &point in points {
         for &victim in victims {
             let begun = Instant::now();
             let case = Case::begin(&cluster, change, point, victim, rng.random()).await?;

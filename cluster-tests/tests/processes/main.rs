@@ -1,7 +1,7 @@
 //! Real processes and real clients: operations, failover, faults, reshards, stored data.
 //!
 //! One binary, because two tests at a time use the time in which a cluster waits for itself. Each test has a cluster and a
-//! folder of its own. `reshard_churn.rs` is a binary of its own, since it counts the memory of its process.
+//! folder of its own.
 
 mod aws_cli_seeds;
 mod chaos;
@@ -14,6 +14,7 @@ mod kill_all;
 mod monitoring;
 mod operations;
 mod random_kills;
+mod reshard_churn;
 mod reshard_soak;
 mod stored;
 mod subscriptions;

@@ -1,10 +1,11 @@
 //! Splits and merges leave no memory behind: after 96 of them the heap holds hardly more than before.
 //!
 //! `tristream_interpose::heap` counts the bytes that all three nodes have allocated and not freed, so the allocator's
-//! own reserves do not matter. This file has one test only, since the memory of another one would be counted too.
+//! own reserves do not matter. The test starts itself again in a process of its own, so that it counts no other test's memory.
 
 #![allow(clippy::print_stdout)]
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -16,6 +17,8 @@ use tristream_interpose::heap::{self, Live};
 #[global_allocator]
 static HEAP: heap::Counting = heap::Counting;
 
+/// Set in the process that runs this test alone.
+const ALONE: &str = "TRISTREAM_TEST_ALONE";
 const NODES: i64 = 3;
 /// Cycles before the first measurement.
 const WARM_UP: u32 = 2;
@@ -73,8 +76,22 @@ fn leak(before: Held, after: Held) -> Option<String> {
     leaks.then_some(told)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn splits_and_merges_leave_no_memory_behind() -> anyhow::Result<()> {
+#[test]
+fn splits_and_merges_leave_no_memory_behind() -> anyhow::Result<()> {
+    if std::env::var_os(ALONE).is_some() {
+        return churn_and_measure();
+    }
+    let name = "reshard_churn::splits_and_merges_leave_no_memory_behind";
+    let mut alone = Command::new(std::env::current_exe()?);
+    let output = alone.args(["--exact", name, "--nocapture"]).env(ALONE, "1").output()?;
+    let told = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    println!("{told}");
+    ensure!(output.status.success() && told.contains(" 1 passed"), "{}", output.status);
+    Ok(())
+}
+
+#[tokio::main]
+async fn churn_and_measure() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(Storage::Real, |config| {
         config.quotas = false.into();
         config.retention_override_seconds = Some(churn::RETENTION_SECONDS);
