@@ -21,8 +21,9 @@ use super::{AppendError, Inherited, Opening, Sealed, WindowPart};
 use crate::log::EntryId;
 use crate::raft::{Machine, MachineError};
 
-/// At least so many bytes of commands lie between two checkpoints.
-const CHECKPOINT_BYTES_MIN: u64 = 4 << 20;
+/// At least so many bytes of commands lie between two checkpoints. A start after a crash applies up to as many again
+/// for each shard, and the log keeps some 90 bytes of memory for each checkpoint.
+const CHECKPOINT_BYTES_MIN: u64 = 1 << 20;
 /// Bytes of commands between two checkpoints, as a multiple of the dedupe window, which is most of a checkpoint. With
 /// 8, checkpoints add at most an eighth to the bytes written. With a full window (8 MiB) a start applies at most 64
 /// MiB of commands again, which is little compared with the log that it reads anyway.

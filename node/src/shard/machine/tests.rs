@@ -265,7 +265,7 @@ fn a_child_that_waits_is_not_trimmed_and_a_sealed_shard_is() {
 #[test]
 fn a_large_window_makes_checkpoints_rare() {
     let mut machine = ShardMachine::new(&shard());
-    assert_eq!(machine.checkpoint_every_bytes(), 4 << 20);
+    assert_eq!(machine.checkpoint_every_bytes(), 1 << 20);
     // Rows of every other ordinal take most room.
     let odd: Vec<u16> = (0..5_000).map(|i| i * 2).collect();
     for call in 0..=255 {
