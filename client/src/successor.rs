@@ -34,6 +34,8 @@ pub(crate) struct Looks {
 struct Look {
     /// When the next look is due.
     next: Instant,
+    /// How many looks have begun. It chooses the replica, so that the looks of different requests ask each in turn.
+    count: usize,
     /// When the look began that has ended last.
     begun: Instant,
     /// The leaders that the asked node knew; empty if it gave no answer.
@@ -48,18 +50,16 @@ pub(crate) async fn successor_of(
     silent: NodeId,
 ) -> NodeId {
     let asked = Instant::now();
-    let others: Vec<NodeId> =
+    let mut others: Vec<NodeId> =
         shard.replicas.iter().copied().filter(|node| *node != silent).collect();
+    others.sort_unstable();
     if others.is_empty() {
         return std::future::pending().await;
     }
     sleep(SILENCE).await;
-    let mut others = others.iter().cycle();
     loop {
-        if let Some(begun) = client.looks().begin(&stream.name)
-            && let Some(other) = others.next()
-        {
-            let leaders = leaders_by(client, *other, &stream.name).await;
+        if let Some((begun, count)) = client.looks().begin(&stream.name) {
+            let leaders = leaders_by(client, others[count % others.len()], &stream.name).await;
             client.looks().end(&stream.name, begun, leaders);
         }
         if let Some(leader) = client.looks().leader(&stream.name, shard.group, asked)
@@ -72,23 +72,25 @@ pub(crate) async fn successor_of(
 }
 
 impl Looks {
-    /// The present time, if the caller is to look now. If it never ends its look, another request looks after the timeout.
-    fn begin(&self, stream: &StreamName) -> Option<Instant> {
+    /// The present time and the number of the look, if the caller is to look now. If it never ends its look, another
+    /// request looks after the timeout.
+    fn begin(&self, stream: &StreamName) -> Option<(Instant, usize)> {
         let (now, mut streams) = (Instant::now(), self.streams.lock());
         if streams.get(stream).is_some_and(|look| now < look.next) {
             return None;
         }
         streams.retain(|_, look| now < look.next + KEPT);
-        let none = || Look { next: now, begun: now, leaders: HashMap::new() };
-        streams.entry(stream.clone()).or_insert_with(none).next = now + LOOK_TIMEOUT;
-        Some(now)
+        let none = || Look { next: now, count: 0, begun: now, leaders: HashMap::new() };
+        let look = streams.entry(stream.clone()).or_insert_with(none);
+        (look.next, look.count) = (now + LOOK_TIMEOUT, look.count.wrapping_add(1));
+        Some((now, look.count))
     }
 
     fn end(&self, stream: &StreamName, begun: Instant, leaders: HashMap<GroupId, NodeId>) {
         let now = Instant::now();
         let next = now + ((now - begun) * PAUSE_TIMES).clamp(PAUSE_MIN, LOOK_TIMEOUT);
         if let Some(look) = self.streams.lock().get_mut(stream).filter(|look| look.begun <= begun) {
-            *look = Look { next, begun, leaders };
+            (look.next, look.begun, look.leaders) = (next, begun, leaders);
         }
     }
 
@@ -126,7 +128,7 @@ mod tests {
     async fn one_request_looks_for_all_and_old_looks_do_not_count() {
         let ((looks, orders), asked) = (looks(), Instant::now());
         sleep(SILENCE).await;
-        let begun = looks.begin(&orders).expect("nobody looks");
+        let (begun, _) = looks.begin(&orders).expect("nobody looks");
         assert_eq!(looks.begin(&orders), None, "somebody looks already");
         looks.end(&orders, begun, HashMap::from([(GROUP, NodeId(2))]));
         assert_eq!(looks.leader(&orders, GROUP, asked), Some(NodeId(2)));
@@ -138,7 +140,7 @@ mod tests {
     async fn an_answer_stays_while_the_next_look_is_under_way() {
         let ((looks, orders), asked) = (looks(), Instant::now());
         sleep(SILENCE).await;
-        let begun = looks.begin(&orders).expect("nobody looks");
+        let (begun, _) = looks.begin(&orders).expect("nobody looks");
         looks.end(&orders, begun, HashMap::from([(GROUP, NodeId(2))]));
         sleep(PAUSE_MIN).await;
         looks.begin(&orders).expect("the pause is over");
@@ -148,14 +150,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_look_earns_a_long_pause_and_an_abandoned_one_is_taken_over() {
         let (looks, orders) = looks();
-        let begun = looks.begin(&orders).expect("nobody looks");
+        let (begun, _) = looks.begin(&orders).expect("nobody looks");
         sleep(PAUSE_MIN).await;
         looks.end(&orders, begun, HashMap::new());
         sleep(PAUSE_MIN * (PAUSE_TIMES - 1)).await;
         assert_eq!(looks.begin(&orders), None);
         sleep(PAUSE_MIN).await;
-        looks.begin(&orders).expect("the pause is over");
+        let (_, count) = looks.begin(&orders).expect("the pause is over");
         sleep(LOOK_TIMEOUT).await;
-        looks.begin(&orders).expect("the look was abandoned");
+        let (_, next) = looks.begin(&orders).expect("the look was abandoned");
+        assert_eq!(next, count + 1, "it asks the next replica");
     }
 }
