@@ -308,12 +308,12 @@ impl Group {
         slots
     }
 
-    /// Whether anything live lies in the segment.
-    pub(super) fn lives_in(&self, segment: u64) -> bool {
-        let here = |place: &Place| place.segment == segment;
-        self.runs.iter().any(|run| run.segment == segment)
+    /// Whether anything live lies in one of the segments.
+    pub(super) fn lives_in(&self, segments: &BTreeSet<u64>) -> bool {
+        let here = |place: &Place| segments.contains(&place.segment);
+        self.runs.iter().any(|run| segments.contains(&run.segment))
             || self.young_slots().any(|(_, slot)| slot.place.as_ref().is_some_and(here))
-            || self.mark_places().any(|place| place.segment == segment)
+            || self.mark_places().any(|place| here(&place))
             || self.repairs.values().any(here)
     }
 

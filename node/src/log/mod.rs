@@ -420,6 +420,11 @@ impl GroupLog {
         state.groups.get(&self.group).map(|group| group.checkpoints().collect()).unwrap_or_default()
     }
 
+    /// The newest of [`GroupLog::checkpoints`] that covers no entry after `index`.
+    pub fn checkpoint_upto(&self, index: u64) -> Option<EntryId> {
+        self.shared.state.lock().groups.get(&self.group)?.checkpoint_upto(index)
+    }
+
     /// The state of the checkpoint that covers exactly up to `applied`; `None` when the log has
     /// none.
     ///

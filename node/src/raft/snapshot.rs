@@ -27,7 +27,7 @@ const TRIES: usize = 8;
 pub(super) fn choose(log: &GroupLog, purgeable: Option<u64>) -> Option<EntryId> {
     let purged = log.state().purged.map(|purged| purged.index);
     let upto = purgeable.max(purged)?;
-    log.checkpoints().into_iter().rev().find(|id| id.index <= upto)
+    log.checkpoint_upto(upto)
 }
 
 /// The chosen checkpoint as a snapshot; `None` when there is none to choose.

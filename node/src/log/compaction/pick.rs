@@ -251,8 +251,7 @@ async fn record_dropped(
         }
         // `relocate` moved everything live out of them, so this never happens: keep them if it
         // does.
-        let lives = leaving.iter().any(|sequence| state.lives_in(*sequence));
-        if leaving.is_empty() || lives {
+        if leaving.is_empty() || state.lives_in(leaving) {
             return Ok(Vec::new());
         }
         // Oldest first, so that a segment outlives the older ones whose entries it hides if the

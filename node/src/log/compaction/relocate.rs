@@ -25,9 +25,10 @@ pub(in crate::log) async fn relocate(
 ) -> io::Result<()> {
     let concerned: Vec<GroupId> = {
         let state = shared.state.lock();
-        let here = |group: &Group| sources.iter().any(|segment| group.lives_in(*segment));
-        let groups =
-            state.groups.iter().filter(|(id, group)| here(group) || tombstones.contains(id));
+        let groups = state
+            .groups
+            .iter()
+            .filter(|(id, group)| group.lives_in(sources) || tombstones.contains(id));
         groups.map(|(id, _)| *id).collect()
     };
     let mut answers = Vec::new();
@@ -111,16 +112,21 @@ async fn relocate_large(
         let room = shared.room_for(frame.payload.len()).await?;
         let mut state = shared.state.lock();
         // Meanwhile a newer one may have replaced it, or a purge removed it.
-        let counts = state
-            .groups
-            .get(&id)
-            .is_some_and(|group| large(group, sources).iter().any(|(_, still)| *still == place));
-        if counts {
+        if state.groups.get(&id).and_then(|group| place_of(group, what)) == Some(place) {
             answers.push(enqueue(&mut state, vec![frame], room)?);
             shared.work.notify_one();
         }
     }
     Ok(())
+}
+
+/// Where a checkpoint or a repair lies now.
+fn place_of(group: &Group, what: What) -> Option<Place> {
+    match what {
+        What::Checkpoint { applied } => group.checkpoint(applied)?.place,
+        What::Repair { id, .. } => group.repairs.get(&id.index).copied(),
+        _ => None,
+    }
 }
 
 /// Checkpoints and repairs that lie in the segments.

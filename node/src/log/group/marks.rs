@@ -70,7 +70,17 @@ impl Group {
 
     /// The checkpoint that covers up to exactly this entry.
     pub(in crate::log) fn checkpoint(&self, applied: EntryId) -> Option<&Checkpoint> {
-        self.checkpoints.iter().find(|kept| kept.id == applied)
+        self.checkpoints_upto(applied.index).last().filter(|kept| kept.id == applied)
+    }
+
+    /// The newest of `checkpoints` that covers no entry after `index`.
+    pub(in crate::log) fn checkpoint_upto(&self, index: u64) -> Option<EntryId> {
+        self.checkpoints_upto(index).iter().map(|kept| kept.id).rfind(|&id| self.holds(id))
+    }
+
+    /// By a binary search: a day of a busy shard has some 100,000 checkpoints.
+    fn checkpoints_upto(&self, index: u64) -> &[Checkpoint] {
+        &self.checkpoints[..self.checkpoints.partition_point(|kept| kept.id.index <= index)]
     }
 
     /// All marks that have a durable frame, with its place.

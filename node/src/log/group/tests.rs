@@ -132,7 +132,7 @@ fn purging_cuts_from_the_front_and_may_go_beyond_the_end() {
     assert_eq!(group.state().last, Some(id(4, 19)));
     assert_eq!((group.durable(), group.next(), group.first()), (Some(19), 20, 20));
     assert_eq!(dying.0.values().map(|dead| dead.entries).sum::<u64>(), 10);
-    assert!(!(0..3).any(|segment| group.lives_in(segment)));
+    assert!(!group.lives_in(&[0, 1, 2].into()));
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn rewriting_puts_one_run_in_the_place_of_several() {
     let runs: Vec<_> = group.runs().copied().collect();
     assert_eq!((runs.len(), runs[0].segment, runs[0].first, runs[0].count), (1, 9, 3, 4));
     assert_eq!((runs[0].table_at, runs[0].bytes, bytes), (3, 280, 280));
-    assert!(group.lives_in(9) && !group.lives_in(0) && !group.lives_in(1));
+    assert!(group.lives_in(&[0, 9].into()) && !group.lives_in(&[0, 1].into()));
     assert_eq!(group.rewrite(&[0, 1].into(), 10, &copied), 0);
 }
 
@@ -164,6 +164,23 @@ fn a_checkpoint_of_another_entry_than_the_one_in_the_log_is_not_told() {
     group.add_checkpoint(checkpoint(1, 1));
     group.add_checkpoint(checkpoint(2, 3));
     assert_eq!(group.checkpoints().collect::<Vec<_>>(), [id(1, 1)]);
+}
+
+#[test]
+fn a_checkpoint_is_found_by_its_entry_and_by_an_index_at_or_after_it() {
+    let mut group = filled(10);
+    for (term, index) in [(1, 8), (1, 2), (2, 5)] {
+        group.add_checkpoint(checkpoint(term, index));
+    }
+    let upto = [1, 2, 5, 7, 8, u64::MAX].map(|index| group.checkpoint_upto(index));
+    let (second, eighth) = (Some(id(1, 2)), Some(id(1, 8)));
+    assert_eq!(
+        upto,
+        [None, second, second, second, eighth, eighth],
+        "that at 5 is of another entry"
+    );
+    let is_kept = |id| group.checkpoint(id).is_some();
+    assert_eq!([id(1, 2), id(2, 5), id(1, 5), id(1, 3)].map(is_kept), [true, true, false, false]);
 }
 
 #[test]
@@ -199,7 +216,7 @@ fn a_checkpoint_that_is_made_again_lies_where_it_did_until_it_is_durable() {
     let (mut group, place) = (filled(5), Place { segment: 7, offset: 64 });
     group.add_checkpoint(Checkpoint { place: Some(place), state: None, ..checkpoint(1, 3) });
     group.add_checkpoint(checkpoint(1, 3));
-    assert!(group.lives_in(7), "the segment may not go yet");
+    assert!(group.lives_in(&[7].into()), "the segment may not go yet");
     group.add_checkpoint(checkpoint(2, 3));
-    assert!(!group.lives_in(7), "that is another entry");
+    assert!(!group.lives_in(&[7].into()), "that is another entry");
 }

@@ -104,13 +104,13 @@ mod tests {
         dying.0.entry(1).or_default().entries = 3;
         let frames = Vec::new();
         state.enqueue(Write { frames, dying, done: None, room: None });
-        assert!(state.lives_in(1));
+        assert!(state.lives_in(&[1].into()));
         let old = state.segments.remove(&1).unwrap();
         state.segments.insert(2, Segment { dying: old.dying, ..Segment::new(header) });
         state.rewritten.insert(1, 2);
-        assert!(state.lives_in(2));
+        assert!(state.lives_in(&[2].into()));
         let write = state.take(1).remove(0);
         state.count_dead(&write.dying);
-        assert!(!state.lives_in(2));
+        assert!(!state.lives_in(&[2].into()));
     }
 }

@@ -3,7 +3,7 @@
 //! Invariants: `live_entries` is exact while `dying` is 0; `live_bytes` is an estimate, used only
 //! to decide when to rewrite. Must not do I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tristream_proto::domain::GroupId;
 
@@ -135,10 +135,11 @@ impl State {
         self.segments.range(sequence + 1..).any(|(_, later)| !later.header.rewritten)
     }
 
-    /// Whether a segment holds anything live, or may do so at the next open.
-    pub(in crate::log) fn lives_in(&self, sequence: u64) -> bool {
-        let Some(segment) = self.segments.get(&sequence) else { return false };
-        segment.dying > 0 || self.groups.values().any(|group| group.lives_in(sequence))
+    /// Whether one of the segments holds anything live, or may do so at the next open.
+    pub(in crate::log) fn lives_in(&self, sequences: &BTreeSet<u64>) -> bool {
+        let mut known = sequences.iter().filter_map(|sequence| self.segments.get(sequence));
+        known.any(|segment| segment.dying > 0)
+            || self.groups.values().any(|group| group.lives_in(sequences))
     }
 
     /// Bytes of live marks, by segment.
