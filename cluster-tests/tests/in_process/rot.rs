@@ -17,7 +17,10 @@ use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
 const STREAM: &str = "orders";
 const RECORDS: usize = 24;
 /// All together are too few for a checkpoint, so a node that starts reads them again.
-const RECORD_BYTES: usize = 140 << 10;
+const RECORD_BYTES: usize = 36 << 10;
+/// A stream whose records lie between them, so that they spread over several segments and leave the memory.
+const FILLER: &str = "filler";
+const FILLER_BYTES: usize = 104 << 10;
 const LIMIT: Duration = Duration::from_secs(30);
 
 async fn cluster() -> anyhow::Result<Cluster> {
@@ -33,13 +36,16 @@ async fn cluster_with_lease(lease_ms: u64) -> anyhow::Result<Cluster> {
     })
     .await?;
     cluster.create_stream(STREAM, 1).await?;
+    cluster.create_stream(FILLER, 1).await?;
     let client = cluster.client(&[0, 1, 2], Options::default())?;
     for number in 0..RECORDS {
-        let data = Bytes::from(data(number));
-        wait_until("a put is acked", async || {
-            put(&client, STREAM, "k", data.clone()).await.is_ok()
-        })
-        .await?;
+        let filler = Bytes::from(vec![b'-'; FILLER_BYTES]);
+        for (stream, data) in [(FILLER, filler), (STREAM, Bytes::from(data(number)))] {
+            wait_until("a put is acked", async || {
+                put(&client, stream, "k", data.clone()).await.is_ok()
+            })
+            .await?;
+        }
         // Gives the last record a block of its own on each disk: a node takes damage there for a torn write.
         if number >= RECORDS - 2 {
             is_on_every_disk(&cluster, number).await?;
