@@ -103,6 +103,8 @@ async fn monitoring_and_encryption(one: &Client, other: &Client) -> anyhow::Resu
     let key = "alias/aws/kinesis";
     let start = one.start_stream_encryption().stream_name(STREAM).key_id(key);
     start.encryption_type(EncryptionType::Kms).send().await?;
+    // A put is answered by what its node knows, which may lag; a description catches up first.
+    ensure!(summary(other).await?.encryption_type() == Some(&EncryptionType::Kms));
     let put = other.put_record().stream_name(STREAM).partition_key("k").data(Blob::new("x"));
     ensure!(put.send().await?.encryption_type() == Some(&EncryptionType::Kms));
     let stop = one.stop_stream_encryption().stream_name(STREAM).key_id(key);
