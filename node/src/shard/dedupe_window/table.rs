@@ -117,7 +117,8 @@ impl Table {
         {
             found.remove();
         }
-        debug_assert_eq!(self.by_call.len(), self.rows.len());
+        #[cfg(test)]
+        assert_eq!(self.by_call.len(), self.rows.len());
     }
 
     fn next_serial(&self) -> u32 {
