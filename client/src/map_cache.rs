@@ -170,6 +170,16 @@ impl MapCache {
         self.state.lock().leaders.insert(group, leader);
     }
 
+    /// Takes from `leaders` the hints for those groups whose hint is `former`.
+    pub(crate) fn replace_leader(&self, former: NodeId, leaders: &HashMap<GroupId, NodeId>) {
+        let mut state = self.state.lock();
+        for (group, leader) in leaders {
+            if let Some(hint) = state.leaders.get_mut(group).filter(|hint| **hint == former) {
+                *hint = *leader;
+            }
+        }
+    }
+
     /// Removes the hint that `node` leads `group`.
     pub(crate) fn forget_leader(&self, group: GroupId, node: NodeId) {
         let mut state = self.state.lock();
@@ -233,6 +243,16 @@ mod tests {
         assert_eq!(cache.leader(GroupId(7)), Some(NodeId(1)));
         cache.forget_leader(GroupId(7), NodeId(1));
         assert_eq!(cache.leader(GroupId(7)), None);
+    }
+
+    #[test]
+    fn a_node_that_lags_does_not_bring_a_replaced_leader_back() {
+        let cache = MapCache::default();
+        cache.set_leader(GroupId(7), NodeId(1));
+        cache.set_leader(GroupId(8), NodeId(3));
+        let told = HashMap::from([(GroupId(7), NodeId(2)), (GroupId(8), NodeId(1))]);
+        cache.replace_leader(NodeId(1), &told);
+        assert_eq!([7, 8].map(|id| cache.leader(GroupId(id))), [2, 3].map(|id| Some(NodeId(id))));
     }
 
     #[test]

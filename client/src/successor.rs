@@ -1,12 +1,13 @@
 //! Finds out whether a node that owes an answer still leads: it may be paused or cut off while its connection stands.
 //!
 //! Invariant: however many requests wait, the client looks once at a time for each stream, at one of the other replicas,
-//! whose answer names the leaders of all shards.
+//! whose answer names the leaders of all shards. A silent node is waited for once, not once for each shard that it led.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tristream_proto::domain::{GroupId, NodeId, Shard, StreamName};
 use tristream_proto::wire;
@@ -22,6 +23,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(40);
 const PAUSE_TIMES: u32 = 4;
 /// How long a look may take, and the longest pause.
 const LOOK_TIMEOUT: Duration = Duration::from_millis(200);
+/// For so long after a silent node was found replaced, the requests to it wait only for `PAUSE_MIN`.
+const DOUBT: Duration = Duration::from_secs(2);
 /// A look that nobody needs any more is forgotten after this time.
 const KEPT: Duration = Duration::from_secs(10);
 
@@ -29,6 +32,8 @@ const KEPT: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct Looks {
     streams: Mutex<HashMap<StreamName, Look>>,
+    /// The silent node that was last found replaced in a shard, and when.
+    replaced: watch::Sender<Option<(NodeId, Instant)>>,
 }
 
 struct Look {
@@ -56,15 +61,17 @@ pub(crate) async fn successor_of(
     if others.is_empty() {
         return std::future::pending().await;
     }
-    sleep(SILENCE).await;
+    client.looks().wait_for(silent).await;
     loop {
         if let Some((begun, count)) = client.looks().begin(&stream.name) {
             let leaders = leaders_by(client, others[count % others.len()], &stream.name).await;
+            client.maps().replace_leader(silent, &leaders);
             client.looks().end(&stream.name, begun, leaders);
         }
         if let Some(leader) = client.looks().leader(&stream.name, shard.group, asked)
             && leader != silent
         {
+            client.looks().found_replaced(silent);
             return leader;
         }
         sleep(PAUSE_MIN).await;
@@ -72,6 +79,19 @@ pub(crate) async fn successor_of(
 }
 
 impl Looks {
+    /// Gives a node its time to answer, before the first look.
+    async fn wait_for(&self, node: NodeId) {
+        sleep(PAUSE_MIN).await;
+        let mut replaced = self.replaced.subscribe();
+        let doubted = replaced
+            .wait_for(|last| last.is_some_and(|(it, at)| it == node && at.elapsed() < DOUBT));
+        let _ = timeout(SILENCE - PAUSE_MIN, doubted).await;
+    }
+
+    fn found_replaced(&self, node: NodeId) {
+        self.replaced.send_replace(Some((node, Instant::now())));
+    }
+
     /// The present time and the number of the look, if the caller is to look now. If it never ends its look, another
     /// request looks after the timeout.
     fn begin(&self, stream: &StreamName) -> Option<(Instant, usize)> {
@@ -122,6 +142,24 @@ mod tests {
 
     fn looks() -> (Looks, StreamName) {
         (Looks::default(), "orders".parse().expect("a name"))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_was_found_replaced_gets_little_time_for_a_while() {
+        let looks = Looks::default();
+        let waited = async |node| {
+            let asked = Instant::now();
+            looks.wait_for(NodeId(node)).await;
+            asked.elapsed()
+        };
+        let finding = async {
+            sleep(SILENCE / 2).await;
+            looks.found_replaced(NodeId(1));
+        };
+        assert_eq!(tokio::join!(waited(1), waited(2), finding), (SILENCE / 2, SILENCE, ()));
+        assert_eq!(waited(1).await, PAUSE_MIN);
+        sleep(DOUBT).await;
+        assert_eq!(waited(1).await, SILENCE);
     }
 
     #[tokio::test(start_paused = true)]

@@ -86,6 +86,23 @@ async fn a_dead_leader_is_left_for_its_successor() {
 }
 
 #[tokio::test]
+async fn a_paused_leader_is_waited_for_once_and_not_for_each_shard() {
+    let fake = Fake::start(2).await;
+    let (client, stream) = (fake.client(&[2], options()), orders());
+    let put = |high| client.put(&stream, record(&key_in(high), "d"));
+    put(false).await.expect("stored by node 1");
+    {
+        let mut state = fake.state.lock();
+        state.paused.insert(1);
+        state.leaders = [(ShardId::from(0), 2), (ShardId::from(1), 3)].into();
+        state.asked.clear();
+    }
+    put(false).await.expect("stored by node 2");
+    put(true).await.expect("stored by node 3");
+    assert_eq!(fake.state.lock().asked, [(1, 0, 1), (2, 0, 1), (3, 1, 1)]);
+}
+
+#[tokio::test]
 async fn the_client_begins_with_whichever_node_lives() {
     let mut fake = Fake::start(1).await;
     let client = fake.client(&[1, 2], options());
