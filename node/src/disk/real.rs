@@ -247,6 +247,19 @@ mod tests {
 
     use super::*;
 
+    /// `/dev/null` takes every write and refuses every sync.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn every_call_that_promises_durability_syncs() {
+        let file = RealFile(Arc::new(fs::File::options().write(true).open("/dev/null").unwrap()));
+        let parts = |len| vec![Bytes::from(vec![7; len])];
+        file.write_at(0, parts(1)).await.unwrap();
+        let (small, large) = (file.write_direct(0, parts(1)), file.write_direct(0, parts(1 << 20)));
+        for call in [file.sync(), file.write_synced(0, parts(1)), small, large] {
+            assert_eq!(call.await.unwrap_err().kind(), io::ErrorKind::InvalidInput);
+        }
+    }
+
     #[test]
     fn slow_reads_leave_a_thread_for_the_logs_writes() {
         let dir = tempfile::tempdir().unwrap();
