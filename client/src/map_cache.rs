@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_lags_does_not_bring_a_replaced_leader_back() {
+    fn only_the_hints_at_the_former_leader_are_replaced() {
         let cache = MapCache::default();
         cache.set_leader(GroupId(7), NodeId(1));
         cache.set_leader(GroupId(8), NodeId(3));

@@ -65,7 +65,9 @@ pub(crate) async fn successor_of(
     loop {
         if let Some((begun, count)) = client.looks().begin(&stream.name) {
             let leaders = leaders_by(client, others[count % others.len()], &stream.name).await;
-            client.maps().replace_leader(silent, &leaders);
+            if leaders.get(&shard.group).is_some_and(|leader| *leader != silent) {
+                client.maps().replace_leader(silent, &leaders);
+            }
             client.looks().end(&stream.name, begun, leaders);
         }
         if let Some(leader) = client.looks().leader(&stream.name, shard.group, asked)
