@@ -29,6 +29,7 @@ use super::repairing_log::{READER_TIMEOUT, RepairingLog};
 use super::sight::Heard;
 use super::state_machine::{Shared, StateMachine};
 use super::takeover::News;
+use super::takeover::Pledge;
 use super::types::{Command, LeaderId, Types};
 use super::{Config, Leadership, Machine, ProposeError, Status, checkpoint_recovery};
 use crate::disk::FreeSpace;
@@ -59,6 +60,7 @@ pub(super) struct Inner<M: Machine> {
     /// The last term whose leadership this replica began to transfer. openraft takes no more proposals in it.
     pub(super) handed_over_in: AtomicU64,
     pub(super) heard: Heard,
+    pub(super) pledge: Mutex<Pledge>,
     pub(super) room: FreeSpace,
     /// This replica must not stay leader: it sends no heartbeats and claims nothing, so that the others elect another one.
     pub(super) is_resigning: AtomicBool,

@@ -250,7 +250,7 @@ impl Inbound {
         Ok(convert::to_wire_vote_answer(&answer))
     }
 
-    /// Answers whether a node would get this node's vote. Changes nothing.
+    /// Answers whether a node would get this node's vote. Changes no vote and no log.
     pub async fn pre_vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
         self.check_cluster(&message.cluster)?;
         self.check_addressee(message.to)?;

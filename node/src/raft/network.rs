@@ -89,7 +89,7 @@ impl Connection {
         Connection { transport, group, to, retry: None }
     }
 
-    /// Asks whether `to` would vote for this node. Changes nothing there.
+    /// Asks whether `to` would vote for this node. Changes no vote and no log there.
     pub(super) async fn ask_pre_vote(
         &self,
         request: &VoteRequest<Types>,
@@ -128,7 +128,7 @@ impl Connection {
         convert::from_wire_vote_answer(&answer).map_err(unreachable)
     }
 
-    /// Asks whether `to` would take over leadership, and has the log as far as `needed`. Changes nothing there.
+    /// Asks whether `to` would take over leadership, and has the log as far as `needed`. Changes no vote and no log there.
     pub(super) async fn ask_take_over(
         &self,
         needed: Option<EntryId>,

@@ -13,6 +13,7 @@ use openraft::raft::{
     AppendEntriesRequest, StreamAppendError as Refusal, TransferLeaderRequest, VoteRequest,
     VoteResponse,
 };
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tristream_proto::domain::NodeId;
 use tristream_proto::wire::GroupCheckpoint;
@@ -22,6 +23,7 @@ use super::dormancy::By;
 use super::group::Inner;
 use super::sight::Standing;
 use super::snapshot::SnapshotOf;
+use super::takeover::Pledge;
 use super::types::{RaftVote, Types};
 use super::{Leadership, Machine, Status};
 use crate::log::EntryId;
@@ -71,6 +73,7 @@ pub(super) trait Peer: Send + Sync {
     fn is_retired(&self) -> bool;
     /// The request with which this node would ask for votes now.
     fn pre_vote_request(&self) -> VoteRequest<Types>;
+    fn pledge(&self) -> &Mutex<Pledge>;
     /// Sets whether this replica may stand for election.
     fn allow_candidacy(&self, may: bool);
     /// Sets whether this replica may stay leader.
@@ -259,6 +262,10 @@ impl<M: Machine> Peer for Inner<M> {
         let last = self.log.state().last.map(convert::log_id);
         let term = self.raft.server_metrics().borrow_watched().vote.leader_id().term;
         VoteRequest::new(RaftVote::new(term + 1, self.me.0), last)
+    }
+
+    fn pledge(&self) -> &Mutex<Pledge> {
+        &self.pledge
     }
 
     fn status(&self) -> Status {

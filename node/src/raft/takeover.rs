@@ -8,6 +8,7 @@
 mod agenda;
 mod election;
 mod news;
+mod pledge;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,6 +25,7 @@ use agenda::{Agenda, Vacancy};
 
 pub(super) use election::{answer_pre_vote, misses_leader};
 pub(super) use news::News;
+pub(super) use pledge::Pledge;
 
 /// How many elections this node holds at a time.
 const AT_ONCE: usize = 128;

@@ -20,22 +20,24 @@ use crate::raft::sight::Standing;
 use crate::raft::types::Types;
 
 /// Stands for election if a majority would vote for this node, and waits a while for the outcome. Once a peer has
-/// refused, the others have `pause` to answer: the next attempt is due then.
+/// refused, or a majority has agreed, the others have `pause` to answer: the next attempt is due then.
 pub(super) async fn stand(groups: &Groups, id: GroupId, pause: Duration) {
     let Some(group) = groups.peer(id) else { return };
     let Standing::Unled { term, .. } = group.standing() else { return };
     // Asks even if this replica cannot stand: a leader answers the question with a heartbeat.
+    tracing::debug!(group = %id, term, "asks for pre-votes");
     if !would_win(groups, id, &*group, pause).await {
-        return;
+        return tracing::debug!(group = %id, term, "would not win");
     }
     let is_vacant = matches!(group.standing(), Standing::Unled { term: now, .. } if now == term);
-    if !is_vacant || groups.is_stalled() {
+    let me = groups.me();
+    if !is_vacant || groups.is_stalled() || !group.pledge().lock().give(me, term, Instant::now()) {
         return;
     }
+    tracing::debug!(group = %id, term, "stands for election");
     let mut leadership = group.leadership();
     let elected = async {
         group.campaign().await?;
-        let me = groups.me();
         let decided = leadership.wait_for(|now| {
             now.term > term && now.leader.is_some_and(|leader| leader != me || now.ready_here)
         });
@@ -53,21 +55,26 @@ async fn would_win(groups: &Groups, id: GroupId, group: &dyn Peer, pause: Durati
     let ask = |(to, _): (NodeId, _)| {
         let (connection, request) = (Connection::new(groups.transport().clone(), id, to), &request);
         async move {
-            connection.ask_pre_vote(request, lease).await.is_ok_and(|answer| answer.vote_granted)
+            let answer = connection.ask_pre_vote(request, lease).await;
+            answer.is_ok_and(|answer| answer.vote_granted).then_some(to)
         }
     };
     let mut answers: FuturesUnordered<_> = answering.map(ask).collect();
     // A replica without entries knows no members. It asks all the same, because that wakes dormant ones.
     let mut needed = if members.is_empty() { answers.len() } else { members.len() / 2 };
-    let mut until = Instant::now() + lease;
-    while needed > 0 {
-        match timeout_at(until, answers.next()).await {
-            Ok(Some(true)) => needed -= 1,
-            Ok(Some(false)) => until = until.min(Instant::now() + pause),
-            Ok(None) | Err(_) => return false,
+    let (me, mut until) = (groups.me(), Instant::now() + lease);
+    // The answer of a candidate that this replica backs may free it of its pledge.
+    while needed > 0 || group.pledge().lock().excludes(me, Instant::now()) {
+        let Ok(Some(backer)) = timeout_at(until, answers.next()).await else { return false };
+        if let Some(peer) = backer {
+            needed = needed.saturating_sub(1);
+            group.pledge().lock().returned_by(peer, me);
+        }
+        if backer.is_none() || needed == 0 {
+            until = until.min(Instant::now() + pause);
         }
     }
-    members.contains(&groups.me())
+    members.contains(&me)
 }
 
 /// Answers whether a peer would get this replica's vote. Changes no vote and no log.
@@ -77,15 +84,17 @@ pub(in crate::raft) async fn answer_pre_vote(
     group: Arc<dyn Peer>,
     request: VoteRequest<Types>,
 ) -> Result<VoteResponse<Types>, String> {
-    let theirs = request.last_log_id;
+    let (candidate, theirs) = (NodeId(request.vote.leader_id().node_id), request.last_log_id);
     let mut answer = group.pre_vote(request).await?;
     // If this node leads, the peer learns of it; or this node learns that it was replaced.
     group.heartbeat();
     if misses_leader(groups, &*group) {
-        answer.vote_granted = theirs >= answer.last_log_id;
+        let (is_complete, term) = (theirs >= answer.last_log_id, answer.vote.leader_id().term);
+        answer.vote_granted =
+            is_complete && group.pledge().lock().give(candidate, term, Instant::now());
         // A leader that only asks whether it is followed names no entry (`confirmation`). In a retired group the one that
         // names none is empty, and this replica may fall dormant again before its turn comes.
-        if !answer.vote_granted && (theirs.is_some() || group.is_retired()) {
+        if !is_complete && (theirs.is_some() || group.is_retired()) {
             groups.news().urge(id);
         }
     }

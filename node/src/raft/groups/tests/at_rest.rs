@@ -1,8 +1,9 @@
 //! A group without timers: what it costs, and what repairs all that heartbeats would.
 
-use super::trio::{Trio, collect, in_time, pause};
+use super::trio::{Trio, Words, collect, in_time, pause};
 use super::*;
 use crate::raft::Inbound;
+use crate::raft::takeover::Pledge;
 use crate::raft::types::Command;
 
 /// Longer than the lease.
@@ -103,6 +104,62 @@ async fn a_follower_learns_of_a_commit_whose_message_was_lost() {
         assert!(trio.groups[2].status().committed < trio.groups[0].status().committed);
         trio.change_line(2, |line| line.spoils_commits = false);
         until(|| trio.groups[2].status().committed == trio.groups[0].status().committed).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_replica_backs_one_candidate_at_a_time() {
+    let mut trio = led_by_the_first().await;
+    trio.stop().await;
+    trio.running[0].groups.close_stopped(trio.id).await;
+    let inbound = Inbound::new(trio.running[1].groups.clone(), "c".to_owned());
+    let backs = async |node| {
+        let question = wire::GroupVote {
+            group: 6,
+            vote: Some(wire::RaftVote { term: 9, node, committed: false }),
+            last: Some(wire::LogId { term: 8, node, index: 100 }),
+            cluster: "c".to_owned(),
+            node,
+            ..Default::default()
+        };
+        inbound.pre_vote(question).await.expect("an answer").granted
+    };
+    in_time(until(|| trio.groups[1].led_by().is_none())).await;
+    // No time passes between two questions.
+    tokio::time::pause();
+    in_time(async {
+        while !backs(3).await {
+            pause().await;
+        }
+        assert!(!backs(1).await && backs(3).await);
+        while !backs(1).await {
+            pause().await;
+        }
+    })
+    .await;
+}
+
+/// Makes a replica back `candidate` for longer than any test takes.
+fn pledge(group: &Group<Words>, candidate: NodeId) {
+    let mut pledge = Pledge::default();
+    pledge.give(candidate, 0, tokio::time::Instant::now() + Duration::from_secs(3_600));
+    *group.inner.pledge.lock() = pledge;
+}
+
+#[tokio::test]
+async fn a_replica_that_backs_another_stands_only_if_that_one_backs_it() {
+    in_time(async {
+        let trio = led_by_the_first().await;
+        let term = trio.groups[0].status().term;
+        pledge(&trio.groups[1], NodeId(1));
+        pledge(&trio.groups[2], NodeId(2));
+        trio.running[0].groups.close(trio.id).await;
+        tokio::time::sleep(A_WHILE).await;
+        assert!(trio.groups[1..].iter().all(|group| group.status().term == term));
+
+        pledge(&trio.groups[1], NodeId(3));
+        until(|| trio.groups[1].led_by() == Some(NodeId(3))).await;
     })
     .await;
 }
