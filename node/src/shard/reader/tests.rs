@@ -284,7 +284,8 @@ proptest! {
         time in 0u64..80,
         per_read in 1usize..4,
     ) {
-        let mut now = 0;
+        // In the log a stamp of 0 means that there is none.
+        let mut now = 1;
         let script: Vec<Option<(u64, &[&str])>> = steps
             .iter()
             .map(|step| step.map(|later| { now += later; (now, &["k"][..]) }))
