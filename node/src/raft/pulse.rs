@@ -25,6 +25,8 @@ use crate::tasks::Tasks;
 /// How often a peer's port must refuse before its process counts as dead, and the pause between two attempts.
 const REFUSALS: usize = 3;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(15);
+/// How often its port may take a connection before that: the kernel closes the sockets of a dead process one by one.
+const ACCEPTS: usize = 3;
 
 /// The groups that this node leads and means to go on leading.
 pub(super) struct Claims(Mutex<Versioned>);
@@ -100,17 +102,45 @@ pub(super) async fn send(
 /// nobody needs to wait for its pulses.
 pub(super) async fn suspect(groups: &Groups, node: NodeId) {
     let Some(peer) = groups.neighbours().get(node) else { return };
-    for attempt in 0..REFUSALS {
-        if attempt > 0 {
-            sleep(REFUSAL_PAUSE).await;
-        }
-        if !groups.refuses_connections(node).await {
-            return;
-        }
+    if !keeps_refusing(|| groups.refuses_connections(node)).await {
+        return;
     }
     if peer.last_answer().is_some() {
         tracing::info!(%node, "a node's process died: taking over the groups that it led");
     }
     peer.died();
     groups.news().wake();
+}
+
+/// Whether a port refuses several connections in a row, now or very soon.
+async fn keeps_refusing<F: Future<Output = bool>>(refuses: impl Fn() -> F) -> bool {
+    let (mut refusals, mut accepts) = (0, 0);
+    loop {
+        (refusals, accepts) =
+            if refuses().await { (refusals + 1, accepts) } else { (0, accepts + 1) };
+        if refusals == REFUSALS || accepts > ACCEPTS {
+            return refusals == REFUSALS;
+        }
+        sleep(if refusals > 0 { REFUSAL_PAUSE } else { REFUSAL_PAUSE * accepts as u32 }).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each `x` is a refusal. All attempts must be made, and no more.
+    async fn is_dead(attempts: &str) -> bool {
+        let left = Mutex::new(attempts.chars());
+        let refuses = || std::future::ready(left.lock().next().expect("no more attempts") == 'x');
+        let is_dead = keeps_refusing(refuses).await;
+        assert_eq!(left.lock().as_str(), "", "of {attempts}");
+        is_dead
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_death_is_noticed_also_if_the_port_closes_after_the_stream() {
+        assert!(is_dead("xxx").await && is_dead(".xxx").await && is_dead("...xxx").await);
+        assert!(!is_dead("....").await && !is_dead("xx.xx.x..").await);
+    }
 }
