@@ -1,0 +1,1 @@
+//! The wire protocols of AWS services. This crate knows no service.
