@@ -9,14 +9,13 @@ use futures::future::join_all;
 use serde_json::json;
 use tokio::time::timeout;
 use tristream_proto::domain::Durability;
-use tristream_proto::wire;
+use tristream_proto::status::Cluster;
+use tristream_proto::{load, wire};
 
 use super::endpoints::{Endpoints, explain};
 use super::fault::{self, Node};
 use super::screen::{self, CLEAR, Colours};
 use super::table::{Align, Table, WIDTH};
-use crate::reshard::autoscale_rule::{HotKey, Picture};
-use crate::router::observed;
 
 /// Time between two updates of `--watch`.
 const WATCH_STEP: Duration = Duration::from_secs(1);
@@ -182,10 +181,6 @@ fn groups(status: &wire::ClusterStatusResponse, zones: &BTreeMap<u64, &str>) -> 
     table
 }
 
-fn picture(group: &wire::GroupStatus) -> Option<Picture> {
-    group.load.clone().map(|load| Picture::from(observed(load)))
-}
-
 /// A line about nodes whose program is older than that of others.
 fn older_programs(status: &wire::ClusterStatusResponse) -> Option<String> {
     let alive = || status.nodes.iter().filter(|node| node.alive);
@@ -229,8 +224,8 @@ fn size(bytes: u64) -> String {
 
 /// A line about a shard that one key overloads.
 fn hot_key(group: &wire::GroupStatus) -> Option<String> {
-    let Picture { peak_bytes, peak_records, hot_key, .. } = picture(group)?;
-    let HotKey { key, share } = hot_key?;
+    let load @ &wire::ShardLoad { peak_bytes, peak_records, .. } = group.load.as_ref()?;
+    let load::HotKey { key, share, .. } = load::hot_key(load)?;
     Some(format!(
         "hot key: {} shard {}: {:.0} % of up to {:.1} MiB/s, {peak_records} records/s\n  \
          have hash key {key}: splitting will not help",
@@ -249,58 +244,15 @@ fn lag(group: &wire::GroupStatus, zone: &impl Fn(u64) -> String) -> String {
     if text.is_empty() { "-".to_owned() } else { text.join(", ") }
 }
 
+/// The JSON of `/admin/v1/cluster`, with the active faults of each node.
 fn as_json(status: &wire::ClusterStatusResponse, faults: &Faults) -> serde_json::Value {
-    let node = |node: &wire::NodeStatus| {
-        let mut json = json!({
-            "id": node.id,
-            "az": node.az,
-            "kinesis": node.kinesis,
-            "peer": node.peer,
-            "alive": node.alive,
-            "version": node.version,
-            "storage": node.storage.as_ref().map(|storage| json!({
-                "free_bytes": storage.free_bytes,
-                "total_bytes": storage.total_bytes,
-                "reserve_bytes": storage.reserve_bytes,
-                "low": storage.low,
-            })),
-            "cluster_version_max": node.cluster_version_max,
-            "warnings": node.warnings,
-            "durability": node.alive.then(|| Durability::from_wire(&node.durability)),
-        });
+    let mut json = json!(Cluster::from(status.clone()));
+    for (at, node) in status.nodes.iter().enumerate() {
         if let Some(words) = faults.get(&node.az) {
-            json["faults"] = json!(words);
+            json["nodes"][at]["faults"] = json!(words);
         }
-        json
-    };
-    let replica = |replica: &wire::ReplicaStatus| json!({ "node": replica.node, "matched": replica.matched, "lag": replica.lag });
-    let group = |group: &wire::GroupStatus| {
-        let meta = group.stream.is_empty();
-        let mut json = json!({
-            "group": if meta { json!("meta") } else { json!(group.group) },
-            "stream": (!meta).then_some(&group.stream),
-            "shard": (!meta).then(|| {
-                tristream_proto::domain::ShardId::from(group.shard_index).to_string()
-            }),
-            "leader": (group.leader != 0).then_some(group.leader),
-            "term": group.term,
-            "members": group.members,
-            "committed": group.committed,
-            "replicas": group.replicas.iter().map(replica).collect::<Vec<_>>(),
-        });
-        if let Some(picture) = picture(group) {
-            json["load"] = json!(picture);
-        }
-        json
-    };
-    json!({
-        "cluster": status.cluster,
-        "nodes": status.nodes.iter().map(node).collect::<Vec<_>>(),
-        "groups": status.groups.iter().map(group).collect::<Vec<_>>(),
-        "cluster_version": status.cluster_version,
-        "durability": Durability::from_wire(&status.durability),
-        "dormant_groups": status.dormant_groups.iter().map(group).collect::<Vec<_>>(),
-    })
+    }
+    json
 }
 
 #[cfg(test)]

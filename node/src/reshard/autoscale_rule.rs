@@ -16,53 +16,29 @@
 //! at 0.6 or less; the child of a merge is split only after its need rose by two thirds. Splits come to an end,
 //! because each moves a need of at least 1/4 away. Must not know how loads are gathered or how steps are carried out.
 
-mod median;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tristream_proto::domain::limits::{
-    SHARD_BYTES_PER_SECOND, SHARD_RECORDS_PER_SECOND, SHARDS_DEFAULT,
-};
+use tristream_proto::domain::limits::{SHARD_BYTES_PER_SECOND, SHARDS_DEFAULT};
 use tristream_proto::domain::{GroupId, HashKey, Shard, ShardId};
+use tristream_proto::load::{self, Cut, SPLIT_ABOVE, need};
 
 use crate::metadata::plan::Step;
 use crate::metadata::{Stream, StreamMode, StreamStatus};
 use crate::shard::Observed;
 
-use median::{Median, median, most_frequent};
+pub use tristream_proto::load::HotKey;
 
 /// Shards of a new stream on demand. One that has fewer is split up to this number, or to its warm throughput.
 pub const SHARDS_MIN: usize = SHARDS_DEFAULT as usize;
 
-/// Capacity that a stream gets, as a multiple of its peak.
-const HEADROOM: f64 = 2.0;
-/// A shard that needs more than this is split.
-const SPLIT_ABOVE: f64 = 1.0;
 /// Neighbours that need no more than this together are merged.
 const MERGE_BELOW: f64 = 0.6;
-/// A split that leaves a need below this on either side is not worth it.
-const PART_MIN: f64 = 0.25;
-/// A sample of so many keys is good enough at any time: its median is off by 2 % in rank (standard error).
-const SAMPLE_GOOD: usize = 512;
-/// A shard that gets few, large records is split by a sample of so many keys, ...
-const SAMPLE_MIN: usize = 16;
-/// ... once it was observed for this long.
-const SMALL_SAMPLE_AFTER: Duration = Duration::from_secs(10);
 /// Reshards of one stream at a time.
 const RESHARDS_MAX: usize = 8;
-
-/// The hash key that has most of the load of an overloaded shard.
-#[derive(Clone, Copy, Debug, PartialEq, serde::Serialize)]
-pub struct HotKey {
-    /// The key.
-    #[serde(rename = "hash_key")]
-    pub key: HashKey,
-    /// Its share of the shard's load, from 0 to 1.
-    pub share: f64,
-}
 
 /// What autoscaling does for a stream.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -73,38 +49,6 @@ pub struct Decision {
     pub steps: Vec<Step>,
     /// Overloaded shards that no split can help.
     pub hot_keys: Vec<(ShardId, HotKey)>,
-}
-
-/// The key that makes the shard overloaded, if no split can help.
-pub fn hot_key(load: &Observed) -> Option<HotKey> {
-    match cut(load) {
-        Cut::HotKey(hot) => Some(hot),
-        _ => None,
-    }
-}
-
-/// The load of a shard as `tristream status` and `/admin/v1/cluster` show it.
-#[derive(Clone, Debug, PartialEq, serde::Serialize)]
-pub struct Picture {
-    /// Highest bytes (data and keys) per second within the window.
-    pub peak_bytes: u64,
-    /// Highest records per second.
-    pub peak_records: u64,
-    /// Milliseconds for which the leader has observed, at most the window.
-    pub observed_ms: u64,
-    /// The key that overloads the shard, if no split can help.
-    pub hot_key: Option<HotKey>,
-}
-
-impl From<Observed> for Picture {
-    fn from(load: Observed) -> Picture {
-        Picture {
-            peak_bytes: load.peak_bytes,
-            peak_records: load.peak_records,
-            observed_ms: load.observed.as_millis() as u64,
-            hot_key: hot_key(&load),
-        }
-    }
 }
 
 /// Decides for one stream. `loads` are those of its shards, observed over `window`; `room` is how many more open
@@ -135,40 +79,8 @@ fn floor(stream: &Stream) -> usize {
     SHARDS_MIN.max(warm.div_ceil(SHARD_BYTES_PER_SECOND) as usize)
 }
 
-/// Number of shards that these rates need.
-fn need(bytes: u64, records: u64) -> f64 {
-    let by_bytes = bytes as f64 / SHARD_BYTES_PER_SECOND as f64;
-    HEADROOM * by_bytes.max(records as f64 / SHARD_RECORDS_PER_SECOND as f64)
-}
-
-/// Where to split an overloaded shard.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Cut {
-    /// Nowhere: the shard is not overloaded, or the sample is too small to tell.
-    None,
-    /// At this key.
-    At(HashKey),
-    /// Nowhere: no cut leaves `PART_MIN` on both sides, so this key has more than half of the load.
-    HotKey(HotKey),
-}
-
 fn cut(load: &Observed) -> Cut {
-    let need = need(load.peak_bytes, load.peak_records);
-    if need <= SPLIT_ABOVE || !tells_median(load) {
-        return Cut::None;
-    }
-    match median(&load.sampled) {
-        Some(Median { at, smaller }) if smaller * need >= PART_MIN => Cut::At(at),
-        _ => {
-            let (key, share) = most_frequent(&load.sampled);
-            Cut::HotKey(HotKey { key, share })
-        }
-    }
-}
-
-fn tells_median(load: &Observed) -> bool {
-    let enough = if load.observed < SMALL_SAMPLE_AFTER { SAMPLE_GOOD } else { SAMPLE_MIN };
-    load.sampled.len() >= enough
+    load::cut(need(load.peak_bytes, load.peak_records), &load.sampled, load.observed)
 }
 
 /// An open shard and its load.
@@ -262,8 +174,7 @@ impl<'a> Plan<'a> {
             if self.planned >= self.floor || matches!(cut, Cut::HotKey(_)) {
                 continue;
             }
-            let load = load.filter(|load| tells_median(load));
-            let at = load.and_then(|load| median(&load.sampled)).map(|median| median.at);
+            let at = load.and_then(|load| load::median_key(&load.sampled, load.observed));
             // An overloaded shard with a small sample waits for a larger one; any other is cut in the middle.
             let half = (*need <= SPLIT_ABOVE).then(|| middle(shard)).flatten();
             if let Some(at) = at.or(half) {

@@ -52,15 +52,11 @@ fn to_wire(load: Observed) -> wire::ShardLoad {
 }
 
 /// A load from a wire message. Malformed hash keys are left out.
-pub fn observed(load: wire::ShardLoad) -> Observed {
-    let key = |bytes: &Bytes| <[u8; 16]>::try_from(&bytes[..]).ok().map(u128::from_be_bytes);
-    let keys = load.sampled_hash_keys.iter().filter_map(key).map(HashKey);
-    let mut sampled: Vec<HashKey> = keys.collect();
-    sampled.sort_unstable();
+fn observed(load: wire::ShardLoad) -> Observed {
     Observed {
         peak_bytes: load.peak_bytes,
         peak_records: load.peak_records,
-        sampled,
+        sampled: tristream_proto::load::sampled_keys(&load),
         observed: Duration::from_millis(load.observed_ms),
     }
 }

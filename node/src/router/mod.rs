@@ -53,7 +53,6 @@ use barrier::Barriers;
 use forward::Forward;
 use unreachable_peers::Outlook;
 
-pub use loads::observed;
 pub use shard_metrics::ShardMetrics;
 
 /// Why a node of a new cluster refuses clients.

@@ -211,7 +211,8 @@ fn a_single_hot_key_is_told_and_not_split() {
     hot.sampled = vec![key; 100];
     let decision = decide(&stream, &loads, WINDOW, 100);
     assert_eq!(decision.steps, []);
-    assert_eq!(decision.hot_keys, [(ShardId::from(1), HotKey { key, share: 1.0 })]);
+    let hot: Vec<_> = decision.hot_keys.iter().map(|(id, hot)| (*id, hot.key, hot.share)).collect();
+    assert_eq!(hot, [(ShardId::from(1), key, 1.0)]);
     assert_eq!(decision.wanted, 4, "a hot key wants no shards");
 
     // A little beside it changes nothing: 5 of 100 are a fifth of a shard.
@@ -232,7 +233,7 @@ fn a_single_hot_key_is_told_and_not_split() {
 #[test]
 fn a_cold_shard_with_one_key_is_no_hot_key() {
     let load = Observed { sampled: vec![HashKey(5); 100], peak_bytes: 9, ..Observed::default() };
-    assert_eq!(hot_key(&load), None);
+    assert_eq!(cut(&load), Cut::None);
 }
 
 proptest! {

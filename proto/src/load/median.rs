@@ -2,7 +2,7 @@
 //!
 //! Pure. Samples are sorted and may hold a key many times.
 
-use tristream_proto::domain::HashKey;
+use crate::domain::HashKey;
 
 /// The cut nearest to the middle of a sample.
 #[derive(Clone, Copy, Debug, PartialEq)]

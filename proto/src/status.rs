@@ -1,0 +1,162 @@
+//! The cluster status as JSON, which `/admin/v1/cluster` and `tristream status --json` both show.
+//!
+//! Invariant: fields are only ever added, and keep their order.
+
+use serde::Serialize;
+
+use crate::domain::{Durability, GroupId, ShardId};
+use crate::load::{HotKey, hot_key};
+use crate::wire::{ClusterStatusResponse, GroupStatus, NodeStatus};
+
+/// The status of a cluster, ready to be serialized.
+#[derive(Serialize)]
+#[non_exhaustive]
+pub struct Cluster {
+    cluster: String,
+    nodes: Vec<Node>,
+    groups: Vec<Group>,
+    cluster_version: u32,
+    /// Every level but `quorum-fsync` can lose acknowledged records.
+    durability: Durability,
+    /// Closed shards, which need no leader.
+    dormant_groups: Vec<Group>,
+}
+
+#[derive(Serialize)]
+struct Node {
+    id: u64,
+    az: String,
+    kinesis: String,
+    peer: String,
+    alive: bool,
+    version: String,
+    /// The disk that holds the log; `null` when the node did not respond.
+    storage: Option<Storage>,
+    /// The newest cluster version that the node supports; 0 when it did not respond.
+    cluster_version_max: u32,
+    /// Warnings for the operator.
+    warnings: Vec<String>,
+    /// The configured level; `null` when it did not respond.
+    durability: Option<Durability>,
+}
+
+#[derive(Serialize)]
+struct Storage {
+    free_bytes: u64,
+    total_bytes: u64,
+    reserve_bytes: u64,
+    low: bool,
+}
+
+/// `group` is a number, or `meta` for the metadata group, which has no stream and no shard.
+#[derive(Serialize)]
+struct Group {
+    group: GroupName,
+    stream: Option<String>,
+    shard: Option<String>,
+    leader: Option<u64>,
+    term: u64,
+    members: Vec<u64>,
+    committed: u64,
+    replicas: Vec<Replica>,
+    /// Present only for on-demand streams, once the leader has observed their load.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    load: Option<Load>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum GroupName {
+    Meta(&'static str),
+    Shard(u64),
+}
+
+/// The highest rates per second within the autoscaling window.
+#[derive(Serialize)]
+struct Load {
+    peak_bytes: u64,
+    peak_records: u64,
+    observed_ms: u64,
+    hot_key: Option<HotKey>,
+}
+
+#[derive(Serialize)]
+struct Replica {
+    node: u64,
+    matched: u64,
+    lag: u64,
+}
+
+impl From<ClusterStatusResponse> for Cluster {
+    fn from(status: ClusterStatusResponse) -> Cluster {
+        Cluster {
+            cluster: status.cluster,
+            nodes: status.nodes.into_iter().map(Node::from).collect(),
+            groups: status.groups.into_iter().map(Group::from).collect(),
+            cluster_version: status.cluster_version,
+            durability: Durability::from_wire(&status.durability),
+            dormant_groups: status.dormant_groups.into_iter().map(Group::from).collect(),
+        }
+    }
+}
+
+impl From<NodeStatus> for Node {
+    fn from(node: NodeStatus) -> Node {
+        let NodeStatus {
+            id,
+            az,
+            kinesis,
+            peer,
+            alive,
+            version,
+            storage,
+            cluster_version_max,
+            warnings,
+            durability,
+        } = node;
+        let durability = alive.then(|| Durability::from_wire(&durability));
+        let storage = storage.map(|storage| Storage {
+            free_bytes: storage.free_bytes,
+            total_bytes: storage.total_bytes,
+            reserve_bytes: storage.reserve_bytes,
+            low: storage.low,
+        });
+        Node {
+            id,
+            az,
+            kinesis,
+            peer,
+            alive,
+            version,
+            storage,
+            cluster_version_max,
+            warnings,
+            durability,
+        }
+    }
+}
+
+impl From<GroupStatus> for Group {
+    fn from(group: GroupStatus) -> Group {
+        let meta = GroupId(group.group).is_meta();
+        let replicas = group.replicas.into_iter();
+        Group {
+            group: if meta { GroupName::Meta("meta") } else { GroupName::Shard(group.group) },
+            stream: (!meta).then_some(group.stream),
+            shard: (!meta).then(|| ShardId::from(group.shard_index).to_string()),
+            leader: (group.leader != 0).then_some(group.leader),
+            term: group.term,
+            members: group.members,
+            committed: group.committed,
+            replicas: replicas
+                .map(|one| Replica { node: one.node, matched: one.matched, lag: one.lag })
+                .collect(),
+            load: group.load.map(|load| Load {
+                peak_bytes: load.peak_bytes,
+                peak_records: load.peak_records,
+                observed_ms: load.observed_ms,
+                hot_key: hot_key(&load),
+            }),
+        }
+    }
+}
