@@ -29,7 +29,6 @@ pub use cloudwatch::Sample;
 
 use crate::warnings::Warnings;
 
-pub use process::processor_seconds;
 pub use totals::Totals;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]

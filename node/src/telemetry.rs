@@ -16,7 +16,7 @@ const QUIET_LIBRARIES: &str = "h2=warn,hyper=warn,tonic=warn,tower=warn";
 
 /// Sends the log to standard error. `level_default` holds where `TRISTREAM_LOG` is not set. Fails on a
 /// filter that cannot be read, and when called twice.
-pub fn init(level_default: &str) -> anyhow::Result<()> {
+pub fn init(level_default: &str, allows_colors: bool) -> anyhow::Result<()> {
     let wanted = std::env::var(FILTER_VARIABLE).unwrap_or_default();
     let filter = filter(&wanted, level_default)
         .with_context(|| format!("cannot read the log filter {FILTER_VARIABLE}={wanted:?}"))?;
@@ -25,7 +25,7 @@ pub fn init(level_default: &str) -> anyhow::Result<()> {
         .with_writer(std::io::stderr)
         // Otherwise a line that cannot be written, as after the terminal was closed, ends in a panic.
         .log_internal_errors(false)
-        .with_ansi(std::io::stderr().is_terminal() && !crate::cli::colours_refused())
+        .with_ansi(allows_colors && std::io::stderr().is_terminal())
         .finish()
         .try_init()
         .context("cannot set up the log")

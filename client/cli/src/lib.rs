@@ -1,1 +1,61 @@
-//! The client commands of the `tristream` binary. This crate does not depend on the node.
+//! The client commands of the `tristream` binary, one module per command.
+//!
+//! Invariants: output that a program may read goes to standard output, and everything else to standard error. An error
+//! names its cause and says what to do next. This crate does not depend on the node, so the two compile in parallel.
+//!
+//! The public items are those that `tristream node` and `tristream up` share with these commands. They are not a stable
+//! API; applications should use `tristream-client`.
+
+mod bench;
+mod endpoints;
+mod fault;
+pub mod pid_file;
+mod put;
+mod recording;
+pub mod screen;
+mod status;
+pub mod stop_signals;
+mod stream;
+mod table;
+mod tail;
+pub mod when;
+
+use std::process::ExitCode;
+
+pub use bench::reported_cpu_seconds;
+pub use fault::{Halt, Siblings};
+
+/// The name of the binary. Its messages begin with it, to distinguish them from those of other programs.
+pub const NAME: &str = "tristream";
+
+/// A client command with its arguments.
+#[derive(Debug, clap::Subcommand)]
+#[non_exhaustive]
+pub enum Command {
+    /// Create, list, describe and delete streams.
+    Stream(stream::Args),
+    /// Store records.
+    Put(put::Args),
+    /// Read records as they arrive.
+    Tail(tail::Args),
+    /// Show nodes, leaders and lag.
+    Status(status::Args),
+    /// Inject network and process faults, and heal them.
+    Fault(fault::Args),
+    /// Measure a running cluster under load.
+    Bench(bench::Args),
+}
+
+impl Command {
+    /// Runs the command.
+    pub async fn run(self) -> anyhow::Result<ExitCode> {
+        match self {
+            Command::Stream(args) => stream::run(args).await,
+            Command::Put(args) => put::run(args).await,
+            Command::Tail(args) => tail::run(args).await,
+            Command::Status(args) => status::run(args).await,
+            Command::Fault(args) => fault::run(args).await,
+            Command::Bench(args) => bench::run(args).await,
+        }
+    }
+}

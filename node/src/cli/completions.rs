@@ -6,8 +6,9 @@ use std::process::ExitCode;
 
 use clap::CommandFactory;
 use clap_complete::Shell;
+use tristream_cli::{NAME, screen};
 
-use super::{Cli, NAME, screen};
+use super::Cli;
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\

@@ -2,37 +2,25 @@
 //!
 //! One file per command. Invariant: what a program may want to read goes to standard output, everything
 //! else to standard error; a failure is one sentence that says what to do next, and a non-zero exit.
-//! The commands that talk to a cluster know it only through the `tristream_client` library.
+//! The commands that only talk to a cluster are in the crate `tristream-cli`.
 
-mod bench;
 mod completions;
-mod endpoints;
-mod fault;
+#[cfg(test)]
+mod fake_process;
 mod node;
-mod pid_file;
-mod put;
-mod recording;
-mod screen;
-mod status;
-mod stop_signals;
-mod stream;
-mod table;
-mod tail;
+mod siblings;
 mod tls_file;
 mod tuning;
 mod up;
-mod when;
 
 use std::io;
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};
+use tristream_cli::{NAME, screen};
 
 pub use tuning::seconds;
-
-/// Standard error's first word, so that the line is known among those of other programs.
-const NAME: &str = "tristream";
 
 /// An open, replicated Kinesis Data Streams.
 #[derive(Debug, Parser)]
@@ -48,18 +36,8 @@ enum Command {
     Up(up::Args),
     /// Run one node.
     Node(node::Args),
-    /// Create, list, describe and delete streams.
-    Stream(stream::Args),
-    /// Store records.
-    Put(put::Args),
-    /// Read records as they arrive.
-    Tail(tail::Args),
-    /// Show nodes, leaders and lag.
-    Status(status::Args),
-    /// Inject network and process faults, and heal them.
-    Fault(fault::Args),
-    /// Measure a running cluster under load.
-    Bench(bench::Args),
+    #[command(flatten)]
+    Client(tristream_cli::Command),
     /// Print a shell completion script.
     Completions(completions::Args),
 }
@@ -77,12 +55,7 @@ impl Command {
         match self {
             Command::Up(args) => up::run(args).await,
             Command::Node(args) => node::run(args).await,
-            Command::Stream(args) => stream::run(args).await,
-            Command::Put(args) => put::run(args).await,
-            Command::Tail(args) => tail::run(args).await,
-            Command::Status(args) => status::run(args).await,
-            Command::Fault(args) => fault::run(args).await,
-            Command::Bench(args) => bench::run(args).await,
+            Command::Client(command) => command.run().await,
             Command::Completions(args) => completions::run(&args),
         }
     }
@@ -113,7 +86,7 @@ pub fn main() -> ExitCode {
 }
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {
-    crate::telemetry::init(command.log_level())?;
+    crate::telemetry::init(command.log_level(), !screen::colours_refused())?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
@@ -132,12 +105,6 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
             .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
     };
     error.chain().any(is)
-}
-
-/// Whether the user wants no colours anywhere (<https://no-color.org>).
-pub(crate) fn colours_refused() -> bool {
-    let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    set("NO_COLOR") || std::env::var_os("TERM").is_some_and(|term| term == "dumb")
 }
 
 #[cfg(test)]

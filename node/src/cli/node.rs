@@ -7,10 +7,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tristream_cli::Siblings;
+use tristream_cli::pid_file::{self, PidFile};
+use tristream_cli::stop_signals::StopSignals;
 
-use super::fault::Siblings;
-use super::pid_file::{self, PidFile};
-use super::stop_signals::StopSignals;
 use super::tls_file;
 use super::tuning::Tuning;
 use crate::config::{Config, NodeAddress};
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn a_folder_in_use_is_said_in_words() {
         let dir = tempfile::tempdir().expect("a folder");
-        let node = pid_file::testing::Fake::start("node");
+        let node = crate::cli::fake_process::Fake::start("node");
         std::fs::write(dir.path().join(pid_file::NAME), node.id().to_string()).expect("written");
         let refused = io::Error::from(io::ErrorKind::WouldBlock);
         let text = format!("{:#}", advise(anyhow::Error::new(refused), dir.path()));

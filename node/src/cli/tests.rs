@@ -118,7 +118,9 @@ fn endpoints_can_be_repeated_or_listed() {
     for line in
         ["tristream status --endpoint a:1 --endpoint b:2", "tristream status --endpoint a:1,b:2"]
     {
-        let Ok(Command::Status(args)) = parse(line) else { panic!("{line}") };
+        let Ok(Command::Client(tristream_cli::Command::Status(args))) = parse(line) else {
+            panic!("{line}")
+        };
         let text = format!("{args:?}");
         assert!(text.contains(r#"["a:1", "b:2"]"#), "{text}");
     }
@@ -130,4 +132,11 @@ fn only_a_broken_pipe_is_a_quiet_end() {
     assert!(is_broken_pipe(&anyhow::Error::new(broken).context("cannot write")));
     let other = io::Error::from(io::ErrorKind::StorageFull);
     assert!(!is_broken_pipe(&anyhow::Error::new(other)));
+}
+
+#[test]
+fn benchmarks_find_the_cpu_time_in_the_metrics_of_a_node() {
+    let page = crate::metrics::Metrics::new().encode();
+    let seconds = tristream_cli::reported_cpu_seconds(&page);
+    assert!(seconds.is_some_and(|seconds| seconds > 0.0), "{page}");
 }

@@ -5,9 +5,9 @@
 use std::path::Path;
 
 use clap::{ValueEnum, ValueHint};
+use tristream_cli::when;
 use tristream_proto::domain::{Durability, is_account};
 
-use super::when;
 use crate::config::Config;
 use crate::http::Origins;
 use crate::quotas::{self, Figures, Quotas};

@@ -21,10 +21,10 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
+use tristream_cli::pid_file::PidFile;
+use tristream_cli::screen;
+use tristream_cli::stop_signals::StopSignals;
 
-use super::pid_file::PidFile;
-use super::screen;
-use super::stop_signals::StopSignals;
 use super::tuning::Tuning;
 use child::Child;
 use layout::{Layout, Place};

@@ -10,7 +10,7 @@ use prometheus_client::registry::Unit;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Seconds that all threads of this process have spent on processors.
-pub fn processor_seconds() -> f64 {
+fn processor_seconds() -> f64 {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }

@@ -11,10 +11,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use tristream_cli::pid_file;
 
 use super::settings;
+use crate::cli::node;
 use crate::cli::tuning::Tuning;
-use crate::cli::{node, pid_file};
 use crate::config::NodeAddress;
 use crate::disk::{Disk, RealDisk};
 

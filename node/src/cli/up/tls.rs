@@ -6,11 +6,12 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
+use tristream_cli::screen;
 
 use super::certificates::Files;
 use super::layout::{Layout, Place};
+use crate::cli::node;
 use crate::cli::tls_file::TlsFile;
-use crate::cli::{node, screen};
 
 /// From the first port for Kinesis to the first for TLS: the first of these that fits between the other ports.
 const GAPS: [i32; 4] = [2_000, 2_006, -2_000, -2_006];

@@ -1,7 +1,7 @@
 //! Tests how `tristream up` reads, writes and changes the settings in its directory.
 
 use super::*;
-use crate::cli::pid_file::testing::Fake;
+use crate::cli::fake_process::Fake;
 use crate::cli::tuning::Switch;
 use crate::config::Config;
 use crate::quotas::Quotas;

@@ -1,0 +1,157 @@
+//! A small HTTP client for `/admin/v1/faults` of the nodes.
+//!
+//! Must not know what a fault is.
+
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::endpoints::{Endpoints, explain};
+
+const PATH: &str = "/admin/v1/faults";
+/// How long one node may take to answer.
+const ANSWER_TIME: Duration = Duration::from_secs(3);
+/// Longer than any answer: with the most faults that a node accepts it has some ten thousand bytes.
+const ANSWER_BYTES_MAX: u64 = 256 << 10;
+
+/// A node and its Kinesis port, which also serves admin.
+#[derive(Clone, Debug)]
+pub(crate) struct Node {
+    pub(crate) az: String,
+    pub(crate) kinesis: String,
+}
+
+/// The client.
+pub(super) struct Admin<'a> {
+    endpoints: &'a Endpoints,
+    token: Option<String>,
+}
+
+/// An answer: HTTP status and JSON.
+#[derive(Debug)]
+struct Answer {
+    status: u16,
+    body: Value,
+}
+
+impl Admin<'_> {
+    pub(super) fn new(endpoints: &Endpoints, token: Option<String>) -> Admin<'_> {
+        Admin { endpoints, token }
+    }
+
+    /// All nodes of the cluster.
+    pub(super) async fn nodes(&self) -> anyhow::Result<Vec<Node>> {
+        let client = self.endpoints.quick_client()?;
+        let status = client.cluster_status().await;
+        let status = status.map_err(|error| explain(error, self.endpoints))?;
+        let node =
+            |node: tristream_proto::wire::NodeStatus| Node { az: node.az, kinesis: node.kinesis };
+        Ok(status.nodes.into_iter().map(node).collect())
+    }
+
+    /// The nodes of some zones, or all nodes if no zone is named.
+    pub(super) async fn nodes_in(&self, zones: &[String]) -> anyhow::Result<Vec<Node>> {
+        let nodes = self.nodes().await?;
+        let known: Vec<&str> = nodes.iter().map(|node| node.az.as_str()).collect();
+        if let Some(unknown) = zones.iter().find(|zone| !known.contains(&zone.as_str())) {
+            bail!("no node is in {unknown:?}: the zones are {}", known.join(", "));
+        }
+        let named = |node: &Node| zones.is_empty() || zones.contains(&node.az);
+        Ok(nodes.into_iter().filter(named).collect())
+    }
+
+    pub(super) async fn impose(&self, node: &Node, order: &Value) -> anyhow::Result<Value> {
+        self.ask(node, "POST", order.to_string()).await
+    }
+
+    pub(super) async fn heal(&self, node: &Node) -> anyhow::Result<Value> {
+        self.ask(node, "DELETE", String::new()).await
+    }
+
+    pub(super) async fn list(&self, node: &Node) -> anyhow::Result<Value> {
+        self.ask(node, "GET", String::new()).await
+    }
+
+    async fn ask(&self, node: &Node, method: &str, body: String) -> anyhow::Result<Value> {
+        let Node { az, kinesis } = node;
+        let answer = ask(kinesis, method, self.token.as_deref(), &body).await;
+        let answer = answer.with_context(|| {
+            format!("node {az} ({kinesis}) does not respond (is it paused or down?)")
+        })?;
+        if answer.status < 300 {
+            return Ok(answer.body);
+        }
+        let why = answer.body["error"].as_str().unwrap_or("no reason given");
+        Err(anyhow!("node {az} refused the request ({}): {why}", answer.status))
+    }
+}
+
+/// The active faults of a node, as text. Empty if the node does not answer or refuses.
+pub(crate) async fn active(node: &Node) -> Vec<String> {
+    let Ok(answer) = ask(&node.kinesis, "GET", None, "").await else { return Vec::new() };
+    let faults = answer.body["faults"].as_array().cloned().unwrap_or_default();
+    let words = |fault: &Value| {
+        let heals_s = fault["heals_in_ms"].as_u64()?.div_ceil(1_000);
+        Some(format!("{}; heals in {heals_s} s", fault["words"].as_str()?))
+    };
+    faults.iter().filter_map(words).collect()
+}
+
+/// The active faults of the node at `address`, as it lists them; `None` if it allows no faults.
+pub(crate) async fn listed(address: &str) -> anyhow::Result<Option<Vec<Value>>> {
+    let Answer { status, body } = ask(address, "GET", None, "").await?;
+    Ok((status != 403).then(|| body["faults"].as_array().cloned().unwrap_or_default()))
+}
+
+async fn ask(
+    address: &str,
+    method: &str,
+    token: Option<&str>,
+    body: &str,
+) -> anyhow::Result<Answer> {
+    let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
+    let request = format!(
+        "{method} {PATH} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
+         Content-Type: application/json\r\nContent-Length: {}\r\n{}\r\n{body}",
+        body.len(),
+        token.unwrap_or_default()
+    );
+    let exchange = async {
+        let mut stream = TcpStream::connect(address).await?;
+        stream.write_all(request.as_bytes()).await?;
+        let mut answer = Vec::new();
+        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
+        Ok::<_, std::io::Error>(answer)
+    };
+    let answer = timeout(ANSWER_TIME, exchange).await.context("the request timed out")??;
+    read(&answer).context("the response is not from a Tristream node")
+}
+
+fn read(answer: &[u8]) -> Option<Answer> {
+    let end = answer.windows(4).position(|four| four == b"\r\n\r\n")?;
+    let head = std::str::from_utf8(&answer[..end]).ok()?;
+    let status = head.strip_prefix("HTTP/1.1 ")?.split(' ').next()?.parse().ok()?;
+    let body = serde_json::from_slice(&answer[end + 4..]).ok()?;
+    Some(Answer { status, body })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_http_answer_with_json_is_read() {
+        let answer = read(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 13\r\n\r\n{\"error\":\"x\"}");
+        let answer = answer.expect("an answer");
+        assert_eq!((answer.status, answer.body["error"].as_str()), (403, Some("x")));
+        for bad in
+            [&b""[..], b"HTTP/1.1 200 OK\r\n", b"HTTP/1.1 200 OK\r\n\r\nok", b"SSH-2.0\r\n\r\n{}"]
+        {
+            assert!(read(bad).is_none());
+        }
+    }
+}

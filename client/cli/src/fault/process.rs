@@ -1,0 +1,298 @@
+//! Pauses, resumes, kills and revives the processes of the nodes that a `tristream up` on this machine runs.
+//!
+//! Invariant: it signals only processes that a pid file in the cluster's folder names.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use tokio::time::{Instant, sleep};
+
+use super::{Done, Halt, Nodes};
+use crate::stop_signals::StopSignals;
+use crate::{pid_file, screen};
+
+/// How long to wait until a killed process is gone, or a new one runs.
+const CHANGE_MAX: Duration = Duration::from_secs(60);
+const CHECK_PAUSE: Duration = Duration::from_millis(50);
+
+/// The folder of a cluster.
+pub(super) struct Folder {
+    pub(super) dir: PathBuf,
+    zones: Vec<String>,
+}
+
+impl Folder {
+    /// Opens the folder of a `tristream up`. Fails if the folder holds no cluster.
+    pub(super) fn open(dir: &Path) -> anyhow::Result<Folder> {
+        let mut zones = Vec::new();
+        for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+            if entry.path().join("node.toml").is_file() {
+                zones.extend(entry.file_name().into_string());
+            }
+        }
+        zones.sort_unstable();
+        if zones.is_empty() {
+            bail!(
+                "{} contains no cluster of `tristream up`: specify its directory with --data-dir",
+                dir.display()
+            );
+        }
+        Ok(Folder { dir: dir.to_owned(), zones })
+    }
+
+    fn check(&self, zones: &[String]) -> anyhow::Result<()> {
+        match zones.iter().find(|zone| !self.zones.contains(zone)) {
+            Some(strange) => {
+                bail!("no node is in {strange:?}: the zones are {}", self.zones.join(", "))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The process that runs the node of a zone.
+    fn node(&self, zone: &str) -> Option<Pid> {
+        pid_file::node(&self.dir.join(zone))
+    }
+
+    /// The process of the `tristream up` that started the nodes.
+    pub(super) fn up(&self) -> Option<Pid> {
+        pid_file::up(&self.dir)
+    }
+
+    /// What keeps the node of a zone from running, as far as the system can tell.
+    pub(super) fn halted(&self, zone: &str) -> Option<Halt> {
+        match self.node(zone) {
+            Some(pid) => is_in_state(pid, ['T', 't'])?.then_some(Halt::Pause),
+            None => Some(Halt::Kill),
+        }
+    }
+
+    /// Whether no process of the cluster runs.
+    fn is_stopped(&self) -> bool {
+        self.up().is_none() && self.zones.iter().all(|zone| self.node(zone).is_none())
+    }
+
+    fn must_run(&self, zone: &str) -> anyhow::Result<Pid> {
+        let how =
+            || format!("node {zone} is not running: start it with {}", self.start_command(zone));
+        self.node(zone).with_context(how)
+    }
+
+    fn start_command(&self, zone: &str) -> String {
+        let config = self.dir.join(zone).join("node.toml");
+        format!("`tristream node --config {}`", config.display())
+    }
+}
+
+/// Whether a process is paused. `true` if the system cannot tell.
+fn may_be_stopped(pid: Pid) -> bool {
+    is_in_state(pid, ['T', 't']).unwrap_or(true)
+}
+
+/// Whether a killed process is gone. (Its command line disappears earlier than its open files.)
+fn is_gone(pid: Pid) -> bool {
+    test_kill_process(pid).is_err() || is_in_state(pid, ['Z', 'X']).unwrap_or(false)
+}
+
+/// Whether a process is in one of these states. `None` if the system cannot tell.
+fn is_in_state(pid: Pid, states: [char; 2]) -> Option<bool> {
+    let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
+    Some(stat.rsplit_once(')').is_some_and(|(_, rest)| rest.trim_start().starts_with(states)))
+}
+
+fn signal(zone: &str, pid: Pid, signal: Signal) -> anyhow::Result<()> {
+    kill_process(pid, signal)
+        .with_context(|| format!("cannot signal node {zone} (process {pid:?})"))
+}
+
+pub(super) async fn pause(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
+    let Nodes { az, last, data_dir } = nodes;
+    let folder = Folder::open(&data_dir)?;
+    folder.check(&az)?;
+    let last = last.map(Last::begin).transpose()?;
+    for zone in &az {
+        let pid = folder.must_run(zone)?;
+        signal(zone, pid, Signal::STOP)?;
+        wait_until(&format!("node {zone} to pause"), || may_be_stopped(pid)).await?;
+        let until = match &last {
+            Some(last) => format!("for {:?}", last.time),
+            None => format!("until `tristream fault resume --az {zone}`"),
+        };
+        let number = pid.as_raw_nonzero();
+        Done::new(zone, format!("{zone}: paused (process {number}), {until}"), "paused")
+            .print(json)
+            .or_else(unread)?;
+    }
+    let is_on = || az.iter().any(|zone| folder.node(zone).is_some_and(may_be_stopped));
+    if let Some(last) = last
+        && last.end(is_on).await
+    {
+        for done in resume(&folder, &az).await? {
+            done.print(json)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn resume(folder: &Folder, zones: &[String]) -> anyhow::Result<Vec<Done>> {
+    folder.check(zones)?;
+    let mut done = Vec::new();
+    for zone in zones {
+        signal(zone, folder.must_run(zone)?, Signal::CONT)?;
+        done.push(Done::new(zone, format!("{zone}: resumed"), "resumed"));
+    }
+    Ok(done)
+}
+
+pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
+    let Nodes { az, last, data_dir } = nodes;
+    let folder = Folder::open(&data_dir)?;
+    folder.check(&az)?;
+    let last = last.map(Last::begin).transpose()?;
+    for zone in &az {
+        let pid = folder.must_run(zone)?;
+        signal(zone, pid, Signal::KILL)?;
+        wait_until(&format!("node {zone} to exit"), || is_gone(pid)).await?;
+        let back = match &last {
+            Some(last) => format!("it will be restarted in {:?}", last.time),
+            None => {
+                format!("restart it with `tristream fault heal` or {}", folder.start_command(zone))
+            }
+        };
+        let number = pid.as_raw_nonzero();
+        Done::new(zone, format!("{zone}: killed (process {number}); {back}"), "killed")
+            .print(json)
+            .or_else(unread)?;
+    }
+    let is_on = || !folder.is_stopped() && az.iter().any(|zone| folder.node(zone).is_none());
+    if let Some(last) = last
+        && last.end(is_on).await
+    {
+        for done in heal(&folder, &az).await? {
+            done.print(json)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A fault must end also when nobody reads about it any more: the reader may be the node that it has killed.
+fn unread(error: std::io::Error) -> std::io::Result<()> {
+    if error.kind() == std::io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) }
+}
+
+/// How long a fault lasts that this command itself ends.
+struct Last {
+    time: Duration,
+    signals: StopSignals,
+}
+
+impl Last {
+    /// To be called before the fault begins, so that no signal leaves it behind.
+    fn begin(millis: u64) -> anyhow::Result<Last> {
+        Ok(Last { time: Duration::from_millis(millis), signals: StopSignals::listen()? })
+    }
+
+    /// Waits for this time or a signal. The caller then ends the fault, unless this returns `false`: something else
+    /// has ended it, and a later fault of the same node is not this command's to end.
+    async fn end(mut self, is_on: impl Fn() -> bool) -> bool {
+        let over = async {
+            while is_on() {
+                sleep(CHECK_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            () = over => return false,
+            () = sleep(self.time) => {}
+            () = self.signals.next() => screen::say("tristream: interrupted: ending the fault now"),
+        }
+        true
+    }
+}
+
+/// Resumes paused nodes and has `tristream up` start dead ones, in some zones or in all. Does nothing if no process
+/// of the cluster runs.
+pub(super) async fn heal(folder: &Folder, zones: &[String]) -> anyhow::Result<Vec<Done>> {
+    if folder.is_stopped() {
+        // The cluster of this folder was stopped, so the faults to heal are those of another one.
+        return Ok(Vec::new());
+    }
+    folder.check(zones)?;
+    let zones = if zones.is_empty() { &folder.zones } else { zones };
+    let mut done = Vec::new();
+    for zone in zones {
+        match folder.node(zone) {
+            Some(pid) if may_be_stopped(pid) => {
+                signal(zone, pid, Signal::CONT)?;
+                done.push(Done::new(zone, format!("{zone}: resumed"), "resumed"));
+            }
+            Some(_) => {}
+            None => done.push(revive(folder, zone).await?),
+        }
+    }
+    Ok(done)
+}
+
+async fn revive(folder: &Folder, zone: &str) -> anyhow::Result<Done> {
+    let start_command = folder.start_command(zone);
+    let Some(up) = folder.up() else {
+        bail!(
+            "node {zone} is down, and no `tristream up` is running to restart it: start it with \
+             {start_command}"
+        );
+    };
+    kill_process(up, Signal::USR1).context("cannot signal `tristream up`")?;
+    // `up` passes over a node whose end it has not seen yet, so it is reminded, ever more seldom.
+    let remind = async {
+        for seconds in [2, 4, 8, 16] {
+            sleep(Duration::from_secs(seconds)).await;
+            let _ = folder.up().map(|up| kill_process(up, Signal::USR1));
+        }
+        std::future::pending().await
+    };
+    let what = format!("node {zone} to restart");
+    let back = tokio::select! {
+        back = wait_until(&what, || folder.node(zone).is_some()) => back,
+        never = remind => never,
+    };
+    back.with_context(|| format!("`tristream up` did not start it; try {start_command}"))?;
+    Ok(Done::new(zone, format!("{zone}: restarted"), "revived"))
+}
+
+async fn wait_until(what: &str, is_so: impl Fn() -> bool) -> anyhow::Result<()> {
+    let until = Instant::now() + CHANGE_MAX;
+    while !is_so() {
+        if Instant::now() > until {
+            bail!("waited {} s for {what}", CHANGE_MAX.as_secs());
+        }
+        sleep(CHECK_PAUSE).await;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_folder_of_nothing_is_said_to_be_none() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let text = Folder::open(dir.path()).err().expect("empty").to_string();
+        assert!(text.contains("--data-dir"), "{text}");
+        let zone = dir.path().join("az-b");
+        std::fs::create_dir_all(&zone).expect("made");
+        std::fs::write(zone.join("node.toml"), "").expect("written");
+        let folder = Folder::open(dir.path()).expect("a cluster");
+        let text = folder.check(&["az-x".to_owned()]).expect_err("strange").to_string();
+        assert!(text.contains("az-b"), "{text}");
+        let text = folder.must_run("az-b").expect_err("dead").to_string();
+        assert!(text.contains("tristream node --config"), "{text}");
+        std::fs::write(zone.join(pid_file::NAME), std::process::id().to_string()).expect("written");
+        assert!(folder.must_run("az-b").is_err(), "alive, and no node");
+        assert!(heal(&folder, &[]).await.expect("an ended cluster").is_empty());
+        let text = revive(&folder, "az-b").await.err().expect("no up").to_string();
+        assert!(text.contains("no `tristream up`"), "{text}");
+    }
+}

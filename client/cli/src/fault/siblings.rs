@@ -1,0 +1,76 @@
+//! Lets the console of a node pause and kill the nodes of the `tristream up` that it belongs to.
+//!
+//! Invariant: a halt is the very command that the console shows, in a process of its own, which ends the fault also
+//! when it has hit this node. Must not know who may ask for one.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Command;
+
+use super::process::{self, Folder};
+
+/// How a process is kept from running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Halt {
+    /// SIGSTOP.
+    Pause,
+    /// SIGKILL.
+    Kill,
+}
+
+/// The nodes of a `tristream up`.
+pub struct Siblings(Folder);
+
+impl Siblings {
+    /// Those of the node with this data folder; `None` unless an `up` runs the folder around it.
+    pub fn of(data_dir: &Path) -> Option<Siblings> {
+        let folder = Folder::open(data_dir.canonicalize().ok()?.parent()?).ok()?;
+        folder.up().map(|_| Siblings(folder))
+    }
+
+    /// Halts the node of a zone, for a time or until it is healed.
+    pub async fn halt(&self, zone: &str, how: Halt, last: Option<Duration>) -> anyhow::Result<()> {
+        ensure!(self.halted(zone) != Some(how), "{zone} already has this fault: heal it first");
+        let program = std::env::current_exe().context("cannot find the path of this binary")?;
+        let verb = match how {
+            Halt::Pause => "pause",
+            Halt::Kill => "kill",
+        };
+        let mut child = Command::new(program)
+            .args(["fault", verb, &format!("--az={zone}"), "--data-dir"])
+            .arg(self.folder())
+            .args(last.map(|last| format!("--for={}ms", last.as_millis())))
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .process_group(0)
+            .spawn()
+            .context("cannot run `tristream fault`")?;
+        // The command prints a line once the fault is on, and goes on without a reader.
+        let output = child.stdout.take().context("`tristream fault` has no output")?;
+        if BufReader::new(output).lines().next_line().await?.is_none() {
+            bail!("{}", String::from_utf8_lossy(&child.wait_with_output().await?.stderr).trim());
+        }
+        Ok(())
+    }
+
+    /// The directory of the cluster.
+    pub fn folder(&self) -> &Path {
+        &self.0.dir
+    }
+
+    /// What keeps the node of a zone from running, if anything.
+    pub fn halted(&self, zone: &str) -> Option<Halt> {
+        self.0.halted(zone)
+    }
+
+    /// Resumes the node of a zone, or has it restarted.
+    pub async fn heal(&self, zone: &str) -> anyhow::Result<()> {
+        process::heal(&self.0, &[zone.to_owned()]).await.map(drop)
+    }
+}

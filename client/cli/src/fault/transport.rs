@@ -1,0 +1,102 @@
+//! Faults of messages: sends them to the nodes, which impose them on themselves.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::admin::{Admin, Node};
+use super::{Between, Done};
+
+pub(super) async fn partition(admin: &Admin<'_>, between: Between) -> anyhow::Result<Vec<Done>> {
+    impose(admin, between, json!({ "fault": "partition" })).await
+}
+
+pub(super) async fn delay(
+    admin: &Admin<'_>,
+    between: Between,
+    delay_ms: u64,
+    random_ms: u64,
+) -> anyhow::Result<Vec<Done>> {
+    let order = json!({ "fault": "delay", "delay_ms": delay_ms, "random_ms": random_ms });
+    impose(admin, between, order).await
+}
+
+pub(super) async fn loss(
+    admin: &Admin<'_>,
+    between: Between,
+    share: f64,
+) -> anyhow::Result<Vec<Done>> {
+    impose(admin, between, json!({ "fault": "loss", "share": share })).await
+}
+
+/// Imposes the fault on one node after the other. If a node refuses, the earlier ones keep theirs, which end by
+/// themselves.
+async fn impose(
+    admin: &Admin<'_>,
+    between: Between,
+    mut order: Value,
+) -> anyhow::Result<Vec<Done>> {
+    let Between { az, from, direction, last } = between;
+    order["direction"] = json!(direction);
+    order["for_ms"] = json!(last);
+    let all = admin.nodes_in(&[]).await?;
+    let mut done = Vec::new();
+    for node in admin.nodes_in(&az).await? {
+        let others = all.iter().map(|node| node.az.clone()).filter(|zone| *zone != node.az);
+        let others = if from.is_empty() { others.collect() } else { from.clone() };
+        order["az"] = json!(others);
+        let imposed = admin.impose(&node, &order).await?;
+        let last = Duration::from_millis(last);
+        let words = imposed["words"].as_str().unwrap_or_default();
+        let words = format!("{}: {words}, for {last:?} (or until `tristream fault heal`)", node.az);
+        done.push(Done { words, json: with_zone(&node, "imposed", imposed) });
+    }
+    Ok(done)
+}
+
+pub(super) async fn list(admin: &Admin<'_>) -> anyhow::Result<Vec<Done>> {
+    let mut done = Vec::new();
+    for node in admin.nodes().await? {
+        let answer = admin.list(&node).await?;
+        for fault in answer["faults"].as_array().into_iter().flatten() {
+            let words = fault["words"].as_str().unwrap_or_default();
+            let heals_s = fault["heals_in_ms"].as_u64().unwrap_or_default().div_ceil(1_000);
+            let hits = &fault["hits"];
+            let words = format!("{}: {words}; heals in {heals_s} s; hits so far: {hits}", node.az);
+            done.push(Done { words, json: with_zone(&node, "on", fault.clone()) });
+        }
+    }
+    Ok(done)
+}
+
+/// Heals the nodes of some zones, or of all. Returns what was healed, and an error for each node that did not answer.
+pub(super) async fn heal(
+    admin: &Admin<'_>,
+    zones: &[String],
+) -> anyhow::Result<(Vec<Done>, Vec<String>)> {
+    let (mut done, mut unreached) = (Vec::new(), Vec::new());
+    for node in admin.nodes_in(zones).await? {
+        let answer = match admin.heal(&node).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                unreached.push(format!("{error:#}"));
+                continue;
+            }
+        };
+        for fault in answer["healed"].as_array().into_iter().flatten() {
+            let words = fault["words"].as_str().unwrap_or_default();
+            let words = format!("{}: healed: {words}; hits: {}", node.az, fault["hits"]);
+            done.push(Done { words, json: with_zone(&node, "healed", fault.clone()) });
+        }
+    }
+    Ok((done, unreached))
+}
+
+/// The JSON of a fault for the output: `az` is the node that has it, `about` are the zones that it affects.
+fn with_zone(node: &Node, what: &str, mut fault: Value) -> Value {
+    let about = fault["az"].take();
+    fault["about"] = about;
+    fault["az"] = json!(node.az);
+    fault["done"] = json!(what);
+    fault
+}

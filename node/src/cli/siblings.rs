@@ -1,0 +1,37 @@
+//! Lets the console of a node pause and kill the nodes of its `tristream up`, through the code of `tristream fault`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tristream_cli::Siblings;
+
+use crate::faults::{Halt, Processes};
+
+impl Processes for Siblings {
+    fn folder(&self) -> &Path {
+        Siblings::folder(self)
+    }
+
+    fn halted(&self, zone: &str) -> Option<Halt> {
+        let is_paused = Siblings::halted(self, zone)? == tristream_cli::Halt::Pause;
+        Some(if is_paused { Halt::Pause } else { Halt::Kill })
+    }
+
+    fn halt<'a>(
+        &'a self,
+        zone: &'a str,
+        how: Halt,
+        last: Option<Duration>,
+    ) -> BoxFuture<'a, anyhow::Result<()>> {
+        let how = match how {
+            Halt::Pause => tristream_cli::Halt::Pause,
+            Halt::Kill => tristream_cli::Halt::Kill,
+        };
+        Box::pin(Siblings::halt(self, zone, how, last))
+    }
+
+    fn heal<'a>(&'a self, zone: &'a str) -> BoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(Siblings::heal(self, zone))
+    }
+}
