@@ -9,6 +9,7 @@
 mod bench;
 mod endpoints;
 mod fault;
+pub mod http;
 pub mod pid_file;
 mod put;
 mod recording;

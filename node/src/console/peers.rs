@@ -6,15 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
 use bytes::Bytes;
 use futures::future::join_all;
-use http::header::{CONNECTION, HOST};
 use http::{Request, StatusCode, request};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::handshake;
-use hyper_util::rt::TokioIo;
-use tokio::time::timeout;
+use tristream_cli::http::{Limits, request_over};
 
 use super::report::Report;
 use super::{Console, ZONES};
@@ -56,18 +51,7 @@ impl Console {
         limit: Duration,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
         let address = &self.members()[zone].kinesis;
-        let request =
-            request.header(HOST, address).header(CONNECTION, "close").body(Full::new(body))?;
-        let exchange = async {
-            let stream = self.parts.net.connect(address).await?;
-            let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
-            let answer = async move {
-                let (head, body) = sender.send_request(request).await?.into_parts();
-                let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-                Ok((head.status, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
-            };
-            tokio::join!(answer, connection).0
-        };
-        timeout(limit, exchange).await.context("the request timed out")?
+        let limits = Limits::new(limit, ANSWER_BYTES_MAX);
+        request_over(self.parts.net.connect(address), address, request, body, limits).await
     }
 }

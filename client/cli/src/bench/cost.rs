@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
+use http::Request;
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
-use tokio::time::timeout;
 use tristream_client::Client;
 
-use super::http::Connection;
+use crate::http::{Limits, request};
 
 const METRIC: &str = "tristream_process_cpu_seconds_total ";
-const ANSWER_TIME: Duration = Duration::from_secs(3);
+/// With shard-level metrics, the page has several lines for each of up to 10,000 shards.
+const PAGE: Limits = Limits::new(Duration::from_secs(3), 256 << 20);
 
 /// The processor time that was used up to a moment, in seconds.
 #[derive(Clone, Debug)]
@@ -24,9 +26,7 @@ pub(super) struct Used {
 impl Used {
     /// Up to now. `kinesis` has the addresses of the nodes.
     pub(super) async fn now(kinesis: &[String]) -> Used {
-        let nodes = join_all(kinesis.iter().map(|address| async move {
-            timeout(ANSWER_TIME, of_node(address)).await.ok().flatten()
-        }));
+        let nodes = join_all(kinesis.iter().map(|address| of_node(address)));
         Used { nodes: nodes.await, own: processor_seconds() }
     }
 
@@ -69,7 +69,7 @@ pub(super) async fn addresses(client: &Client) -> Result<Vec<String>, tristream_
 }
 
 async fn of_node(address: &str) -> Option<f64> {
-    let (_, page) = Connection::open(address).await.ok()?.get("/metrics").await.ok()?;
+    let (_, page) = request(address, Request::get("/metrics"), Bytes::new(), PAGE).await.ok()?;
     reported_cpu_seconds(std::str::from_utf8(&page).ok()?)
 }
 

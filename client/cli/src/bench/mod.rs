@@ -6,7 +6,6 @@
 mod cost;
 mod failover;
 mod ground;
-mod http;
 mod idle;
 mod latency;
 mod load;

@@ -16,9 +16,9 @@ use tristream_proto::domain::{PartitionKey, Record, StreamName};
 
 use super::cost::{Cost, Used, addresses};
 use super::ground::Ground;
-use super::http::Connection;
 use super::latency::Latency;
 use crate::endpoints::{Endpoints, explain};
+use crate::http::{Connection, Limits, kinesis};
 use crate::screen;
 use crate::table::{Align, Table, WIDTH};
 
@@ -114,7 +114,7 @@ pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<
         let way = match args.http {
             true => {
                 let address = &nodes[number as usize % nodes.len()];
-                Way::Http(Connection::open(address).await?)
+                Way::Http(Connection::open(address, Limits::KINESIS).await?)
             }
             false => Way::Native(client.clone()),
         };
@@ -242,7 +242,8 @@ async fn put_http(
         failed: u32,
     }
     let (operation, input) = body(load, keys);
-    let (status, answer) = connection.call(operation, input).await?;
+    let (status, answer) =
+        connection.send(kinesis(operation), input.into(), Limits::KINESIS).await?;
     if !status.is_success() {
         bail!("{status}: {}", String::from_utf8_lossy(&answer));
     }

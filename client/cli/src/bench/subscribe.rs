@@ -19,9 +19,9 @@ use tristream_client::{Client, Start};
 use tristream_proto::domain::{PartitionKey, Record, ShardId};
 
 use super::ground::Ground;
-use super::http::Connection;
 use super::latency::Latency;
 use crate::endpoints::{Endpoints, explain};
+use crate::http::{self, Connection, Limits};
 use crate::screen;
 use crate::table::{Align, Table, WIDTH};
 
@@ -171,9 +171,10 @@ async fn put_all(
 
 /// Registers a consumer, and gives its ARN.
 async fn register(address: &str, ground: &Ground<'_>, name: &str) -> anyhow::Result<String> {
-    let mut connection = Connection::open(address).await?;
+    let mut connection = Connection::open(address, Limits::KINESIS).await?;
     let mut ask = async |operation: &str, input: Value| {
-        let (status, answer) = connection.call(operation, input.to_string().into_bytes()).await?;
+        let (head, body) = (http::kinesis(operation), input.to_string().into());
+        let (status, answer) = connection.send(head, body, Limits::KINESIS).await?;
         ensure!(status.is_success(), "{operation}: {}", String::from_utf8_lossy(&answer));
         anyhow::Ok(serde_json::from_slice::<Value>(&answer)?)
     };
@@ -188,17 +189,18 @@ async fn register(address: &str, ground: &Ground<'_>, name: &str) -> anyhow::Res
 
 /// A subscription that has begun. The connection lasts as long as it.
 async fn subscribe(address: &str, consumer: &str) -> anyhow::Result<(Connection, Incoming)> {
-    let mut connection = Connection::open(address).await?;
+    let mut connection = Connection::open(address, Limits::KINESIS).await?;
     let input = json!({
         "ConsumerARN": consumer,
         "ShardId": ShardId::from(0).to_string(),
         "StartingPosition": { "Type": "LATEST" },
     });
-    let answer = connection.begin("SubscribeToShard", input.to_string().into_bytes()).await?;
+    let head = http::kinesis("SubscribeToShard");
+    let answer = connection.begin(head, input.to_string().into(), Limits::KINESIS).await?;
     let status = answer.status();
     let body = answer.into_body();
     if !status.is_success() {
-        bail!("SubscribeToShard: {}", String::from_utf8_lossy(&body.collect().await?.to_bytes()));
+        bail!("SubscribeToShard: {}", String::from_utf8_lossy(&Limits::KINESIS.read(body).await?));
     }
     Ok((connection, body))
 }

@@ -1,22 +1,20 @@
-//! A small HTTP client for `/admin/v1/faults` of the nodes.
+//! Calls `/admin/v1/faults` of the nodes.
 //!
 //! Must not know what a fault is.
 
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::{Method, Request};
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use crate::endpoints::{Endpoints, explain};
+use crate::http::{Limits, request};
 
 const PATH: &str = "/admin/v1/faults";
-/// How long one node may take to answer.
-const ANSWER_TIME: Duration = Duration::from_secs(3);
-/// Longer than any answer: with the most faults that a node accepts it has some ten thousand bytes.
-const ANSWER_BYTES_MAX: u64 = 256 << 10;
+/// The longest response, with the most faults that a node accepts, has some ten thousand bytes.
+const LIMITS: Limits = Limits::new(Duration::from_secs(3), 256 << 10);
 
 /// A node and its Kinesis port, which also serves admin.
 #[derive(Clone, Debug)]
@@ -65,18 +63,18 @@ impl Admin<'_> {
     }
 
     pub(super) async fn impose(&self, node: &Node, order: &Value) -> anyhow::Result<Value> {
-        self.ask(node, "POST", order.to_string()).await
+        self.ask(node, Method::POST, order.to_string()).await
     }
 
     pub(super) async fn heal(&self, node: &Node) -> anyhow::Result<Value> {
-        self.ask(node, "DELETE", String::new()).await
+        self.ask(node, Method::DELETE, String::new()).await
     }
 
     pub(super) async fn list(&self, node: &Node) -> anyhow::Result<Value> {
-        self.ask(node, "GET", String::new()).await
+        self.ask(node, Method::GET, String::new()).await
     }
 
-    async fn ask(&self, node: &Node, method: &str, body: String) -> anyhow::Result<Value> {
+    async fn ask(&self, node: &Node, method: Method, body: String) -> anyhow::Result<Value> {
         let Node { az, kinesis } = node;
         let answer = ask(kinesis, method, self.token.as_deref(), &body).await;
         let answer = answer.with_context(|| {
@@ -92,7 +90,7 @@ impl Admin<'_> {
 
 /// The active faults of a node, as text. Empty if the node does not answer or refuses.
 pub(crate) async fn active(node: &Node) -> Vec<String> {
-    let Ok(answer) = ask(&node.kinesis, "GET", None, "").await else { return Vec::new() };
+    let Ok(answer) = ask(&node.kinesis, Method::GET, None, "").await else { return Vec::new() };
     let faults = answer.body["faults"].as_array().cloned().unwrap_or_default();
     let words = |fault: &Value| {
         let heals_s = fault["heals_in_ms"].as_u64()?.div_ceil(1_000);
@@ -103,55 +101,23 @@ pub(crate) async fn active(node: &Node) -> Vec<String> {
 
 /// The active faults of the node at `address`, as it lists them; `None` if it allows no faults.
 pub(crate) async fn listed(address: &str) -> anyhow::Result<Option<Vec<Value>>> {
-    let Answer { status, body } = ask(address, "GET", None, "").await?;
+    let Answer { status, body } = ask(address, Method::GET, None, "").await?;
     Ok((status != 403).then(|| body["faults"].as_array().cloned().unwrap_or_default()))
 }
 
 async fn ask(
     address: &str,
-    method: &str,
+    method: Method,
     token: Option<&str>,
     body: &str,
 ) -> anyhow::Result<Answer> {
-    let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
-    let request = format!(
-        "{method} {PATH} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
-         Content-Type: application/json\r\nContent-Length: {}\r\n{}\r\n{body}",
-        body.len(),
-        token.unwrap_or_default()
-    );
-    let exchange = async {
-        let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
-        Ok::<_, std::io::Error>(answer)
-    };
-    let answer = timeout(ANSWER_TIME, exchange).await.context("the request timed out")??;
-    read(&answer).context("the response is not from a Tristream node")
-}
-
-fn read(answer: &[u8]) -> Option<Answer> {
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n")?;
-    let head = std::str::from_utf8(&answer[..end]).ok()?;
-    let status = head.strip_prefix("HTTP/1.1 ")?.split(' ').next()?.parse().ok()?;
-    let body = serde_json::from_slice(&answer[end + 4..]).ok()?;
-    Some(Answer { status, body })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_http_answer_with_json_is_read() {
-        let answer = read(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 13\r\n\r\n{\"error\":\"x\"}");
-        let answer = answer.expect("an answer");
-        assert_eq!((answer.status, answer.body["error"].as_str()), (403, Some("x")));
-        for bad in
-            [&b""[..], b"HTTP/1.1 200 OK\r\n", b"HTTP/1.1 200 OK\r\n\r\nok", b"SSH-2.0\r\n\r\n{}"]
-        {
-            assert!(read(bad).is_none());
-        }
+    let mut head = Request::builder().method(method).uri(PATH);
+    if let Some(token) = token {
+        head = head.header(AUTHORIZATION, format!("Bearer {token}"));
     }
+    let head = head.header(CONTENT_TYPE, "application/json");
+    let (status, body) = request(address, head, body.to_owned().into(), LIMITS).await?;
+    let body = serde_json::from_slice(&body).ok();
+    let body = body.context("the response is not from a Tristream node")?;
+    Ok(Answer { status: status.as_u16(), body })
 }
