@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use criterion::{Criterion, Throughput};
 use std::hint::black_box;
-use tristream_node::api::{Members, Operation, Value};
 use tristream_node::http::codec::{Encoding, read_put};
+use tristream_node::services::kinesis::{Members, Operation, Value};
 use tristream_proto::domain::{
     PartitionKey, Record, SequenceNumber, ShardId, StoredRecord, Timestamp,
 };

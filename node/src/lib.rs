@@ -6,7 +6,7 @@
 //! ```text
 //!  roof     main  cli  node  config  telemetry         may import every floor; nobody imports the roof
 //!  floor 6  http   rpc                                 bytes <-> domain types; no decisions
-//!  floor 5  api  reshard  retention  upgrade  durability  console    one file per Kinesis operation | splits, merges, autoscaling | expiry of records | the cluster version rises | the nodes agree on a level | what the console shows and does
+//!  floor 5  services  reshard  retention  upgrade  durability  console    one file per Kinesis operation | splits, merges, autoscaling | expiry of records | the cluster version rises | the nodes agree on a level | what the console shows and does
 //!  floor 4  router   placement                         finds and calls the leader of a key's shard | opens and balances the groups of this node
 //!  floor 3  metadata   shard                           the two kinds of Raft group
 //!  floor 2  raft                                       consensus; the only floor that uses `openraft`
@@ -30,12 +30,12 @@ pub mod telemetry;
 pub mod http;
 pub mod rpc;
 
-pub mod api;
 #[cfg(not(planted))]
 pub mod console;
 pub mod durability;
 pub mod reshard;
 pub mod retention;
+pub mod services;
 pub mod upgrade;
 
 pub mod placement;

@@ -6,7 +6,7 @@
 
 use http::StatusCode;
 
-use crate::api::{Error, Members};
+use crate::services::kinesis::{Error, Members};
 
 /// An exception as it goes out.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,7 +140,7 @@ mod tests {
     fn the_sdks_retry_exactly_what_may_be_retried() {
         let throttled = Error::Throttled {
             shard: ShardId::from(1),
-            stream: crate::api::Name::at_home("s").unwrap(),
+            stream: crate::services::kinesis::Name::at_home("s").unwrap(),
             account: "000000000000".to_owned(),
         };
         for error in [

@@ -12,7 +12,7 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 
-use crate::api::Call;
+use crate::services::kinesis::Call;
 
 /// The same in all attempts that an SDK makes of one call (measured: boto3, JavaScript v3, Rust).
 const INVOCATION: &str = "amz-sdk-invocation-id";

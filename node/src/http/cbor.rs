@@ -14,7 +14,7 @@ use minicbor::{Decoder, Encoder};
 use tristream_proto::domain::Timestamp;
 
 use super::encoding::{VALUES_MAX, Write};
-use crate::api::{Members, Value};
+use crate::services::kinesis::{Members, Value};
 
 /// Lists, maps and tags within each other: as many as `serde_json` allows.
 const DEPTH_MAX: usize = 128;

@@ -10,7 +10,7 @@ use http::header::CONTENT_TYPE;
 use tristream_proto::domain::{SequenceNumber, StoredRecord, Timestamp};
 
 use super::{aws_error, cbor, json};
-use crate::api::{Error, Members, Value};
+use crate::services::kinesis::{Error, Members, Value};
 
 /// Values in one body. The largest request of the model, PutRecords, has about 2,000.
 pub(super) const VALUES_MAX: usize = 65_536;

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::aws_error::{self, Exception};
 use super::encoding::Encoding;
 use super::reply::{Answer, answer};
-use crate::api::{Event, Events};
+use crate::services::kinesis::{Event, Events};
 
 const CONTENT_TYPE: &str = "application/vnd.amazon.eventstream";
 /// A longer text of an error is cut: it goes into a header.
@@ -125,7 +125,9 @@ mod tests {
 
     #[test]
     fn an_error_that_the_model_does_not_name_goes_in_headers() {
-        let sent = encode(Event::Failed(crate::api::Error::LimitExceeded("Slow.".to_owned())));
+        let sent = encode(Event::Failed(crate::services::kinesis::Error::LimitExceeded(
+            "Slow.".to_owned(),
+        )));
         let headers = b"\x0d:message-type\x07\x00\x05error\
             \x0b:error-code\x07\x00\x16LimitExceededException\
             \x0e:error-message\x07\x00\x05Slow.";

@@ -13,7 +13,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess,
 use tristream_proto::domain::Timestamp;
 
 use super::encoding::{VALUES_MAX, Write};
-use crate::api::{BASE64, Members, Value};
+use crate::services::kinesis::{BASE64, Members, Value};
 
 /// Reads an object; `None` when the body is anything else.
 pub(super) fn decode(body: &[u8]) -> Option<Members> {
@@ -185,7 +185,7 @@ impl<'de> Visitor<'de> for Node<'_> {
 mod tests {
     use super::super::encoding::Encoding;
     use super::*;
-    use crate::api::Error;
+    use crate::services::kinesis::Error;
     use bytes::Bytes;
     use proptest::prelude::*;
 

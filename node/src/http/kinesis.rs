@@ -16,7 +16,7 @@ use super::event_stream::Pushing;
 use super::puts;
 use super::reply::{Answer, answer};
 use super::target::Target;
-use crate::api::{Api, Members, Operation, Put, Reply};
+use crate::services::kinesis::{Api, Members, Operation, Put, Reply};
 
 const DENIED: &str = "<AccessDeniedException>\n  <Message>Unable to determine service/operation \
                       name to be authorized</Message>\n</AccessDeniedException>\n";

@@ -17,7 +17,7 @@ use tristream_proto::domain::limits::PUT_RECORDS_COUNT_MAX;
 use tristream_proto::domain::{PartitionKey, Record};
 
 use super::encoding::Encoding;
-use crate::api::{BASE64, Operation, Put};
+use crate::services::kinesis::{BASE64, Operation, Put};
 
 /// Reads the body of a usual put.
 pub fn read(operation: Operation, encoding: Encoding, body: &Bytes) -> Option<Put> {
@@ -218,7 +218,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Members;
+    use crate::services::kinesis::Members;
     use proptest::prelude::*;
 
     fn many(encoding: Encoding, body: impl Into<Bytes>) -> Option<Vec<Record>> {
@@ -248,7 +248,7 @@ mod tests {
                 .with("Data", Bytes::from(data.clone()))
                 .into()
         };
-        let entries: Vec<crate::api::Value> = sent.iter().map(entry).collect();
+        let entries: Vec<crate::services::kinesis::Value> = sent.iter().map(entry).collect();
         encoding.encode(&Members::new().with("StreamName", "s").with("Records", entries))
     }
 

@@ -25,12 +25,12 @@ use super::event_stream::Pushing;
 use super::faults::FaultControl;
 use super::reply::counted;
 use super::service;
-use crate::api::Api;
 use crate::entropy::Entropy;
 use crate::faults::Faults;
 use crate::memory::{Budgets, Responses};
 use crate::metrics::Metrics;
 use crate::net::{Door, Protocol, Signpost, Stream, Tls, WriteTimeout, is_grpc};
+use crate::services::kinesis::Api;
 use crate::tasks::{Kind, Tasks};
 
 /// The server's limits.

@@ -2,7 +2,7 @@
 
 use http::HeaderMap;
 
-use crate::api::Operation;
+use crate::services::kinesis::Operation;
 
 const SERVICE: &str = "Kinesis_20131202";
 

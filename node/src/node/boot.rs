@@ -12,7 +12,6 @@ use tristream_proto::domain::{GroupId, NodeId, TokenKey};
 
 use super::readiness;
 use crate::ages::Ages;
-use crate::api::Api;
 use crate::clock::steps;
 use crate::config::Config;
 use crate::disk::{Disk, Reserve};
@@ -32,6 +31,7 @@ use crate::reshard;
 use crate::retention;
 use crate::router::{Router, ShardMetrics};
 use crate::rpc;
+use crate::services::kinesis::Api;
 use crate::shard::Shards;
 use crate::tasks::{Kind, Tasks};
 use crate::upgrade;

@@ -17,10 +17,12 @@ use tristream_proto::domain::{
 
 use self::mutator::fuzz;
 use super::*;
-use crate::api::{self, Call, Error, Event, Events, Members, Operation, Reply};
 use crate::http::encoding::Encoding;
 use crate::http::event_stream::Pushing;
 use crate::http::{aws_error, puts};
+use crate::services::kinesis::{
+    self as api, Call, Error, Event, Events, Members, Operation, Reply,
+};
 
 /// What bad input may be told.
 const MODELLED: [&str; 4] = [

@@ -36,12 +36,12 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::{Limits, Server};
-use crate::api::Api;
-use crate::api::fake::Fake;
 use crate::entropy::OsEntropy;
 use crate::metadata::StreamStatus;
 use crate::metrics::Metrics;
 use crate::net::{Admission, Door, Listener, Net, Port, TcpNet};
+use crate::services::kinesis::Api;
+use crate::services::kinesis::fake::Fake;
 use crate::tasks::Tasks;
 
 const JSON: &str = "application/x-amz-json-1.1";

@@ -5,9 +5,9 @@ use hyper::client::conn::http2;
 use tokio::time::{Instant, timeout};
 
 use super::*;
-use crate::api::{Call, Event, Operation};
 use crate::clock::Clock;
 use crate::http::encoding::Encoding;
+use crate::services::kinesis::{Call, Event, Operation};
 
 /// Ends a test that would wait for ever.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::api::Api;
+use crate::services::kinesis::Api;
 
 /// What may be sent at once after a silence.
 const BURST: Duration = Duration::from_secs(1);

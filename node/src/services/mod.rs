@@ -1,0 +1,3 @@
+//! The AWS services that a node offers, one directory each.
+
+pub mod kinesis;
