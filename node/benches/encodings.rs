@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use criterion::{Criterion, Throughput};
 use std::hint::black_box;
-use tristream_node::http::codec::{Encoding, read_put};
-use tristream_node::services::kinesis::{Members, Operation, Value};
+use tristream_aws::{Members, Protocol, Value};
+use tristream_node::services::kinesis::{Operation, Records, SERVICE, read_put};
 use tristream_proto::domain::{
     PartitionKey, Record, SequenceNumber, ShardId, StoredRecord, Timestamp,
 };
@@ -18,8 +18,8 @@ const DATA_BYTES: usize = 1_000;
 
 fn main() {
     let mut criterion = Criterion::default().sample_size(20).configure_from_args();
-    for encoding in [Encoding::Json, Encoding::Cbor] {
-        let mut group = criterion.benchmark_group(format!("{encoding:?}"));
+    for (name, encoding) in [("Json", Protocol::Json11), ("Cbor", Protocol::Cbor11)] {
+        let mut group = criterion.benchmark_group(name);
         group.throughput(Throughput::Elements(RECORDS as u64));
 
         let entries: Vec<Value> = (0..RECORDS).map(entry).collect();
@@ -33,7 +33,9 @@ fn main() {
         let records: Vec<StoredRecord> = (0..RECORDS).map(stored).collect();
         let page = |records: Value| encoding.encode(&Members::new().with("Records", records));
         group.bench_function("read/tree", |b| b.iter(|| page(tree_of_records(&records))));
-        group.bench_function("read/direct", |b| b.iter(|| page(records.clone().into())));
+        group.bench_function("read/direct", |b| {
+            b.iter(|| page(Value::direct(Records(records.clone()))))
+        });
         group.finish();
     }
     criterion.final_summary();
@@ -57,8 +59,8 @@ fn stored(at: usize) -> StoredRecord {
     }
 }
 
-fn tree_of_put(encoding: Encoding, body: &[u8]) -> Vec<Record> {
-    let mut input = encoding.decode(body).expect("an object");
+fn tree_of_put(encoding: Protocol, body: &[u8]) -> Vec<Record> {
+    let mut input = encoding.decode(body, SERVICE.model.values_max).expect("an object");
     black_box(input.text("StreamName").expect("a text"));
     let record = |entry: Value| {
         let mut entry = entry.into_structure().expect("a structure").expect("no null");

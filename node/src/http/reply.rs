@@ -20,9 +20,10 @@ use crate::memory::{Outlet, Responses};
 /// An answer: complete in memory, or an event stream.
 pub(super) type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
-/// The id of a request, among its extensions: some protocols repeat it in the body of the answer.
-#[derive(Clone)]
-pub(super) struct RequestId(pub(super) String);
+/// A response of a service that is complete in memory.
+pub(super) fn complete(response: Response<Bytes>) -> Answer {
+    response.map(|body| Full::new(body).boxed_unsync())
+}
 
 /// An answer with a body of some type.
 pub(super) fn answer(

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tristream_proto::domain::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_MAX};
 
-use super::event_stream::Pushing;
+use super::event_streams::EventStreams;
 use super::faults::FaultControl;
 use super::reply::counted;
 use super::service;
@@ -31,6 +31,7 @@ use crate::memory::{Budgets, Responses};
 use crate::metrics::Metrics;
 use crate::net::{Door, Protocol, Signpost, Stream, Tls, WriteTimeout, is_grpc};
 use crate::services::kinesis::Api;
+use crate::services::{SERVICES, Service};
 use crate::tasks::{Kind, Tasks};
 
 /// The server's limits.
@@ -91,6 +92,7 @@ impl Default for Limits {
 
 /// The HTTP server of the Kinesis ports, and what its requests use.
 pub struct Server {
+    pub(super) services: &'static [&'static Service],
     /// The operations; `None` until the node has joined its cluster.
     pub(super) api: watch::Receiver<Option<Arc<Api>>>,
     /// Whether the node serves, or why not.
@@ -103,7 +105,7 @@ pub struct Server {
     /// Permits: requests that may still begin.
     pub(super) requests: Semaphore,
     /// Subscriptions.
-    pub(super) pushing: Pushing,
+    pub(super) event_streams: EventStreams,
     /// `None` unless the node was started to allow faults.
     pub(super) faults: Option<FaultControl>,
     #[cfg(not(planted))]
@@ -133,9 +135,10 @@ impl Server {
     ) -> Server {
         let bodies = Arc::new(Semaphore::new(limits.bodies_bytes_max));
         let requests = Semaphore::new(limits.requests_max);
-        let places = Arc::new(Semaphore::new(limits.subscriptions_max));
-        let pushing = Pushing { places, stop: CancellationToken::new() };
+        let permits = Arc::new(Semaphore::new(limits.subscriptions_max));
+        let event_streams = EventStreams { permits, stop: CancellationToken::new() };
         Server {
+            services: SERVICES,
             api,
             ready,
             metrics,
@@ -143,7 +146,7 @@ impl Server {
             limits,
             bodies,
             requests,
-            pushing,
+            event_streams,
             faults: None,
             #[cfg(not(planted))]
             console: None,
@@ -158,7 +161,7 @@ impl Server {
     /// Serves who comes through the doors until the node stops, over TLS where that is given. Returns at once;
     /// `Tasks::shutdown` waits for the requests at work, for at most `drain_wait`.
     pub fn open(mut self, doors: impl IntoIterator<Item = (Door, Option<Tls>)>, tasks: &Tasks) {
-        self.pushing.stop = tasks.stopping();
+        self.event_streams.stop = tasks.stopping();
         let server = Arc::new(self);
         for (door, tls) in doors {
             let accept = accept_all(server.clone(), door, tls, tasks.clone());

@@ -1,7 +1,7 @@
-//! One request: its limits, the route to `kinesis`, `admin`, `console` or `faults`, the common headers, and
-//! the trace span.
+//! One request: its limits, the route to an AWS service, `admin`, `console` or `faults`, the common headers, and the
+//! trace span.
 //!
-//! Invariants: there is an answer even when a handler panics; it comes after the end of the body.
+//! Invariants: there is a response even if a handler panics, and it comes after the end of the body.
 
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
@@ -15,16 +15,12 @@ use http::{HeaderValue, Method, Request, StatusCode};
 use hyper::body::Body;
 use tokio::time::Instant;
 use tracing::Instrument;
+use tristream_aws::Exception;
 
-use super::aws_error::Exception;
 use super::body::{self, Refusal};
-use super::kinesis::{self, Done};
-use super::reply::{Answer, RequestId, answer, finish, preflight};
-use super::target::Target;
-use super::{admin, cloudwatch, faults, server::Server};
-
-/// Label in the metrics of a request that reached no operation.
-const NO_OPERATION: &str = "unknown";
+use super::reply::{Answer, answer, complete, finish, preflight};
+use super::{admin, faults, server::Server};
+use crate::services::{Context, Destination, Done, NO_OPERATION, kinesis};
 
 /// Answers a request; `from` is the address of the caller.
 pub(super) async fn serve<B>(server: &Server, from: IpAddr, request: Request<B>) -> Answer
@@ -32,20 +28,18 @@ where
     B: Body<Data = Bytes> + Unpin,
 {
     let id = server.entropy.uuid();
-    let (mut parts, mut body) = request.into_parts();
-    parts.extensions.insert(RequestId(id.clone()));
+    let (parts, mut body) = request.into_parts();
+    let destination = Destination::of(server.services, &parts, &id);
     let body_end = Instant::now() + server.limits.body_wait;
     let span = tracing::info_span!("request", request_id = %id, operation = tracing::field::Empty);
-    let work = AssertUnwindSafe(route(server, from, &parts, &mut body))
+    let work = AssertUnwindSafe(route(server, from, &parts, destination, &mut body))
         .catch_unwind()
         .instrument(span.clone());
     let mut response = match work.await {
         Ok(response) => response,
         Err(panic) => {
             span.in_scope(|| tracing::error!(reason = panic_text(&*panic), "a handler panicked"));
-            let failure = Exception::internal();
-            server.metrics.observe_request(NO_OPERATION, failure.name, Duration::ZERO);
-            let mut response = kinesis::refused(&parts.headers, &failure);
+            let mut response = refuse(server, destination, &Exception::internal());
             finish(&mut response, &parts.headers, server.entropy.as_ref());
             response
         }
@@ -57,12 +51,18 @@ where
     response
 }
 
-async fn route<B>(server: &Server, from: IpAddr, parts: &Parts, body: B) -> Answer
+async fn route<B>(
+    server: &Server,
+    from: IpAddr,
+    parts: &Parts,
+    destination: Destination<'_>,
+    body: B,
+) -> Answer
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    if server.limits.responses.refuses_requests() && !has_small_response(parts) {
-        return no_body(server, parts, Refusal::Busy);
+    if server.limits.responses.refuses_requests() && !has_small_response(parts, destination) {
+        return no_body(server, destination, Refusal::Busy);
     }
     // Before CORS, which the console grants to nobody, and the rest grants to every page that gets past this.
     #[cfg(not(planted))]
@@ -71,9 +71,10 @@ where
             return Box::pin(site.answer(server, from, parts, body)).await;
         }
         if let Err(why) = site.check_caller(parts) {
-            let denied = Exception::access_denied(why);
+            let denied = Exception::access_denied().with_message(why);
             server.metrics.observe_request(NO_OPERATION, denied.name, Duration::ZERO);
-            return kinesis::refused(&parts.headers, &denied);
+            // A foreign page reaches no service, so the format does not depend on the one that it names.
+            return complete(kinesis::refused(&parts.headers, &denied));
         }
     }
     let headers = &parts.headers;
@@ -85,16 +86,17 @@ where
         return faults::answer(server, from, parts, body).await;
     } else if let Some(page) = admin::get(server, &parts.method, parts.uri.path()).await {
         return page;
-    } else if parts.method != Method::POST {
-        kinesis::denied()
+    } else if !destination.allows_method() {
+        complete(kinesis::denied())
     } else {
-        post(server, parts, body).await
+        call(server, destination, body).await
     };
     finish(&mut response, headers, server.entropy.as_ref());
     response
 }
 
-async fn post<B>(server: &Server, parts: &Parts, body: B) -> Answer
+/// Reads the body, and calls the AWS service.
+async fn call<B>(server: &Server, destination: Destination<'_>, body: B) -> Answer
 where
     B: Body<Data = Bytes> + Unpin,
 {
@@ -102,19 +104,22 @@ where
     let taken = body::take(body, limits.body_bytes_max, &server.bodies, limits.body_wait).await;
     let body = match taken {
         Ok(body) => body,
-        Err(refusal) => return no_body(server, parts, refusal),
+        Err(refusal) => return no_body(server, destination, refusal),
     };
     // After the body: a slow client does not occupy a permit.
     let Ok(_permit) = server.requests.try_acquire() else {
-        return no_body(server, parts, Refusal::Busy);
+        return no_body(server, destination, Refusal::Busy);
     };
     let begin = Instant::now();
-    let api = server.api.borrow().clone();
-    let done = match cloudwatch::post(parts, &body, &server.metrics) {
-        Some(done) => done,
-        None => kinesis::post(parts, body, api, &server.pushing).await,
+    let context = Context { api: server.api.borrow().clone(), metrics: &server.metrics };
+    let Done { response, events, operation, code } = destination.serve(&context, body).await;
+    let (answer, code) = match events {
+        None => (complete(response), code),
+        Some(events) => match server.event_streams.open(response, events) {
+            Ok(answer) => (answer, code),
+            Err(busy) => (complete(destination.error(&busy)), busy.name),
+        },
     };
-    let Done { answer, operation, code } = done;
     server.metrics.observe_request(operation, code, begin.elapsed());
     tracing::Span::current().record("operation", operation);
     tracing::debug!(code, "answered");
@@ -122,23 +127,25 @@ where
 }
 
 /// Puts and health checks, which go on while the budget for responses is exhausted.
-fn has_small_response(parts: &Parts) -> bool {
-    match Target::of(&parts.headers) {
-        Target::Known(operation) => matches!(operation.name(), "PutRecord" | "PutRecords"),
-        Target::None | Target::Unknown => matches!(parts.uri.path(), "/healthz" | "/readyz"),
-    }
+fn has_small_response(parts: &Parts, destination: Destination<'_>) -> bool {
+    let is_health_check = || matches!(parts.uri.path(), "/healthz" | "/readyz");
+    destination.has_small_response().unwrap_or_else(is_health_check)
 }
 
-fn no_body(server: &Server, parts: &Parts, refusal: Refusal) -> Answer {
+/// Counts and returns an error that no operation produced.
+fn refuse(server: &Server, destination: Destination<'_>, exception: &Exception) -> Answer {
+    server.metrics.observe_request(NO_OPERATION, exception.name, Duration::ZERO);
+    complete(destination.error(exception))
+}
+
+fn no_body(server: &Server, destination: Destination<'_>, refusal: Refusal) -> Answer {
     match refusal {
         Refusal::TooLarge => answer(StatusCode::PAYLOAD_TOO_LARGE, None, Bytes::new()),
         Refusal::TooSlow => answer(StatusCode::REQUEST_TIMEOUT, None, Bytes::new()),
         Refusal::Broken => answer(StatusCode::BAD_REQUEST, None, Bytes::new()),
         Refusal::Busy => {
             let why = "The node has too many requests in progress. Try again later.";
-            let busy = Exception::unavailable(why);
-            server.metrics.observe_request(NO_OPERATION, busy.name, Duration::ZERO);
-            kinesis::refused(&parts.headers, &busy)
+            refuse(server, destination, &Exception::unavailable().with_message(why))
         }
     }
 }

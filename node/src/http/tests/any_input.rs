@@ -7,13 +7,11 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::TestRunner;
 use tokio::runtime::Runtime;
-use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::http::event_stream::Pushing;
-use crate::http::kinesis;
+use crate::services::{Context, Destination, SERVICES};
 
+static METRICS: LazyLock<Metrics> = LazyLock::new(Metrics::new);
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
 
 /// Operations that read, or that store records. Others would leave a stream that the next case does not expect.
@@ -125,11 +123,9 @@ fn answer(api: &Arc<Api>, request: Request<Full<Bytes>>) -> (u16, Bytes) {
     let (parts, body): (Parts, _) = request.into_parts();
     RUNTIME.block_on(async {
         let body = body.collect().await.unwrap().to_bytes();
-        let pushing =
-            Pushing { places: Arc::new(Semaphore::new(0)), stop: CancellationToken::new() };
-        let answer = kinesis::post(&parts, body, Some(api.clone()), &pushing).await.answer;
-        let status = answer.status().as_u16();
-        (status, answer.into_body().collect().await.unwrap().to_bytes())
+        let context = Context { api: Some(api.clone()), metrics: &METRICS };
+        let response = Destination::of(SERVICES, &parts, "").serve(&context, body).await.response;
+        (response.status().as_u16(), response.into_body())
     })
 }
 

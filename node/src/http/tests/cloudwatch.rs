@@ -160,3 +160,18 @@ async fn an_empty_list_is_the_same_as_an_absent_one() {
     let got = send(&server, query(), b"Action=PutMetricData&Namespace=n&MetricData=").await;
     assert!(String::from_utf8_lossy(&got.body).contains("MetricData is required"), "{got:?}");
 }
+
+#[tokio::test]
+async fn the_largest_valid_request_is_accepted_even_before_the_node_is_ready() {
+    let server = TestServer::new().await;
+    server.api.send_replace(None);
+    let dimension = |number: u32| json!({"Name": format!("d{number}"), "Value": "v"});
+    let datum = json!({
+        "MetricName": "m", "Unit": "Count", "Timestamp": 1, "StorageResolution": 1,
+        "Values": vec![1; 150], "Counts": vec![1; 150], "Dimensions": Vec::from_iter((0..30).map(dimension)),
+    });
+    let data = vec![datum.to_string(); 1_000].join(",");
+    let input = format!(r#"{{"Namespace":"n","MetricData":[{data}]}}"#);
+    let got = send(&server, json(), input.as_bytes()).await;
+    assert_eq!(got.status, 200, "{got:?}");
+}

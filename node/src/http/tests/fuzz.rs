@@ -9,20 +9,14 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::{StreamExt, stream};
-use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
+use tristream_aws::{self as aws, Exception, Members, Protocol};
 use tristream_proto::domain::{
     Incarnation, IteratorError, RecordPosition, ShardId, ShardIterator, Timestamp, TokenKey,
 };
 
 use self::mutator::fuzz;
 use super::*;
-use crate::http::encoding::Encoding;
-use crate::http::event_stream::Pushing;
-use crate::http::{aws_error, puts};
-use crate::services::kinesis::{
-    self as api, Call, Error, Event, Events, Members, Operation, Reply,
-};
+use crate::services::kinesis::{Call, Error, Event, Events, Operation, Reply, Streams, read_put};
 
 /// What bad input may be told.
 const MODELLED: [&str; 4] = [
@@ -37,7 +31,7 @@ const OPERATIONS: [&str; 5] =
 
 #[tokio::test]
 async fn json_is_read_or_refused() {
-    fuzz(&in_json(), async |input| body_target(Encoding::Json, input).await).await;
+    fuzz(&in_json(), async |input| body_target(Protocol::Json11, input).await).await;
 }
 
 #[tokio::test]
@@ -47,7 +41,7 @@ async fn cbor_is_read_or_refused() {
     let streamed = b"\xbf\x6aStreamName\x61s\x67Records\x9f\xbf\x6cPartitionKey\x61k\
                      \x64Data\x5f\x41\x01\x41\x02\xff\xff\xff\xff";
     corpus.push(streamed.to_vec());
-    fuzz(&corpus, async |input| body_target(Encoding::Cbor, input).await).await;
+    fuzz(&corpus, async |input| body_target(Protocol::Cbor11, input).await).await;
 }
 
 #[tokio::test]
@@ -93,8 +87,8 @@ fn in_json() -> [Vec<u8>; 5] {
 }
 
 /// Reads a body with the general parser and with the quick one of puts, and carries out what they make of it.
-async fn body_target(encoding: Encoding, input: &[u8]) {
-    let (body, members) = (Bytes::copy_from_slice(input), encoding.decode(input));
+async fn body_target(encoding: Protocol, input: &[u8]) {
+    let (body, members) = (Bytes::copy_from_slice(input), decode(encoding, input));
     if let Some(members) = &members {
         assert!(size(&members.clone().into()) <= input.len(), "{members:?}");
     }
@@ -105,7 +99,7 @@ async fn body_target(encoding: Encoding, input: &[u8]) {
             let reply = operation.run(&fake.api(), members, Call::default()).await;
             judge(name, &fake, reply, encoding, input.len()).await;
         }
-        if let Some(put) = puts::read(operation, encoding, &body) {
+        if let Some(put) = read_put(operation, encoding, &body) {
             let fake = with_stream().await;
             let reply = put.run(&fake.api(), Call::default()).await;
             judge(name, &fake, reply, encoding, input.len()).await;
@@ -114,19 +108,19 @@ async fn body_target(encoding: Encoding, input: &[u8]) {
 }
 
 /// The fewest bytes that a body with this value has.
-fn size(value: &api::Value) -> usize {
+fn size(value: &aws::Value) -> usize {
     1 + match value {
-        api::Value::Text(text) => text.len(),
-        api::Value::Blob(bytes) => bytes.len(),
-        api::Value::List(items) => items.iter().map(size).sum(),
-        api::Value::Members(all) => all.iter().map(|(name, value)| name.len() + size(value)).sum(),
+        aws::Value::Text(text) => text.len(),
+        aws::Value::Blob(bytes) => bytes.len(),
+        aws::Value::List(items) => items.iter().map(size).sum(),
+        aws::Value::Members(all) => all.iter().map(|(name, value)| name.len() + size(value)).sum(),
         _ => 0,
     }
 }
 
 async fn with_stream() -> Arc<Fake> {
     let (fake, create) = (Fake::new(), Operation::named("CreateStream").unwrap());
-    let input = Members::new().with("StreamName", "s").with("ShardCount", api::Value::Integer(1));
+    let input = Members::new().with("StreamName", "s").with("ShardCount", aws::Value::Integer(1));
     create.run(&fake.api(), input, Call::default()).await.unwrap();
     fake.set_status("s", StreamStatus::Active);
     fake
@@ -137,13 +131,13 @@ async fn judge(
     name: &str,
     fake: &Fake,
     reply: Result<Reply, Error>,
-    encoding: Encoding,
+    encoding: Protocol,
     sent: usize,
 ) {
     let output = match reply {
         Ok(reply) => reply.output.unwrap_or_default(),
         Err(error) => {
-            let exception = aws_error::exception(&error);
+            let exception = Exception::from(&error);
             assert!(MODELLED.contains(&exception.name), "{name}: {error:?}");
             assert_eq!(fake.stored(), 0, "{name} stored what it refused");
             exception.members()
@@ -152,9 +146,9 @@ async fn judge(
     let answer = encoding.encode(&output);
     // An error may repeat a value, with escapes, for each constraint that it breaks.
     assert!(answer.len() <= 4_096 + 32 * sent, "{name} answers with {} bytes", answer.len());
-    assert!(encoding.decode(&answer).is_some(), "{name}: {output:?}");
+    assert!(decode(encoding, &answer).is_some(), "{name}: {output:?}");
     let (stream, oldest) = (fake.stream_now("s"), RecordPosition::default());
-    let read = api::Streams::read(fake, &stream.map.shards()[0], oldest, usize::MAX, usize::MAX);
+    let read = Streams::read(fake, &stream.map.shards()[0], oldest, usize::MAX, usize::MAX);
     let records = read.await.unwrap().0.records;
     let stored: usize =
         records.iter().map(|it| it.data.len() + it.partition_key.as_str().len()).sum();
@@ -177,9 +171,8 @@ async fn event_stream_target(input: &[u8]) {
     let members =
         Members::new().with("Data", Bytes::copy_from_slice(input)).with("Key", text.as_str());
     let events = [Event::Records(members), Event::Failed(Error::InUse(text.clone()))];
-    let pushing = Pushing { places: Arc::new(Semaphore::new(1)), stop: CancellationToken::new() };
-    let answer = pushing.answer(Events(stream::iter(events).boxed())).unwrap();
-    let mut frames = answer.into_body().collect().await.unwrap().to_bytes();
+    let messages: Vec<Bytes> = Events(stream::iter(events).boxed()).into_messages().collect().await;
+    let mut frames = Bytes::from(messages.concat());
     // A byte is at most 6 in each text, and 2 in the blob.
     assert!(frames.len() <= 1_024 + 14 * input.len(), "{} bytes", frames.len());
     for (kind, name, payload) in [

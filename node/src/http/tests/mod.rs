@@ -71,6 +71,10 @@ impl Got {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("no JSON: {self:?}"))
     }
 
+    fn text(&self) -> &str {
+        std::str::from_utf8(&self.body).unwrap()
+    }
+
     fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(|value| value.to_str().unwrap())
     }
@@ -240,6 +244,25 @@ fn post(operation: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
         .header("x-amz-target", format!("Kinesis_20131202.{operation}"))
         .body(Full::new(body.into()))
         .unwrap()
+}
+
+/// A body as Kinesis reads it, if it can.
+fn decode(protocol: tristream_aws::Protocol, body: &[u8]) -> Option<tristream_aws::Members> {
+    protocol.decode(body, crate::services::kinesis::SERVICE.model.values_max).ok()
+}
+
+/// A form, with a signature for `scope` (`KEY/DATE/REGION/SERVICE`) unless that is empty.
+fn form(scope: &str, body: &str) -> Request<Full<Bytes>> {
+    let head = Request::post("http://localhost/");
+    signed(head.header("content-type", "application/x-www-form-urlencoded"), scope, body)
+}
+
+fn signed(mut head: http::request::Builder, scope: &str, body: &str) -> Request<Full<Bytes>> {
+    if !scope.is_empty() {
+        let signature = format!("AWS4-HMAC-SHA256 Credential={scope}/aws4_request, Signature=0");
+        head = head.header("authorization", signature);
+    }
+    head.body(Full::new(Bytes::from(body.to_owned()))).unwrap()
 }
 
 #[allow(clippy::disallowed_methods)]

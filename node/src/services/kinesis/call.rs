@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tristream_proto::domain::{CallId, Incarnation, Origin, Record};
 
 use super::Api;
+use crate::services::Caller;
 
 /// A longer invocation id counts as none. SDKs send a UUID: 36 characters.
 const INVOCATION_BYTES_MAX: usize = 256;
@@ -19,8 +20,7 @@ const HASH_HERE_BYTES_MAX: usize = 1 << 20;
 /// What distinguishes the calls of clients.
 #[derive(Clone, Debug, Default)]
 pub struct Call {
-    /// Who signed the request, as far as all attempts say the same of it: the access key id, or one
-    /// text for all temporary credentials. Empty when nobody did.
+    /// See [`Caller::signer`].
     pub caller: String,
     /// The client's id of the call, if it sends one.
     pub invocation: Option<String>,
@@ -29,6 +29,15 @@ pub struct Call {
 }
 
 impl Call {
+    /// The call that a request with this body is an attempt of.
+    pub fn new(caller: Caller<'_>, body: Bytes) -> Call {
+        Call {
+            caller: caller.signer.to_owned(),
+            invocation: caller.call_id.map(str::to_owned),
+            body,
+        }
+    }
+
     /// The call's id: the same on every node and in every attempt. Random when the client sends no
     /// invocation id, or `deduplicate` is off.
     async fn id(self, api: &Api, operation: &str, stream: Incarnation) -> CallId {

@@ -48,7 +48,7 @@ impl Input {
         shapes::check_distribution(&mut checks, &self.distribution);
         checks.required("streamName", &self.name);
         checks.text("streamName", self.name.as_deref(), NAME);
-        checks.finish()
+        Ok(checks.finish()?)
     }
 
     /// The mode, and how many shards it starts with.

@@ -4,7 +4,7 @@ use super::address::Address;
 use super::validate::{Checks, Text};
 use super::{Api, Error, Members, Stream};
 
-const KEY_ID: Text = Text { min: 1, max: 2048, pattern: None };
+const KEY_ID: Text = Text::new(1, 2048);
 
 /// The stream, which is ACTIVE, and the key that the request names.
 pub(super) async fn take(api: &Api, mut input: Members) -> Result<(Stream, String), Error> {

@@ -1,10 +1,12 @@
 //! Why an operation was refused. The text of each error (`Display`) goes out as it is, and is AWS's
 //! where that is known.
 //!
-//! Must not know exception names or HTTP codes: `http::aws_error` has the one table of those.
+//! Must not know exception names or HTTP codes: `exception.rs` has the one table of those.
 
 use std::time::Duration;
 
+use tristream_aws::ConversionError;
+use tristream_aws::validate::ValidationError;
 use tristream_proto::domain::{Effect, Retry, ShardId, Timestamp};
 
 use super::java_date::java_date;
@@ -164,21 +166,7 @@ pub enum Error {
     Internal(String),
 }
 
-/// Longest text of a request that an error repeats, in bytes. AWS repeats everything; the longest
-/// that its own suite looks at is a list of 501 records, 33 kB.
-const ECHO_BYTES_MAX: usize = 64 << 10;
-
-/// As much of a request's text as an error may repeat.
-pub(super) fn echo(text: &str) -> &str {
-    &text[..text.floor_char_boundary(ECHO_BYTES_MAX)]
-}
-
 impl Error {
-    /// A member that cannot be converted.
-    pub fn serialization(text: &str) -> Error {
-        Error::Serialization(text.to_owned())
-    }
-
     /// May the caller send it again?
     pub fn retry(&self) -> Retry {
         match self {
@@ -197,6 +185,18 @@ impl Error {
             Error::Unknown(_) | Error::Internal(_) => Effect::Unknown,
             _ => Effect::None,
         }
+    }
+}
+
+impl From<ConversionError> for Error {
+    fn from(error: ConversionError) -> Error {
+        Error::Serialization(error.into_message())
+    }
+}
+
+impl From<ValidationError> for Error {
+    fn from(error: ValidationError) -> Error {
+        Error::Validation(error.into_message())
     }
 }
 

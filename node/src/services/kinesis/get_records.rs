@@ -9,12 +9,13 @@ use tristream_proto::domain::limits::{GET_RECORDS_BYTES_MAX, GET_RECORDS_COUNT_M
 use tristream_proto::domain::{IteratorError, Shard, ShardIterator, StoredRecord, Timestamp};
 
 use super::address::Address;
+use super::record_lists::Records;
 use super::validate::{Checks, Text};
 use super::{Api, Error, Members, Name, Reply, Stream, Value, shapes};
 use crate::router;
 use crate::shard::Page;
 
-const ITERATOR: Text = Text { min: 1, max: 512, pattern: None };
+const ITERATOR: Text = Text::new(1, 512);
 
 /// Reads on from an iterator.
 pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
@@ -107,7 +108,9 @@ pub(super) fn millis_since(reached: Timestamp, now: Timestamp) -> u64 {
 
 /// The records as an answer has them. Each says that the stream's encryption is on, while it is.
 pub(super) fn shown(stream: &Stream, records: Vec<StoredRecord>) -> Value {
-    let Some(encryption) = shapes::encryption(stream) else { return records.into() };
+    let Some(encryption) = shapes::encryption(stream) else {
+        return Value::direct(Records(records));
+    };
     let record = |record: StoredRecord| -> Value {
         let key = Some(record.partition_key.as_str()).filter(|key| !key.is_empty());
         Members::new()

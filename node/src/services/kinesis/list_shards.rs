@@ -95,7 +95,7 @@ impl Input {
             checks.text("shardFilter.shardId", filter.shard.as_deref(), NAME);
         }
         self.address.check(&mut checks);
-        checks.finish()
+        Ok(checks.finish()?)
     }
 
     /// The stream, and where the page begins.

@@ -6,7 +6,7 @@ use super::address::Address;
 use super::validate::{Checks, Text};
 use super::{Api, Error, Members, Reply, tags};
 
-const KEY: Text = Text { min: 1, max: 128, pattern: None };
+const KEY: Text = Text::new(1, 128);
 /// Also the default: all tags that a stream can have.
 const LIMIT_MAX: i64 = 50;
 

@@ -1,35 +1,33 @@
-//! The Kinesis operations, one file each, on values without an encoding.
+//! Kinesis Data Streams: one file for each operation, which works on values without an encoding.
 //!
-//! Owns what a request means: an operation converts its members, checks the model's constraints,
-//! and then its own rules, in AWS's order (docs/reference/kinesis-api.md, "Order of checks"). Invariant: an
-//! operation looks nothing up, let alone changes it, before the whole request is well formed. Must
-//! not know HTTP, JSON, exception names, or where a shard lives.
+//! An operation converts its members, checks the model's constraints, and then its own rules, in AWS's order
+//! (docs/reference/kinesis-api.md, "Order of checks"). Invariant: an operation looks nothing up, let alone changes it,
+//! before the whole request is well formed. Only `request.rs`, `put_body.rs` and `events.rs` know HTTP and encodings, and
+//! only `exception.rs` knows the names of exceptions. Must not know where a shard is stored.
 //!
 //! # To add an operation
 //!
-//! `UpdateStreamMode` is an example that goes through all of these files.
+//! `UpdateStreamMode` is an example for all of these steps.
 //!
-//! 1. `api/OPERATION.rs`: `run` takes the members and checks them, then calls `Api::streams`. A new
-//!    kind of refusal is a variant of `api/error.rs` with a row in `http/aws_error.rs`.
-//! 2. This file: `mod OPERATION`, and its name moves from `NOT_YET` to `OPERATIONS` (or to `PUTS`,
-//!    when a call that a client sends again must not be carried out twice).
-//! 3. `docs/reference/kinesis-api.md`: its row says "yes". `api/tests.rs` compares the page with the
-//!    tables here. `docs/reference/limits.md` lists what is not there yet.
-//! 4. `http/tests/`: requests over a socket, with the streams of `api/fake.rs`.
-//!    `cluster-tests/tests/processes/operations.rs`: an AWS SDK and a cluster.
+//! 1. Write `OPERATION.rs`, whose `run` takes the members, checks them, and calls `Api::streams`. A new kind of error is
+//!    a variant in `error.rs` with a row in `exception.rs`.
+//! 2. Declare the module in this file, and complete its row in `OPERATIONS`.
+//! 3. Change its row in `docs/reference/kinesis-api.md`, which `tests.rs` compares with the table, and update
+//!    `docs/reference/limits.md`.
+//! 4. Test it over a socket in `http/tests/`, with the streams of `fake.rs`, and with an AWS SDK and a cluster in
+//!    `cluster-tests/tests/processes/operations.rs`.
 //!
-//! When it needs something from a stream that no operation has asked for yet:
+//! If it needs something from a stream that no operation has needed yet:
 //!
-//! 5. `api/streams.rs`: a method of `Streams`, which `Router` implements in `router/streams.rs` or
-//!    `router/records.rs`, and the fake in `api/fake.rs`.
-//! 6. When it changes the metadata: a variant of `metadata/command.rs`, what it does in
-//!    `metadata/apply/`, and what it keeps in `metadata/view.rs`. Commands
-//!    and views are stored, so fields are only added, with a default. An older program does not know
-//!    a new command, so `Command::since` names the cluster version that has it. A new `Outcome` also needs an error in `router/mod.rs`,
-//!    which `api/control.rs` and `rpc/status.rs` translate.
+//! 5. Add a method to `Streams` in `streams.rs`. `Router` implements it in `router/streams.rs` or `router/records.rs`,
+//!    and the fake in `fake.rs`.
+//! 6. If it changes the metadata, add a variant to `metadata/command.rs`, its effect to `metadata/apply/`, and its state
+//!    to `metadata/view.rs`. Commands and views are stored, so fields are only added, with a default. An older binary
+//!    does not know a new command, so `Command::since` names the cluster version that has it. A new `Outcome` also needs
+//!    an error in `router/mod.rs`, which `control.rs` and `rpc/status.rs` translate.
 //!
-//! For the native client and its command as well: `proto/v1/client.proto`, `rpc/client_service.rs`,
-//! `client/src/client/control.rs` and `cli/stream/`.
+//! To offer it in the native client too, change `proto/v1/client.proto`, `rpc/client_service.rs`,
+//! `client/src/client/control.rs` and the `stream` command.
 
 mod address;
 mod aws_sequence_number;
@@ -38,14 +36,18 @@ mod consumers;
 mod control;
 mod encryption;
 mod error;
+mod events;
+mod exception;
 mod issued_positions;
 mod java_date;
 mod monitoring;
 mod named;
 mod page_token;
-mod partition;
 mod put;
+mod put_body;
 mod rates;
+mod record_lists;
+mod request;
 mod resource;
 mod retention;
 mod shapes;
@@ -53,7 +55,6 @@ mod streams;
 mod subscription;
 mod tags;
 mod validate;
-mod value;
 
 mod add_tags_to_stream;
 mod create_stream;
@@ -105,9 +106,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tristream_proto::domain::{Incarnation, ShardId, TokenKey, is_account, is_region};
+use tristream_aws::{Members, Model, Protocol, TextMap, Value, partition};
+use tristream_proto::domain::limits::HTTP_BODY_BYTES_MAX;
+use tristream_proto::domain::{Incarnation, ShardId, TokenKey};
 
+use self::Work::{NotYet, OfCall, Plain};
 use self::named::Stream;
+use super::{Handler, Service};
 use crate::clock::Clock;
 use crate::entropy::Entropy;
 use crate::metadata::StreamStatus;
@@ -117,9 +122,27 @@ pub use call::Call;
 pub use error::Error;
 pub use named::Name;
 pub use put::Put;
+pub use put_body::read as read_put;
+pub use record_lists::Records;
+pub use request::{denied, refused, serve};
 pub use streams::Streams;
 pub use subscription::{Event, Events};
-pub use value::{BASE64, Members, TextMap, Value};
+
+/// Kinesis.
+pub static SERVICE: Service = Service {
+    model: MODEL,
+    handler: Handler::Custom {
+        serve: |request| Box::pin(serve(request)),
+        small_responses: &["PutRecord", "PutRecords"],
+    },
+};
+
+const MODEL: Model = Model::new("Kinesis", "kinesis", &[Protocol::Json11, Protocol::Cbor11])
+    .with_target_prefix("Kinesis_20131202")
+    .with_limits(HTTP_BODY_BYTES_MAX, VALUES_MAX);
+
+/// The most values in one body. The largest request of the model, PutRecords, has about 2,000.
+const VALUES_MAX: usize = 65_536;
 
 /// How long a change of the metadata may take. The SDKs wait for 60 s.
 const CONTROL_DEADLINE: Duration = Duration::from_secs(10);
@@ -186,102 +209,78 @@ pub struct Operation {
 #[derive(Clone, Copy)]
 enum Work {
     Plain(Run),
-    /// With the call that the request is an attempt of.
+    /// With the call that the request is an attempt of, so that a retry is not carried out twice.
     OfCall(RunCall),
     /// Not in this version.
     NotYet,
 }
 
-/// The operations that this version answers, but for `PUTS`.
-const OPERATIONS: &[(&str, Run)] = &[
-    ("AddTagsToStream", |api, input| Box::pin(add_tags_to_stream::run(api, input))),
-    ("CreateStream", |api, input| Box::pin(create_stream::run(api, input))),
-    ("DecreaseStreamRetentionPeriod", |api, input| {
-        Box::pin(decrease_stream_retention_period::run(api, input))
-    }),
-    ("DeleteResourcePolicy", |api, input| Box::pin(delete_resource_policy::run(api, input))),
-    ("DeleteStream", |api, input| Box::pin(delete_stream::run(api, input))),
-    ("DeregisterStreamConsumer", |api, input| {
-        Box::pin(deregister_stream_consumer::run(api, input))
-    }),
-    ("DescribeAccountSettings", |api, input| Box::pin(describe_account_settings::run(api, input))),
-    ("DescribeLimits", |api, input| Box::pin(describe_limits::run(api, input))),
-    ("DescribeStream", |api, input| Box::pin(describe_stream::run(api, input))),
-    ("DescribeStreamConsumer", |api, input| Box::pin(describe_stream_consumer::run(api, input))),
-    ("DescribeStreamSummary", |api, input| Box::pin(describe_stream_summary::run(api, input))),
-    ("DisableEnhancedMonitoring", |api, input| {
-        Box::pin(disable_enhanced_monitoring::run(api, input))
-    }),
-    ("EnableEnhancedMonitoring", |api, input| {
-        Box::pin(enable_enhanced_monitoring::run(api, input))
-    }),
-    ("GetRecords", |api, input| Box::pin(get_records::run(api, input))),
-    ("GetResourcePolicy", |api, input| Box::pin(get_resource_policy::run(api, input))),
-    ("GetShardIterator", |api, input| Box::pin(get_shard_iterator::run(api, input))),
-    ("IncreaseStreamRetentionPeriod", |api, input| {
-        Box::pin(increase_stream_retention_period::run(api, input))
-    }),
-    ("ListShards", |api, input| Box::pin(list_shards::run(api, input))),
-    ("ListStreamConsumers", |api, input| Box::pin(list_stream_consumers::run(api, input))),
-    ("ListStreams", |api, input| Box::pin(list_streams::run(api, input))),
-    ("ListTagsForResource", |api, input| Box::pin(list_tags_for_resource::run(api, input))),
-    ("ListTagsForStream", |api, input| Box::pin(list_tags_for_stream::run(api, input))),
-    ("MergeShards", |api, input| Box::pin(merge_shards::run(api, input))),
-    ("PutResourcePolicy", |api, input| Box::pin(put_resource_policy::run(api, input))),
-    ("RegisterStreamConsumer", |api, input| Box::pin(register_stream_consumer::run(api, input))),
-    ("RemoveTagsFromStream", |api, input| Box::pin(remove_tags_from_stream::run(api, input))),
-    ("SplitShard", |api, input| Box::pin(split_shard::run(api, input))),
-    ("StartStreamEncryption", |api, input| Box::pin(start_stream_encryption::run(api, input))),
-    ("StopStreamEncryption", |api, input| Box::pin(stop_stream_encryption::run(api, input))),
-    ("SubscribeToShard", |api, input| Box::pin(subscribe_to_shard::run(api, input))),
-    ("TagResource", |api, input| Box::pin(tag_resource::run(api, input))),
-    ("UntagResource", |api, input| Box::pin(untag_resource::run(api, input))),
-    ("UpdateAccountSettings", |api, input| Box::pin(update_account_settings::run(api, input))),
-    ("UpdateMaxRecordSize", |api, input| Box::pin(update_max_record_size::run(api, input))),
-    ("UpdateShardCount", |api, input| Box::pin(update_shard_count::run(api, input))),
-    ("UpdateStreamMode", |api, input| Box::pin(update_stream_mode::run(api, input))),
-    ("UpdateStreamRecordDistributionStrategy", |api, input| {
-        Box::pin(update_stream_record_distribution_strategy::run(api, input))
-    }),
-    ("UpdateStreamWarmThroughput", |api, input| {
-        Box::pin(update_stream_warm_throughput::run(api, input))
-    }),
-];
-
-/// The operations that store a call once, however often a client sends it.
-const PUTS: &[(&str, RunCall)] = &[
-    ("PutRecord", |api, input, call| Box::pin(put_record::run(api, input, call))),
-    ("PutRecords", |api, input, call| Box::pin(put_records::run(api, input, call))),
-];
-
-/// The other operations of the model.
-const NOT_YET: &[&str] = &[
-    "AcknowledgeDeadLetterQueueRecords",
-    "AcknowledgeQueueRecords",
-    "CreateChannel",
-    "CreateQueue",
-    "DeleteChannel",
-    "DeleteQueue",
-    "DescribeChannel",
-    "DescribeQueue",
-    "ListChannels",
-    "ListQueues",
-    "ReceiveDeadLetterQueueRecords",
-    "ReceiveQueueRecords",
-    "RestoreDeadLetterQueueRecords",
-    "UpdateChannel",
-    "UpdateDeadLetterQueueRecordsVisibility",
-    "UpdateQueue",
-    "UpdateQueueRecordsVisibility",
+/// All operations of the model. The search is linear, so the puts come first.
+#[rustfmt::skip]
+const OPERATIONS: &[(&str, Work)] = &[
+    ("PutRecord", OfCall(|api, input, call| Box::pin(put_record::run(api, input, call)))),
+    ("PutRecords", OfCall(|api, input, call| Box::pin(put_records::run(api, input, call)))),
+    ("AddTagsToStream", Plain(|api, input| Box::pin(add_tags_to_stream::run(api, input)))),
+    ("CreateStream", Plain(|api, input| Box::pin(create_stream::run(api, input)))),
+    ("DecreaseStreamRetentionPeriod", Plain(|api, input| Box::pin(decrease_stream_retention_period::run(api, input)))),
+    ("DeleteResourcePolicy", Plain(|api, input| Box::pin(delete_resource_policy::run(api, input)))),
+    ("DeleteStream", Plain(|api, input| Box::pin(delete_stream::run(api, input)))),
+    ("DeregisterStreamConsumer", Plain(|api, input| Box::pin(deregister_stream_consumer::run(api, input)))),
+    ("DescribeAccountSettings", Plain(|api, input| Box::pin(describe_account_settings::run(api, input)))),
+    ("DescribeLimits", Plain(|api, input| Box::pin(describe_limits::run(api, input)))),
+    ("DescribeStream", Plain(|api, input| Box::pin(describe_stream::run(api, input)))),
+    ("DescribeStreamConsumer", Plain(|api, input| Box::pin(describe_stream_consumer::run(api, input)))),
+    ("DescribeStreamSummary", Plain(|api, input| Box::pin(describe_stream_summary::run(api, input)))),
+    ("DisableEnhancedMonitoring", Plain(|api, input| Box::pin(disable_enhanced_monitoring::run(api, input)))),
+    ("EnableEnhancedMonitoring", Plain(|api, input| Box::pin(enable_enhanced_monitoring::run(api, input)))),
+    ("GetRecords", Plain(|api, input| Box::pin(get_records::run(api, input)))),
+    ("GetResourcePolicy", Plain(|api, input| Box::pin(get_resource_policy::run(api, input)))),
+    ("GetShardIterator", Plain(|api, input| Box::pin(get_shard_iterator::run(api, input)))),
+    ("IncreaseStreamRetentionPeriod", Plain(|api, input| Box::pin(increase_stream_retention_period::run(api, input)))),
+    ("ListShards", Plain(|api, input| Box::pin(list_shards::run(api, input)))),
+    ("ListStreamConsumers", Plain(|api, input| Box::pin(list_stream_consumers::run(api, input)))),
+    ("ListStreams", Plain(|api, input| Box::pin(list_streams::run(api, input)))),
+    ("ListTagsForResource", Plain(|api, input| Box::pin(list_tags_for_resource::run(api, input)))),
+    ("ListTagsForStream", Plain(|api, input| Box::pin(list_tags_for_stream::run(api, input)))),
+    ("MergeShards", Plain(|api, input| Box::pin(merge_shards::run(api, input)))),
+    ("PutResourcePolicy", Plain(|api, input| Box::pin(put_resource_policy::run(api, input)))),
+    ("RegisterStreamConsumer", Plain(|api, input| Box::pin(register_stream_consumer::run(api, input)))),
+    ("RemoveTagsFromStream", Plain(|api, input| Box::pin(remove_tags_from_stream::run(api, input)))),
+    ("SplitShard", Plain(|api, input| Box::pin(split_shard::run(api, input)))),
+    ("StartStreamEncryption", Plain(|api, input| Box::pin(start_stream_encryption::run(api, input)))),
+    ("StopStreamEncryption", Plain(|api, input| Box::pin(stop_stream_encryption::run(api, input)))),
+    ("SubscribeToShard", Plain(|api, input| Box::pin(subscribe_to_shard::run(api, input)))),
+    ("TagResource", Plain(|api, input| Box::pin(tag_resource::run(api, input)))),
+    ("UntagResource", Plain(|api, input| Box::pin(untag_resource::run(api, input)))),
+    ("UpdateAccountSettings", Plain(|api, input| Box::pin(update_account_settings::run(api, input)))),
+    ("UpdateMaxRecordSize", Plain(|api, input| Box::pin(update_max_record_size::run(api, input)))),
+    ("UpdateShardCount", Plain(|api, input| Box::pin(update_shard_count::run(api, input)))),
+    ("UpdateStreamMode", Plain(|api, input| Box::pin(update_stream_mode::run(api, input)))),
+    ("UpdateStreamRecordDistributionStrategy", Plain(|api, input| Box::pin(update_stream_record_distribution_strategy::run(api, input)))),
+    ("UpdateStreamWarmThroughput", Plain(|api, input| Box::pin(update_stream_warm_throughput::run(api, input)))),
+    ("AcknowledgeDeadLetterQueueRecords", NotYet),
+    ("AcknowledgeQueueRecords", NotYet),
+    ("CreateChannel", NotYet),
+    ("CreateQueue", NotYet),
+    ("DeleteChannel", NotYet),
+    ("DeleteQueue", NotYet),
+    ("DescribeChannel", NotYet),
+    ("DescribeQueue", NotYet),
+    ("ListChannels", NotYet),
+    ("ListQueues", NotYet),
+    ("ReceiveDeadLetterQueueRecords", NotYet),
+    ("ReceiveQueueRecords", NotYet),
+    ("RestoreDeadLetterQueueRecords", NotYet),
+    ("UpdateChannel", NotYet),
+    ("UpdateDeadLetterQueueRecordsVisibility", NotYet),
+    ("UpdateQueue", NotYet),
+    ("UpdateQueueRecordsVisibility", NotYet),
 ];
 
 impl Operation {
     /// The operation of this name, if the model has one.
     pub fn named(name: &str) -> Option<Operation> {
-        let plain = OPERATIONS.iter().map(|&(name, run)| (name, Work::Plain(run)));
-        let puts = PUTS.iter().map(|&(name, run)| (name, Work::OfCall(run)));
-        let later = NOT_YET.iter().map(|&name| (name, Work::NotYet));
-        let (name, work) = plain.chain(puts).chain(later).find(|(known, _)| *known == name)?;
+        let &(name, work) = OPERATIONS.iter().find(|(known, _)| *known == name)?;
         Some(Operation { name, work })
     }
 
@@ -294,23 +293,20 @@ impl Operation {
     pub async fn run(self, api: &Api, input: Members, call: Call) -> Result<Reply, Error> {
         rates::check(api, self.name, &input)?;
         match self.work {
-            Work::Plain(run) => {
+            Plain(run) => {
                 // The body's text lives on in the input: no need to hold it twice.
                 drop(call);
                 run(api, input).await
             }
-            Work::OfCall(run) => run(api, input, call).await,
-            Work::NotYet => Err(Error::NotYet(self.name)),
+            OfCall(run) => run(api, input, call).await,
+            NotYet => Err(Error::NotYet(self.name)),
         }
     }
 }
 
 impl Api {
-    /// The operations for a caller who names an account or region, or neither. What is no account id or region counts
-    /// as not named.
-    pub fn within(self: &Arc<Api>, account: Option<&str>, region: Option<&str>) -> Arc<Api> {
-        let account = account.filter(|account| is_account(account)).unwrap_or(&self.account);
-        let region = region.filter(|region| is_region(region)).unwrap_or(&self.region);
+    /// The operations for a caller of this account and region.
+    fn within(self: &Arc<Api>, account: &str, region: &str) -> Arc<Api> {
         if account == self.account && region == self.region {
             return self.clone();
         }

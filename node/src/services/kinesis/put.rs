@@ -15,7 +15,7 @@ use super::{Api, Call, Error, Members, Reply, Stream, put_record, put_records};
 use crate::metadata::Distribution;
 use crate::router;
 
-const PARTITION_KEY: Text = Text { min: 1, max: 256, pattern: None };
+const PARTITION_KEY: Text = Text::new(1, 256);
 
 /// A well-formed call of PutRecord or PutRecords that asks for nothing but to store records.
 pub struct Put {
@@ -49,9 +49,11 @@ impl Put {
         explicit_hash_key: Option<&str>,
         data: Bytes,
     ) -> Option<Record> {
-        let mut checks = Checks::new();
-        checks.text("", explicit_hash_key, HASH_KEY);
-        let is_legal = data.len() <= RECORD_DATA_BYTES_CEILING && checks.finish().is_ok();
+        // This runs for every record, so it avoids the regular expression. A hash key that parses matches the pattern unless
+        // it has a leading zero.
+        let is_canonical = |text: &str| text == "0" || !text.starts_with('0');
+        let is_legal =
+            data.len() <= RECORD_DATA_BYTES_CEILING && explicit_hash_key.is_none_or(is_canonical);
         let explicit_hash_key = explicit_hash_key.map(str::parse).transpose().ok()?;
         is_legal.then_some(Record { partition_key, explicit_hash_key, data, origin: None })
     }
@@ -148,7 +150,7 @@ impl RecordInput {
     /// Checks the constraints of the model; `path` ends in a dot, or is empty.
     pub(super) fn check(&self, checks: &mut Checks, path: &str) {
         let at = |member: &str| format!("{path}{member}");
-        checks.required_by_stream(&at("partitionKey"), &self.partition_key);
+        checks.required_conditionally(&at("partitionKey"), &self.partition_key);
         checks.text(&at("partitionKey"), self.partition_key.as_deref(), PARTITION_KEY);
         checks.text(&at("explicitHashKey"), self.explicit_hash_key.as_deref(), HASH_KEY);
         checks.required(&at("data"), &self.data);

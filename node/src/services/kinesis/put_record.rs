@@ -21,7 +21,7 @@ pub(super) async fn run(api: &Api, mut input: Members, call: Call) -> Result<Rep
     checks.text("sequenceNumberForOrdering", above.as_deref(), SEQUENCE_NUMBER);
     record.check(&mut checks, "");
     address.check(&mut checks);
-    let keyless = checks.finish_but_for_stream()?;
+    let keyless = checks.finish_conditionally()?.map(Error::from);
 
     let stream = put::stream(api, address, keyless).await?;
     let record = record.record()?;

@@ -8,6 +8,7 @@ use tristream_proto::domain::{Record, SequenceNumber};
 
 use super::address::Address;
 use super::put::{self, RecordInput};
+use super::record_lists::Outcomes;
 use super::validate::Checks;
 use super::{Api, Call, Error, Members, Reply, Stream, Value, shapes};
 use crate::router;
@@ -28,7 +29,7 @@ pub(super) async fn run(api: &Api, mut input: Members, call: Call) -> Result<Rep
         check_records(&mut checks, records);
     }
     address.check(&mut checks);
-    let keyless = checks.finish_but_for_stream()?;
+    let keyless = checks.finish_conditionally()?.map(Error::from);
     let records = records.unwrap_or_default();
 
     let stream = put::stream(api, address, keyless).await?;
@@ -109,7 +110,7 @@ fn answer(api: &Api, stream: &Stream, outcomes: Vec<Outcome>) -> Result<Reply, E
     let failed = outcomes.iter().filter(|outcome| outcome.is_err()).count();
     Ok(Members::new()
         .with("FailedRecordCount", failed)
-        .with("Records", outcomes)
+        .with("Records", Value::direct(Outcomes(outcomes)))
         .with_some("EncryptionType", shapes::encryption(stream))
         .into())
 }

@@ -4,10 +4,10 @@
 //! that sends nonsense costs as much. Must not know the figures.
 
 use tokio::time::Instant;
+use tristream_aws::echo;
 use tristream_proto::domain::ShardId;
 
 use super::address::without_partition;
-use super::error::echo;
 use super::{Api, Error, Members, Name};
 use crate::quotas::Per;
 

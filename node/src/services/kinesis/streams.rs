@@ -1,5 +1,5 @@
 //! What the operations need from the streams, as a trait: the router implements it in a node,
-//! `api::fake` in tests.
+//! `fake.rs` in tests.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::{NOT_YET, OPERATIONS, PUTS};
+use super::{OPERATIONS, Work};
 
 /// The operations of the service model (botocore 1.45.3, kinesis/2013-12-02).
 const MODEL: &str = "
@@ -24,8 +24,8 @@ const MODEL: &str = "
 ";
 
 fn answered() -> BTreeSet<&'static str> {
-    let plain = OPERATIONS.iter().map(|(name, _)| *name);
-    plain.chain(PUTS.iter().map(|(name, _)| *name)).collect()
+    let supported = OPERATIONS.iter().filter(|(_, work)| !matches!(work, Work::NotYet));
+    supported.map(|(name, _)| *name).collect()
 }
 
 /// The rows under the heading "Operations": `| NAME | yes | ...` or `| NAME | no | ...`.
@@ -45,8 +45,8 @@ fn rows(page: &str) -> BTreeMap<&str, bool> {
 #[test]
 fn every_operation_of_the_model_is_known() {
     let model: BTreeSet<&str> = MODEL.split_whitespace().collect();
-    let known: Vec<&str> = answered().into_iter().chain(NOT_YET.iter().copied()).collect();
-    assert_eq!(known.len(), model.len(), "an operation stands in two tables, or in none");
+    let known: Vec<&str> = OPERATIONS.iter().map(|(name, _)| *name).collect();
+    assert_eq!(known.len(), model.len(), "an operation has two rows, or none");
     assert_eq!(known.into_iter().collect::<BTreeSet<_>>(), model);
 }
 
@@ -63,7 +63,7 @@ fn the_page_says_which_operations_are_answered() {
     let model: BTreeSet<&str> = MODEL.split_whitespace().collect();
     assert_eq!(rows.keys().copied().collect::<BTreeSet<_>>(), model, "a row for each operation");
     let yes: BTreeSet<&str> = rows.iter().filter(|(_, yes)| **yes).map(|(name, _)| *name).collect();
-    assert_eq!(yes, answered(), "the page on the left, `OPERATIONS` and `PUTS` on the right");
+    assert_eq!(yes, answered(), "the page on the left, `OPERATIONS` on the right");
 }
 
 /// Whether source code uses one of the types that hold a stream's internal name.

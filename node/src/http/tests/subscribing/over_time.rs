@@ -3,10 +3,10 @@
 use futures::StreamExt;
 use hyper::client::conn::http2;
 use tokio::time::{Instant, timeout};
+use tristream_aws::Protocol;
 
 use super::*;
 use crate::clock::Clock;
-use crate::http::encoding::Encoding;
 use crate::services::kinesis::{Call, Event, Operation};
 
 /// Ends a test that would wait for ever.
@@ -46,7 +46,7 @@ async fn a_subscription_ends_after_five_minutes_and_the_next_one_may_begin() {
     // No sockets from here on: a paused clock does not wait for them.
     tokio::time::pause();
     for _ in 0..2 {
-        let input = Encoding::Json.decode(from_the_oldest(&consumer).as_bytes()).unwrap();
+        let input = decode(Protocol::Json11, from_the_oldest(&consumer).as_bytes()).unwrap();
         let begun = Instant::now();
         let events = operation.run(&api, input, Call::default()).await.unwrap().events.unwrap();
         let events = events.0.take(1_000).collect::<Vec<Event>>();
@@ -99,7 +99,7 @@ async fn a_heartbeat_reports_the_age_of_the_records_that_the_quota_holds_back() 
     let (server, consumer) = with_consumer().await;
     let api = Api { consumer_bytes_per_second: Some(10), ..Api::clone(&server.fake.api()) };
     let run = async |operation: &str, input: String| {
-        let input = Encoding::Json.decode(input.as_bytes()).unwrap();
+        let input = decode(Protocol::Json11, input.as_bytes()).unwrap();
         Operation::named(operation).unwrap().run(&api, input, Call::default()).await.unwrap()
     };
     // At this rate, a record holds the next one back for 14 s.
@@ -110,7 +110,7 @@ async fn a_heartbeat_reports_the_age_of_the_records_that_the_quota_holds_back() 
     let mut events = run("SubscribeToShard", from_the_oldest(&consumer)).await.events.unwrap().0;
     let mut next = async || {
         let Some(Event::Records(members)) = events.next().await else { panic!("no event") };
-        let event: Value = serde_json::from_slice(&Encoding::Json.encode(&members)).unwrap();
+        let event: Value = serde_json::from_slice(&Protocol::Json11.encode(&members)).unwrap();
         (event["Records"].as_array().unwrap().len(), event["MillisBehindLatest"].as_u64().unwrap())
     };
     assert_eq!(next().await, (1, 0));

@@ -1,27 +1,36 @@
-//! The CBOR encoding of inputs and outputs (RFC 8949), as the AWS SDKs for Java write and read it.
+//! The CBOR encoding of inputs and outputs (RFC 8949).
 //!
-//! Blobs are byte strings. Times are whole milliseconds under tag 1, where the RFC has seconds.
-//! Reading is lenient: strings, lists and maps may be of indefinite length, numbers of any width, and
-//! a time may lack its tag. Invariant: a body becomes at most `VALUES_MAX` values, nested no deeper
-//! than `DEPTH_MAX`, so memory and stack stay in proportion to the body. Must not know what members
-//! mean.
+//! Blobs are byte strings, and times are numbers under tag 1. Reading is lenient: strings, lists and maps may be of
+//! indefinite length, numbers of any width, and a time may lack its tag. Invariant: a body becomes at most `values_max`
+//! values, nested no deeper than `DEPTH_MAX`, so memory and stack stay in proportion to the body. Must not know what
+//! members mean.
 
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use minicbor::Decoder;
 use minicbor::data::{IanaTag, Type};
-use minicbor::{Decoder, Encoder};
 use tristream_proto::domain::Timestamp;
 
-use super::encoding::{VALUES_MAX, Write};
-use crate::services::kinesis::{Members, Value};
+use crate::write::{AnyWriter, Encoder};
+use crate::{Members, Value, Write};
 
 /// Lists, maps and tags within each other: as many as `serde_json` allows.
 const DEPTH_MAX: usize = 128;
 
+/// What a number means where it stands for a time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum TimeUnit {
+    /// As in the RFC, and in JSON.
+    #[default]
+    Seconds,
+    /// As in `application/x-amz-cbor-1.1`.
+    Milliseconds,
+}
+
 /// Reads a map; `None` when the body is anything else.
-pub(super) fn decode(body: &[u8]) -> Option<Members> {
-    let mut reader = Reader { input: Decoder::new(body), values_left: VALUES_MAX };
+pub(crate) fn decode(body: &[u8], unit: TimeUnit, values_max: usize) -> Option<Members> {
+    let mut reader = Reader { input: Decoder::new(body), unit, values_left: values_max };
     let value = reader.value(DEPTH_MAX)?;
     match value {
         Value::Members(members) if reader.input.position() == body.len() => Some(members),
@@ -31,6 +40,7 @@ pub(super) fn decode(body: &[u8]) -> Option<Members> {
 
 struct Reader<'a> {
     input: Decoder<'a>,
+    unit: TimeUnit,
     values_left: usize,
 }
 
@@ -56,7 +66,7 @@ impl Reader<'_> {
             Type::Tag => {
                 let tag = input.tag().ok()?;
                 match self.value(depth_left)? {
-                    value if tag == IanaTag::Timestamp.tag() => value.millis_to_time(),
+                    value if tag == IanaTag::Timestamp.tag() => value.number_to_time(self.unit),
                     value => value,
                 }
             }
@@ -64,8 +74,7 @@ impl Reader<'_> {
             // All others are whole numbers.
             _ => {
                 let number = i128::from(input.int().ok()?);
-                let nearest = number.clamp(i64::MIN.into(), i64::MAX.into());
-                Value::Integer(i64::try_from(nearest).ok()?)
+                i64::try_from(number).map_or(Value::Float(number as f64), Value::Integer)
             }
         })
     }
@@ -85,7 +94,7 @@ impl Reader<'_> {
 
     fn members(&mut self, depth_left: usize) -> Option<Members> {
         let length = self.input.map().ok()?;
-        let mut members = Members::in_millis();
+        let mut members = Members::with_time_unit(self.unit);
         while self.has_more(length, members.iter().len())? {
             let name = self.text()?;
             members.push(name, self.value(depth_left)?);
@@ -107,18 +116,22 @@ impl Reader<'_> {
 }
 
 /// Writes CBOR to memory.
-pub(super) struct Writer(Encoder<Vec<u8>>);
+pub(crate) struct Writer(minicbor::Encoder<Vec<u8>>, TimeUnit);
 
-impl Default for Writer {
-    fn default() -> Writer {
-        Writer(Encoder::new(Vec::new()))
+impl Writer {
+    pub(crate) fn new(unit: TimeUnit) -> Writer {
+        Writer(minicbor::Encoder::new(Vec::new()), unit)
+    }
+
+    /// All that was written.
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
+        self.0.into_writer()
     }
 }
 
-impl Writer {
-    /// All that was written.
-    pub(super) fn into_bytes(self) -> Vec<u8> {
-        self.0.into_writer()
+impl Encoder for Writer {
+    fn as_any(&mut self) -> AnyWriter<'_> {
+        AnyWriter::Cbor(self)
     }
 }
 
@@ -126,62 +139,85 @@ impl Writer {
 fn sure<T>(_written: Result<T, minicbor::encode::Error<Infallible>>) {}
 
 impl Write for Writer {
+    #[inline]
     fn null(&mut self) {
         sure(self.0.null());
     }
 
+    #[inline]
     fn boolean(&mut self, yes: bool) {
         sure(self.0.bool(yes));
     }
 
+    #[inline]
     fn integer(&mut self, number: i64) {
         sure(self.0.i64(number));
     }
 
+    #[inline]
     fn float(&mut self, number: f64) {
         sure(self.0.f64(number));
     }
 
+    #[inline]
     fn text(&mut self, text: &str) {
         sure(self.0.str(text));
     }
 
+    #[inline]
     fn blob(&mut self, bytes: &[u8]) {
         sure(self.0.bytes(bytes));
     }
 
+    #[inline]
     fn time(&mut self, time: Timestamp) {
         sure(self.0.tag(IanaTag::Timestamp));
-        sure(self.0.u64(time.0));
+        match self.1 {
+            TimeUnit::Seconds => sure(self.0.f64(time.0 as f64 / 1000.0)),
+            TimeUnit::Milliseconds => sure(self.0.u64(time.0)),
+        }
     }
 
+    #[inline]
     fn begin_list(&mut self, length: usize) {
         sure(self.0.array(length as u64));
     }
 
+    #[inline]
     fn item(&mut self, _at: usize) {}
 
+    #[inline]
     fn end_list(&mut self) {}
 
+    #[inline]
     fn begin_members(&mut self, length: usize) {
         sure(self.0.map(length as u64));
     }
 
+    #[inline]
     fn name(&mut self, _at: usize, name: &str) {
         self.text(name);
     }
 
+    #[inline]
     fn end_members(&mut self) {}
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::encoding::Encoding;
-    use super::*;
     use proptest::prelude::*;
 
+    use super::*;
+    use crate::{Protocol, testing};
+
+    const VALUES_MAX: usize = 65_536;
+
+    fn decode(body: &[u8]) -> Option<Members> {
+        Protocol::Cbor11.decode(body, VALUES_MAX).ok()
+    }
+
     fn encode(members: &Members) -> Vec<u8> {
-        Encoding::Cbor.encode(members)
+        Protocol::Cbor11.encode(members)
     }
 
     fn read(body: &[u8]) -> String {
@@ -234,6 +270,18 @@ mod tests {
     }
 
     #[test]
+    fn rpc_v2_has_times_in_seconds_and_floats_of_any_width() {
+        // {"a": [_ 1, -2, 1.5, 1.5_f16], "b": 1(1700000000), "c": {_ "d": null, "e": (_ "x", "y")}, "f": NaN}
+        let body = b"\xa4\x61a\x9f\x01\x21\xfb\x3f\xf8\0\0\0\0\0\0\xf9\x3e\0\xff\x61b\xc1\x1a\x65\x53\xf1\0\
+                     \x61c\xbf\x61d\xf6\x61e\x7f\x61x\x61y\xff\xff\x61f\xf9\x7e\0";
+        let read = Protocol::RpcV2Cbor.decode(body, VALUES_MAX).unwrap();
+        assert_eq!(
+            String::from_utf8(Protocol::Json10.encode(&read)).unwrap(),
+            r#"{"a":[1,-2,1.5,1.5],"b":1700000000.000,"c":{"d":null,"e":"xy"},"f":null}"#
+        );
+    }
+
+    #[test]
     fn a_number_too_large_is_the_nearest_one() {
         let number = |body: &[u8]| decode(body).unwrap().integer("n").unwrap().unwrap();
         assert_eq!(number(b"\xa1\x61n\x1b\xff\xff\xff\xff\xff\xff\xff\xff"), i64::from(i32::MAX));
@@ -256,6 +304,21 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(testing::seeded())]
+
+        #[test]
+        fn any_tree_comes_back_and_no_part_of_it_is_read(
+            sent in testing::cbor_tree(),
+            end: prop::sample::Index,
+        ) {
+            for protocol in [Protocol::Cbor11, Protocol::RpcV2Cbor] {
+                let body = protocol.encode(&sent);
+                let read = protocol.decode(&body, VALUES_MAX).expect("valid CBOR");
+                prop_assert_eq!(testing::shown(&read), testing::shown(&sent));
+                prop_assert!(protocol.decode(&body[..end.index(body.len())], VALUES_MAX).is_err());
+            }
+        }
+
         #[test]
         fn any_bytes_are_read_or_refused(body: Vec<u8>) {
             decode(&body);

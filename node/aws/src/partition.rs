@@ -15,7 +15,7 @@ const PARTITIONS: [(&str, &str); 7] = [
 ];
 
 /// The partition that has this region.
-pub(super) fn of(region: &str) -> &'static str {
+pub fn of(region: &str) -> &'static str {
     let mut parts = region.rsplitn(3, '-');
     let (number, word) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
@@ -29,7 +29,6 @@ pub(super) fn of(region: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -56,11 +55,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: RngSeed::Fixed(1),
-            failure_persistence: None,
-            ..ProptestConfig::default()
-        })]
+        #![proptest_config(crate::testing::seeded())]
 
         #[test]
         fn only_a_whole_match_selects_a_partition(

@@ -1,8 +1,7 @@
 //! The input and output of an operation as a tree of values, whatever the encoding.
 //!
-//! Owns the conversion of members to the types that an operation asks for, with AWS's error texts
-//! (docs/reference/kinesis-api.md, "Requests"). Invariant: an absent member and a null one are
-//! the same. Must not know JSON: a codec (`http::json`) turns bytes into this tree and back.
+//! Owns the conversion of members to the types that an operation asks for, with AWS's error messages. Invariant: an
+//! absent member and a null one are the same. Must not know how an encoding reads or writes the tree.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -10,13 +9,15 @@ use std::sync::LazyLock;
 use base64::Engine;
 use base64::engine::{Simd, general_purpose};
 use bytes::Bytes;
-use tristream_proto::domain::{SequenceNumber, StoredRecord, Timestamp};
+use chrono::DateTime;
+use tristream_proto::domain::Timestamp;
 
-use super::Error;
-use super::error::echo;
+use crate::cbor::TimeUnit;
+use crate::{Direct, Exception, echo};
 
 /// A value, as it was sent or will be.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub enum Value {
     /// Nothing: as if the member were absent.
     Null,
@@ -28,6 +29,8 @@ pub enum Value {
     Float(f64),
     /// Text; in JSON a blob arrives as text too.
     Text(String),
+    /// Text from a form or URI, which have no types. It is parsed as the type that is asked for.
+    Untyped(String),
     /// Bytes.
     Blob(Bytes),
     /// A point in time.
@@ -36,10 +39,25 @@ pub enum Value {
     List(Vec<Value>),
     /// A structure or map.
     Members(Members),
-    /// Records that are read, for output: a list of structures.
-    Records(Vec<StoredRecord>),
-    /// What became of records that were put, for output: a list of structures.
-    Outcomes(Vec<Result<SequenceNumber, Error>>),
+    /// A part of an output that writes itself.
+    Direct(Direct),
+}
+
+/// A value cannot be converted to the type of its member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConversionError(String);
+
+impl ConversionError {
+    /// AWS's message.
+    pub fn into_message(self) -> String {
+        self.0
+    }
+}
+
+impl From<ConversionError> for Exception {
+    fn from(error: ConversionError) -> Exception {
+        Exception::serialization().with_message(error.0)
+    }
 }
 
 /// Base64 with padding, as blobs are written in JSON.
@@ -49,8 +67,8 @@ pub static BASE64: LazyLock<Simd> = LazyLock::new(|| Simd::standard(general_purp
 #[derive(Clone, Debug, Default)]
 pub struct Members {
     named: Vec<(Cow<'static, str>, Value)>,
-    /// Whether a bare number means milliseconds where a time is wanted, and not seconds.
-    in_millis: bool,
+    /// What a bare number means where a time is expected.
+    time_unit: TimeUnit,
 }
 
 /// Texts by text, in the order sent.
@@ -66,9 +84,9 @@ impl Members {
         Members::default()
     }
 
-    /// No members yet, of an encoding that counts times in milliseconds.
-    pub fn in_millis() -> Members {
-        Members { named: Vec::new(), in_millis: true }
+    /// No members yet, of an encoding that counts times in this unit.
+    pub(crate) fn with_time_unit(time_unit: TimeUnit) -> Members {
+        Members { named: Vec::new(), time_unit }
     }
 
     /// Adds a member, for output.
@@ -97,6 +115,10 @@ impl Members {
         self.named.iter().map(|(name, value)| (name.as_ref(), value))
     }
 
+    pub(crate) fn into_values(self) -> impl Iterator<Item = Value> {
+        self.named.into_iter().map(|(_, value)| value)
+    }
+
     /// Takes a member out; of several with the same name the last one counts.
     fn take(&mut self, name: &str) -> Value {
         match self.named.iter_mut().rev().find(|(other, _)| other == name) {
@@ -107,57 +129,65 @@ impl Members {
 
     /// A string member, which stays.
     pub fn peek(&self, name: &str) -> Option<&str> {
-        match self.iter().filter(|(other, _)| *other == name).last()? {
-            (_, Value::Text(text)) => Some(text),
-            _ => None,
-        }
+        self.iter().filter(|(other, _)| *other == name).last()?.1.as_text()
+    }
+
+    /// All strings of this name: the query of a URI repeats a parameter to send a list.
+    pub fn repeated(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.iter()
+            .filter(move |(other, _)| *other == name)
+            .filter_map(|(_, value)| value.as_text())
     }
 
     /// A string member.
-    pub fn text(&mut self, name: &str) -> Result<Option<String>, Error> {
+    pub fn text(&mut self, name: &str) -> Result<Option<String>, ConversionError> {
         self.take(name).into_text()
     }
 
     /// An integer member: fractions are floored, larger numbers cut to 32 bits as AWS does.
-    pub fn integer(&mut self, name: &str) -> Result<Option<i64>, Error> {
+    pub fn integer(&mut self, name: &str) -> Result<Option<i64>, ConversionError> {
         self.take(name).into_integer()
     }
 
+    /// A floating-point member.
+    pub fn float(&mut self, name: &str) -> Result<Option<f64>, ConversionError> {
+        self.take(name).into_float()
+    }
+
     /// A boolean member.
-    pub fn boolean(&mut self, name: &str) -> Result<Option<bool>, Error> {
+    pub fn boolean(&mut self, name: &str) -> Result<Option<bool>, ConversionError> {
         self.take(name).into_boolean()
     }
 
     /// A blob member.
-    pub fn blob(&mut self, name: &str) -> Result<Option<Bytes>, Error> {
+    pub fn blob(&mut self, name: &str) -> Result<Option<Bytes>, ConversionError> {
         self.take(name).into_blob()
     }
 
     /// A timestamp member.
-    pub fn time(&mut self, name: &str) -> Result<Option<Timestamp>, Error> {
-        match self.take(name) {
-            value if self.in_millis => value.millis_to_time().into_time(),
-            value => value.into_time(),
-        }
+    pub fn time(&mut self, name: &str) -> Result<Option<Timestamp>, ConversionError> {
+        self.take(name).number_to_time(self.time_unit).into_time()
     }
 
     /// A list member.
-    pub fn list(&mut self, name: &str) -> Result<Option<Vec<Value>>, Error> {
+    pub fn list(&mut self, name: &str) -> Result<Option<Vec<Value>>, ConversionError> {
         match self.take(name) {
             Value::Null => Ok(None),
             Value::List(items) => Ok(Some(items)),
-            Value::Members(_) => Err(Error::serialization(MAP_FOUND)),
-            _ => Err(Error::serialization("Expected list or null")),
+            // SDKs write an empty list in a form as `Name=`.
+            Value::Untyped(text) if text.is_empty() => Ok(Some(Vec::new())),
+            Value::Members(_) => Err(ConversionError(MAP_FOUND.to_owned())),
+            _ => Err(ConversionError("Expected list or null".to_owned())),
         }
     }
 
     /// A member that maps texts to texts, in the order sent.
-    pub fn map(&mut self, name: &str) -> Result<Option<TextMap>, Error> {
+    pub fn map(&mut self, name: &str) -> Result<Option<TextMap>, ConversionError> {
         let members = match self.take(name) {
             Value::Null => return Ok(None),
             Value::Members(members) => members,
-            Value::List(_) => return Err(Error::serialization(LIST_FOUND)),
-            _ => return Err(Error::serialization("Expected map or null")),
+            Value::List(_) => return Err(ConversionError(LIST_FOUND.to_owned())),
+            _ => return Err(ConversionError("Expected map or null".to_owned())),
         };
         let pairs = members.named.into_iter();
         pairs
@@ -167,76 +197,95 @@ impl Members {
     }
 
     /// A structure member.
-    pub fn structure(&mut self, name: &str) -> Result<Option<Members>, Error> {
+    pub fn structure(&mut self, name: &str) -> Result<Option<Members>, ConversionError> {
         self.take(name).into_structure()
     }
 }
 
 impl Value {
+    fn as_text(&self) -> Option<&str> {
+        match self {
+            Value::Text(text) | Value::Untyped(text) => Some(text),
+            _ => None,
+        }
+    }
+
     /// Java's class of a scalar that cannot be what was wanted.
     fn class(&self) -> &'static str {
         match self {
             Value::Bool(_) => "class java.lang.Boolean",
             Value::Integer(_) | Value::Float(_) => NUMBER,
-            Value::Text(_) => "class java.lang.String",
+            Value::Text(_) | Value::Untyped(_) => "class java.lang.String",
             Value::Blob(_) => "class java.nio.HeapByteBuffer",
             _ => "class java.util.Date",
         }
     }
 
-    fn refuse<T>(self, wanted: &str) -> Result<T, Error> {
+    fn refuse<T>(self, wanted: &str) -> Result<T, ConversionError> {
         match self {
-            Value::List(_) => Err(Error::serialization(LIST_FOUND)),
-            Value::Members(_) => Err(Error::serialization(MAP_FOUND)),
+            Value::List(_) => Err(ConversionError(LIST_FOUND.to_owned())),
+            Value::Members(_) => Err(ConversionError(MAP_FOUND.to_owned())),
             scalar => {
                 let class = scalar.class();
-                Err(Error::Serialization(format!("{class} can not be converted to {wanted}")))
+                Err(ConversionError(format!("{class} can not be converted to {wanted}")))
             }
         }
     }
 
     /// A text.
-    pub fn into_text(self) -> Result<Option<String>, Error> {
+    pub fn into_text(self) -> Result<Option<String>, ConversionError> {
         match self {
             Value::Null => Ok(None),
-            Value::Text(text) => Ok(Some(text)),
+            Value::Text(text) | Value::Untyped(text) => Ok(Some(text)),
             other => other.refuse("an String"),
         }
     }
 
-    fn into_integer(self) -> Result<Option<i64>, Error> {
+    fn into_integer(self) -> Result<Option<i64>, ConversionError> {
         match self {
             Value::Null => Ok(None),
             Value::Integer(n) => Ok(Some(n.clamp(i32::MIN.into(), i32::MAX.into()))),
             Value::Float(n) => Ok(Some(n.floor().clamp(i32::MIN.into(), i32::MAX.into()) as i64)),
+            Value::Untyped(text) if let Ok(n) = text.parse() => Value::Integer(n).into_integer(),
             other => other.refuse("an Integer"),
         }
     }
 
-    fn into_boolean(self) -> Result<Option<bool>, Error> {
+    /// A floating-point number. Text is parsed in every encoding, because that is how JSON carries `NaN` and `Infinity`.
+    pub fn into_float(self) -> Result<Option<f64>, ConversionError> {
+        match self {
+            Value::Null => Ok(None),
+            Value::Integer(n) => Ok(Some(n as f64)),
+            Value::Float(n) => Ok(Some(n)),
+            other => match other.as_text().and_then(|text| text.trim().parse().ok()) {
+                Some(n) => Ok(Some(n)),
+                None => other.refuse("a Double"),
+            },
+        }
+    }
+
+    fn into_boolean(self) -> Result<Option<bool>, ConversionError> {
         match self {
             Value::Null => Ok(None),
             Value::Bool(yes) => Ok(Some(yes)),
             Value::Float(n) => Ok(Some(n != 0.0)),
-            Value::Text(text) => match text.to_ascii_uppercase().as_str() {
+            Value::Text(text) | Value::Untyped(text) => match text.to_ascii_uppercase().as_str() {
                 "TRUE" | "1" | "YES" => Ok(Some(true)),
                 "FALSE" | "0" | "NO" => Ok(Some(false)),
                 upper => {
                     let shown = echo(upper);
-                    Err(Error::Serialization(format!(
-                        "'{shown}' can not be converted to an Boolean"
-                    )))
+                    Err(ConversionError(format!("'{shown}' can not be converted to an Boolean")))
                 }
             },
             other => other.refuse("an Boolean"),
         }
     }
 
-    fn into_blob(self) -> Result<Option<Bytes>, Error> {
+    fn into_blob(self) -> Result<Option<Bytes>, ConversionError> {
         match self {
             Value::Null => Ok(None),
             Value::Blob(bytes) => Ok(Some(bytes)),
-            Value::Text(text) => match BASE64.decode(&text) {
+            Value::Text(text) | Value::Untyped(text) => match BASE64.decode(&text) {
                 Ok(bytes) => Ok(Some(bytes.into())),
                 Err(_) => Err(base64_error(&text)),
             },
@@ -244,42 +293,43 @@ impl Value {
         }
     }
 
-    /// A number of milliseconds as the time that it means, and anything else as it is.
-    pub fn millis_to_time(self) -> Value {
-        match self {
-            Value::Integer(millis) => Value::Time(Timestamp(u64::try_from(millis).unwrap_or(0))),
-            // The cast takes a number out of range to the nearest one in it.
-            Value::Float(millis) => Value::Time(Timestamp(millis as u64)),
-            other => other,
-        }
+    /// A number as the time that it means, and anything else as it is.
+    pub(crate) fn number_to_time(self, unit: TimeUnit) -> Value {
+        let whole = |n: i64| u64::try_from(n).unwrap_or(0);
+        // The casts take a number out of range to the nearest one in it.
+        Value::Time(Timestamp(match (self, unit) {
+            (Value::Integer(n), TimeUnit::Milliseconds) => whole(n),
+            (Value::Float(n), TimeUnit::Milliseconds) => n as u64,
+            (Value::Integer(n), TimeUnit::Seconds) => whole(n).saturating_mul(1000),
+            (Value::Float(n), TimeUnit::Seconds) => (n * 1000.0).round() as u64,
+            (other, _) => return other,
+        }))
     }
 
-    fn into_time(self) -> Result<Option<Timestamp>, Error> {
+    fn into_time(self) -> Result<Option<Timestamp>, ConversionError> {
         match self {
             Value::Null => Ok(None),
             Value::Time(time) => Ok(Some(time)),
-            Value::Integer(seconds) => {
-                Ok(Some(Timestamp(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000))))
+            Value::Untyped(text) if let Ok(time) = DateTime::parse_from_rfc3339(&text) => {
+                Ok(Some(Timestamp(u64::try_from(time.timestamp_millis()).unwrap_or(0))))
             }
-            // The cast takes a number out of range to the nearest one in it.
-            Value::Float(seconds) => Ok(Some(Timestamp((seconds * 1000.0).round() as u64))),
             other => other.refuse("milliseconds since epoch"),
         }
     }
 
     /// A structure, as an element of a list or the whole input.
-    pub fn into_structure(self) -> Result<Option<Members>, Error> {
+    pub fn into_structure(self) -> Result<Option<Members>, ConversionError> {
         match self {
             Value::Null => Ok(None),
             Value::Members(members) => Ok(Some(members)),
-            Value::List(_) => Err(Error::serialization(LIST_FOUND)),
-            _ => Err(Error::serialization("Expected null")),
+            Value::List(_) => Err(ConversionError(LIST_FOUND.to_owned())),
+            _ => Err(ConversionError("Expected null".to_owned())),
         }
     }
 }
 
 /// AWS's error for text that is no base64.
-fn base64_error(text: &str) -> Error {
+fn base64_error(text: &str) -> ConversionError {
     // Java counts UTF-16 units.
     let length = text.encode_utf16().count();
     let why = if !length.is_multiple_of(4) {
@@ -290,7 +340,7 @@ fn base64_error(text: &str) -> Error {
         "Invalid last non-pad Base64 character dectected".to_owned()
     };
     let shown = echo(text);
-    Error::Serialization(format!("'{shown}' can not be converted to a Blob: {why}"))
+    ConversionError(format!("'{shown}' can not be converted to a Blob: {why}"))
 }
 
 /// The first character outside the alphabet, or padding before the end.
@@ -329,17 +379,15 @@ value_from! {
     Timestamp => Value::Time,
     Vec<Value> => Value::List,
     Members => Value::Members,
-    Vec<StoredRecord> => Value::Records,
-    Vec<Result<SequenceNumber, Error>> => Value::Outcomes,
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn message<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
+    fn message<T: std::fmt::Debug>(result: Result<T, ConversionError>) -> String {
         match result {
-            Err(Error::Serialization(message)) => message,
+            Err(ConversionError(message)) => message,
             other => panic!("not refused: {other:?}"),
         }
     }
@@ -423,9 +471,24 @@ mod tests {
         assert_eq!(text("yes").into_boolean().unwrap(), Some(true));
         assert_eq!(text("0").into_boolean().unwrap(), Some(false));
         assert_eq!(Value::Float(0.5).into_boolean().unwrap(), Some(true));
-        let time = Value::Float(1_506_440_188.749).into_time().unwrap();
-        assert_eq!(time, Some(Timestamp(1_506_440_188_749)));
-        assert_eq!(Value::Float(-4.0).into_time().unwrap(), Some(Timestamp(0)));
+        let time = |seconds| Members::new().with("t", Value::Float(seconds)).time("t").unwrap();
+        assert_eq!(time(1_506_440_188.749), Some(Timestamp(1_506_440_188_749)));
+        assert_eq!(time(-4.0), Some(Timestamp(0)));
+        assert_eq!(text("-Infinity").into_float().unwrap(), Some(f64::NEG_INFINITY));
+    }
+
+    #[test]
+    fn untyped_text_is_parsed_as_the_type_that_is_asked_for() {
+        let field = |text: &str| Members::new().with("x", Value::Untyped(text.to_owned()));
+        assert_eq!(field("23").text("x").unwrap().as_deref(), Some("23"));
+        assert_eq!(field("23").integer("x").unwrap(), Some(23));
+        assert_eq!(field("2.5").float("x").unwrap(), Some(2.5));
+        assert_eq!(field("true").boolean("x").unwrap(), Some(true));
+        assert_eq!(field("AAEC").blob("x").unwrap().unwrap()[..], [0, 1, 2]);
+        assert_eq!(field("1970-01-01T00:00:01.5Z").time("x").unwrap(), Some(Timestamp(1_500)));
+        assert!(field("").list("x").unwrap().unwrap().is_empty());
+        assert!(field("a").integer("x").is_err() && field("a").float("x").is_err());
+        assert!(field("a").time("x").is_err() && field("a").list("x").is_err());
     }
 
     #[test]
@@ -434,11 +497,12 @@ mod tests {
             members.push("t".to_owned(), value);
             members.time("t").unwrap()
         };
+        let in_millis = || Members::with_time_unit(TimeUnit::Milliseconds);
         assert_eq!(time(Members::new(), Value::Integer(2)), Some(Timestamp(2_000)));
-        assert_eq!(time(Members::in_millis(), Value::Integer(2)), Some(Timestamp(2)));
-        assert_eq!(time(Members::in_millis(), Value::Float(2.9)), Some(Timestamp(2)));
-        assert_eq!(time(Members::in_millis(), Value::Integer(-2)), Some(Timestamp(0)));
-        assert_eq!(time(Members::in_millis(), Value::Null), None);
+        assert_eq!(time(in_millis(), Value::Integer(2)), Some(Timestamp(2)));
+        assert_eq!(time(in_millis(), Value::Float(2.9)), Some(Timestamp(2)));
+        assert_eq!(time(in_millis(), Value::Integer(-2)), Some(Timestamp(0)));
+        assert_eq!(time(in_millis(), Value::Null), None);
     }
 
     #[test]

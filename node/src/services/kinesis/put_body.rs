@@ -1,4 +1,4 @@
-//! The way of most puts: from the bytes of a body to its records, with no other values between.
+//! The fast path for puts: from the bytes of a body to its records, without a tree of values.
 //!
 //! Reads calls of PutRecord and PutRecords with the usual members and without a mistake. `None` says nothing
 //! about the body: the operation reads it once more, member by member, and finds what is wrong or unusual.
@@ -13,38 +13,39 @@ use bytes::{Bytes, BytesMut};
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use tristream_aws::{BASE64, Protocol};
 use tristream_proto::domain::limits::PUT_RECORDS_COUNT_MAX;
 use tristream_proto::domain::{PartitionKey, Record};
 
-use super::encoding::Encoding;
-use crate::services::kinesis::{BASE64, Operation, Put};
+use super::{Operation, Put};
 
 /// Reads the body of a usual put.
-pub fn read(operation: Operation, encoding: Encoding, body: &Bytes) -> Option<Put> {
+pub fn read(operation: Operation, protocol: Protocol, body: &Bytes) -> Option<Put> {
     match operation.name() {
         "PutRecord" => {
             let One { stream_name, stream_arn, partition_key, explicit_hash_key, data } =
-                parse(encoding, body)?;
+                parse(protocol, body)?;
             let entry = Entry { partition_key, explicit_hash_key, data };
             Put::one(stream_name, stream_arn, records(vec![entry], body)?.pop()?)
         }
         "PutRecords" => {
             let Many { stream_name, stream_arn, records: Entries(entries) } =
-                parse(encoding, body)?;
+                parse(protocol, body)?;
             Put::many(stream_name, stream_arn, records(entries, body)?)
         }
         _ => None,
     }
 }
 
-fn parse<'a, T: Deserialize<'a>>(encoding: Encoding, body: &'a [u8]) -> Option<T> {
-    match encoding {
-        Encoding::Json => serde_json::from_slice(body).ok().map(|Object(input)| input),
-        Encoding::Cbor => {
+fn parse<'a, T: Deserialize<'a>>(protocol: Protocol, body: &'a [u8]) -> Option<T> {
+    match protocol {
+        Protocol::Json11 => serde_json::from_slice(body).ok().map(|Object(input)| input),
+        Protocol::Cbor11 => {
             let mut reader = minicbor_serde::Deserializer::new(body);
             let input = T::deserialize(&mut reader).ok()?;
             (reader.decoder().position() == body.len()).then_some(input)
         }
+        _ => None,
     }
 }
 
@@ -218,29 +219,30 @@ impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::kinesis::Members;
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use tristream_aws::{Members, Value};
 
-    fn many(encoding: Encoding, body: impl Into<Bytes>) -> Option<Vec<Record>> {
+    fn many(protocol: Protocol, body: impl Into<Bytes>) -> Option<Vec<Record>> {
         let (body, operation) = (body.into(), Operation::named("PutRecords").unwrap());
         // The usual name is legal, so whether there is a put depends on the records alone.
-        read(operation, encoding, &body)?;
-        let Many { records: Entries(entries), .. } = parse(encoding, &body)?;
+        read(operation, protocol, &body)?;
+        let Many { records: Entries(entries), .. } = parse(protocol, &body)?;
         records(entries, &body)
     }
 
     #[test]
     fn a_list_is_no_structure() {
         assert!(
-            many(Encoding::Json, r#"{"StreamName":"s","Records":[["k",null,"AAEC"]]}"#).is_none()
+            many(Protocol::Json11, r#"{"StreamName":"s","Records":[["k",null,"AAEC"]]}"#).is_none()
         );
         assert!(
-            many(Encoding::Json, r#"["s",null,[{"PartitionKey":"k","Data":"AAEC"}]]"#).is_none()
+            many(Protocol::Json11, r#"["s",null,[{"PartitionKey":"k","Data":"AAEC"}]]"#).is_none()
         );
     }
 
     /// A PutRecords, written by the codec that writes answers.
-    fn body(encoding: Encoding, sent: &[(String, Option<u128>, Vec<u8>)]) -> Vec<u8> {
+    fn body(protocol: Protocol, sent: &[(String, Option<u128>, Vec<u8>)]) -> Vec<u8> {
         let entry = |(key, hash, data): &(String, Option<u128>, Vec<u8>)| {
             Members::new()
                 .with("PartitionKey", key.as_str())
@@ -248,26 +250,26 @@ mod tests {
                 .with("Data", Bytes::from(data.clone()))
                 .into()
         };
-        let entries: Vec<crate::services::kinesis::Value> = sent.iter().map(entry).collect();
-        encoding.encode(&Members::new().with("StreamName", "s").with("Records", entries))
+        let entries: Vec<Value> = sent.iter().map(entry).collect();
+        protocol.encode(&Members::new().with("StreamName", "s").with("Records", entries))
     }
 
-    const BOTH: [Encoding; 2] = [Encoding::Json, Encoding::Cbor];
+    const BOTH: [Protocol; 2] = [Protocol::Json11, Protocol::Cbor11];
 
     #[test]
     fn one_record_is_read_by_its_own_operation() {
         let operation = |name| Operation::named(name).unwrap();
         let one = Bytes::from(r#"{"StreamName":"s","Data":"AAEC","PartitionKey":"k"}"#);
-        assert!(read(operation("PutRecord"), Encoding::Json, &one).is_some());
-        assert!(read(operation("PutRecord"), Encoding::Cbor, &one).is_none());
-        assert!(read(operation("PutRecords"), Encoding::Json, &one).is_none());
-        assert!(read(operation("GetRecords"), Encoding::Json, &one).is_none());
+        assert!(read(operation("PutRecord"), Protocol::Json11, &one).is_some());
+        assert!(read(operation("PutRecord"), Protocol::Cbor11, &one).is_none());
+        assert!(read(operation("PutRecords"), Protocol::Json11, &one).is_none());
+        assert!(read(operation("GetRecords"), Protocol::Json11, &one).is_none());
     }
 
     #[test]
     fn what_is_wrong_or_unusual_is_left_to_the_operation() {
         let good = r#"{"StreamName":"s","Records":[{"PartitionKey":"k","Data":"AAEC"}]}"#;
-        assert!(many(Encoding::Json, good).is_some());
+        assert!(many(Protocol::Json11, good).is_some());
         for (from, to) in [
             (r#""s""#, r#""""#),
             (r#""s""#, "1"),
@@ -276,6 +278,9 @@ mod tests {
             (r#""k""#, r#""""#),
             (r#""k""#, "null"),
             (r#""k""#, r#""k","ExplicitHashKey":"007""#),
+            (r#""k""#, r#""k","ExplicitHashKey":"+7""#),
+            (r#""k""#, r#""k","ExplicitHashKey":"-0""#),
+            (r#""k""#, r#""k","ExplicitHashKey":"""#),
             (r#""k""#, r#""k","ExplicitHashKey":"340282366920938463463374607431768211456""#),
             (r#""PartitionKey":"k","#, ""),
             ("AAEC", "AAE"),
@@ -285,23 +290,29 @@ mod tests {
             ("[{", "[null,{"),
         ] {
             let bad = good.replace(from, to);
-            assert!(bad != good && many(Encoding::Json, bad.clone()).is_none(), "{bad}");
+            assert!(bad != good && many(Protocol::Json11, bad.clone()).is_none(), "{bad}");
         }
         let of = |count| vec![("k".to_owned(), None, vec![]); count];
-        for encoding in BOTH {
-            assert_eq!(many(encoding, body(encoding, &of(500))).map(|all| all.len()), Some(500));
-            assert!(many(encoding, body(encoding, &of(501))).is_none());
-            assert!(many(encoding, body(encoding, &of(0))).is_none());
+        for protocol in BOTH {
+            assert_eq!(many(protocol, body(protocol, &of(500))).map(|all| all.len()), Some(500));
+            assert!(many(protocol, body(protocol, &of(501))).is_none());
+            assert!(many(protocol, body(protocol, &of(0))).is_none());
         }
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
         #[test]
         fn records_are_read_as_they_were_sent(
             sent in prop::collection::vec((".{1,20}", any::<Option<u128>>(), any::<Vec<u8>>()), 1..20)
         ) {
-            for encoding in BOTH {
-                let read = many(encoding, body(encoding, &sent)).unwrap();
+            for protocol in BOTH {
+                let read = many(protocol, body(protocol, &sent)).unwrap();
                 prop_assert_eq!(read.len(), sent.len());
                 for (record, (key, hash, data)) in read.iter().zip(&sent) {
                     prop_assert_eq!(record.partition_key.as_str(), key);
@@ -313,8 +324,8 @@ mod tests {
 
         #[test]
         fn any_bytes_are_read_or_left(body: Vec<u8>) {
-            for encoding in BOTH {
-                many(encoding, body.clone());
+            for protocol in BOTH {
+                many(protocol, body.clone());
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The JSON encoding of inputs and outputs.
 //!
-//! Invariant: a body becomes at most `VALUES_MAX` values, so memory stays in proportion to the
+//! Invariant: a body becomes at most `values_max` values, so memory stays in proportion to the
 //! body. Must not know what members mean.
 
 use std::cell::Cell;
@@ -9,34 +9,34 @@ use std::io::Write as _;
 
 use base64::Engine;
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
-
 use tristream_proto::domain::Timestamp;
 
-use super::encoding::{VALUES_MAX, Write};
-use crate::services::kinesis::{BASE64, Members, Value};
+use crate::write::{AnyWriter, Encoder};
+use crate::{BASE64, Members, Value, Write};
 
-/// Reads an object; `None` when the body is anything else.
-pub(super) fn decode(body: &[u8]) -> Option<Members> {
-    let left = Cell::new(VALUES_MAX);
+/// Reads a body that is one object.
+pub(crate) fn decode(body: &[u8], values_max: usize) -> serde_json::Result<Members> {
+    let left = Cell::new(values_max);
     let mut reader = serde_json::Deserializer::from_slice(body);
-    let value = Node { left: &left }.deserialize(&mut reader).ok()?;
-    reader.end().ok()?;
+    let value = Node { left: &left }.deserialize(&mut reader)?;
+    reader.end()?;
     match value {
-        Value::Members(members) => Some(members),
-        _ => None,
+        Value::Members(members) => Ok(members),
+        _ => Err(serde_json::Error::custom("The body is not a JSON object.")),
     }
 }
 
 /// Writes JSON to memory.
 #[derive(Default)]
-pub(super) struct Writer(Vec<u8>);
+pub(crate) struct Writer(Vec<u8>);
 
 impl Writer {
     /// All that was written.
-    pub(super) fn into_bytes(self) -> Vec<u8> {
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.0
     }
 
+    #[inline]
     fn separate(&mut self, at: usize) {
         if at > 0 {
             self.0.push(b',');
@@ -44,19 +44,29 @@ impl Writer {
     }
 }
 
+impl Encoder for Writer {
+    fn as_any(&mut self) -> AnyWriter<'_> {
+        AnyWriter::Json(self)
+    }
+}
+
 impl Write for Writer {
+    #[inline]
     fn null(&mut self) {
         self.0.extend_from_slice(b"null");
     }
 
+    #[inline]
     fn boolean(&mut self, yes: bool) {
         self.0.extend_from_slice(if yes { b"true" } else { b"false" });
     }
 
+    #[inline]
     fn integer(&mut self, number: i64) {
         self.0.extend_from_slice(number.to_string().as_bytes());
     }
 
+    #[inline]
     fn float(&mut self, number: f64) {
         match serde_json::Number::from_f64(number) {
             Some(number) => self.0.extend_from_slice(number.to_string().as_bytes()),
@@ -64,11 +74,13 @@ impl Write for Writer {
         }
     }
 
+    #[inline]
     fn text(&mut self, text: &str) {
         // Writing to memory cannot fail, and neither can text.
         let _ = serde_json::to_writer(&mut self.0, text);
     }
 
+    #[inline]
     fn blob(&mut self, bytes: &[u8]) {
         let out = &mut self.0;
         out.push(b'"');
@@ -79,33 +91,40 @@ impl Write for Writer {
         out.push(b'"');
     }
 
+    #[inline]
     fn time(&mut self, time: Timestamp) {
         // Writing to memory cannot fail.
         let _ = write!(self.0, "{}.{:03}", time.seconds(), time.0 % 1000);
     }
 
+    #[inline]
     fn begin_list(&mut self, _length: usize) {
         self.0.push(b'[');
     }
 
+    #[inline]
     fn item(&mut self, at: usize) {
         self.separate(at);
     }
 
+    #[inline]
     fn end_list(&mut self) {
         self.0.push(b']');
     }
 
+    #[inline]
     fn begin_members(&mut self, _length: usize) {
         self.0.push(b'{');
     }
 
+    #[inline]
     fn name(&mut self, at: usize, name: &str) {
         self.separate(at);
         self.text(name);
         self.0.push(b':');
     }
 
+    #[inline]
     fn end_members(&mut self) {
         self.0.push(b'}');
     }
@@ -149,7 +168,7 @@ impl<'de> Visitor<'de> for Node<'_> {
     }
 
     fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
-        Ok(Value::Integer(i64::try_from(value).unwrap_or(i64::MAX)))
+        Ok(i64::try_from(value).map_or(Value::Float(value as f64), Value::Integer))
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
@@ -183,14 +202,20 @@ impl<'de> Visitor<'de> for Node<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::encoding::Encoding;
-    use super::*;
-    use crate::services::kinesis::Error;
     use bytes::Bytes;
     use proptest::prelude::*;
 
+    use super::*;
+    use crate::{Protocol, testing};
+
+    const VALUES_MAX: usize = 65_536;
+
+    fn decode(body: &[u8]) -> Option<Members> {
+        super::decode(body, VALUES_MAX).ok()
+    }
+
     fn encode(members: &Members) -> Vec<u8> {
-        Encoding::Json.encode(members)
+        Protocol::Json11.encode(members)
     }
 
     #[test]
@@ -211,20 +236,38 @@ mod tests {
     }
 
     #[test]
-    fn blobs_times_and_failures_have_their_forms() {
-        let throttled = Error::Unavailable("no quorum".to_owned());
+    fn blobs_and_times_have_their_forms() {
         let members = Members::new()
             .with("blob", Bytes::from_static(b"hello"))
             .with("empty", Bytes::new())
-            .with("time", Timestamp(1_506_440_188_049))
-            .with("records", Value::Outcomes(vec![Err(throttled)]));
+            .with("time", Timestamp(1_506_440_188_049));
         assert_eq!(
             String::from_utf8(encode(&members)).unwrap(),
-            r#"{"blob":"aGVsbG8=","empty":"","time":1506440188.049,"records":[{"ErrorCode":"InternalFailure","ErrorMessage":"Internal service failure. no quorum"}]}"#
+            r#"{"blob":"aGVsbG8=","empty":"","time":1506440188.049}"#
         );
     }
 
+    #[test]
+    fn an_integer_beyond_64_bits_keeps_its_magnitude() {
+        let mut members = decode(br#"{"n":10000000000000000000}"#).unwrap();
+        assert_eq!(members.float("n").unwrap(), Some(1e19));
+    }
+
     proptest! {
+        #![proptest_config(testing::seeded())]
+
+        #[test]
+        fn any_tree_comes_back(sent in testing::json_tree()) {
+            let read = decode(&encode(&sent)).expect("valid JSON");
+            prop_assert_eq!(testing::shown(&read), testing::shown(&sent));
+        }
+
+        #[test]
+        fn a_truncated_body_is_refused(sent in testing::json_tree(), end: prop::sample::Index) {
+            let body = encode(&sent);
+            prop_assert!(decode(&body[..end.index(body.len())]).is_none());
+        }
+
         #[test]
         fn any_bytes_are_read_or_refused(body: Vec<u8>) {
             decode(&body);

@@ -1,0 +1,30 @@
+//! The events of SubscribeToShard as the messages of an event stream (docs/reference/kinesis-api.md, "Subscriptions").
+
+use std::future::ready;
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{StreamExt, stream};
+use tristream_aws::{Exception, event_stream};
+
+use super::{Event, Events, exception};
+
+impl Events {
+    /// The body of the response, message by message.
+    pub fn into_messages(self) -> BoxStream<'static, Bytes> {
+        stream::once(ready(event_stream::initial_response())).chain(self.0.map(message)).boxed()
+    }
+}
+
+fn message(event: Event) -> Bytes {
+    match event {
+        Event::Records(members) => event_stream::event("SubscribeToShardEvent", &members),
+        Event::Failed(error) => {
+            let exception = Exception::from(&error);
+            match exception::name_in_stream(&exception) {
+                Some(name) => event_stream::modeled_error(name, &exception),
+                None => event_stream::unmodeled_error(&exception),
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The long lists in responses, which are written without a tree of values: records that were read, and the results of
+//! PutRecords.
+
+use std::fmt::Write as _;
+
+use tristream_aws::{Output, Write};
+use tristream_proto::domain::{SequenceNumber, StoredRecord};
+
+use super::{Error, exception};
+
+/// Records that were read.
+#[derive(Debug)]
+pub struct Records(pub Vec<StoredRecord>);
+
+/// The result for each record of a put.
+#[derive(Debug)]
+pub(super) struct Outcomes(pub(super) Vec<Result<SequenceNumber, Error>>);
+
+impl Output for Records {
+    fn write(&self, out: &mut impl Write) {
+        let mut text = String::new();
+        out.list(&self.0, |out, record| write_record(out, record, &mut text));
+    }
+}
+
+impl Output for Outcomes {
+    fn write(&self, out: &mut impl Write) {
+        let mut text = String::new();
+        out.list(&self.0, |out, outcome| write_outcome(out, outcome, &mut text));
+    }
+}
+
+/// Writes a record. `text` is a buffer for its sequence number.
+fn write_record(out: &mut impl Write, record: &StoredRecord, text: &mut String) {
+    let key = record.partition_key.as_str();
+    out.begin_members(if key.is_empty() { 3 } else { 4 });
+    out.name(0, "SequenceNumber");
+    write_shown(out, record.sequence_number, text);
+    out.name(1, "ApproximateArrivalTimestamp");
+    out.time(record.arrival);
+    out.name(2, "Data");
+    out.blob(&record.data);
+    // The key is absent if the producer sent none.
+    if !key.is_empty() {
+        out.name(3, "PartitionKey");
+        out.text(key);
+    }
+    out.end_members();
+}
+
+/// Writes the result for one record of a put. `text` is a buffer for its sequence number.
+fn write_outcome(out: &mut impl Write, outcome: &Result<SequenceNumber, Error>, text: &mut String) {
+    match outcome {
+        Ok(number) => {
+            out.begin_members(2);
+            out.name(0, "SequenceNumber");
+            write_shown(out, number, text);
+            out.name(1, "ShardId");
+            write_shown(out, number.shard, text);
+            out.end_members();
+        }
+        Err(error) => {
+            let (code, message) = exception::entry(error);
+            out.begin_members(2);
+            out.name(0, "ErrorCode");
+            out.text(code);
+            out.name(1, "ErrorMessage");
+            out.text(&message);
+            out.end_members();
+        }
+    }
+}
+
+fn write_shown(out: &mut impl Write, shown: impl std::fmt::Display, text: &mut String) {
+    text.clear();
+    // Writing to memory cannot fail.
+    let _ = write!(text, "{shown}");
+    out.text(text);
+}
+
+#[cfg(test)]
+mod tests {
+    use tristream_aws::{Members, Protocol, Value};
+
+    use super::*;
+
+    #[test]
+    fn a_failed_record_has_a_code_and_a_message() {
+        let outcomes = Outcomes(vec![Err(Error::Unavailable("no quorum".to_owned()))]);
+        let members = Members::new().with("records", Value::direct(outcomes));
+        assert_eq!(
+            String::from_utf8(Protocol::Json11.encode(&members)).unwrap(),
+            r#"{"records":[{"ErrorCode":"InternalFailure","ErrorMessage":"Internal service failure. no quorum"}]}"#
+        );
+    }
+}

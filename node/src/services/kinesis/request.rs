@@ -1,0 +1,181 @@
+//! One Kinesis request, from its head and body to the response, in AWS's order of checks
+//! (docs/reference/kinesis-api.md, "Order of checks").
+//!
+//! Kinesis reads its bodies itself, because puts have a fast path, and because AWS has its own errors for requests that
+//! indicate no service.
+
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use tristream_aws::request::{content_type, target};
+use tristream_aws::{Exception, Members, Protocol, event_stream};
+
+use super::{Call, MODEL, Operation, Put, Reply, put_body};
+use crate::services::{Done, NO_OPERATION, Request};
+
+const DENIED: &str = "<AccessDeniedException>\n  <Message>Unable to determine service/operation \
+                      name to be authorized</Message>\n</AccessDeniedException>\n";
+const UNKNOWN_XML: &str = "<UnknownOperationException/>\n";
+/// Not a protocol of Kinesis. AWS responds to it in the envelope of an older protocol.
+const PLAIN_JSON: &str = "application/json";
+/// Its response is a stream of events, whose clients speak JSON. AWS fails when it is asked for in CBOR.
+const ONLY_IN_JSON: &str = "SubscribeToShard";
+
+/// Serves a POST.
+pub async fn serve(request: Request<'_>) -> Done {
+    let Request { context, caller, operation, parts, body } = request;
+    let known = operation.and_then(Operation::named);
+    let name = known.map_or(NO_OPERATION, Operation::name);
+    let (operation, protocol, input) = match parse(&parts.headers, known, &body) {
+        Ok(parsed) => parsed,
+        Err(refused) => return refused.done(name),
+    };
+    let api = match context.cluster() {
+        Ok(api) => api.within(caller.account, caller.region),
+        Err(exception) => return Refused::Exception(exception, protocol).done(name),
+    };
+    let call = Call::new(caller, body);
+    let reply = match input {
+        Input::Members(members) => operation.run(&api, members, call).await,
+        Input::Put(put) => put.run(&api, call).await,
+    };
+    match reply {
+        Ok(Reply { events: Some(events), .. }) => {
+            let head = response(StatusCode::OK, Some(event_stream::CONTENT_TYPE), Bytes::new());
+            Done { events: Some(events.into_messages()), ..Done::new(head, name, "ok") }
+        }
+        Ok(reply) => {
+            let body = reply.output.map(|output| protocol.encode(&output)).unwrap_or_default();
+            let mut response = protocol.response(StatusCode::OK, body);
+            if reply.stale {
+                response
+                    .headers_mut()
+                    .insert("x-tristream-stale", HeaderValue::from_static("true"));
+            }
+            Done::new(response, name, "ok")
+        }
+        Err(error) => {
+            let exception = Exception::from(&error);
+            if exception.status.is_server_error() {
+                tracing::info!(operation = name, %error, "request failed");
+            }
+            Refused::Exception(exception, protocol).done(name)
+        }
+    }
+}
+
+/// AWS's response to a request that indicates no service, or has a method that the service does not use.
+pub fn denied() -> Response<Bytes> {
+    response(StatusCode::FORBIDDEN, None, DENIED.into())
+}
+
+/// An error in the format of Kinesis, whatever the request is for.
+pub fn refused(headers: &HeaderMap, exception: &Exception) -> Response<Bytes> {
+    encoded(exception, MODEL.protocol_of(headers).unwrap_or(Protocol::Json11))
+}
+
+fn encoded(exception: &Exception, protocol: Protocol) -> Response<Bytes> {
+    protocol.response(exception.status, protocol.encode(&exception.members()))
+}
+
+fn response(
+    status: StatusCode,
+    content_type: Option<&'static str>,
+    body: Bytes,
+) -> Response<Bytes> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response
+        .headers_mut()
+        .extend(content_type.map(|it| (CONTENT_TYPE, HeaderValue::from_static(it))));
+    response
+}
+
+/// What a body was read as.
+enum Input {
+    /// Whatever the operation takes.
+    Members(Members),
+    /// A valid put.
+    Put(Put),
+}
+
+/// An error, and its format.
+enum Refused {
+    /// In this protocol.
+    Exception(Exception, Protocol),
+    /// In the envelope for plain JSON.
+    Plain(Exception),
+    /// 403, in XML.
+    Denied,
+    /// 404, in XML.
+    UnknownType,
+}
+
+/// The checks of content type, body and target: 2 to 5 in docs/reference/kinesis-api.md.
+fn parse(
+    headers: &HeaderMap,
+    known: Option<Operation>,
+    body: &Bytes,
+) -> Result<(Operation, Protocol, Input), Refused> {
+    let protocol = MODEL.protocol_of(headers);
+    if body.is_empty() {
+        let exception = match known {
+            Some(_) => Exception::serialization(),
+            None => Exception::unknown_operation(),
+        };
+        // AWS responds in CBOR if it does not know the content type.
+        return Err(Refused::Exception(exception, protocol.unwrap_or(Protocol::Cbor11)));
+    }
+    let Some(protocol) = protocol else {
+        return Err(match target(headers) {
+            _ if content_type(headers) == PLAIN_JSON => Refused::plain(body),
+            None => Refused::Denied,
+            Some(_) => Refused::UnknownType,
+        });
+    };
+    if let Some(operation) = known
+        && let Some(put) = put_body::read(operation, protocol, body)
+    {
+        return Ok((operation, protocol, Input::Put(put)));
+    }
+    // AWS sends these errors without a message.
+    let bare = |exception| Refused::Exception(exception, protocol);
+    let input =
+        protocol.decode(body, MODEL.values_max).map_err(|_| bare(Exception::serialization()))?;
+    let operation = known.ok_or_else(|| bare(Exception::unknown_operation()))?;
+    if protocol == Protocol::Cbor11 && operation.name() == ONLY_IN_JSON {
+        return Err(bare(Exception::internal()));
+    }
+    Ok((operation, protocol, Input::Members(input)))
+}
+
+impl Refused {
+    /// The error for plain JSON, whether it is valid or not.
+    fn plain(body: &[u8]) -> Refused {
+        Refused::Plain(match Protocol::Json11.decode(body, MODEL.values_max) {
+            Ok(_) => Exception::unknown_operation().with_status(StatusCode::NOT_FOUND),
+            Err(_) => Exception::serialization(),
+        })
+    }
+
+    fn done(self, operation: &'static str) -> Done {
+        let (response, code) = match self {
+            Refused::Exception(exception, protocol) => {
+                (encoded(&exception, protocol), exception.name)
+            }
+            Refused::Plain(Exception { name, status, .. }) => {
+                let body = format!(
+                    "{{\"Output\":{{\"__type\":\"com.amazon.coral.service#{name}\"}},\
+                     \"Version\":\"1.0\"}}"
+                );
+                (response(status, Some(PLAIN_JSON), body.into()), name)
+            }
+            Refused::Denied => (denied(), "AccessDenied"),
+            Refused::UnknownType => {
+                let name = Exception::unknown_operation().name;
+                (response(StatusCode::NOT_FOUND, None, UNKNOWN_XML.into()), name)
+            }
+        };
+        Done::new(response, operation, code)
+    }
+}

@@ -1,0 +1,125 @@
+//! What a service declares, what it is given for a request, and what it returns.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use http::Response;
+use http::request::Parts;
+use tristream_aws::rest::Route;
+use tristream_aws::{Exception, Members, Model};
+
+use super::Caller;
+use super::kinesis::Api;
+use crate::metrics::Metrics;
+use crate::router::AWAITS_VERSION;
+
+/// The label in the metrics of a request that reached no operation.
+pub const NO_OPERATION: &str = "unknown";
+
+/// An AWS service.
+pub struct Service {
+    /// Its names and protocols.
+    pub model: Model,
+    /// How it serves a request.
+    pub handler: Handler,
+}
+
+/// How a service serves a request.
+pub enum Handler {
+    /// The dispatcher decodes the input, runs one of these operations, and encodes the result.
+    Table(&'static [Operation]),
+    /// The service reads the body itself.
+    Custom {
+        /// Serves a request.
+        serve: for<'a> fn(Request<'a>) -> BoxFuture<'a, Done>,
+        /// The operations that continue while the budget for responses is exhausted.
+        small_responses: &'static [&'static str],
+    },
+}
+
+/// The output of an operation, which is `None` if it has no output shape, or its error.
+pub type Outcome = Result<Option<Members>, Exception>;
+
+type Run = for<'a> fn(&'a Context<'a>, Caller<'a>, Members) -> BoxFuture<'a, Outcome>;
+
+/// A row in the table of a service.
+pub struct Operation {
+    pub(super) name: &'static str,
+    pub(super) route: Option<Route>,
+    pub(super) needs_cluster: bool,
+    pub(super) run: Run,
+}
+
+impl Operation {
+    /// An operation that is refused until the node serves its cluster.
+    pub const fn new(name: &'static str, run: Run) -> Operation {
+        Operation { name, route: None, needs_cluster: true, run }
+    }
+
+    /// Serves it at a REST route.
+    #[must_use]
+    pub const fn at(self, route: Route) -> Operation {
+        Operation { route: Some(route), ..self }
+    }
+
+    /// Also serves it before the node has joined its cluster, when the caller's account and region may be empty.
+    #[must_use]
+    pub const fn without_cluster(self) -> Operation {
+        Operation { needs_cluster: false, ..self }
+    }
+}
+
+/// The parts of the node that services use.
+pub struct Context<'a> {
+    /// The streams and the cluster's settings, or `None` until the node has joined its cluster.
+    pub api: Option<Arc<Api>>,
+    /// The node's metrics.
+    pub metrics: &'a Metrics,
+}
+
+impl Context<'_> {
+    /// The streams and the cluster's settings, once the node serves clients.
+    pub fn cluster(&self) -> Result<&Arc<Api>, Exception> {
+        let reason = match &self.api {
+            Some(api) if !api.streams.is_starting() => return Ok(api),
+            Some(_) => AWAITS_VERSION,
+            None => "it has not yet joined its cluster",
+        };
+        Err(Exception::unavailable().with_message(format!("The node is not ready: {reason}.")))
+    }
+}
+
+/// A request for a service that reads the body itself.
+pub struct Request<'a> {
+    /// The node.
+    pub context: &'a Context<'a>,
+    /// Who calls.
+    pub caller: Caller<'a>,
+    /// The operation, if the head of the request names one of this service. It need not exist.
+    pub operation: Option<&'a str>,
+    /// The head of the request.
+    pub parts: &'a Parts,
+    /// The body as it was received.
+    pub body: Bytes,
+}
+
+/// A response, and its labels in the metrics.
+pub struct Done {
+    /// The response.
+    pub response: Response<Bytes>,
+    /// The messages of an event stream, which are sent instead of the response's body.
+    pub events: Option<BoxStream<'static, Bytes>>,
+    /// The operation, or [`NO_OPERATION`].
+    pub operation: &'static str,
+    /// `ok`, or the name of the exception.
+    pub code: &'static str,
+}
+
+impl Done {
+    /// A response that is complete.
+    pub fn new(response: Response<Bytes>, operation: &'static str, code: &'static str) -> Done {
+        Done { response, events: None, operation, code }
+    }
+}
