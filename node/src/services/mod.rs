@@ -17,10 +17,11 @@ mod service;
 
 pub mod cloudwatch;
 pub mod kinesis;
+pub mod sts;
 
 pub use caller::Caller;
 pub use dispatch::Destination;
 pub use service::{Context, Done, Handler, NO_OPERATION, Operation, Outcome, Request, Service};
 
 /// All services.
-pub static SERVICES: &[&Service] = &[&kinesis::SERVICE, &cloudwatch::SERVICE];
+pub static SERVICES: &[&Service] = &[&kinesis::SERVICE, &cloudwatch::SERVICE, &sts::SERVICE];
