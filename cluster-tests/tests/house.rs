@@ -1,6 +1,6 @@
-//! Checks the house rules that a program can check.
+//! Checks those coding conventions that can be checked automatically.
 //!
-//! The drawing at the top of `node/src/lib.rs` says which module may import which; this test reads it and compares the
+//! The diagram at the top of `node/src/lib.rs` says which module may import which; this test reads it and compares the
 //! code.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 use tristream_cluster_tests::binary::workspace_root;
 
+/// The layer whose modules may import all others.
+const TOP_LAYER: u32 = 7;
 /// Lines of a file. Consider a split at 400.
 const FILE_LINES_MAX: usize = 600;
 /// Files that may be longer, and how long. Limits are only lowered, and entries only removed.
@@ -53,25 +55,20 @@ fn code(text: &str) -> String {
     text.lines().map(|line| line.split("//").next().unwrap_or("")).collect::<Vec<_>>().join("\n")
 }
 
-/// Floor of each module, from the drawing: 0 to 6, the roof 7.
-fn floors(drawing: &str) -> BTreeMap<String, u32> {
-    let mut floors = BTreeMap::new();
-    for line in drawing.lines().filter_map(|line| line.strip_prefix("//!  ")) {
-        let (floor, rest) = if let Some(rest) = line.strip_prefix("roof") {
-            (7, rest)
-        } else if let Some(rest) = line.strip_prefix("floor ") {
-            let (number, rest) = rest.split_at(1);
-            (number.parse().expect("a floor has a number"), rest)
-        } else {
-            continue;
-        };
+/// The layer of each module in the diagram, from 0 to `TOP_LAYER`.
+fn layers(diagram: &str) -> BTreeMap<String, u32> {
+    let mut layers = BTreeMap::new();
+    for line in diagram.lines().filter_map(|line| line.strip_prefix("//!  ")) {
+        let Some(rest) = line.strip_prefix("layer ") else { continue };
+        let (number, rest) = rest.split_at(1);
+        let layer = number.parse().expect("a layer has a number");
         // The names end at the wide gap before the explanation.
         let names = rest.trim_start().split("    ").next().unwrap_or("");
         for name in names.split_whitespace() {
-            floors.insert(name.to_owned(), floor);
+            layers.insert(name.to_owned(), layer);
         }
     }
-    floors
+    layers
 }
 
 /// Top-level modules that a text names after `crate::`, through re-exports too.
@@ -135,18 +132,18 @@ fn exports(lib: &str) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Why a module on its floor may not import another; none if it may.
-fn refusal(floors: &BTreeMap<String, u32>, from: &str, to: &str) -> Option<String> {
-    let own = floors.get(from)?;
-    let Some(other) = floors.get(to) else {
-        return Some(format!("{to} is on no floor of the drawing"));
+/// Why a module in its layer may not import another; none if it may.
+fn refusal(layers: &BTreeMap<String, u32>, from: &str, to: &str) -> Option<String> {
+    let own = layers.get(from)?;
+    let Some(other) = layers.get(to) else {
+        return Some(format!("{to} is in no layer of the diagram"));
     };
     match own {
         _ if from == to => None,
-        7 => None,
+        &TOP_LAYER => None,
         0 if *other == 0 => None,
-        _ if other == own => Some(format!("{from} and {to} are siblings on floor {own}")),
-        _ if other > own => Some(format!("{to} (floor {other}) is above {from} (floor {own})")),
+        _ if other == own => Some(format!("{from} and {to} are siblings in layer {own}")),
+        _ if other > own => Some(format!("{to} (layer {other}) is above {from} (layer {own})")),
         _ => None,
     }
 }
@@ -158,16 +155,16 @@ fn module_of(path: &str) -> Option<&str> {
 }
 
 #[test]
-fn imports_only_go_down_the_floors() {
+fn imports_only_go_down_the_layers() {
     let sources = sources("rs");
     let lib = &sources.iter().find(|file| file.path == "node/src/lib.rs").unwrap().text;
-    let (floors, exports) = (floors(lib), exports(lib));
-    assert!(floors.len() > 15, "the drawing was not understood: {floors:?}");
+    let (layers, exports) = (layers(lib), exports(lib));
+    assert!(layers.len() > 15, "the diagram was not understood: {layers:?}");
     let mut wrong = Vec::new();
     for line in code(lib).lines().filter_map(|line| line.trim().strip_prefix("pub mod ")) {
         let module = line.trim_end_matches(';');
-        if !floors.contains_key(module) {
-            wrong.push(format!("node/src/lib.rs: {module} is missing in the drawing"));
+        if !layers.contains_key(module) {
+            wrong.push(format!("node/src/lib.rs: {module} is missing in the diagram"));
         }
     }
     for file in &sources {
@@ -176,7 +173,7 @@ fn imports_only_go_down_the_floors() {
         };
         let climbed = climbs(&file.path, &file.text);
         for import in imports(&file.text, &exports).union(&climbed) {
-            if let Some(why) = refusal(&floors, module, import) {
+            if let Some(why) = refusal(&layers, module, import) {
                 wrong.push(format!("{}: {why}", file.path));
             }
         }
@@ -258,7 +255,7 @@ fn files_stay_short() {
                 wrong.push(format!("{} is short enough: remove it from LONG_FILES", file.path));
             }
             None if lines > FILE_LINES_MAX => {
-                wrong.push(format!("{} has {lines} lines: cut it at a thought", file.path));
+                wrong.push(format!("{} has {lines} lines: split it", file.path));
             }
             _ => {}
         }
@@ -266,26 +263,26 @@ fn files_stay_short() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-mod the_rules_bark {
+mod each_rule_detects_violations {
     //! Each rule fails where it should.
 
     use super::*;
 
-    const DRAWING: &str = "\
+    const DIAGRAM: &str = "\
 //! ```text
-//!  roof     main  cli         may import every floor
-//!  floor 2  router   placement                  a | b
-//!  floor 1  log                                 c
-//!  floor 0  world disk     d
-//!  ground   proto     e
+//!  layer 7  main  cli         may import every layer
+//!  layer 2  router   placement                  a | b
+//!  layer 1  log                                 c
+//!  layer 0  world disk     d
+//!  crates   proto     e
 ";
 
     #[test]
-    fn the_drawing_is_read() {
-        let floors = floors(DRAWING);
-        let floor = |name: &str| floors.get(name).copied();
-        assert_eq!(floors.len(), 7);
-        assert_eq!((floor("cli"), floor("placement"), floor("disk")), (Some(7), Some(2), Some(0)));
+    fn the_diagram_is_read() {
+        let layers = layers(DIAGRAM);
+        let layer = |name: &str| layers.get(name).copied();
+        assert_eq!(layers.len(), 7);
+        assert_eq!((layer("cli"), layer("placement"), layer("disk")), (Some(7), Some(2), Some(0)));
     }
 
     #[test]
@@ -313,13 +310,13 @@ mod the_rules_bark {
 
     #[test]
     fn upward_and_sideways_imports_are_refused() {
-        let floors = floors(DRAWING);
-        assert!(refusal(&floors, "log", "router").is_some(), "upward");
-        assert!(refusal(&floors, "router", "placement").is_some(), "sideways");
-        assert!(refusal(&floors, "log", "cli").is_some(), "the roof");
-        assert!(refusal(&floors, "log", "nowhere").is_some(), "not drawn");
-        assert_eq!(refusal(&floors, "router", "disk"), None);
-        assert_eq!(refusal(&floors, "cli", "main"), None);
-        assert_eq!(refusal(&floors, "world", "disk"), None);
+        let layers = layers(DIAGRAM);
+        assert!(refusal(&layers, "log", "router").is_some(), "upward");
+        assert!(refusal(&layers, "router", "placement").is_some(), "sideways");
+        assert!(refusal(&layers, "log", "cli").is_some(), "the top layer");
+        assert!(refusal(&layers, "log", "nowhere").is_some(), "not in the diagram");
+        assert_eq!(refusal(&layers, "router", "disk"), None);
+        assert_eq!(refusal(&layers, "cli", "main"), None);
+        assert_eq!(refusal(&layers, "world", "disk"), None);
     }
 }

@@ -1,18 +1,18 @@
 //! Tristream: a replicated Kinesis Data Streams.
 //!
-//! The modules in floors, the top one first. A module imports only from floors below its own, never from a
-//! neighbour; `cluster-tests/tests/house.rs` reads this drawing and fails otherwise.
+//! The modules form layers, which are listed from the top. A module imports only from lower layers; only in the top and
+//! bottom layers may modules import each other. `cluster-tests/tests/house.rs` reads this diagram and enforces it.
 //!
 //! ```text
-//!  roof     main  cli  node  config  telemetry         may import every floor; nobody imports the roof
-//!  floor 6  http   rpc                                 bytes <-> domain types; no decisions
-//!  floor 5  services  reshard  retention  upgrade  durability  console    one file per Kinesis operation | splits, merges, autoscaling | expiry of records | the cluster version rises | the nodes agree on a level | what the console shows and does
-//!  floor 4  router   placement                         finds and calls the leader of a key's shard | opens and balances the groups of this node
-//!  floor 3  metadata   shard                           the two kinds of Raft group
-//!  floor 2  raft                                       consensus; the only floor that uses `openraft`
-//!  floor 1  log   founding   ages                      the shared segmented log | first start | how old entries are
-//!  floor 0  world disk net clock entropy tasks memory metrics members identity failpoint faults quotas warnings planted     the outside world, replaceable in simulation
-//!  ground   tristream_proto::domain                    types without I/O
+//!  layer 7  main  cli  node  config  telemetry         may import every layer
+//!  layer 6  http   rpc                                 bytes <-> domain types; no decisions
+//!  layer 5  services  reshard  retention  upgrade  durability  console    one directory per AWS service | splits, merges, autoscaling | expiry of records | the cluster version rises | the nodes agree on a level | what the console shows and does
+//!  layer 4  router   placement                         finds and calls the leader of a key's shard | opens and balances the groups of this node
+//!  layer 3  metadata   shard                           the two kinds of Raft group
+//!  layer 2  raft                                       consensus; the only layer that uses `openraft`
+//!  layer 1  log   founding   ages                      the shared segmented log | first start | how old entries are
+//!  layer 0  world disk net clock entropy tasks memory metrics members identity failpoint faults quotas warnings planted     the outside world, replaceable in simulation
+//!  crates   tristream_proto::domain  tristream_aws     types without I/O | the AWS wire protocols
 //! ```
 
 // First, so that its macro is known everywhere.
