@@ -53,6 +53,23 @@ const JAVA: Kit = Kit {
     install: &[&["mvn", "--batch-mode", "--quiet", "compile", "dependency:copy-dependencies"]],
 };
 
+/// The provider takes 1.3 GB once it is unpacked. Its package is laid out as a filesystem mirror.
+const OPENTOFU: Kit = Kit {
+    folder: "opentofu",
+    needs: &["micromamba"],
+    install: &[&[
+        "micromamba",
+        "create",
+        "--yes",
+        "--quiet",
+        "--prefix=./env",
+        "--override-channels",
+        "--channel=conda-forge",
+        "opentofu=1.11.5",
+        "terraform-provider-aws=6.46.0",
+    ]],
+};
+
 const CLASSES: &str = "target/classes:target/dependency/*";
 
 /// The server that holds the leases of clients which want DynamoDB.
@@ -78,6 +95,7 @@ pub const CLIENTS: &[Client] = &[
         leases: true,
         ..client("kcl-fan-out", &JAVA, &["java", "-cp", CLASSES, "Worker", "fan-out"])
     },
+    client("opentofu", &OPENTOFU, &["bash", "walk.sh"]),
 ];
 
 /// The client of this name.

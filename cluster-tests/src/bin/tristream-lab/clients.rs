@@ -12,8 +12,8 @@ Installs the clients into target/clients, at locked versions, and starts a clust
 three processes on free ports of the loopback. Each client creates a stream, puts and reads \
 records, splits a shard, reads on, tags the stream, changes its retention, subscribes and deletes \
 the stream: through each of the three nodes, and once more while the leader of a shard is killed. \
-A client whose runtime is missing on this machine is skipped. The exit status is 0 if no walk \
-failed.";
+OpenTofu instead creates, changes and destroys a stream with tags and a consumer. A client whose \
+runtime is missing on this machine is skipped. The exit status is 0 if no walk failed.";
 
 #[derive(Args)]
 #[command(after_help = HELP)]

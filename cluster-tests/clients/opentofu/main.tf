@@ -1,0 +1,33 @@
+# A stream with tags and a consumer. The provider has no settings: it reads the endpoint, the region and the credentials from
+# the environment.
+
+terraform {
+  required_providers {
+    aws = { source = "registry.terraform.io/hashicorp/aws" }
+  }
+}
+
+provider "aws" {}
+
+variable "stream" { type = string }
+variable "shards" { type = number }
+variable "retention_hours" { type = number }
+variable "tags" { type = map(string) }
+
+data "aws_caller_identity" "current" {}
+
+resource "aws_kinesis_stream" "orders" {
+  name             = var.stream
+  shard_count      = var.shards
+  retention_period = var.retention_hours
+  tags             = var.tags
+}
+
+resource "aws_kinesis_stream_consumer" "reader" {
+  name       = "reader"
+  stream_arn = aws_kinesis_stream.orders.arn
+  tags       = var.tags
+}
+
+output "account" { value = data.aws_caller_identity.current.account_id }
+output "stream_arn" { value = aws_kinesis_stream.orders.arn }
