@@ -116,3 +116,14 @@ async fn names_that_disagree_find_no_consumer() {
         got.is_error(400, "InvalidArgumentException", text);
     }
 }
+
+#[tokio::test]
+async fn a_consumer_of_a_stream_named_consumer_is_found_by_its_arn() {
+    let server = TestServer::with_stream("consumer", 1).await;
+    let stream = "arn:aws:kinesis:us-east-1:000000000000:stream/consumer";
+    let input = json!({"StreamARN": stream, "ConsumerName": "consumer"});
+    let registered = server.call("RegisterStreamConsumer", input).await.ok();
+    let input = json!({"ConsumerARN": registered["Consumer"]["ConsumerARN"]});
+    let described = server.call("DescribeStreamConsumer", input).await.ok();
+    assert_eq!(described["ConsumerDescription"]["StreamARN"], stream);
+}

@@ -59,7 +59,8 @@ impl ResourceArn {
 impl<'a> ConsumerArn<'a> {
     /// `STREAM_ARN/consumer/NAME:SECOND`, or `None`.
     pub(super) fn split(arn: &'a str) -> Option<ConsumerArn<'a>> {
-        let (stream, consumer) = arn.split_once("/consumer/")?;
+        // From the end, because a stream can be named `consumer`.
+        let (stream, consumer) = arn.rsplit_once("/consumer/")?;
         let (name, created) = consumer.rsplit_once(':')?;
         Some(ConsumerArn { stream, name, created })
     }
