@@ -25,6 +25,7 @@ use std::process::ExitCode;
 
 pub use bench::reported_cpu_seconds;
 pub use fault::{Halt, Siblings};
+pub use stream::InitialStreams;
 
 /// The name of the binary. Its messages begin with it, to distinguish them from those of other programs.
 pub const NAME: &str = "tristream";
@@ -33,7 +34,7 @@ pub const NAME: &str = "tristream";
 #[derive(Debug, clap::Subcommand)]
 #[non_exhaustive]
 pub enum Command {
-    /// Create, list, describe and delete streams.
+    /// Create, list, describe, change and delete streams.
     Stream(stream::Args),
     /// Store records.
     Put(put::Args),
@@ -59,4 +60,11 @@ impl Command {
             Command::Bench(args) => bench::run(args).await,
         }
     }
+}
+
+/// The configuration of property tests, which generate the same cases in every run.
+#[cfg(test)]
+fn seeded() -> proptest::test_runner::Config {
+    let rng_seed = proptest::test_runner::RngSeed::Fixed(1);
+    proptest::test_runner::Config { rng_seed, ..Default::default() }
 }

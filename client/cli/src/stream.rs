@@ -1,20 +1,26 @@
-//! `tristream stream`: creates, lists, describes and deletes streams, changes their shards, and shows how these came
-//! about.
+//! `tristream stream`: creates, lists, describes and deletes streams, changes their shards and settings, and shows the
+//! history of their shards.
 
+mod account;
+mod api;
 mod change;
+mod consumers;
+mod create;
 mod lineage;
 mod picture;
+mod policy;
 mod receipt;
+mod settings;
+mod tags;
 mod tree;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use clap::Subcommand;
-use serde_json::json;
-use tokio::time::{Instant, sleep};
+use serde_json::{Value, json};
 use tristream_client::{Client, Error, StreamDescription, StreamStatus};
 use tristream_proto::domain::{HashKey, SequenceNumber, ShardId, StreamName};
 
@@ -23,6 +29,7 @@ use super::screen::{self, Colours};
 use super::table::{Align, Table, WIDTH};
 use super::when;
 use change::{Mode, WaitFlags};
+pub use create::InitialStreams;
 use lineage::Lineage;
 
 /// Longest wait of `--wait`.
@@ -31,8 +38,13 @@ const WAIT_STEP: Duration = Duration::from_millis(100);
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
+A stream of another account or region is named ACCOUNT/REGION/NAME. Its plain name also works if no
+other stream has it.
+
 Examples:
   tristream stream create orders --shards 4 --wait
+  tristream stream settings orders --retention 7d
+  tristream stream tags 123456789012/eu-west-1/orders team=billing
   tristream stream split orders 3
   tristream stream shards orders";
 
@@ -48,17 +60,7 @@ pub struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Create a stream.
-    #[command(after_help = "Example:\n  tristream stream create orders --shards 4 --wait")]
-    Create {
-        /// Name of the stream.
-        name: StreamName,
-        /// Number of shards. By default the cluster decides.
-        #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
-        shards: Option<u32>,
-        /// Wait until the stream is ACTIVE and accepts records.
-        #[arg(long)]
-        wait: bool,
-    },
+    Create(create::Args),
     /// List all streams.
     #[command(after_help = "Example:\n  tristream stream list")]
     List {
@@ -75,6 +77,16 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Show or change a stream's mode, retention period and other settings.
+    Settings(settings::Args),
+    /// Show or change the tags of a stream or consumer.
+    Tags(tags::Args),
+    /// List, register or deregister a stream's consumers.
+    Consumers(consumers::Args),
+    /// Show or change the resource policy of a stream or consumer.
+    Policy(policy::Args),
+    /// Show an account's limits, or change its throughput commitment.
+    Account(account::Args),
     /// Show the lineage of a stream's shards through splits and merges, and their hash key ranges.
     #[command(after_help = "Example:\n  tristream stream shards orders --svg shards.svg")]
     Shards {
@@ -162,7 +174,12 @@ enum Command {
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let client = args.endpoints.client()?;
     let done = match args.command {
-        Command::Create { name, shards, wait } => create(&client, &name, shards, wait).await,
+        Command::Create(args) => create::run(&client, args).await,
+        Command::Settings(args) => settings::run(&client, args).await,
+        Command::Tags(args) => tags::run(&client, args).await,
+        Command::Consumers(args) => consumers::run(&client, args).await,
+        Command::Policy(args) => policy::run(&client, args).await,
+        Command::Account(args) => account::run(&client, args).await,
         Command::List { json } => list(&client, json).await,
         Command::Describe { name, json } => describe(&client, &name, json).await,
         Command::Shards { name, json, svg } => shards(&client, &name, json, svg.as_deref()).await,
@@ -186,36 +203,6 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             Err(error) => Err(error),
         },
     }
-}
-
-async fn create(
-    client: &Client,
-    name: &StreamName,
-    shards: Option<u32>,
-    wait: bool,
-) -> anyhow::Result<()> {
-    client.create_stream(name, shards).await?;
-    if wait {
-        await_active(client, name).await?;
-        screen::say(format!("stream {name} is active"));
-    } else {
-        screen::say(format!("stream {name} is being created"));
-    }
-    Ok(())
-}
-
-async fn await_active(client: &Client, name: &StreamName) -> anyhow::Result<()> {
-    let until = Instant::now() + WAIT_MAX;
-    while client.describe_stream(name).await?.status != StreamStatus::Active {
-        if Instant::now() >= until {
-            bail!(
-                "stream {name} was created but is not active after {} s: see `tristream status`",
-                WAIT_MAX.as_secs()
-            );
-        }
-        sleep(WAIT_STEP).await;
-    }
-    Ok(())
 }
 
 async fn delete(client: &Client, name: &StreamName) -> anyhow::Result<()> {
@@ -323,7 +310,7 @@ fn shard_table(stream: &StreamDescription) -> Table {
     table
 }
 
-fn as_json(stream: &StreamDescription) -> serde_json::Value {
+fn as_json(stream: &StreamDescription) -> Value {
     let shard = |(shard, leader): (&tristream_proto::domain::Shard, &Option<_>)| {
         json!({
             "shard": shard.id.to_string(),
@@ -358,6 +345,23 @@ fn word(status: StreamStatus) -> &'static str {
 fn print(table: &Table, colours: Colours) -> anyhow::Result<()> {
     for (at, line) in table.lines(WIDTH).iter().enumerate() {
         screen::line(if at == 0 { colours.bold(line) } else { line.clone() })?;
+    }
+    Ok(())
+}
+
+/// Prints named values, as one JSON object or one per line.
+fn print_fields(fields: &[(&str, Value)], json: bool) -> anyhow::Result<()> {
+    if json {
+        return Ok(screen::line(Value::from_iter(fields.iter().cloned()).to_string())?);
+    }
+    let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
+    for (name, value) in fields {
+        let value = match value {
+            Value::Array(items) if items.is_empty() => "-".to_owned(),
+            Value::Array(items) => items.iter().map(api::text).collect::<Vec<_>>().join(","),
+            other => api::text(other),
+        };
+        screen::line(format!("{name:width$}  {}", screen::harmless(&value)))?;
     }
     Ok(())
 }

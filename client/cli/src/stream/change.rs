@@ -39,6 +39,16 @@ pub(super) enum Mode {
     Provisioned,
 }
 
+impl Mode {
+    /// The mode's name in the Kinesis API.
+    pub(super) fn api_name(self) -> &'static str {
+        match self {
+            Mode::OnDemand => "ON_DEMAND",
+            Mode::Provisioned => "PROVISIONED",
+        }
+    }
+}
+
 /// Reads a shard's id: `3`, or `shardId-000000000003`.
 pub(super) fn shard_id(text: &str) -> Result<ShardId, String> {
     ShardId::parse_lenient(text).ok_or_else(|| "expected a shard number or shardId-000…".to_owned())

@@ -1,0 +1,222 @@
+//! Calls the Kinesis API, for the settings that the native protocol does not have.
+//!
+//! Invariant: a call is repeated only if it certainly had no effect. Must not know what an operation means.
+
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use http::StatusCode;
+use http::header::AUTHORIZATION;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use tristream_client::Client;
+use tristream_proto::domain::StreamName;
+
+use super::{WAIT_MAX, WAIT_STEP};
+use crate::http::{Connection, Limits, kinesis};
+
+const CONNECT: Limits = Limits::new(Duration::from_secs(5), 0);
+/// How long a call is repeated while the nodes refuse it because of a rate limit or a missing quorum.
+const RETRY_MAX: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// The Kinesis ports of a cluster, as one account and region sees them.
+#[derive(Clone)]
+pub(super) struct Api {
+    addresses: Vec<String>,
+    /// Selects the account and region; `None` for the cluster's own.
+    authorization: Option<String>,
+}
+
+/// An error response.
+#[derive(Debug, thiserror::Error)]
+#[error("{}{}", .message.trim_end_matches('.'), self.advice())]
+pub(super) struct Refusal {
+    status: StatusCode,
+    kind: String,
+    message: String,
+}
+
+impl Refusal {
+    fn is_retryable(&self) -> bool {
+        self.status == StatusCode::SERVICE_UNAVAILABLE || self.message.starts_with("Rate exceeded")
+    }
+
+    /// Whether repeating the call cannot help.
+    pub(super) fn is_permanent(&self) -> bool {
+        self.status.is_client_error() && !self.is_retryable()
+    }
+
+    fn advice(&self) -> &'static str {
+        let mentions = |word| self.message.contains(word);
+        match self.kind.as_str() {
+            _ if mentions("BillingCommitment") => {
+                " (enable it with `tristream stream account --commitment on`)"
+            }
+            _ if mentions("in ON_DEMAND mode") => " (add --mode on-demand)",
+            "ResourceNotFoundException" if self.message.starts_with("Consumer") => {
+                " (see `tristream stream consumers NAME`)"
+            }
+            "ResourceNotFoundException" if self.message.starts_with("Stream") => {
+                " (see `tristream stream list`)"
+            }
+            "ResourceInUseException" if mentions("Stream") && mentions("already exists") => {
+                " (choose another name, or add --if-missing)"
+            }
+            "ServiceUnavailableException" => " (see `tristream status`)",
+            "InternalFailure" => " (check whether it took effect before you repeat it)",
+            _ => "",
+        }
+    }
+}
+
+impl Api {
+    /// The API at one address.
+    pub(super) fn at(address: String) -> Api {
+        Api { addresses: vec![address], authorization: None }
+    }
+
+    /// The API of the nodes that are alive.
+    pub(super) async fn of(client: &Client) -> anyhow::Result<Api> {
+        let nodes = client.cluster_status().await?.nodes.into_iter();
+        let addresses = nodes.filter(|node| node.alive).map(|node| node.kinesis).collect();
+        Ok(Api { addresses, authorization: None })
+    }
+
+    /// The API as another account and region sees it. Nodes read both from the signature's scope.
+    pub(super) fn within(self, scope: Option<(&str, &str)>) -> Api {
+        let authorization = scope.map(|(account, region)| {
+            format!(
+                "AWS4-HMAC-SHA256 Credential={account}/19700101/{region}/kinesis/aws4_request, \
+                 SignedHeaders=host, Signature=0"
+            )
+        });
+        Api { authorization, ..self }
+    }
+
+    /// Calls an operation. An error response becomes a [`Refusal`].
+    pub(super) async fn call(&self, operation: &str, input: Value) -> anyhow::Result<Value> {
+        let until = Instant::now() + RETRY_MAX;
+        let mut first = 0;
+        loop {
+            let mut head = kinesis(operation);
+            if let Some(authorization) = &self.authorization {
+                head = head.header(AUTHORIZATION, authorization);
+            }
+            let mut connection = self.connect(first).await?;
+            let response = connection.send(head, input.to_string().into(), Limits::KINESIS).await;
+            let (status, body) = response.with_context(|| {
+                format!("no response to {operation}: check whether it took effect")
+            })?;
+            let output =
+                if body.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&body) };
+            let output = output.with_context(|| {
+                format!("the response to {operation} ({status}) is not from a Tristream node")
+            })?;
+            if status.is_success() {
+                return Ok(output);
+            }
+            let kind = output["__type"].as_str().unwrap_or(status.as_str()).to_owned();
+            let message = output["message"].as_str().or(output["Message"].as_str());
+            let refusal = Refusal { status, message: message.unwrap_or(&kind).to_owned(), kind };
+            if !refusal.is_retryable() || Instant::now() >= until {
+                return Err(refusal.into());
+            }
+            sleep(RETRY_PAUSE).await;
+            first += 1;
+        }
+    }
+
+    /// Connects to the first node that accepts, starting at the index `first`.
+    async fn connect(&self, first: usize) -> anyhow::Result<Connection> {
+        let mut failure = anyhow!("no node is alive");
+        for address in self.addresses.iter().cycle().skip(first).take(self.addresses.len()) {
+            match Connection::open(address, CONNECT).await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => failure = error,
+            }
+        }
+        Err(anyhow!("{failure:#} (this command needs a Kinesis port: see `tristream status`)"))
+    }
+}
+
+/// A stream, which need not exist, and the API of its account and region.
+pub(super) struct Stream {
+    pub(super) api: Api,
+    pub(super) name: StreamName,
+}
+
+impl Stream {
+    /// The stream of exactly this name.
+    pub(super) fn new(api: Api, name: StreamName) -> Stream {
+        Stream { api: api.within(name.scope()), name }
+    }
+
+    /// The existing stream that the user means: a plain name also finds the only such stream of any account and region.
+    pub(super) async fn find(client: &Client, name: &StreamName) -> anyhow::Result<Stream> {
+        let name = match name.scope() {
+            Some(_) => name.clone(),
+            None => client.describe_stream(name).await?.name.clone(),
+        };
+        Ok(Stream::new(Api::of(client).await?, name))
+    }
+
+    /// The `StreamDescriptionSummary`.
+    pub(super) async fn summary(&self) -> anyhow::Result<Value> {
+        let input = json!({ "StreamName": self.name.plain() });
+        let output = self.api.call("DescribeStreamSummary", input).await?;
+        Ok(output["StreamDescriptionSummary"].clone())
+    }
+
+    /// The `StreamStatus`; `None` if the stream does not exist.
+    pub(super) async fn status(&self) -> anyhow::Result<Option<String>> {
+        let is_missing = |refusal: &Refusal| refusal.kind == "ResourceNotFoundException";
+        match self.summary().await {
+            Ok(summary) => Ok(Some(text(&summary["StreamStatus"]))),
+            Err(error) if error.downcast_ref().is_some_and(is_missing) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Waits until the stream has one of these statuses, and returns its summary.
+    pub(super) async fn wait(&self, statuses: &[&str]) -> anyhow::Result<Value> {
+        let until = Instant::now() + WAIT_MAX;
+        loop {
+            let summary = self.summary().await?;
+            let status = text(&summary["StreamStatus"]);
+            if statuses.contains(&status.as_str()) {
+                return Ok(summary);
+            }
+            ensure!(
+                Instant::now() < until,
+                "stream {} is still {status} after {} s: see `tristream status`",
+                self.name,
+                WAIT_MAX.as_secs()
+            );
+            sleep(WAIT_STEP).await;
+        }
+    }
+
+    /// The ARN of the stream, or of one of its consumers.
+    pub(super) async fn arn(&self, consumer: Option<&str>) -> anyhow::Result<Value> {
+        let arn = self.summary().await?["StreamARN"].clone();
+        let Some(consumer) = consumer else { return Ok(arn) };
+        let input = json!({ "StreamARN": arn, "ConsumerName": consumer });
+        let output = self.api.call("DescribeStreamConsumer", input).await?;
+        Ok(output["ConsumerDescription"]["ConsumerARN"].clone())
+    }
+}
+
+/// A value as it is shown in text: a string without quotes, and `-` for a missing one.
+pub(super) fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Null => "-".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// The items of a list; none if it is missing.
+pub(super) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
