@@ -50,7 +50,16 @@ impl Node {
     ///
     /// # Errors
     /// A mistake of the operator, such as a port in use or the folder of another node. Nothing was changed.
-    pub async fn start(config: Config, mut world: World) -> anyhow::Result<Node> {
+    pub async fn start(config: Config, world: World) -> anyhow::Result<Node> {
+        Node::start_reporting(config, world, None).await
+    }
+
+    /// Like [`Node::start`], but `/readyz` shows `reported`, if given, in place of the node's own readiness.
+    pub(crate) async fn start_reporting(
+        config: Config,
+        mut world: World,
+        reported: Option<watch::Receiver<Result<(), String>>>,
+    ) -> anyhow::Result<Node> {
         config.validate()?;
         let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
         let own = config.own().clone();
@@ -105,7 +114,8 @@ impl Node {
             http::Limits { idle_wait, bodies_bytes_max, responses, ..http::Limits::default() };
         let clients_max = limits.connections_max;
         let kinesis_door = door(kinesis_listener, Port::Kinesis, clients_max);
-        let mut server = http::Server::new(api, ready.clone(), metrics.clone(), entropy, limits);
+        let reported = reported.unwrap_or_else(|| ready.clone());
+        let mut server = http::Server::new(api, reported, metrics.clone(), entropy, limits);
         if let Some(faults) = &faults {
             server = server.with_faults(faults.clone(), config.fault_token.clone());
         }

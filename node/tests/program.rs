@@ -3,8 +3,12 @@
 //!
 //! This test also makes cargo build the program along with the tests: those of `cluster-tests` start it.
 
+#[path = "program/listening.rs"]
+mod listening;
 #[path = "program/records.rs"]
 mod records;
+#[path = "program/streams.rs"]
+mod streams;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-//! The certificate of the TLS ports of `up`, and the local authority that signs it.
+//! The generated certificate of `up` and of `node --tls-dir`, and the local authority that signs it.
 //!
 //! Invariants: the authority's key is never stored, so nobody can sign other certificates for those who trust it; only
 //! the owner can read the certificate's key.
@@ -30,6 +30,42 @@ const VALID_DAYS: u32 = 825;
 /// A certificate that ends sooner is made anew.
 const LEFT_DAYS_MIN: u32 = 30;
 
+/// The file that lists the additional names, so that a renewed certificate keeps them.
+const NAMES_FILE: &str = "names.txt";
+
+/// The flag, which `tristream node` and `tristream up` share.
+#[derive(Debug, Default, clap::Args)]
+pub(super) struct NameFlag {
+    /// Add this host name or IP address to the generated TLS certificate, also for later starts.
+    /// Repeat the flag, or separate names with commas. A new name replaces ca.pem.
+    #[arg(
+        long,
+        env = "TRISTREAM_TLS_NAMES",
+        value_name = "NAME",
+        value_delimiter = ',',
+        value_parser = name
+    )]
+    tls_name: Vec<String>,
+}
+
+impl NameFlag {
+    /// The names. Compose passes an empty one for a variable that is not set.
+    pub(super) fn names(&self) -> Vec<String> {
+        self.tls_name.iter().filter(|name| !name.is_empty()).cloned().collect()
+    }
+}
+
+/// Parses a name for the certificate, or an empty text.
+fn name(text: &str) -> Result<String, String> {
+    let name = text.trim().to_ascii_lowercase();
+    if !name.is_empty() && ServerName::try_from(name.as_str()).is_err() {
+        return Err("expected a host name or IP address, without a port or wildcard".to_owned());
+    }
+    // A certificate has no absolute names.
+    let name = name.strip_suffix('.').unwrap_or(&name);
+    Ok(name.to_owned())
+}
+
 /// The files, in PEM.
 #[derive(Debug)]
 pub(super) struct Files {
@@ -37,19 +73,43 @@ pub(super) struct Files {
     pub(super) authority: PathBuf,
     pub(super) certificate: PathBuf,
     pub(super) key: PathBuf,
+    /// The names for which the certificate must be valid.
+    names: Vec<String>,
 }
 
 impl Files {
-    /// The files in `dir`. Makes them if one is missing or not good any more.
-    pub(super) fn find_or_make(dir: &Path) -> anyhow::Result<Files> {
-        let files = Files {
+    /// The files in `dir`. Generates them if one is missing, expires soon, or lacks one of the `added` names. Several
+    /// processes may do this in the same directory at once.
+    pub(super) fn find_or_make(dir: &Path, added: &[String]) -> anyhow::Result<Files> {
+        let lock = fs::create_dir_all(dir).and_then(|()| fs::File::open(dir));
+        let lock = lock.with_context(|| format!("cannot create {}", dir.display()))?;
+        lock.lock().with_context(|| format!("cannot lock {}", dir.display()))?;
+        let list = dir.join(NAMES_FILE);
+        let saved = match fs::read_to_string(&list) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            saved => saved.with_context(|| format!("cannot read {}", list.display()))?,
+        };
+        let mut files = Files {
             authority: dir.join("ca.pem"),
             certificate: dir.join("node.pem"),
             key: dir.join("node.key"),
+            names: NAMES.map(str::to_owned).to_vec(),
         };
+        for name in saved.split_whitespace().chain(added.iter().map(String::as_str)) {
+            if !files.names.iter().any(|known| known == name) {
+                files.names.push(name.to_owned());
+            }
+        }
         if files.check(UnixTime::now()).is_err() {
+            let existed = files.authority.exists();
             files.make(UnixTime::now()).context("cannot generate a certificate")?;
             files.check(UnixTime::now()).context("the new certificate is invalid")?;
+            let names = files.names[NAMES.len()..].iter().map(|name| format!("{name}\n"));
+            write(&list, &names.collect::<String>(), 0o644)?;
+            if existed {
+                let path = files.authority.display();
+                tracing::warn!("replaced the TLS certificate: clients must trust the new {path}");
+            }
         }
         Ok(files)
     }
@@ -64,8 +124,8 @@ impl Files {
         let client = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), net::provider())
             .build()?;
         let later = UnixTime::since_unix_epoch(time(now) + LEFT_DAYS_MIN * DAY);
-        for name in NAMES {
-            let (name, leaf) = (ServerName::try_from(name)?, shown.end_entity_cert()?);
+        for name in &self.names {
+            let (name, leaf) = (ServerName::try_from(name.as_str())?, shown.end_entity_cert()?);
             client.verify_server_cert(leaf, &[], &name, &[], later)?;
         }
         Ok(())
@@ -73,8 +133,7 @@ impl Files {
 
     fn make(&self, now: UnixTime) -> anyhow::Result<()> {
         let begin = date_time_ymd(1970, 1, 1) + (time(now).saturating_sub(DAY));
-        let params = |names: &[&str], title: &str| {
-            let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
+        let params = |names: &[String], title: &str| {
             let mut params = CertificateParams::new(names)?;
             (params.not_before, params.not_after) = (begin, begin + VALID_DAYS * DAY);
             params.distinguished_name.push(DnType::CommonName, title);
@@ -85,7 +144,7 @@ impl Files {
         authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
 
-        let mut node = params(&NAMES, NAMES[0])?;
+        let mut node = params(&self.names, NAMES[0])?;
         node.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         node.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         node.use_authority_key_identifier_extension = true;
@@ -105,7 +164,6 @@ fn time(now: UnixTime) -> Duration {
 fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     let draft = path.with_extension("new");
     let write = || -> io::Result<()> {
-        fs::create_dir_all(path.parent().unwrap_or(Path::new(".")))?;
         // One of an earlier crash may have another mode.
         let _ = fs::remove_file(&draft);
         let mut file = fs::File::options().write(true).create_new(true).mode(mode).open(&draft)?;
@@ -118,6 +176,8 @@ fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
     use std::os::unix::fs::PermissionsExt;
 
     fn texts(files: &Files) -> [Vec<u8>; 3] {
@@ -128,11 +188,11 @@ mod tests {
     #[test]
     fn a_certificate_is_made_once_and_its_key_is_for_the_owner_only() {
         let dir = tempfile::tempdir().expect("a folder");
-        let files = Files::find_or_make(&dir.path().join("tls")).expect("made");
+        let files = Files::find_or_make(&dir.path().join("tls"), &[]).expect("made");
         let mode = fs::metadata(&files.key).expect("there").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let first = texts(&files);
-        let again = Files::find_or_make(&dir.path().join("tls")).expect("found");
+        let again = Files::find_or_make(&dir.path().join("tls"), &[]).expect("found");
         assert_eq!(texts(&again), first);
         for path in [&files.authority, &files.certificate, &files.key] {
             let text = fs::read_to_string(path).expect("there");
@@ -144,14 +204,14 @@ mod tests {
     #[test]
     fn what_clients_would_refuse_is_made_anew() {
         let dir = tempfile::tempdir().expect("a folder");
-        let files = Files::find_or_make(dir.path()).expect("made");
+        let files = Files::find_or_make(dir.path(), &[]).expect("made");
         let now = UnixTime::now();
         let at = |days: u32| UnixTime::since_unix_epoch(time(now) + days * DAY);
         files.check(at(VALID_DAYS - LEFT_DAYS_MIN - 2)).expect("still good");
         files.check(at(VALID_DAYS - LEFT_DAYS_MIN)).expect_err("ends soon");
         for path in [&files.authority, &files.certificate, &files.key] {
             let other = tempfile::tempdir().expect("a folder");
-            let other = Files::find_or_make(other.path()).expect("made");
+            let other = Files::find_or_make(other.path(), &[]).expect("made");
             let foreign = match path.file_name() {
                 name if name == files.authority.file_name() => other.authority,
                 name if name == files.key.file_name() => other.key,
@@ -159,7 +219,51 @@ mod tests {
             };
             fs::copy(foreign, path).expect("copied");
             files.check(now).expect_err("they do not belong together");
-            Files::find_or_make(dir.path()).expect("made anew").check(now).expect("good");
+            Files::find_or_make(dir.path(), &[]).expect("made anew").check(now).expect("good");
+        }
+    }
+
+    #[test]
+    fn added_names_survive_later_starts_and_a_renewal() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let make = |added: &[&str]| {
+            let added: Vec<String> = added.iter().map(|&name| name.to_owned()).collect();
+            Files::find_or_make(dir.path(), &added).expect("made")
+        };
+        let plain = texts(&make(&[]));
+        let named = make(&["kinesis.example", "192.0.2.1"]);
+        let first = texts(&named);
+        assert_ne!(first, plain);
+        assert_eq!(texts(&make(&[])), first);
+        fs::remove_file(&named.certificate).expect("removed");
+        make(&["other.example"]);
+        named.check(UnixTime::now()).expect("the new certificate has the earlier names");
+    }
+
+    #[test]
+    fn nodes_that_start_together_share_one_authority() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let start = std::sync::Barrier::new(6);
+        let make = || {
+            start.wait();
+            texts(&Files::find_or_make(dir.path(), &[]).expect("made"))
+        };
+        let all = std::thread::scope(|scope| {
+            [(); 6].map(|()| scope.spawn(make)).map(|thread| thread.join().expect("no panic"))
+        });
+        assert!(all.iter().all(|one| *one == all[0]));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn every_accepted_name_yields_a_valid_certificate(text in "[aZ1_.*: -]{1,5}|(1\\.){3}[01]{1,2}\\.?") {
+            if let Some(name) = name(&text).ok().filter(|name| !name.is_empty()) {
+                let dir = tempfile::tempdir().expect("a directory");
+                let made = Files::find_or_make(dir.path(), &[name]);
+                prop_assert!(made.is_ok(), "{:?}", made);
+            }
         }
     }
 }

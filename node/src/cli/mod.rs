@@ -4,11 +4,14 @@
 //! else to standard error; a failure is one sentence that says what to do next, and a non-zero exit.
 //! The commands that only talk to a cluster are in the crate `tristream-cli`.
 
+mod certificates;
 mod completions;
 #[cfg(test)]
 mod fake_process;
+mod listen;
 mod node;
 mod siblings;
+mod streams;
 mod tls_file;
 mod tuning;
 mod up;

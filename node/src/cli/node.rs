@@ -5,12 +5,15 @@ use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::sync::watch;
 use tristream_cli::Siblings;
 use tristream_cli::pid_file::{self, PidFile};
 use tristream_cli::stop_signals::StopSignals;
 
+use super::certificates::{Files, NameFlag};
+use super::streams::{self, StreamFlag};
 use super::tls_file;
 use super::tuning::Tuning;
 use crate::config::{Config, NodeAddress};
@@ -31,7 +34,7 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub(super) struct Args {
-    /// Settings file (TOML). With it, the node ignores all other flags and variables. A relative
+    /// Settings file (TOML). With it, the node ignores the flags and variables for settings. A relative
     /// `data_dir` in the file is resolved against the file's directory.
     #[arg(long, env = "TRISTREAM_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
@@ -64,6 +67,12 @@ pub(super) struct Args {
     /// Private key for the TLS certificate (PEM).
     #[arg(long, env = "TRISTREAM_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
+    /// Generate a certificate in this directory, unless --tls-certificate is given.
+    /// Clients must trust DIR/ca.pem. Nodes can share the directory.
+    #[arg(long, env = "TRISTREAM_TLS_DIR", value_name = "DIR")]
+    tls_dir: Option<PathBuf>,
+    #[command(flatten)]
+    tls_names: NameFlag,
     /// Memory that the node may use, in MiB. Its budgets for requests and responses are derived
     /// from this value. By default, the cgroup limit or the machine's memory.
     #[arg(long, env = "TRISTREAM_MEMORY_LIMIT_MIB", value_name = "MIB")]
@@ -71,6 +80,8 @@ pub(super) struct Args {
     /// Number of nodes that share the default memory limit. Also applies with --config.
     #[arg(long, env = "TRISTREAM_NODES_ON_MACHINE", value_name = "N", default_value = "1")]
     nodes_on_machine: NonZeroU64,
+    #[command(flatten)]
+    streams: StreamFlag,
     #[command(flatten)]
     tuning: Tuning,
 }
@@ -84,8 +95,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut signals = StopSignals::listen()?;
     let (data_dir, allows_faults) = (config.data_dir.clone(), config.enable_faults);
     let (az, own) = (config.az.clone(), config.own().clone());
+    let streams = args.streams.streams();
+    let (report, reported) = watch::channel(Err("put=no read=no: the node is starting".to_owned()));
+    let reported = (!streams.is_empty()).then_some(reported);
     let started = tokio::select! {
-        started = Node::start(config, World::real()) => started,
+        started = Node::start_reporting(config, World::real(), reported) => started,
         () = signals.next() => return Ok(ExitCode::SUCCESS),
     };
     let node = started.map_err(|error| advise(error, &data_dir))?;
@@ -97,6 +111,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     tracing::info!(%az, kinesis = %own.kinesis, peer = %own.peer, "node started");
     let failure = tokio::select! {
         reason = node.failure() => Some(reason),
+        error = streams::create_and_report(&streams, &node, report) => Some(format!("{error:#}")),
         () = signals.next() => None,
     };
     tracing::info!(%az, "node is stopping");
@@ -166,8 +181,27 @@ impl Args {
         config.tls_key = self.tls_key.clone();
         config.memory_limit_bytes = self.memory_limit_mib.map(|mib| u64::from(mib) << 20);
         self.tuning.apply(&mut config);
+        self.generate_certificate(&mut config)?;
         config.validate()?;
         Ok(config)
+    }
+
+    /// Applies `--tls-dir`. The user's own certificate takes precedence, so that it can be added to a compose file.
+    fn generate_certificate(&self, config: &mut Config) -> anyhow::Result<()> {
+        let names = self.tls_names.names();
+        let Some(dir) = &self.tls_dir else {
+            ensure!(
+                names.is_empty(),
+                "--tls-name applies to a generated certificate: add --tls-dir"
+            );
+            return Ok(());
+        };
+        ensure!(config.tls_listen.is_some(), "--tls-dir requires a port: add --tls-listen");
+        if config.tls_certificate.is_none() && config.tls_key.is_none() {
+            let files = Files::find_or_make(dir, &names)?;
+            (config.tls_certificate, config.tls_key) = (Some(files.certificate), Some(files.key));
+        }
+        Ok(())
     }
 }
 
@@ -266,6 +300,9 @@ mod tests {
             tls_listen: None,
             tls_certificate: None,
             tls_key: None,
+            tls_dir: None,
+            tls_names: NameFlag::default(),
+            streams: StreamFlag::default(),
             tuning: Tuning::default(),
         }
     }
@@ -318,7 +355,8 @@ mod tests {
         let wrong_az = Args { az: Some("az-x".to_owned()), ..args() };
         let two = Args { nodes: Some("az-a=a:1/a:2,az-b=b:1/b:2".to_owned()), ..args() };
         let no_key = Args { tls_listen: Some("a:3".to_owned()), ..args() };
-        for bad in [missing, wrong_az, two, no_key] {
+        let no_port = Args { tls_dir: Some("/nonexistent".into()), ..args() };
+        for bad in [missing, wrong_az, two, no_key, no_port] {
             assert!(bad.settings().is_err(), "{bad:?}");
         }
         for bad in ["az-a", "az-a=a:1", "=a:1/a:2", "az-a=a:1/a", "az-a=:1/a:2", "az-a=a:1/a:99999"]

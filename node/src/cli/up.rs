@@ -4,13 +4,13 @@
 //! all nodes. When it is killed they continue, and the next `up` reports them. A node that dies stays dead, so that
 //! failures can be studied, unless `--respawn` is given.
 
-mod certificates;
 mod child;
 mod layout;
 mod probe;
 mod settings;
 mod tls;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
@@ -22,9 +22,12 @@ use futures::stream::FuturesUnordered;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 use tristream_cli::pid_file::PidFile;
-use tristream_cli::screen;
 use tristream_cli::stop_signals::StopSignals;
+use tristream_cli::{InitialStreams, screen};
 
+use super::certificates::NameFlag;
+use super::listen;
+use super::streams::StreamFlag;
 use super::tuning::Tuning;
 use child::Child;
 use layout::{Layout, Place};
@@ -37,6 +40,13 @@ const STOP_MAX: Duration = Duration::from_secs(15);
 /// Pause before a node is started again. It doubles while the node keeps dying early.
 const RESPAWN_MIN: Duration = Duration::from_millis(500);
 const RESPAWN_MAX: Duration = Duration::from_secs(10);
+
+/// Variables of `tristream node` that have no effect here, and the flags to use instead.
+const NODE_VARIABLES: [(&str, &str); 3] = [
+    ("TRISTREAM_KINESIS_LISTEN", "--listen and --port"),
+    ("TRISTREAM_PEER_LISTEN", "--peer-port"),
+    ("TRISTREAM_TLS_LISTEN", "--listen and --tls-port"),
+];
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
@@ -52,7 +62,9 @@ killed, its nodes continue: the next `tristream up` prints the command that stop
 
 Examples:
   tristream up
+  tristream up --stream orders:4 --stream clicks:on-demand
   tristream up --enable-faults
+  tristream up --listen 0.0.0.0 --tls-name kinesis.example
   tristream up --data-dir /tmp/test --port 7000 --peer-port 8000";
 
 /// Arguments of `tristream up`.
@@ -62,6 +74,11 @@ pub(super) struct Args {
     /// Data directory of the cluster.
     #[arg(long, env = "TRISTREAM_UP_DIR", value_name = "DIR", default_value = "tristream-data")]
     data_dir: PathBuf,
+    /// IP address of the Kinesis and TLS ports. By default 127.0.0.1, or the value saved in the
+    /// data directory. There is no authentication, so anyone who can reach the address can read and
+    /// delete streams. The peer ports stay on loopback.
+    #[arg(long, env = "TRISTREAM_UP_LISTEN", value_name = "ADDRESS", value_parser = listen::parse)]
+    listen: Option<IpAddr>,
     /// First of three ports for the Kinesis and admin APIs. By default 4567, or the value saved in
     /// the data directory.
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..))]
@@ -74,6 +91,10 @@ pub(super) struct Args {
     /// saved in the data directory; if such a port is in use, TLS is skipped.
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     tls_port: Option<u16>,
+    #[command(flatten)]
+    tls_names: NameFlag,
+    #[command(flatten)]
+    streams: StreamFlag,
     /// Restart a node when it dies.
     #[arg(long)]
     respawn: bool,
@@ -83,17 +104,29 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut signals = StopSignals::listen()?;
-    let layout = Layout::find(&args.data_dir, args.port, args.peer_port, &args.tuning)?;
+    for (variable, flags) in NODE_VARIABLES {
+        if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
+            screen::say(format!(
+                "tristream: {variable} is ignored, because it applies only to `tristream node`: \
+                 use {flags}"
+            ));
+        }
+    }
+    let layout =
+        Layout::find(&args.data_dir, args.listen, args.port, args.peer_port, &args.tuning)?;
     layout.check_free()?;
     layout.write()?;
     if let Some(notice) = layout.change_notice() {
         screen::say(format!("tristream: {notice}"));
     }
-    let tls = TlsPorts::prepare(&layout, args.tls_port)?;
+    let tls = TlsPorts::prepare(&layout, args.listen, args.tls_port, args.tls_names.names())?;
+    if let Some(warning) = layout.exposure_warning()? {
+        screen::say(format!("tristream: {warning}"));
+    }
     let _pid_file = PidFile::write_up(&layout.dir)
         .with_context(|| format!("cannot write to {}", layout.dir.display()))?;
     let mut revive = signal(SignalKind::user_defined1()).context("cannot listen for SIGUSR1")?;
-    let mut up = Up::start(layout, tls)?;
+    let mut up = Up::start(layout, tls, &args.streams.streams())?;
     let outcome = tokio::select! {
         outcome = up.watch(args.respawn, &mut revive) => outcome,
         () = signals.next() => Ok(()),
@@ -130,10 +163,14 @@ struct Running {
 }
 
 impl Up {
-    fn start(layout: Layout, tls: Option<TlsPorts>) -> anyhow::Result<Up> {
+    fn start(
+        layout: Layout,
+        tls: Option<TlsPorts>,
+        streams: &InitialStreams,
+    ) -> anyhow::Result<Up> {
         let mut up = Up { layout, tls, nodes: vec![], events: FuturesUnordered::new() };
         for at in 0..up.layout.places.len() {
-            let started = up.spawn(at);
+            let started = up.spawn(at, streams);
             if let Err(error) = started {
                 up.kill(rustix::process::Signal::KILL);
                 return Err(error);
@@ -142,9 +179,10 @@ impl Up {
         Ok(up)
     }
 
-    fn spawn(&mut self, at: usize) -> anyhow::Result<()> {
+    /// Only the first start passes `streams`, so that a restarted node does not recreate a deleted stream.
+    fn spawn(&mut self, at: usize, streams: &InitialStreams) -> anyhow::Result<()> {
         let place = &self.layout.places[at];
-        let child = Child::spawn(place)?;
+        let child = Child::spawn(place, streams)?;
         let running = Running {
             pid: Some(child.pid),
             started: Instant::now(),
@@ -184,7 +222,7 @@ impl Up {
     fn spawn_or_later(&mut self, at: usize) {
         // SIGUSR1 may have started it in the meantime.
         if self.nodes[at].pid.is_none()
-            && let Err(error) = self.spawn(at)
+            && let Err(error) = self.spawn(at, &InitialStreams::default())
         {
             screen::say(format!("tristream: {error:#}"));
             self.respawn_later(at);
@@ -199,7 +237,7 @@ impl Up {
                 continue;
             }
             screen::say(format!("tristream: node {} is being restarted", place.az));
-            if let Err(error) = self.spawn(at) {
+            if let Err(error) = self.spawn(at, &InitialStreams::default()) {
                 screen::say(format!("tristream: {error:#}"));
             }
         }

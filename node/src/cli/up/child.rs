@@ -6,8 +6,10 @@ use std::process::{ExitStatus, Stdio};
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
+use tristream_cli::InitialStreams;
 
 use super::layout::Place;
+use crate::cli::streams;
 
 /// Lines of the log that are shown when a node fails, and the bytes in which they are searched.
 const TAIL_LINES: usize = 12;
@@ -22,7 +24,7 @@ pub(super) struct Child {
 
 impl Child {
     /// Starts the node of `place` with this program. Its output goes to its log file.
-    pub(super) fn spawn(place: &Place) -> anyhow::Result<Child> {
+    pub(super) fn spawn(place: &Place, streams: &InitialStreams) -> anyhow::Result<Child> {
         let log = File::options()
             .create(true)
             .append(true)
@@ -36,6 +38,7 @@ impl Child {
             .arg(&place.config)
             .env("NO_COLOR", "1")
             .env("TRISTREAM_NODES_ON_MACHINE", "3")
+            .env(streams::VARIABLE, streams.to_string())
             .stdin(Stdio::null())
             .stdout(log.try_clone().context("cannot share the log")?)
             .stderr(log)
@@ -101,6 +104,7 @@ mod tests {
             config: dir.path().join("node.toml"),
             log: dir.path().join("node.log"),
             kinesis: String::new(),
+            kinesis_listen: None,
             peer: String::new(),
         };
         fs::write(&place.log, "earlier\n").expect("written");

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -14,8 +14,8 @@ use anyhow::{Context, bail};
 use tristream_cli::pid_file;
 
 use super::settings;
-use crate::cli::node;
 use crate::cli::tuning::Tuning;
+use crate::cli::{listen, node};
 use crate::config::NodeAddress;
 use crate::disk::{Disk, RealDisk};
 
@@ -47,10 +47,17 @@ pub(super) struct Place {
     pub(super) config: PathBuf,
     pub(super) log: PathBuf,
     pub(super) kinesis: String,
+    /// The address to listen on, if the settings name one in addition to `kinesis`.
+    pub(super) kinesis_listen: Option<String>,
     pub(super) peer: String,
 }
 
 impl Place {
+    /// The address that the Kinesis port is bound to.
+    fn listens_at(&self) -> &String {
+        self.kinesis_listen.as_ref().unwrap_or(&self.kinesis)
+    }
+
     /// Whether a process runs the node of this folder.
     pub(super) fn is_taken(&self) -> bool {
         RealDisk.lock(&self.dir).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
@@ -61,25 +68,28 @@ impl Layout {
     /// Reads the settings in `dir`, or chooses those of a new folder, and applies the flags. Writes nothing.
     pub(super) fn find(
         dir: &Path,
+        listen: Option<IpAddr>,
         port: Option<u16>,
         peer_port: Option<u16>,
         tuning: &Tuning,
     ) -> anyhow::Result<Layout> {
         let known = read_nodes(dir)?;
         let is_new = known.is_none();
-        let nodes = addresses(known, port, peer_port)?;
+        let nodes = addresses(known, listen, port, peer_port)?;
         let place = |node: &NodeAddress| Place {
             az: node.az.clone(),
             dir: dir.join(&node.az),
             config: dir.join(&node.az).join(CONFIG_NAME),
             log: dir.join(&node.az).join("node.log"),
             kinesis: node.kinesis.clone(),
+            kinesis_listen: None,
             peer: node.peer.clone(),
         };
-        let places: Vec<Place> = nodes.iter().map(place).collect();
+        let mut places: Vec<Place> = nodes.iter().map(place).collect();
         check_tls_ports(&places)?;
         let (mut unwritten, mut changed_by) = (Vec::new(), BTreeSet::new());
-        for place in &places {
+        for at in 0..places.len() {
+            let place = &places[at];
             let (path, exists) = (place.config.display(), place.config.exists());
             let text = match exists {
                 true => fs::read_to_string(&place.config)
@@ -87,12 +97,13 @@ impl Layout {
                 false if is_new => new_settings(&place.az, &nodes, tuning),
                 false => new_settings(&place.az, &nodes, &read_tuning(&places)?),
             };
-            let edited = settings::apply(&text, tuning, &nodes)
+            let edited = settings::apply(&text, tuning, &nodes, listen)
                 .with_context(|| format!("cannot apply the flags to {path}"))?;
             if !exists || !edited.flags.is_empty() {
                 unwritten.push((place.clone(), edited.text));
             }
-            changed_by.extend(edited.flags);
+            changed_by.extend(edited.flags.into_iter().filter(|_| !is_new));
+            places[at].kinesis_listen = edited.kinesis_listen;
         }
         Ok(Layout { dir: dir.to_owned(), places, unwritten, changed_by })
     }
@@ -108,6 +119,25 @@ impl Layout {
             "THE NODES DISAGREE ON DURABILITY, so they use quorum-fsync: see {}/az-*/{CONFIG_NAME}",
             self.dir.display()
         )))
+    }
+
+    /// A warning if the settings let other machines reach a Kinesis or TLS port.
+    pub(super) fn exposure_warning(&self) -> anyhow::Result<Option<String>> {
+        let mut hosts = BTreeSet::new();
+        for place in &self.places {
+            let tls = node::load(&place.config)?.tls_listen;
+            let ports = [Some(place.listens_at()), tls.as_ref()].into_iter().flatten();
+            let exposed = ports.filter(|address| listen::is_exposed(address));
+            hosts.extend(exposed.map(|address| listen::host(address).to_owned()));
+        }
+        Ok((!hosts.is_empty()).then(|| {
+            format!(
+                "warning: the nodes listen on {} without authentication, so anyone who can reach \
+                 their ports can read, write and delete streams. Use a trusted network, or \
+                 --listen 127.0.0.1; in a container, publish the ports on 127.0.0.1 instead.",
+                Vec::from_iter(hosts).join(", ")
+            )
+        }))
     }
 
     /// Writes the settings that are missing or that flags have changed.
@@ -128,9 +158,15 @@ impl Layout {
         for (address, flag) in self
             .places
             .iter()
-            .flat_map(|place| [(&place.kinesis, "--port"), (&place.peer, "--peer-port")])
+            .flat_map(|place| [(place.listens_at(), "--port"), (&place.peer, "--peer-port")])
         {
             if let Err(error) = TcpListener::bind(address) {
+                if error.kind() == io::ErrorKind::AddrNotAvailable {
+                    bail!(
+                        "cannot listen on {address}, because this machine does not have that \
+                         address: choose another with --listen"
+                    );
+                }
                 bail!(
                     "cannot listen on {address}: {error}; is another cluster running? Stop it, or \
                      choose other ports ({flag})"
@@ -174,6 +210,7 @@ impl Layout {
 /// The addresses of three nodes on this machine: those that the flags name, or else the `known` or default ones.
 fn addresses(
     known: Option<Vec<NodeAddress>>,
+    listen: Option<IpAddr>,
     port: Option<u16>,
     peer_port: Option<u16>,
 ) -> anyhow::Result<Vec<NodeAddress>> {
@@ -184,19 +221,23 @@ fn addresses(
     }
     let node = |(i, az): (u16, &str)| {
         let known = known.as_ref().map(|nodes| &nodes[usize::from(i)]);
-        let address = |flag: Option<u16>, known: Option<&String>, default| match (flag, known) {
-            (None, Some(known)) => known.clone(),
-            _ => format!("127.0.0.1:{}", flag.unwrap_or(default) + i),
+        let address = |flag: Option<u16>, known: Option<&String>, default, ip: Option<IpAddr>| {
+            let known = known.map(String::as_str);
+            let host = ip.map(|ip| listen::as_host(listen::reachable(ip)));
+            let host = host.as_deref().or(known.map(listen::host)).unwrap_or("127.0.0.1");
+            let port = flag.map(|first| first + i).or(known.and_then(listen::port));
+            format!("{host}:{}", port.unwrap_or(default + i))
         };
         NodeAddress {
             az: az.to_owned(),
-            peer: address(peer_port, known.map(|node| &node.peer), PEER_PORT_DEFAULT),
-            kinesis: address(port, known.map(|node| &node.kinesis), PORT_DEFAULT),
+            peer: address(peer_port, known.map(|node| &node.peer), PEER_PORT_DEFAULT, None),
+            kinesis: address(port, known.map(|node| &node.kinesis), PORT_DEFAULT, listen),
         }
     };
     let nodes: Vec<NodeAddress> = (0..).zip(ZONES).map(node).collect();
-    if let Some(both) = nodes.iter().find(|one| nodes.iter().any(|other| one.kinesis == other.peer))
-    {
+    if let Some(both) = nodes.iter().find(|one| {
+        nodes.iter().any(|other| listen::port(&one.kinesis) == listen::port(&other.peer))
+    }) {
         bail!(
             "--port and --peer-port overlap at {}: each reserves three consecutive ports",
             both.kinesis
@@ -253,7 +294,8 @@ fn read_tuning(places: &[Place]) -> anyhow::Result<Tuning> {
 fn check_tls_ports(places: &[Place]) -> anyhow::Result<()> {
     for place in places.iter().filter(|place| place.config.exists()) {
         let Some(tls) = node::load(&place.config)?.tls_listen else { continue };
-        if places.iter().any(|other| other.kinesis == tls || other.peer == tls) {
+        let is_tls = |address: &str| listen::port(address) == listen::port(&tls);
+        if places.iter().any(|other| is_tls(&other.kinesis) || is_tls(&other.peer)) {
             bail!("{tls} is the TLS port of {}: choose another --port or --peer-port", place.az);
         }
     }

@@ -3,11 +3,13 @@
 //! Pure. Invariant: only the values that the flags change are replaced, so comments and other keys stay as the user
 //! wrote them, and the result is a valid configuration. Must not know files.
 
+use std::net::IpAddr;
 use std::ops::Range;
 
 use anyhow::{Context, bail, ensure};
 use toml::de::{DeTable, DeValue};
 
+use crate::cli::listen;
 use crate::cli::tuning::Tuning;
 use crate::config::{Config, NodeAddress};
 
@@ -22,16 +24,25 @@ const FIXED: [(&str, &str); 2] = [
 pub(super) struct Edited {
     pub(super) text: String,
     pub(super) flags: Vec<&'static str>,
+    /// The value of `kinesis_listen` in the new text.
+    pub(super) kinesis_listen: Option<String>,
 }
 
 /// Makes `text` agree with the flags and with the addresses in `nodes`.
-pub(super) fn apply(text: &str, tuning: &Tuning, nodes: &[NodeAddress]) -> anyhow::Result<Edited> {
-    let mut edited = Edited { text: text.to_owned(), flags: vec![] };
+pub(super) fn apply(
+    text: &str,
+    tuning: &Tuning,
+    nodes: &[NodeAddress],
+    listen: Option<IpAddr>,
+) -> anyhow::Result<Edited> {
     let mut config: Config = toml::from_str(text)?;
+    let kinesis_listen = kinesis_listen(&config, nodes, listen);
+    let mut edited = Edited { text: text.to_owned(), flags: vec![], kinesis_listen };
     for (at, old) in config.nodes.iter().enumerate() {
         let new = nodes.iter().find(|new| new.az == old.az).unwrap_or(old);
+        let is_moved = listen::port(&old.kinesis) != listen::port(&new.kinesis);
         for (flag, key, old, new) in [
-            ("--port", "kinesis", &old.kinesis, &new.kinesis),
+            (if is_moved { "--port" } else { "--listen" }, "kinesis", &old.kinesis, &new.kinesis),
             ("--peer-port", "peer", &old.peer, &new.peer),
         ] {
             if old != new {
@@ -43,6 +54,12 @@ pub(super) fn apply(text: &str, tuning: &Tuning, nodes: &[NodeAddress]) -> anyho
                 edited.flags.push(flag);
             }
         }
+    }
+    if let Some(address) = &edited.kinesis_listen
+        && config.kinesis_listen != edited.kinesis_listen
+    {
+        set(&mut edited.text, "kinesis_listen", &address.as_str().into());
+        edited.flags.push(if listen.is_some() { "--listen" } else { "--port" });
     }
     while let Some((setting, old)) = tuning.contradiction(&config) {
         let (flag, key) = (setting.flag, setting.key);
@@ -62,6 +79,22 @@ pub(super) fn apply(text: &str, tuning: &Tuning, nodes: &[NodeAddress]) -> anyho
     }
     toml::from_str::<Config>(&edited.text)?.validate()?;
     Ok(edited)
+}
+
+/// The new value of `kinesis_listen`. Only a wildcard address needs the key, because it cannot be given to clients.
+fn kinesis_listen(old: &Config, nodes: &[NodeAddress], listen: Option<IpAddr>) -> Option<String> {
+    let port =
+        |nodes: &[NodeAddress]| listen::port(&nodes.iter().find(|node| node.az == old.az)?.kinesis);
+    let host = match (listen, &old.kinesis_listen) {
+        (Some(ip), None) if !ip.is_unspecified() => return None,
+        (Some(ip), _) => listen::as_host(ip),
+        (None, Some(saved)) if listen::port(saved) == port(&old.nodes) => {
+            listen::host(saved).to_owned()
+        }
+        // The user has put the node behind a proxy, or has no such key.
+        (None, other) => return other.clone(),
+    };
+    Some(format!("{host}:{}", port(nodes)?))
 }
 
 /// Replaces the value of a top-level key, or adds the key below the comments at the top.

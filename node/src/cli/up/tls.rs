@@ -2,16 +2,16 @@
 //!
 //! Invariant: the nodes run without a TLS port that is taken, unless the user asked for it.
 
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::path::PathBuf;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use tristream_cli::screen;
 
-use super::certificates::Files;
 use super::layout::{Layout, Place};
-use crate::cli::node;
+use crate::cli::certificates::Files;
 use crate::cli::tls_file::TlsFile;
+use crate::cli::{listen, node};
 
 /// From the first port for Kinesis to the first for TLS: the first of these that fits between the other ports.
 const GAPS: [i32; 4] = [2_000, 2_006, -2_000, -2_006];
@@ -26,9 +26,15 @@ pub(super) struct TlsPorts {
 
 impl TlsPorts {
     /// Gives each node a TLS port: `port` and the two after it, by default those that it had, or some beside its others.
+    /// `listen` replaces their IP address, and `names` are added to the certificate.
     /// `None`, with a word about the reason, if there can be none.
-    pub(super) fn prepare(layout: &Layout, port: Option<u16>) -> anyhow::Result<Option<TlsPorts>> {
-        match TlsPorts::find_or_make(layout, port) {
+    pub(super) fn prepare(
+        layout: &Layout,
+        listen: Option<IpAddr>,
+        port: Option<u16>,
+        names: Vec<String>,
+    ) -> anyhow::Result<Option<TlsPorts>> {
+        match TlsPorts::find_or_make(layout, listen, port, names) {
             Err(error) if port.is_none() => {
                 screen::say(format!("tristream: the nodes have no TLS ports: {error:#}"));
                 Ok(None)
@@ -37,14 +43,38 @@ impl TlsPorts {
         }
     }
 
-    fn find_or_make(layout: &Layout, port: Option<u16>) -> anyhow::Result<TlsPorts> {
-        let files = Files::find_or_make(&layout.dir.join("tls"))?;
+    fn find_or_make(
+        layout: &Layout,
+        listen: Option<IpAddr>,
+        port: Option<u16>,
+        mut names: Vec<String>,
+    ) -> anyhow::Result<TlsPorts> {
+        names.extend(listen.map(|ip| listen::reachable(ip).to_string()));
+        let files = Files::find_or_make(&layout.dir.join("tls"), &names)?;
         let mut addresses = Vec::new();
         for (number, place) in (0..).zip(&layout.places) {
-            addresses.push(match known(place, port)? {
-                Some(address) => address,
-                None => give(place, first_port(&layout.places[0], port)? + number)?,
-            });
+            let config = node::load(&place.config)?;
+            let known = config.tls_listen.as_deref();
+            if let Some(own) = known.filter(|_| !config.tls_is_optional) {
+                let path = place.config.display();
+                ensure!(
+                    port.is_none(),
+                    "{path} has tls_listen = {own:?}: omit --tls-port, or edit the file"
+                );
+                addresses.push(own.to_owned());
+                continue;
+            }
+            let host = listen.map(listen::as_host);
+            let host = host.as_deref().or(known.map(listen::host)).unwrap_or("127.0.0.1");
+            let port = match known.and_then(listen::port).filter(|_| port.is_none()) {
+                Some(known) => known,
+                None => first_port(&layout.places[0], port)? + number,
+            };
+            let address = format!("{host}:{port}");
+            if known != Some(&address) {
+                give(place, &address)?;
+            }
+            addresses.push(address);
         }
         let is_taken = |address: &String| TcpListener::bind(address).is_err();
         let (taken, addresses): (Vec<_>, Vec<_>) = addresses.into_iter().partition(is_taken);
@@ -57,16 +87,17 @@ impl TlsPorts {
                 "tristream: TLS is skipped at {taken}, because the port is in use"
             ));
         }
+        let addresses = addresses.iter().map(|bound| listen::reachable_address(bound)).collect();
         Ok(TlsPorts { addresses, authority: files.authority })
     }
 
     /// What a user has to do before clients trust the ports.
     pub(super) fn advice(&self) -> String {
-        let port = self.addresses[0].rsplit(':').next().unwrap_or_default();
+        let address = self.addresses[0].replace("127.0.0.1:", "localhost:");
         let file = self.authority.canonicalize().unwrap_or_else(|_| self.authority.clone());
         let file = quoted(&file.display().to_string());
         format!(
-            "TLS is at https://localhost:{port}, for clients that trust the certificate of this cluster:\n  \
+            "TLS is at https://{address}, for clients that trust the certificate of this cluster:\n  \
              export AWS_CA_BUNDLE={file}  # AWS CLI, boto3\n  \
              export NODE_EXTRA_CA_CERTS={file}  # JavaScript\n  \
              export SSL_CERT_FILE={file}  # Go\n  \
@@ -77,35 +108,18 @@ impl TlsPorts {
     }
 }
 
-/// The address that the node has already, unless `port` asks for another one.
-fn known(place: &Place, port: Option<u16>) -> anyhow::Result<Option<String>> {
-    let config = node::load(&place.config)?;
-    let Some(address) = config.tls_listen else { return Ok(None) };
-    match port {
-        None => Ok(Some(address)),
-        Some(_) if config.tls_is_optional => Ok(None),
-        Some(_) => {
-            let path = place.config.display();
-            bail!("{path} has tls_listen = {address:?}: omit --tls-port, or edit the file")
-        }
-    }
-}
-
-fn give(place: &Place, port: u16) -> anyhow::Result<String> {
-    let address = format!("127.0.0.1:{port}");
+fn give(place: &Place, address: &str) -> anyhow::Result<()> {
     TlsFile {
-        tls_listen: address.clone(),
+        tls_listen: address.to_owned(),
         tls_certificate: "../tls/node.pem".into(),
         tls_key: "../tls/node.key".into(),
     }
-    .write(&place.dir)?;
-    Ok(address)
+    .write(&place.dir)
 }
 
 /// The port of the first node; the others have the next two.
 fn first_port(first: &Place, wanted: Option<u16>) -> anyhow::Result<u16> {
-    let port = |address: &str| address.rsplit(':').next()?.parse::<u16>().ok();
-    let others = [port(&first.kinesis), port(&first.peer)];
+    let others = [listen::port(&first.kinesis), listen::port(&first.peer)];
     let fits = |port: &u16| {
         let mut others = others.iter().flatten();
         *port > 0 && *port <= u16::MAX - 2 && others.all(|other| port.abs_diff(*other) > 2)
@@ -134,8 +148,9 @@ mod tests {
 
     fn layout(port: u16, peer_port: u16) -> (tempfile::TempDir, Layout) {
         let dir = tempfile::tempdir().expect("a folder");
-        let layout = Layout::find(dir.path(), Some(port), Some(peer_port), &Tuning::default())
-            .expect("found");
+        let layout =
+            Layout::find(dir.path(), None, Some(port), Some(peer_port), &Tuning::default())
+                .expect("found");
         layout.write().expect("written");
         (dir, layout)
     }
@@ -160,7 +175,7 @@ mod tests {
         // As an earlier program left it: without TLS.
         let (_dir, layout) = layout(4_567, 5_567);
         let ports = |wanted| {
-            let _ = TlsPorts::prepare(&layout, wanted);
+            let _ = TlsPorts::prepare(&layout, None, wanted, vec![]);
             let config = |place: &Place| node::load(&place.config).expect("readable");
             let configs: Vec<_> = layout.places.iter().map(config).collect();
             assert!(configs.iter().all(|config| config.tls_is_optional));
@@ -185,13 +200,14 @@ mod tests {
             "tls_listen = \"{address}\"\ntls_certificate = \"own.pem\"\ntls_key = \"own.key\"\n{text}"
         );
         std::fs::write(path, own).expect("edited");
-        let ports = TlsPorts::find_or_make(&layout, None).expect("made");
+        let ports = TlsPorts::find_or_make(&layout, None, None, vec![]).expect("made");
         assert!(!ports.addresses.contains(&address), "{ports:?}");
         let config = node::load(path).expect("readable");
         assert_eq!(config.tls_listen, Some(address));
         assert_eq!(config.tls_key, Some(layout.places[0].dir.join("own.key")));
         assert!(!config.tls_is_optional);
-        let refused = TlsPorts::prepare(&layout, Some(8_443)).expect_err("contradicts");
+        let refused =
+            TlsPorts::prepare(&layout, None, Some(8_443), vec![]).expect_err("contradicts");
         assert!(refused.to_string().contains("--tls-port"), "{refused}");
     }
 

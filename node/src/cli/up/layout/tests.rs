@@ -16,7 +16,7 @@ fn prepare_with(
     peer: Option<u16>,
     tuning: &Tuning,
 ) -> anyhow::Result<Layout> {
-    let layout = Layout::find(dir, port, peer, tuning)?;
+    let layout = Layout::find(dir, None, port, peer, tuning)?;
     layout.write()?;
     Ok(layout)
 }
@@ -24,8 +24,8 @@ fn prepare_with(
 #[test]
 fn looking_touches_nothing() {
     let dir = tempfile::tempdir().expect("a folder");
-    let layout =
-        Layout::find(&dir.path().join("new"), Some(7000), None, &Tuning::default()).expect("found");
+    let layout = Layout::find(&dir.path().join("new"), None, Some(7000), None, &Tuning::default())
+        .expect("found");
     assert_eq!(layout.places.len(), 3);
     let _ = layout.check_free();
     assert!(!dir.path().join("new").exists());
@@ -37,7 +37,7 @@ fn kinesis(layout: &Layout) -> Vec<&str> {
 
 #[test]
 fn settings_are_written_so_that_a_node_can_read_them() {
-    let nodes = addresses(None, Some(7000), Some(8000)).expect("valid");
+    let nodes = addresses(None, None, Some(7000), Some(8000)).expect("valid");
     let config: Config =
         toml::from_str(&new_settings("az-b", &nodes, &Tuning::default())).expect("a node reads it");
     config.validate().expect("valid");
@@ -208,10 +208,10 @@ fn settings_that_do_not_agree_are_refused() {
 #[test]
 fn ports_that_cannot_be_are_refused() {
     for (port, peer_port) in [(65534, 5567), (4567, 65534), (5000, 5002), (5002, 5000)] {
-        assert!(addresses(None, Some(port), Some(peer_port)).is_err(), "{port} {peer_port}");
+        assert!(addresses(None, None, Some(port), Some(peer_port)).is_err(), "{port} {peer_port}");
     }
-    let known = addresses(None, Some(5000), Some(5003)).expect("adjacent");
-    assert!(addresses(Some(known), Some(5001), None).is_err());
+    let known = addresses(None, None, Some(5000), Some(5003)).expect("adjacent");
+    assert!(addresses(Some(known), None, Some(5001), None).is_err());
 }
 
 #[test]
@@ -255,4 +255,29 @@ fn all_nodes_that_run_are_named_with_one_command_that_ends_them() {
     fs::write(dir.path().join(pid_file::UP_NAME), up.id().to_string()).expect("written");
     let text = layout.check_free().expect_err("taken").to_string();
     assert!(text.contains(&format!("`kill {} {a} {b} {c}`", up.id())), "{text}");
+}
+
+/// Writes settings only, so nothing listens on these addresses.
+#[test]
+fn the_listen_address_is_saved_follows_the_port_and_can_be_undone() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let start = |listen: Option<&str>, port| {
+        let listen = listen.map(|ip| ip.parse().expect("an address"));
+        let layout =
+            Layout::find(dir.path(), listen, port, None, &Tuning::default()).expect("found");
+        layout.write().expect("written");
+        let config = node::load(&layout.places[1].config).expect("a node reads it");
+        assert_eq!(config.own().peer, "127.0.0.1:5568");
+        let advertised = config.own().kinesis.clone();
+        let bound = config.kinesis_listen.unwrap_or(advertised.clone());
+        let warns = layout.exposure_warning().expect("readable").is_some();
+        format!("{bound} {advertised} {warns}")
+    };
+    assert_eq!(start(Some("0.0.0.0"), None), "0.0.0.0:4568 127.0.0.1:4568 true");
+    assert_eq!(start(None, None), "0.0.0.0:4568 127.0.0.1:4568 true");
+    assert_eq!(start(None, Some(7000)), "0.0.0.0:7001 127.0.0.1:7001 true");
+    assert_eq!(start(Some("::"), None), "[::]:7001 [::1]:7001 true");
+    assert_eq!(start(Some("192.0.2.1"), None), "192.0.2.1:7001 192.0.2.1:7001 true");
+    assert_eq!(start(None, Some(8000)), "192.0.2.1:8001 192.0.2.1:8001 true");
+    assert_eq!(start(Some("127.0.0.1"), None), "127.0.0.1:8001 127.0.0.1:8001 false");
 }
