@@ -1,4 +1,5 @@
-# One node of Tristream. `docker build -t tristream .`; three of them: docker-compose.yml.
+# Build with `docker build -t tristream .`. By default a container runs one node, as in docker-compose.yml;
+# `docker run -p 127.0.0.1:4567:4567 tristream up` runs a whole cluster in one container.
 # An image to publish: `--build-arg PROFILE=dist` makes the program of the packages, in a longer build.
 
 FROM rust:1.95-bookworm AS builder
@@ -33,15 +34,20 @@ RUN touch proto/build.rs proto/src/lib.rs client/src/lib.rs client/cli/src/lib.r
 
 FROM debian:bookworm-slim AS runtime
 RUN useradd --system --uid 10001 --user-group --create-home --home-dir /var/lib/tristream tristream \
-    && chmod 700 /var/lib/tristream
+    && chmod 700 /var/lib/tristream \
+    && install -d -o tristream -g tristream -m 700 /var/lib/tristream-tls
 COPY --from=builder /out/tristream /usr/local/bin/tristream
 USER tristream
 WORKDIR /var/lib/tristream
 # A named volume mounted here starts with this directory's owner and mode, so only the node can access it.
 VOLUME /var/lib/tristream
 ENV TRISTREAM_DATA_DIR=/var/lib/tristream
-EXPOSE 4567 5567
-# Ready means: has joined, knows the metadata group's leader, serves. No curl in the image: bash can speak TCP.
+# Published ports arrive at the container's own address, not on loopback. For the same reason, callers outside the
+# container cannot inject faults without a token. The peer ports of `up` stay on loopback.
+ENV TRISTREAM_UP_LISTEN=0.0.0.0
+ENV TRISTREAM_UP_DIR=/var/lib/tristream/tristream-data
+EXPOSE 4567 5567 6567
+# Healthy means that the node serves requests and has the streams of TRISTREAM_STREAMS. The image has no curl.
 HEALTHCHECK --interval=3s --timeout=3s --start-period=20s --retries=5 CMD ["bash", "-c", \
     "exec 3<>/dev/tcp/127.0.0.1/4567 && printf 'GET /readyz HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [ \"$status\" = 200 ]"]
 ENTRYPOINT ["tristream"]

@@ -1,8 +1,8 @@
 # Three nodes, one per availability zone. `docker compose up -d` (or docker-compose 1.29), then
 # `aws --endpoint-url http://127.0.0.1:4567 kinesis list-streams`. Every node answers every request.
 #
-# Published are only the Kinesis and admin ports; peers and native clients talk inside the private network
-# (`docker compose exec az-a tristream put ...`).
+# Only the Kinesis ports (4567 to 4569) and their TLS ports (6567 to 6569) are published. Peers
+# and native clients use the private network (`docker compose exec az-a tristream put ...`).
 
 x-node: &node
   image: tristream:latest
@@ -19,6 +19,12 @@ x-environment: &environment
   TRISTREAM_DATA_DIR: /var/lib/tristream
   TRISTREAM_KINESIS_LISTEN: 0.0.0.0:4567
   TRISTREAM_PEER_LISTEN: 0.0.0.0:5567
+  # The first node to start generates a certificate for all three. Clients must trust ca.pem in this directory.
+  TRISTREAM_TLS_LISTEN: 0.0.0.0:6567
+  TRISTREAM_TLS_DIR: /var/lib/tristream-tls
+  TRISTREAM_TLS_NAMES: "az-a,az-b,az-c,${TRISTREAM_TLS_NAMES:-}"
+  # Streams to create before the nodes are healthy: `TRISTREAM_STREAMS=orders:4,clicks docker compose up -d`.
+  TRISTREAM_STREAMS: "${TRISTREAM_STREAMS:-}"
   # Web pages that may use the cluster in addition to local ones, and host names for the console:
   # `TRISTREAM_ALLOW_ORIGIN=https://app.example docker compose up -d`.
   TRISTREAM_ALLOW_ORIGIN: "${TRISTREAM_ALLOW_ORIGIN:-}"
@@ -31,22 +37,22 @@ services:
     environment:
       <<: *environment
       TRISTREAM_AZ: az-a
-    ports: ["127.0.0.1:4567:4567"]
-    volumes: ["az-a:/var/lib/tristream"]
+    ports: ["127.0.0.1:4567:4567", "127.0.0.1:6567:6567"]
+    volumes: ["az-a:/var/lib/tristream", "tls:/var/lib/tristream-tls"]
   az-b:
     <<: *node
     environment:
       <<: *environment
       TRISTREAM_AZ: az-b
-    ports: ["127.0.0.1:4568:4567"]
-    volumes: ["az-b:/var/lib/tristream"]
+    ports: ["127.0.0.1:4568:4567", "127.0.0.1:6568:6567"]
+    volumes: ["az-b:/var/lib/tristream", "tls:/var/lib/tristream-tls"]
   az-c:
     <<: *node
     environment:
       <<: *environment
       TRISTREAM_AZ: az-c
-    ports: ["127.0.0.1:4569:4567"]
-    volumes: ["az-c:/var/lib/tristream"]
+    ports: ["127.0.0.1:4569:4567", "127.0.0.1:6569:6567"]
+    volumes: ["az-c:/var/lib/tristream", "tls:/var/lib/tristream-tls"]
 
 networks:
   cluster:
@@ -55,3 +61,4 @@ volumes:
   az-a:
   az-b:
   az-c:
+  tls:
