@@ -64,8 +64,9 @@ impl Durability {
 
     /// The sentence that marks a cluster at this level; `None` for the default.
     pub fn warning(self) -> Option<String> {
-        (!self.is_full())
-            .then(|| format!("DURABILITY IS TURNED DOWN to {self}: acked records can be lost"))
+        (!self.is_full()).then(|| {
+            format!("DURABILITY IS TURNED DOWN to {self}: acknowledged records can be lost")
+        })
     }
 }
 
