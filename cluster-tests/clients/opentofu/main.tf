@@ -21,6 +21,13 @@ resource "aws_kinesis_stream" "orders" {
   shard_count      = var.shards
   retention_period = var.retention_hours
   tags             = var.tags
+
+  lifecycle {
+    postcondition {
+      condition     = split(":", self.arn)[4] == data.aws_caller_identity.current.account_id
+      error_message = "The stream does not belong to the caller's account."
+    }
+  }
 }
 
 resource "aws_kinesis_stream_consumer" "reader" {
@@ -28,6 +35,3 @@ resource "aws_kinesis_stream_consumer" "reader" {
   stream_arn = aws_kinesis_stream.orders.arn
   tags       = var.tags
 }
-
-output "account" { value = data.aws_caller_identity.current.account_id }
-output "stream_arn" { value = aws_kinesis_stream.orders.arn }

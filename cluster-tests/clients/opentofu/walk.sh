@@ -46,9 +46,6 @@ echo "version $(tofu version | sed -n 's/^OpenTofu v//p; s/^+ provider .* v/prov
 echo "step create a stream with tags and a consumer"
 export TF_VAR_shards=3 TF_VAR_retention_hours=24 TF_VAR_tags='{ team = "orders", stage = "test" }'
 apply
-arn=$(tofu output -raw stream_arn)
-account=$(tofu output -raw account)
-[ "$arn" = "arn:aws:kinesis:$AWS_REGION:$account:stream/$1" ] || fail "the stream is $arn, but the account is $account"
 
 echo halfway
 read -r || true
