@@ -1,14 +1,20 @@
 //! Compiles `v1/*.proto` with protox, so that a build needs no `protoc`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let files = ["v1/types.proto", "v1/client.proto", "v1/peer.proto", "v1/raft.proto"];
+    let files = [
+        "v1/types.proto",
+        "v1/client.proto",
+        "v1/peer.proto",
+        "v1/raft.proto",
+        "v1/operator.proto",
+    ];
     for file in files {
         println!("cargo:rerun-if-changed={file}");
     }
     let descriptors = protox::compile(files, ["."])?;
     let mut builder = tonic_prost_build::configure().bytes(".");
-    // A receipt is shown as JSON with the names of its fields.
-    for message in ["RecordReceipt", "Ack", "ZoneCopy"] {
+    // These are shown as JSON with the names of their fields.
+    for message in ["RecordReceipt", "Ack", "ZoneCopy", "MoveStatus"] {
         let path = format!(".tristream.v1.{message}");
         builder = builder.message_attribute(path, "#[derive(serde::Serialize)]");
     }

@@ -48,4 +48,4 @@ pub use onlooker::{Look, Onlooker};
 pub use options::Options;
 pub use producer::{Producer, Receipt};
 pub use subscription::{End, Event, Start, Subscription};
-pub use tristream_proto::{domain, recording, wire};
+pub use tristream_proto::{domain, recording, status, wire};

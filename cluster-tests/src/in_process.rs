@@ -274,6 +274,35 @@ impl Cluster {
         }
     }
 
+    /// Crashes the node and destroys its data. It starts with `--join` next.
+    pub async fn wipe(&mut self, seat: usize) -> anyhow::Result<()> {
+        self.crash(seat).await?;
+        let at = &mut self.seats[seat];
+        at.config.join = true;
+        match &mut at.disk {
+            Some(disk) => *disk = SimulatedDisk::new(),
+            None => std::fs::remove_dir_all(&at.config.data_dir)?,
+        }
+        Ok(())
+    }
+
+    /// Waits until the node votes in every group and keeps up with all of them, and returns its id.
+    pub async fn wait_whole(&self, seat: usize) -> anyhow::Result<u64> {
+        self.wait_ready(&[seat]).await?;
+        let client = self.client(&[seat], Options::default())?;
+        let (until, mut earlier) = (Instant::now() + PATIENCE, client.cluster_status().await?);
+        loop {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            let now = client.cluster_status().await?;
+            let node = now.nodes[seat].id;
+            match tristream_client::status::shortfall(&earlier, &now, node) {
+                None => return Ok(node),
+                Some(why) if Instant::now() > until => bail!("node {node} {why}: {:?}", now.moves),
+                Some(_) => earlier = now,
+            }
+        }
+    }
+
     /// Stops the node as SIGTERM does.
     pub async fn stop(&mut self, seat: usize) -> anyhow::Result<()> {
         let Some(Running { node, runtime }) = self.seats[seat].running.take() else {

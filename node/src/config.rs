@@ -21,6 +21,13 @@ pub struct Config {
     pub az: String,
     /// Folder in which this node keeps all its data.
     pub data_dir: PathBuf,
+    /// Whether an empty data directory may replace the lost node of its zone. It has no effect on other directories.
+    #[serde(default, skip_serializing_if = "is_no")]
+    pub join: bool,
+    /// Whether the node sets the data in its directory aside and joins as a new node. No setting: it is meant for one
+    /// start only.
+    #[serde(skip)]
+    pub rejoin: bool,
     /// Address to listen on for Kinesis and admin; by default the address that `nodes` names for this AZ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kinesis_listen: Option<String>,

@@ -1,95 +1,55 @@
-//! The first start of a cluster: three nodes with empty data folders found it.
+//! How a data directory comes to belong to a cluster: three empty ones found it, or an empty one joins it in place of a
+//! lost node.
 //!
-//! The node of the first AZ (by name) founds the cluster: it waits until both others answer that
-//! their folders are empty, writes the founding document with the nonces of all three, and syncs it
-//! before it shows it to a peer. The others ask for the document and find their nonces in it.
-//! Invariants: a folder joins only a document that names its own nonce, so an empty folder in the
-//! place of a lost one never votes; no node founds a cluster while a peer belongs to one. Must not
-//! know Raft.
+//! The node of the first AZ (by name) founds the cluster: it waits until both others respond that their directories are
+//! empty, writes the founding document with the nonces of all three, and syncs it before it shows it to a peer. A later
+//! node asks the metadata leader to admit it. Either way, a node probes its peers until it finds its own nonce.
+//! Invariants: a directory takes only an id that was given to its own nonce, so an empty one never votes in place of a
+//! lost one; no node founds a cluster while a peer belongs to one. Must not know Raft.
+
+mod portrait;
+pub mod standing;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
-use parking_lot::RwLock;
 use tokio::time::{Instant, timeout};
-use tristream_proto::domain::{Durability, NodeId};
+use tonic::Code;
+use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 use tristream_proto::wire::peer_client::PeerClient;
+use tristream_proto::wire::refusal::Kind;
 
 use crate::entropy::Entropy;
-use crate::identity::{Folder, Founder, Founding, Identity};
+use crate::identity::{FORMAT_JOINED, Folder, Founder, Founding, Identity};
 use crate::net::{PeerChannel, Repeated};
+
+pub use portrait::SelfPortrait;
 
 /// Pause between two rounds of probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// How long one probe may take, including its connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the metadata leader may take to admit this node.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time the node logs which peers it is still waiting for, and why.
 const REPORT_AFTER: Duration = Duration::from_secs(10);
 
-/// The identity that this node shows to peers; the peer service has a clone.
-#[derive(Clone)]
-pub struct SelfPortrait {
-    identity: Arc<RwLock<Identity>>,
-    cluster_version_max: u32,
-    durability: Durability,
-}
+/// The other zones, and the way to the node in each.
+pub type Others = [(String, PeerChannel)];
+/// Responses to probes, by zone.
+type Responses = BTreeMap<String, wire::ProbeResponse>;
 
-impl SelfPortrait {
-    /// Shows this identity, and the newest cluster version that this node speaks.
-    pub fn new(identity: Identity, cluster_version_max: u32) -> SelfPortrait {
-        SelfPortrait {
-            identity: Arc::new(RwLock::new(identity)),
-            cluster_version_max,
-            durability: Durability::default(),
-        }
-    }
-
-    /// Also shows the durability that this node is set to.
-    pub fn with_durability(self, durability: Durability) -> SelfPortrait {
-        SelfPortrait { durability, ..self }
-    }
-
-    /// The current identity.
-    pub fn identity(&self) -> Identity {
-        self.identity.read().clone()
-    }
-
-    /// The answer to a probe.
-    pub fn probe(&self) -> wire::ProbeResponse {
-        let identity = self.identity.read();
-        let founding = identity.founding.as_ref();
-        wire::ProbeResponse {
-            az: identity.az.clone(),
-            nonce: identity.nonce.clone(),
-            cluster: founding.map(|f| f.cluster.clone()).unwrap_or_default(),
-            founders: founding.into_iter().flat_map(|f| &f.founders).map(to_wire).collect(),
-            cluster_version_max: self.cluster_version_max,
-            durability: self.durability.to_string(),
-        }
-    }
-
-    fn set(&self, identity: Identity) {
-        *self.identity.write() = identity;
-    }
-}
-
-fn to_wire(founder: &Founder) -> wire::Founder {
-    wire::Founder { node: founder.node.0, az: founder.az.clone(), nonce: founder.nonce.clone() }
-}
-
-fn from_wire(answer: &wire::ProbeResponse) -> Founding {
-    let founder = |f: &wire::Founder| Founder {
-        node: NodeId(f.node),
-        az: f.az.clone(),
-        nonce: f.nonce.clone(),
-    };
-    Founding {
-        cluster: answer.cluster.clone(),
-        founders: answer.founders.iter().map(founder).collect(),
-    }
+/// What a directory without a cluster may do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Arrival {
+    /// Only found one.
+    Found,
+    /// Found one, or replace the lost node of its zone.
+    Join,
+    /// Replace the node whose data it still holds.
+    Rejoin(Box<Identity>),
 }
 
 /// What to do after a round of probes.
@@ -97,103 +57,174 @@ fn from_wire(answer: &wire::ProbeResponse) -> Founding {
 enum Step {
     /// Probe again.
     Wait,
-    /// Join this cluster.
-    Join(Founding),
-    /// Found a cluster: all folders are empty, and this node is in the first AZ.
+    /// Take this identity, in which a cluster names this directory.
+    Enter(Box<Identity>),
+    /// Found a cluster.
     Found,
-    /// Stop: this folder must not take part.
+    /// Ask the cluster for admission.
+    Apply,
+    /// Stop: this directory must not take part.
     Refuse(String),
 }
 
-/// Decides the next step from the other nodes' answers, by AZ. `zones` are all AZs of the
-/// configuration.
-fn decide(me: &Identity, zones: &[&str], answers: &BTreeMap<String, wire::ProbeResponse>) -> Step {
-    let mut clusters = answers.values().filter(|answer| !answer.cluster.is_empty()).peekable();
-    let strange = clusters.peek().map(|answer| (answer.az.clone(), answer.cluster.clone()));
-    if let Some(founding) = clusters.map(from_wire).find(|founding| founding.names(me).is_some()) {
-        return Step::Join(founding);
+/// Decides the next step. `zones` are all AZs of the configuration.
+fn decide(me: &Identity, arrival: &Arrival, zones: &[&str], responses: &Responses) -> Step {
+    let clusters: Vec<_> = responses.values().filter(|one| !one.cluster.is_empty()).collect();
+    let mut entered = clusters.iter().map(|response| portrait::within(me, response));
+    if let Some(identity) = entered.find(|identity| identity.node().is_some()) {
+        return Step::Enter(Box::new(identity));
     }
-    if let Some((az, cluster)) = strange {
-        return Step::Refuse(format!(
-            "this data directory is empty, but the node in {az} already belongs to cluster \
-             {cluster}: the directory of {} was lost or data_dir is wrong. This node must not \
-             vote in place of the lost one. Restore the old directory. If this cluster is new, \
-             the address of {az} leads to another cluster: correct it",
-            me.az
-        ));
+    let is_restored = me.restored_ids_from.is_some();
+    let Some(wire::ProbeResponse { az, cluster, .. }) = clusters.first() else {
+        let is_empty = |zone: &&str| responses.get(*zone).is_some_and(|one| !one.holds_data);
+        let others_are_empty = zones.iter().filter(|zone| **zone != me.az).all(is_empty);
+        let is_first = zones.iter().min().is_some_and(|zone| *zone == me.az);
+        let founds = (is_first || is_restored) && !matches!(arrival, Arrival::Rejoin(_));
+        return if founds && others_are_empty { Step::Found } else { Step::Wait };
+    };
+    let former = match arrival {
+        _ if is_restored => {
+            return Step::Refuse(format!(
+                "this data directory was restored and begins a new cluster, but the node in {az} belongs to cluster \
+                 {cluster}. Stop the other two nodes and give them empty data directories"
+            ));
+        }
+        Arrival::Found => {
+            return Step::Refuse(format!(
+                "this data directory is empty, but the node in {az} already belongs to cluster {cluster}: the \
+                 directory of {} was lost or data_dir is wrong. This node must not vote in place of the lost one. To \
+                 replace it, start with --join (TRISTREAM_JOIN=1). If this cluster is new, the address of {az} leads \
+                 to another cluster: correct it",
+                me.az
+            ));
+        }
+        Arrival::Join => None,
+        Arrival::Rejoin(former) => former.founding.as_ref(),
+    };
+    let expected = former.map_or(cluster, |former| &former.cluster);
+    match clusters.iter().find(|one| one.cluster != *expected) {
+        Some(other) => Step::Refuse(format!(
+            "the node in {} belongs to cluster {}, not to {expected}. Nothing was changed. Correct the addresses of \
+             the other nodes",
+            other.az, other.cluster
+        )),
+        None => Step::Apply,
     }
-    let first = zones.iter().min().is_some_and(|zone| *zone == me.az);
-    let all_empty = zones.iter().all(|zone| *zone == me.az || answers.contains_key(*zone));
-    if first && all_empty { Step::Found } else { Step::Wait }
 }
 
-/// The founding document for `me` and the nodes that answered. Node ids count from 1 in the order
-/// of AZs.
-fn document(
-    cluster: String,
-    me: &Identity,
-    answers: &BTreeMap<String, wire::ProbeResponse>,
-) -> Founding {
+/// The founding document for `me` and the nodes that responded. Node ids rise in the order of AZs.
+fn document(cluster: String, me: &Identity, responses: &Responses) -> Founding {
     let mut nonces: BTreeMap<&str, &str> =
-        answers.iter().map(|(az, answer)| (az.as_str(), answer.nonce.as_str())).collect();
+        responses.iter().map(|(az, one)| (az.as_str(), one.nonce.as_str())).collect();
     nonces.insert(&me.az, &me.nonce);
-    let founders = (1..).zip(nonces).map(|(node, (az, nonce))| Founder {
+    let first = me.restored_ids_from.map_or(1, |first| first.0);
+    let founders = (first..).zip(nonces).map(|(node, (az, nonce))| Founder {
         node: NodeId(node),
         az: az.to_owned(),
         nonce: nonce.to_owned(),
     });
-    Founding { cluster, founders: founders.collect() }
+    Founding { cluster, is_restored: me.restored_ids_from.is_some(), founders: founders.collect() }
 }
 
-/// Probes the other nodes (AZ and channel) until this folder belongs to a cluster, and gives the
-/// document.
+/// Probes the other nodes until this directory belongs to a cluster. `waits` is told why it does not yet.
 pub async fn join_or_found(
     folder: &Folder,
     portrait: &SelfPortrait,
-    others: &[(String, PeerChannel)],
+    arrival: &Arrival,
+    others: &Others,
     entropy: &dyn Entropy,
-) -> anyhow::Result<Founding> {
-    let mut identity = portrait.identity();
-    if let Some(founding) = identity.founding {
-        return Ok(founding);
+    waits: impl Fn(&str),
+) -> anyhow::Result<()> {
+    let me = portrait.identity();
+    if me.founding.is_some() {
+        return Ok(());
     }
-    tracing::info!("empty data directory: waiting for the other nodes to found a cluster");
-    let mut zones: Vec<&str> = others.iter().map(|(az, _)| az.as_str()).collect();
-    let own = identity.az.clone();
-    zones.push(&own);
-    let (began, mut reports) = (Instant::now(), Repeated::default());
-    let founding = loop {
-        let (answers, missing) = probe_all(others, &own).await;
-        let is_late = !missing.is_empty() && began.elapsed() > REPORT_AFTER;
-        if is_late && reports.again(Instant::now()).is_some() {
-            tracing::info!("still waiting to found a cluster: {}", missing.join("; "));
-        }
-        match decide(&identity, &zones, &answers) {
-            Step::Wait => tokio::time::sleep(PROBE_INTERVAL).await,
-            Step::Join(founding) => break founding,
-            Step::Found => break document(entropy.uuid(), &identity, &answers),
+    if *arrival == Arrival::Found {
+        tracing::info!("empty data directory: waiting for the other nodes to found a cluster");
+    }
+    let zones: Vec<&str> = others.iter().map(|(az, _)| az.as_str()).chain([&*me.az]).collect();
+    let (began, mut reports, mut has_applied) = (Instant::now(), Repeated::default(), false);
+    let mut identity = loop {
+        let probe = wire::ProbeRequest { az: me.az.clone(), ..Default::default() };
+        let (responses, mut missing) = probe_all(others, &probe).await;
+        match decide(&me, arrival, &zones, &responses) {
+            Step::Wait => {
+                missing.extend(responses.values().filter(|one| one.holds_data).map(|one| {
+                    format!("the directory of {} holds data and belongs to no cluster", one.az)
+                }))
+            }
+            Step::Enter(identity) => break *identity,
+            Step::Found => {
+                let founding = Some(document(entropy.uuid(), &me, &responses));
+                break Identity { founding, ..me };
+            }
+            Step::Apply => {
+                if !std::mem::replace(&mut has_applied, true) {
+                    tracing::info!(
+                        "asking the cluster to admit this node in place of its zone's lost node"
+                    );
+                }
+                missing.extend(apply(others, &me, portrait.cluster_version_max).await.err());
+                waits(&missing.join("; "));
+            }
             Step::Refuse(why) => bail!(why),
         }
+        let is_late = !missing.is_empty() && began.elapsed() > REPORT_AFTER;
+        if is_late && reports.again(Instant::now()).is_some() {
+            let goal = if has_applied { "join the" } else { "found a" };
+            tracing::info!("still waiting to {goal} cluster: {}", missing.join("; "));
+        }
+        tokio::time::sleep(PROBE_INTERVAL).await;
     };
-    identity.founding = Some(founding.clone());
-    // Durable before a peer sees it: a founder that forgot its document could found a second
-    // cluster.
-    folder.save(&identity).await?;
-    portrait.set(identity);
-    tracing::info!(cluster = %founding.cluster, "this node belongs to a cluster");
-    Ok(founding)
+    // Only after the admission: until then the old data may be what the cluster needs.
+    if let Arrival::Rejoin(former) = arrival {
+        let aside = folder.set_aside(former).await?;
+        tracing::info!(
+            "moved the old data to {}; delete it once this node has caught up",
+            aside.display()
+        );
+    }
+    let founding = identity.founding.as_ref();
+    let cluster = founding.map(|founding| founding.cluster.clone()).unwrap_or_default();
+    if founding.is_some_and(|it| it.is_restored || it.names(&identity).is_none()) {
+        identity.format = FORMAT_JOINED;
+    }
+    // Durable before a peer sees it: a founder that forgot its document could found a second cluster.
+    portrait.change(folder, |saved| *saved = identity).await?;
+    tracing::info!(%cluster, "this node belongs to a cluster");
+    Ok(())
+}
+
+/// Asks the other nodes in turn to admit this one. The error is the reason of the metadata leader, if there is one.
+async fn apply(others: &Others, me: &Identity, cluster_version_max: u32) -> Result<(), String> {
+    let request =
+        wire::JoinRequest { az: me.az.clone(), nonce: me.nonce.clone(), cluster_version_max };
+    let mut why = "the metadata group has no leader, and a join needs both other nodes. If two nodes are lost, see \
+                   `tristream restore`"
+        .to_owned();
+    for (az, channel) in others {
+        let mut client = PeerClient::new(channel.open());
+        match timeout(JOIN_TIMEOUT, client.join(request.clone())).await {
+            Ok(Ok(response)) => match response.into_inner().refusal {
+                None => return Ok(()),
+                Some(refusal) if refusal.kind() == Kind::NotLeader => {}
+                Some(refusal) => return Err(refusal.message),
+            },
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                why = format!("{az} runs a release that cannot admit nodes: upgrade it");
+            }
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+    Err(why)
 }
 
 /// The responses by AZ, and the reason for each one that is missing.
-async fn probe_all(
-    others: &[(String, PeerChannel)],
-    own: &str,
-) -> (BTreeMap<String, wire::ProbeResponse>, Vec<String>) {
+async fn probe_all(others: &Others, request: &wire::ProbeRequest) -> (Responses, Vec<String>) {
     let probes = others.iter().map(|(az, channel)| async move {
         // A new connection each time, because the last one may have reached the wrong node.
         let mut client = PeerClient::new(channel.open());
-        let request = wire::ProbeRequest { az: own.to_owned() };
-        match timeout(PROBE_TIMEOUT, client.probe(request)).await {
+        match timeout(PROBE_TIMEOUT, client.probe(request.clone())).await {
             Ok(Ok(answer)) if answer.get_ref().az == *az => Ok((az.clone(), answer.into_inner())),
             Ok(Ok(other)) => Err(format!("the address of {az} leads to {}", other.get_ref().az)),
             Ok(Err(status)) => Err(format!("{az} does not respond ({})", status.message())),
@@ -206,54 +237,4 @@ async fn probe_all(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn identity(az: &str, nonce: &str) -> Identity {
-        Identity {
-            format: 1,
-            az: az.to_owned(),
-            nonce: nonce.to_owned(),
-            log_created: false,
-            founding: None,
-        }
-    }
-
-    fn answers(of: &[Identity]) -> BTreeMap<String, wire::ProbeResponse> {
-        of.iter().map(|i| (i.az.clone(), SelfPortrait::new(i.clone(), 1).probe())).collect()
-    }
-
-    const ZONES: [&str; 3] = ["az-b", "az-a", "az-c"];
-
-    #[test]
-    fn only_the_first_zone_founds_and_only_when_all_are_empty() {
-        let (a, b, c) = (identity("az-a", "1"), identity("az-b", "2"), identity("az-c", "3"));
-        let all = answers(&[b.clone(), c.clone()]);
-        assert_eq!(decide(&a, &ZONES, &all), Step::Found);
-        assert_eq!(decide(&a, &ZONES, &answers(std::slice::from_ref(&b))), Step::Wait);
-        assert_eq!(decide(&b, &ZONES, &answers(&[a.clone(), c])), Step::Wait);
-        let founding = document("x".to_owned(), &a, &all);
-        let ids: Vec<(u64, &str)> =
-            founding.founders.iter().map(|f| (f.node.0, f.az.as_str())).collect();
-        assert_eq!(ids, [(1, "az-a"), (2, "az-b"), (3, "az-c")]);
-        assert_eq!(founding.names(&b).map(|f| f.node), Some(NodeId(2)));
-    }
-
-    #[test]
-    fn a_folder_in_place_of_a_lost_one_is_refused() {
-        let (mut a, b, c) = (identity("az-a", "1"), identity("az-b", "2"), identity("az-c", "3"));
-        let founding = document("x".to_owned(), &a, &answers(&[b.clone(), c]));
-        a.founding = Some(founding.clone());
-        assert_eq!(decide(&b, &ZONES, &answers(&[a.clone()])), Step::Join(founding));
-        let impostor = identity("az-b", "other");
-        assert!(matches!(decide(&impostor, &ZONES, &answers(&[a])), Step::Refuse(_)));
-    }
-
-    #[test]
-    fn the_first_zone_never_founds_while_a_peer_has_a_cluster() {
-        let (a, mut b, c) = (identity("az-a", "1"), identity("az-b", "2"), identity("az-c", "3"));
-        b.founding = Some(document("x".to_owned(), &a, &answers(&[b.clone(), c.clone()])));
-        let lost = identity("az-a", "new");
-        assert!(matches!(decide(&lost, &ZONES, &answers(&[b, c])), Step::Refuse(_)));
-    }
-}
+mod tests;

@@ -15,13 +15,20 @@ use tristream_proto::domain::NodeId;
 
 use crate::disk::{Disk, Open};
 use crate::entropy::Entropy;
+use crate::members::Successor;
 
-/// Format of the data folder as a whole.
+/// Format of a founder's data directory as a whole.
 const FORMAT: u32 = 1;
+/// Format of a directory that has joined or was restored. Releases up to 0.4.0 would take it for a founder's.
+pub const FORMAT_JOINED: u32 = 2;
 const FILE: &str = "identity.toml";
+/// The beginning of the name of the subdirectory in which `--rejoin` keeps the old data.
+const SET_ASIDE: &str = "set-aside-";
+/// No file that is read as a whole is longer.
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// What `identity.toml` says.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// Format of the folder.
     pub format: u32,
@@ -34,9 +41,33 @@ pub struct Identity {
     /// node.
     #[serde(default)]
     pub log_created: bool,
+    /// Whether a peer has shown that the directory lacks durable writes. It never runs under its id again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stale: bool,
+    /// In a directory that `tristream restore` wrote: the first of the three consecutive node ids that its logs name.
+    /// This directory founds the cluster, whichever zone it is in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_ids_from: Option<NodeId>,
     /// Set once the folder belongs to a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<Founding>,
+    /// The nodes that joined later, as far as this node has learned of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub successors: Vec<Successor>,
+}
+
+impl Identity {
+    /// The identity of an empty directory.
+    pub fn new(az: &str, entropy: &dyn Entropy) -> Identity {
+        Identity { format: FORMAT, az: az.to_owned(), nonce: entropy.uuid(), ..Identity::default() }
+    }
+
+    /// The node's id, once it belongs to a cluster.
+    pub fn node(&self) -> Option<NodeId> {
+        let successor = self.successors.iter().find(|successor| successor.nonce == self.nonce);
+        let founder = || Some(self.founding.as_ref()?.names(self)?.node);
+        successor.map(|successor| successor.node).or_else(founder)
+    }
 }
 
 /// The founding document of a cluster, equal on all founders.
@@ -44,6 +75,9 @@ pub struct Identity {
 pub struct Founding {
     /// Name of the cluster: a UUID.
     pub cluster: String,
+    /// Whether it began with the logs of a restored directory. Then no node writes a first entry of its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restored: bool,
     /// Its first nodes.
     pub founders: Vec<Founder>,
 }
@@ -96,49 +130,107 @@ impl Folder {
         let folder = Folder { disk, dir: dir.to_owned(), _lock: lock };
         let names = folder.disk.list(dir).with_context(|| format!("cannot list {shown}"))?;
         if names.iter().any(|name| name == FILE) {
-            let identity = folder.read().await?;
+            let identity = folder.identity().await?;
             check(&identity, az, dir)?;
             return Ok((folder, identity));
         }
-        let identity = Identity {
-            format: FORMAT,
-            az: az.to_owned(),
-            nonce: entropy.uuid(),
-            log_created: false,
-            founding: None,
-        };
+        let identity = Identity::new(az, entropy);
         folder.save(&identity).await?;
         Ok((folder, identity))
     }
 
-    async fn read(&self) -> anyhow::Result<Identity> {
+    /// Where the directory is.
+    pub fn path(&self) -> &Path {
+        &self.dir
+    }
+
+    async fn identity(&self) -> anyhow::Result<Identity> {
         let path = self.dir.join(FILE);
-        let read = async {
-            let file = self.disk.open(&path, Open::Existing)?;
-            let len = file.len()?.min(1 << 20) as usize;
-            file.read_at(0, len).await
-        };
-        let bytes = read.await.with_context(|| format!("cannot read {}", path.display()))?;
+        let bytes = self.read(FILE).await;
+        let bytes = bytes.with_context(|| format!("cannot read {}", path.display()))?;
         let text = std::str::from_utf8(&bytes).context("identity.toml is not text")?;
         check_format(text, &self.dir)?;
         toml::from_str(text).with_context(|| format!("{} is damaged", path.display()))
     }
 
-    /// Replaces the file in one step; durable when it returns.
+    /// Reads a small file of the directory.
+    pub async fn read(&self, name: &str) -> io::Result<Bytes> {
+        let file = self.disk.open(&self.dir.join(name), Open::Existing)?;
+        file.read_at(0, file.len()?.min(FILE_BYTES_MAX) as usize).await
+    }
+
+    /// Replaces `identity.toml` in one step; durable when it returns.
     pub async fn save(&self, identity: &Identity) -> anyhow::Result<()> {
+        self.save_in(&self.dir, identity).await
+    }
+
+    async fn save_in(&self, dir: &Path, identity: &Identity) -> anyhow::Result<()> {
         let text = toml::to_string(identity).context("identity as TOML")?;
-        let (fresh, path) = (self.dir.join("identity.tmp"), self.dir.join(FILE));
-        let write = async {
-            if self.disk.list(&self.dir)?.iter().any(|name| name == "identity.tmp") {
-                self.disk.remove(&fresh)?;
-            }
-            let file = self.disk.open(&fresh, Open::New)?;
-            file.write_at(0, vec![Bytes::from(text)]).await?;
-            file.sync().await?;
-            self.disk.rename(&fresh, &path)?;
-            self.disk.sync_dir(&self.dir).await
+        let written = self.write_in(dir, FILE, text).await;
+        written.with_context(|| format!("cannot write {}", dir.join(FILE).display()))
+    }
+
+    /// Replaces a small file of the directory in one step; durable when it returns.
+    pub async fn write(&self, name: &str, text: String) -> io::Result<()> {
+        self.write_in(&self.dir, name, text).await
+    }
+
+    async fn write_in(&self, dir: &Path, name: &str, text: String) -> io::Result<()> {
+        let path = dir.join(name);
+        let fresh = path.with_extension("tmp");
+        if self.disk.list(dir)?.iter().any(|name| dir.join(name) == fresh) {
+            self.disk.remove(&fresh)?;
+        }
+        let file = self.disk.open(&fresh, Open::New)?;
+        file.write_at(0, vec![Bytes::from(text)]).await?;
+        file.sync().await?;
+        self.disk.rename(&fresh, &path)?;
+        self.disk.sync_dir(dir).await
+    }
+
+    /// Where the data of `identity` is set aside.
+    ///
+    /// # Errors
+    /// The data of an earlier identity is still there. A forgotten `--rejoin` would otherwise replace the node, and add
+    /// a copy of its data, at every start.
+    pub fn aside(&self, identity: &Identity) -> anyhow::Result<PathBuf> {
+        let own = format!("{SET_ASIDE}{}", identity.node().unwrap_or_default());
+        let names = self.disk.list(&self.dir).context("cannot list the data directory")?;
+        match names.iter().find(|name| name.starts_with(SET_ASIDE) && **name != own) {
+            Some(earlier) => bail!(
+                "this directory has rejoined before, and {} still holds its old data. Nothing was changed. Start \
+                 without --rejoin, or delete that subdirectory to rejoin once more",
+                self.dir.join(earlier).display()
+            ),
+            None => Ok(self.dir.join(own)),
+        }
+    }
+
+    /// Moves the node's data into a subdirectory, which is a data directory itself. It may be repeated after a crash.
+    /// The caller saves a new identity afterwards.
+    pub async fn set_aside(&self, identity: &Identity) -> anyhow::Result<PathBuf> {
+        let aside = self.aside(identity)?;
+        let failed = || format!("cannot move the old data to {}", aside.display());
+        self.save(&Identity { is_stale: true, ..identity.clone() }).await?;
+        self.disk.create_dir_all(&aside.join("log")).with_context(failed)?;
+        self.save_in(&aside, identity).await?;
+        let (from, to) = (self.dir.join("log"), aside.join("log"));
+        self.move_files(&from, &to, |_| true).await.with_context(failed)?;
+        let is_data = |name: &str| name == "ages" || name == crate::witness::FILE;
+        self.move_files(&self.dir, &aside, is_data).await.with_context(failed)?;
+        Ok(aside)
+    }
+
+    async fn move_files(&self, from: &Path, to: &Path, moves: fn(&str) -> bool) -> io::Result<()> {
+        let names = match self.disk.list(from) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            names => names?,
         };
-        write.await.with_context(|| format!("cannot write {}", path.display()))
+        for name in names.iter().filter(|name| moves(name)) {
+            self.disk.rename(&from.join(name), &to.join(name))?;
+        }
+        self.disk.sync_dir(to).await?;
+        self.disk.sync_dir(from).await
     }
 }
 
@@ -149,10 +241,10 @@ fn check_format(text: &str, dir: &Path) -> anyhow::Result<()> {
         format: u32,
     }
     let head: Head = toml::from_str(text).context("identity.toml is damaged")?;
-    if head.format != FORMAT {
+    if !(FORMAT..=FORMAT_JOINED).contains(&head.format) {
         bail!(
-            "data directory {} has format {}, but this version supports {FORMAT}: use the version \
-             that wrote it",
+            "data directory {} has format {}, but this version supports only formats up to \
+             {FORMAT_JOINED}: use the version that wrote it",
             dir.display(),
             head.format
         );
@@ -201,10 +293,10 @@ mod tests {
         assert!(error.to_string().contains("belongs to the node in az-a"), "{error}");
         assert_eq!(std::fs::read(&file).unwrap(), before);
 
-        std::fs::write(&file, "format = 2\nwhatever = true\n").unwrap();
+        std::fs::write(&file, "format = 3\nwhatever = true\n").unwrap();
         let error = open(dir.path(), "az-a").await.err().unwrap();
-        assert!(error.to_string().contains("has format 2"), "{error}");
-        assert_eq!(std::fs::read_to_string(&file).unwrap(), "format = 2\nwhatever = true\n");
+        assert!(error.to_string().contains("has format 3"), "{error}");
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "format = 3\nwhatever = true\n");
     }
 
     #[tokio::test]

@@ -33,6 +33,7 @@ pub mod rpc;
 #[cfg(not(planted))]
 pub mod console;
 pub mod durability;
+pub mod moves;
 pub mod reshard;
 pub mod retention;
 pub mod services;
@@ -63,6 +64,7 @@ pub mod net;
 pub mod quotas;
 pub mod tasks;
 pub mod warnings;
+pub mod witness;
 pub mod world;
 
 pub use config::Config;

@@ -370,9 +370,12 @@ impl Metrics {
     /// A group was closed: removes its labels.
     pub fn forget_group(&self, group: u64, nodes: &[u64]) {
         self.terms.remove(&Group { group });
-        for &node in nodes {
-            self.replica_lag.remove(&Replica { group, node });
-        }
+        nodes.iter().for_each(|node| self.forget_replica(group, *node));
+    }
+
+    /// Stops exporting the lag of a replica.
+    pub fn forget_replica(&self, group: u64, node: u64) {
+        self.replica_lag.remove(&Replica { group, node });
     }
 
     /// The load of an on-demand stream started a `step`: `split` or `merge`.

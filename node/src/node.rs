@@ -21,7 +21,6 @@ use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::faults::{Faults, FaultyNet, Processes};
-use crate::founding::SelfPortrait;
 use crate::http;
 use crate::identity::Folder;
 use crate::memory::Budgets;
@@ -83,10 +82,7 @@ impl Node {
             Ports { kinesis: kinesis.port(), tls: tls.map(|tls| tls.port()), peer: peer.port() };
         let (folder, identity) =
             Folder::open(world.disk.clone(), &*world.entropy, &config.data_dir, &config.az).await?;
-        boot::check_log(&config, &world, &identity)?;
-
-        let portrait = SelfPortrait::new(identity, config.cluster_version_max)
-            .with_durability(config.durability);
+        let (portrait, arrival) = boot::arrive(&config, &world, &folder, identity).await?;
         let put_deadline = Duration::from_millis(config.put_deadline_ms);
         let budgets = Budgets::within(config.memory_limit_bytes);
         let responses = budgets.responses.clone();
@@ -131,8 +127,9 @@ impl Node {
         let boot = boot::Boot {
             config,
             world,
-            folder,
+            folder: Arc::new(folder),
             portrait,
+            arrival,
             tasks: tasks.clone(),
             metrics: metrics.clone(),
             budgets,

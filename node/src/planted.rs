@@ -99,6 +99,18 @@ mod table {
             "A split or merge opens the children and never seals the parents.",
         VersionRaisedEarly "version-raised-early"
             "The cluster version rises although other nodes speak only an older one.",
+        OldFolderVotes "stale-directory-that-votes"
+            "A node runs on an older copy of its data directory although its peers remember more.",
+        AddresseeUnchecked "addressee-unchecked"
+            "A successor responds to the Raft messages that are meant for the node it replaced.",
+        PromotedEarly "learner-promoted-early"
+            "A learner becomes a voter, and its move ends, before it has caught up.",
+        LearnerCounts "learner-counts-in-a-quorum"
+            "A learner counts as a voter in confirmations, pre-votes and acknowledgements.",
+        JoinerFounds "joiner-founds-a-group"
+            "A node that has joined writes a first entry of its own in the groups that it receives.",
+        ReturnsEmpty "returned-replica-votes-empty"
+            "A node that rejoins sets its data aside and keeps its id.",
     }
 
     thread_local! {

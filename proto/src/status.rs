@@ -2,11 +2,15 @@
 //!
 //! Invariant: fields are only ever added, and keep their order.
 
+mod whole;
+
 use serde::Serialize;
 
 use crate::domain::{Durability, GroupId, ShardId};
 use crate::load::{HotKey, hot_key};
-use crate::wire::{ClusterStatusResponse, GroupStatus, NodeStatus};
+use crate::wire::{ClusterStatusResponse, GroupStatus, MoveStatus, NodeStatus};
+
+pub use whole::shortfall;
 
 /// The status of a cluster, ready to be serialized.
 #[derive(Serialize)]
@@ -20,6 +24,10 @@ pub struct Cluster {
     durability: Durability,
     /// Closed shards, which need no leader.
     dormant_groups: Vec<Group>,
+    /// `null` unless a node that has joined is receiving its replicas.
+    moves: Option<MoveStatus>,
+    /// The limit on the rate of moves; `null` if there is none.
+    move_bytes_per_second: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -38,6 +46,8 @@ struct Node {
     warnings: Vec<String>,
     /// The configured level; `null` when it did not respond.
     durability: Option<Durability>,
+    /// For how much longer the node is drained; 0 if it is not.
+    drained_seconds: u64,
 }
 
 #[derive(Serialize)]
@@ -96,6 +106,8 @@ impl From<ClusterStatusResponse> for Cluster {
             cluster_version: status.cluster_version,
             durability: Durability::from_wire(&status.durability),
             dormant_groups: status.dormant_groups.into_iter().map(Group::from).collect(),
+            moves: status.moves,
+            move_bytes_per_second: Some(status.move_bytes_per_second).filter(|rate| *rate > 0),
         }
     }
 }
@@ -113,6 +125,7 @@ impl From<NodeStatus> for Node {
             cluster_version_max,
             warnings,
             durability,
+            drained_seconds,
         } = node;
         let durability = alive.then(|| Durability::from_wire(&durability));
         let storage = storage.map(|storage| Storage {
@@ -132,6 +145,7 @@ impl From<NodeStatus> for Node {
             cluster_version_max,
             warnings,
             durability,
+            drained_seconds,
         }
     }
 }

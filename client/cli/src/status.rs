@@ -275,7 +275,7 @@ mod tests {
             }),
             cluster_version_max: if alive { 2 } else { 0 },
             warnings: vec![],
-            durability: String::new(),
+            ..Default::default()
         };
         let replica = |node, lag| wire::ReplicaStatus { node, matched: 1000 - lag, lag };
         let group = |group, stream: &str, leader| wire::GroupStatus {
@@ -295,7 +295,7 @@ mod tests {
             groups: vec![group(0, "", 1), group(7, stream, 2), group(8, stream, 0)],
             dormant_groups: vec![],
             cluster_version: 1,
-            durability: String::new(),
+            ..Default::default()
         }
     }
 

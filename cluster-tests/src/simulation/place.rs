@@ -245,6 +245,8 @@ impl Place {
         Config {
             az: AZS[self.node].to_owned(),
             data_dir: PathBuf::from(DATA_DIR),
+            join: false,
+            rejoin: false,
             kinesis_listen: Some(format!("0.0.0.0:{KINESIS_PORT}")),
             peer_listen: Some(format!("0.0.0.0:{PEER_PORT}")),
             tls_listen: None,

@@ -1,4 +1,5 @@
-//! A node that is started from an older copy of its folder. What docs/operating/backup.md says of it is done here.
+//! A node of release 0.4.0 that is started from an older copy of its directory. Such a node reports no marks, so it is not
+//! refused (`stale_directories.rs`), and only the leaders' alarm shows the loss.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +18,7 @@ const PAST: usize = 2;
 /// For how long it may take to make it whole.
 const LIMIT: Duration = Duration::from_secs(60);
 
-fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
+pub(super) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
@@ -63,7 +64,8 @@ async fn is_whole(cluster: &Cluster) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_from_the_past_is_noticed_and_made_whole_by_new_leaders() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start(Storage::Real).await?;
+    let mut cluster =
+        Cluster::start_with(Storage::Real, |config| config.cluster_version_max = 3).await?;
     cluster.create_stream(STREAM, 3).await?;
     let client = cluster.client(&[0, 1, 2], Options::default())?;
     let load = Load::start(&client, STREAM, "before", 4);

@@ -63,7 +63,8 @@ impl Console {
         let mut reports: [Option<&Report>; ZONES] = std::array::from_fn(|at| peers[at].as_deref());
         reports[self.me] = Some(&own);
         let processes = self.parts.processes.get();
-        let zones = self.members().iter().enumerate().map(|(zone, member)| Zone {
+        let members = self.members();
+        let zones = members.iter().enumerate().map(|(zone, member)| Zone {
             az: member.az.clone(),
             kinesis: member.kinesis.clone(),
             peer: member.peer.clone(),

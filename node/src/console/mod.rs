@@ -115,12 +115,12 @@ impl Console {
         console
     }
 
-    fn members(&self) -> &[Member] {
-        &self.parts.router.members().members
+    fn members(&self) -> Vec<Member> {
+        self.parts.router.members().members.clone()
     }
 
     fn zone_of(&self, node: NodeId) -> Option<usize> {
-        self.members().iter().position(|member| member.node == node)
+        self.zone_named(&self.parts.router.members().get(node)?.az)
     }
 
     fn zone_named(&self, az: &str) -> Option<usize> {

@@ -7,6 +7,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
 
@@ -114,6 +115,7 @@ impl Committer {
             if frames.is_empty() { Ok(None) } else { self.write(&frames).await.map(Some) };
         match written {
             Ok(places) => {
+                self.shared.durable_block.store(self.next_batch - 1, Ordering::Relaxed);
                 self.publish(&writes, places.unwrap_or_default());
                 for write in writes {
                     drop(write.room);

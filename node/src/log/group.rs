@@ -107,6 +107,17 @@ pub(super) struct Group {
 }
 
 impl Group {
+    /// About how many bytes the entries from `index` on have.
+    pub(super) fn bytes_from(&self, index: u64) -> u64 {
+        let slots_from = if self.slots.is_empty() { u64::MAX } else { self.base };
+        let of_run = |run: &Run| {
+            let count = run.end().min(slots_from).saturating_sub(run.first.max(index));
+            run.bytes.saturating_mul(count) / run.count.max(1)
+        };
+        let slots = self.slots.iter().skip(index.saturating_sub(self.base) as usize);
+        self.runs.iter().map(of_run).chain(slots.map(Slot::bytes)).sum()
+    }
+
     /// Index of the next entry.
     pub(super) fn next(&self) -> u64 {
         self.base + self.slots.len() as u64

@@ -59,6 +59,7 @@ use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -229,6 +230,8 @@ struct Shared {
     footer_repair: Semaphore,
     /// Since when the committer is at its present write.
     writing_since: Mutex<Option<tokio::time::Instant>>,
+    /// See [`Log::durable_block`].
+    durable_block: AtomicU64,
     /// Fires when the committer has ended.
     ended: CancellationToken,
 }
@@ -284,6 +287,7 @@ impl Log {
         let room_bytes = config.queue_bytes.clamp(1, (u32::MAX >> 4) as usize);
         let shared = Arc::new(Shared {
             writing_since: Mutex::default(),
+            durable_block: AtomicU64::new(recovered.next_batch - 1),
             config,
             disk,
             entropy,
@@ -316,6 +320,11 @@ impl Log {
         let state = self.shared.state.lock();
         let known = state.groups.iter().filter(|(_, group)| !group.is_empty());
         known.map(|(id, _)| *id).collect()
+    }
+
+    /// The number of the newest block that is known to be durable. It never falls, not even after a crash.
+    pub fn durable_block(&self) -> u64 {
+        self.shared.durable_block.load(Ordering::Relaxed)
     }
 
     /// A handle on `group`, which may be new.
@@ -360,6 +369,11 @@ impl GroupLog {
     pub fn id(&self, index: u64) -> Option<EntryId> {
         let state = self.shared.state.lock();
         state.groups.get(&self.group).and_then(|group| group.id(index))
+    }
+
+    /// About how many bytes the entries from `index` on have.
+    pub fn bytes_from(&self, index: u64) -> u64 {
+        self.shared.state.lock().groups.get(&self.group).map_or(0, |group| group.bytes_from(index))
     }
 
     /// Whether the entry at `index` can be read without the disk. Then the later ones usually can, too.

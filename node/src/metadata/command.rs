@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tristream_proto::domain::{
-    HashKey, Incarnation, MapVersion, NodeId, ShardId, StreamName, Timestamp,
+    GroupId, HashKey, Incarnation, MapVersion, NodeId, ShardId, StreamName, Timestamp,
 };
 
 use super::change::Change;
 use super::cluster_version;
 use super::settings::Settings;
 use super::view::{Goal, StreamMode};
+use crate::members::Successor;
 
 /// A change of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -177,6 +178,23 @@ pub enum Command {
         /// The new version, which every node speaks.
         to: u32,
     },
+    /// Admits a node in place of a lost one. From here on, every replica of the lost node is to be moved to it.
+    AdmitNode {
+        /// The new node. A nonce that was admitted before keeps its id.
+        successor: Successor,
+    },
+    /// Records that a successor votes in these groups in place of the node that it replaced.
+    FinishMoves {
+        /// The successor.
+        to: NodeId,
+        /// The groups. Those of new shards are left alone, because their first entry names the former replicas.
+        groups: Vec<GroupId>,
+    },
+    /// Limits the rate at which a successor receives its replicas.
+    SetMoveRate {
+        /// `None` for no limit.
+        bytes_per_second: Option<u64>,
+    },
 }
 
 impl Command {
@@ -200,6 +218,9 @@ impl Command {
             | Command::ExpireShards { .. }
             | Command::SetMode { .. } => cluster_version::FIRST,
             Command::RaiseClusterVersion { .. } => 2,
+            Command::AdmitNode { .. }
+            | Command::FinishMoves { .. }
+            | Command::SetMoveRate { .. } => cluster_version::JOINS,
             Command::ChangeStream { .. } | Command::SetCommitment { .. } => {
                 cluster_version::SETTINGS
             }

@@ -18,6 +18,7 @@ use super::command::{Command, Outcome};
 use super::settings::Commitment;
 use super::view::{Stream, View};
 use crate::log::EntryId;
+use crate::members::Successor;
 use crate::raft;
 use crate::raft::MachineError;
 
@@ -46,6 +47,10 @@ struct Checkpoint {
     cluster_version: u32,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     commitments: BTreeMap<String, Commitment>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    successors: Vec<Successor>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    move_bytes_per_second: Option<u64>,
     streams: Vec<Arc<Stream>>,
 }
 
@@ -142,6 +147,8 @@ impl raft::Machine for Machine {
             map_version: view.map_version,
             cluster_version: view.cluster_version,
             commitments: view.commitments.clone(),
+            successors: view.successors.clone(),
+            move_bytes_per_second: view.move_bytes_per_second,
             streams: view.streams.values().cloned().collect(),
         };
         match serde_json::to_vec(&checkpoint) {
@@ -176,6 +183,8 @@ impl raft::Machine for Machine {
             map_version: from.map_version,
             cluster_version: from.cluster_version,
             commitments: from.commitments,
+            successors: from.successors,
+            move_bytes_per_second: from.move_bytes_per_second,
         }));
         Ok(())
     }

@@ -28,10 +28,10 @@ use std::time::Duration;
 use anyhow::Context;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
-use tristream_proto::domain::GroupId;
+use tristream_proto::domain::{GroupId, NodeId};
 
 use crate::members::Members;
-use crate::raft::{Group, Groups, Leadership, ProposeError};
+use crate::raft::{Group, Groups, Leadership, MoveStep, ProposeError, Seed};
 
 use machine::Machine;
 
@@ -63,12 +63,21 @@ impl Handle {
         members: &Members,
         cluster_version_max: u32,
     ) -> anyhow::Result<Handle> {
+        Handle::open_from(groups, Seed::Founders(&members.ids()), cluster_version_max).await
+    }
+
+    /// Like [`Handle::open`], where `seed` says what becomes of an empty log.
+    pub async fn open_from(
+        groups: &Groups,
+        seed: Seed<'_>,
+        cluster_version_max: u32,
+    ) -> anyhow::Result<Handle> {
         let machine = Machine::new(cluster_version_max);
         let view = machine.watch();
-        let group = groups.open(GroupId::META, machine, &members.ids()).await;
+        let group = groups.open_from(GroupId::META, machine, seed).await;
         let group = group.context("open the metadata group")?;
         let applied = view.borrow().applied;
-        tracing::info!(node = %members.me, applied, "the metadata group is open");
+        tracing::info!(node = %groups.me(), applied, "the metadata group is open");
         let size_limit = Arc::new(size::Limit::new(size::BYTES_MAX));
         Ok(Handle { group, view, cluster_version_max, size_limit })
     }
@@ -175,6 +184,11 @@ impl Handle {
     /// The newest entry that a leader has called committed. The view lags while `View::applied` is below it.
     pub fn leader_committed(&self) -> u64 {
         self.group.leader_committed()
+    }
+
+    /// Takes the next step in moving the group's replica to a successor. Leader only.
+    pub async fn step_move(&self, to: NodeId) -> Result<MoveStep, ProposeError> {
+        self.group.step_move(to).await
     }
 
     /// Who leads the metadata group.

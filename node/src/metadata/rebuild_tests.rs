@@ -38,7 +38,8 @@ impl Life {
             peer: "127.0.0.1:1".to_owned(),
             kinesis: String::new(),
         };
-        let members = Members { cluster: "c".to_owned(), me: ME, members: vec![me] };
+        let members =
+            Members { cluster: "c".to_owned(), me: ME, members: vec![me], replaced: vec![] };
         let net: Arc<dyn Net> = Arc::new(TcpNet);
         let peers = Peers::new(&net, &members).expect("peers");
         let config = raft::Config {
@@ -48,7 +49,7 @@ impl Life {
             knows_pulses: true,
         };
         let (of_log, of_tasks) = (log.clone(), tasks.clone());
-        let groups = Groups::new(&config, of_log, &peers, &members, &OsEntropy, of_tasks, metrics);
+        let groups = Groups::new(&config, of_log, &peers, &OsEntropy, of_tasks, metrics);
         Life { log, tasks, groups: groups.expect("groups"), members }
     }
 

@@ -115,6 +115,9 @@ fn may_grow(command: &Command) -> bool {
         | Command::FinishReshard { .. }
         | Command::ExpireShards { .. }
         | Command::SetMode { .. }
+        | Command::AdmitNode { .. }
+        | Command::FinishMoves { .. }
+        | Command::SetMoveRate { .. }
         | Command::RaiseClusterVersion { .. } => false,
     }
 }

@@ -9,11 +9,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tristream_proto::domain::limits::{ACCOUNT_SHARDS_MAX, RETENTION_HOURS_DEFAULT};
 use tristream_proto::domain::{
-    HashKey, Incarnation, MapVersion, Shard, ShardId, ShardMap, StreamName, Timestamp,
+    HashKey, Incarnation, MapVersion, NodeId, Shard, ShardId, ShardMap, StreamName, Timestamp,
 };
 
 use super::cluster_version;
 use super::settings::{Commitment, Settings};
+use crate::members::{Successor, succession};
 
 /// Everything the metadata group knows, as of one applied entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,10 @@ pub struct View {
     pub cluster_version: u32,
     /// The accounts that were committed to a minimum throughput. The cluster's own has an empty name.
     pub commitments: BTreeMap<String, Commitment>,
+    /// The nodes that replaced lost ones, in the order of their admission.
+    pub successors: Vec<Successor>,
+    /// The limit on the rate at which a successor receives its replicas.
+    pub move_bytes_per_second: Option<u64>,
 }
 
 impl Default for View {
@@ -45,6 +50,8 @@ impl Default for View {
             map_version: 0,
             cluster_version: cluster_version::FIRST,
             commitments: BTreeMap::new(),
+            successors: Vec::new(),
+            move_bytes_per_second: None,
         }
     }
 }
@@ -68,6 +75,25 @@ impl View {
             let mut meant = self.streams.values().filter(is_meant);
             meant.next().filter(|_| meant.next().is_none())
         })
+    }
+
+    /// The current node that stands in the place of `node`, which may be `node` itself.
+    pub fn in_place_of(&self, node: NodeId) -> NodeId {
+        succession(&self.successors, node).last().unwrap_or(node)
+    }
+
+    /// The node that is to receive a replica of `shard`, if one of its replicas was on a lost node.
+    pub fn destination(&self, shard: &Shard) -> Option<NodeId> {
+        let moved = |&node: &NodeId| Some(self.in_place_of(node)).filter(|to| *to != node);
+        shard.replicas.iter().find_map(moved)
+    }
+
+    /// The shards that are to be moved, each with its destination.
+    pub fn moves(&self) -> impl Iterator<Item = (&Shard, NodeId)> {
+        let streams = self.streams.values().take_while(|_| !self.successors.is_empty());
+        let alive = streams.filter(|stream| stream.status != StreamStatus::Deleting);
+        let shards = alive.flat_map(|stream| stream.all_shards());
+        shards.filter_map(|shard| Some((shard, self.destination(shard)?)))
     }
 
     /// The limit on open shards. Commands are refused by it, so it is that of the older programs as long as one of them

@@ -3,7 +3,7 @@
 //! Addresses are reused, so a name may lead to another node or another cluster for a while. Each
 //! connection is therefore opened together with a second one to the same IP address, which asks who
 //! listens there. Invariant: no request is sent on a connection to the wrong node, and the next
-//! attempt resolves the name again. Must not know what connections carry.
+//! attempt resolves the name again. Nor is one sent if either node has lost memory (`witness`). Must not know what connections carry.
 
 use std::error::Error as _;
 use std::io;
@@ -17,12 +17,15 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 use tonic::transport::Endpoint;
+use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 use tristream_proto::wire::peer_client::PeerClient;
 
 use super::name::Name;
 use super::repeated::Repeated;
 use super::{Net, Stream};
+use crate::members::{Roster, Successor};
+use crate::witness::Witness;
 
 /// A connection must open within this time, not counting the lookup.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -31,8 +34,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The node that a connection must reach.
 pub(super) struct Addressee {
-    pub(super) cluster: String,
+    pub(super) node: NodeId,
     pub(super) az: String,
+    pub(super) roster: Roster,
+    pub(super) witness: Witness,
 }
 
 /// Connects to one `host:port`.
@@ -50,6 +55,7 @@ impl Dialer {
 
     /// A new connection, on which nothing was sent. The probe uses the settings of `endpoint`.
     pub(super) async fn dial(&self, endpoint: &Endpoint) -> io::Result<Stream> {
+        self.addressee.as_ref().map_or(Ok(()), Addressee::check_not_replaced)?;
         let addresses = self.name.addresses().await?;
         let attempts = addresses.iter().map(|address| self.dial_at(address, endpoint).boxed());
         Ok(self.name.unless_gone(select_ok(attempts)).await?.0)
@@ -71,7 +77,9 @@ impl Dialer {
         let connect = || async { timeout(CONNECT_TIMEOUT, self.name.connect(address)).await? };
         let Some(addressee) = &self.addressee else { return connect().await };
         let (stream, second) = futures::try_join!(connect(), connect())?;
-        let found = match timeout(PROBE_TIMEOUT, probe(second, endpoint)).await? {
+        let found = match timeout(PROBE_TIMEOUT, probe(second, endpoint, addressee.request()))
+            .await?
+        {
             Ok(found) => found,
             // The unit tests of Raft serve no other service.
             Err(status) if cfg!(test) && status.code() == Code::Unimplemented => return Ok(stream),
@@ -79,9 +87,7 @@ impl Dialer {
             Err(status) => return Err(io::Error::other(status.message())),
         };
         let Some(stranger) = addressee.mismatch(&found) else {
-            // It may yet join another cluster.
-            let founding = || io::Error::other("it has not joined a cluster yet");
-            return (!found.cluster.is_empty()).then_some(stream).ok_or_else(founding);
+            return addressee.check(&found).map(|()| stream);
         };
         let why = format!("{} leads to {stranger}", self.name.as_str());
         if let Some(times) = self.mismatches.lock().again(Instant::now()) {
@@ -97,19 +103,65 @@ impl Dialer {
 }
 
 impl Addressee {
-    /// Describes the node that responded, if it is a different one.
+    fn request(&self) -> wire::ProbeRequest {
+        let members = self.roster.now();
+        wire::ProbeRequest {
+            az: String::new(),
+            cluster: members.cluster.clone(),
+            node: members.me.0,
+            start: self.witness.start(),
+            to: self.node.0,
+            remembered: self.witness.remembered(self.node),
+        }
+    }
+
+    /// Describes the node that responded, if it is of another cluster or zone.
     fn mismatch(&self, found: &wire::ProbeResponse) -> Option<String> {
-        if !found.cluster.is_empty() && found.cluster != self.cluster {
+        if !found.cluster.is_empty() && found.cluster != self.roster.now().cluster {
             return Some(format!("{} of another cluster, {}", found.az, found.cluster));
         }
         (found.az != self.az).then(|| format!("{} instead", found.az))
     }
+
+    /// Learns from the response of a node in the right zone, and decides whether the connection may be used.
+    fn check(&self, found: &wire::ProbeResponse) -> io::Result<()> {
+        if found.cluster.is_empty() {
+            // It may yet join another cluster.
+            return Err(io::Error::other("it has not joined a cluster yet"));
+        }
+        // This node may have missed an admission, and need the successor's vote before it can catch up.
+        self.roster.learn(&found.successors.iter().map(Successor::from).collect::<Vec<_>>());
+        self.check_not_replaced()?;
+        // Releases up to 0.4.0 name no id, and only founders run them.
+        let is_founder = found.node == 0 && !self.roster.now().is_successor(self.node);
+        let why = if self.witness.hear(found).is_err() {
+            "this node is stopping"
+        } else if found.node != self.node.0 && !is_founder && !planted!(AddresseeUnchecked) {
+            "a node that was replaced responds at its address"
+        } else if found.is_opening {
+            "it has not opened its log yet"
+        } else {
+            return Ok(());
+        };
+        Err(io::Error::other(why))
+    }
+
+    fn check_not_replaced(&self) -> io::Result<()> {
+        match self.roster.now().is_replaced(self.node) && !planted!(AddresseeUnchecked) {
+            true => Err(io::Error::other(format!("node {} was replaced", self.node))),
+            false => Ok(()),
+        }
+    }
 }
 
 /// Asks the node at the other end of `stream` to identify itself. Nodes of every release can.
-async fn probe(stream: Stream, endpoint: &Endpoint) -> Result<wire::ProbeResponse, tonic::Status> {
+async fn probe(
+    stream: Stream,
+    endpoint: &Endpoint,
+    request: wire::ProbeRequest,
+) -> Result<wire::ProbeResponse, tonic::Status> {
     let mut stream = Some(TokioIo::new(stream));
     let once = move |_| ready(stream.take().ok_or(io::Error::from(io::ErrorKind::ConnectionReset)));
     let channel = endpoint.connect_with_connector_lazy(tower::service_fn(once));
-    Ok(PeerClient::new(channel).probe(wire::ProbeRequest::default()).await?.into_inner())
+    Ok(PeerClient::new(channel).probe(request).await?.into_inner())
 }

@@ -3,7 +3,6 @@
 //! Invariant: each peer has three connections, so that replication never delays heartbeats, and
 //! neither waits for forwarded requests. Must not know the services that run over them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,8 @@ use tristream_proto::domain::NodeId;
 
 use super::dialer::{Addressee, Dialer};
 use super::{Net, caller};
-use crate::members::{Member, Members};
+use crate::members::{Member, Members, PerPeer, Roster};
+use crate::witness::Witness;
 
 /// After this long without data, a channel pings the peer. It closes the connection when no answer
 /// comes within the timeout.
@@ -28,7 +28,10 @@ pub const CONNECTION_WINDOW_BYTES: u32 = i32::MAX.unsigned_abs();
 /// Channels to every other node.
 #[derive(Clone)]
 pub struct Peers {
-    channels: Arc<BTreeMap<NodeId, Lanes>>,
+    net: Arc<dyn Net>,
+    roster: Roster,
+    witness: Witness,
+    channels: Arc<PerPeer<Lanes>>,
 }
 
 struct Lanes {
@@ -39,47 +42,74 @@ struct Lanes {
 }
 
 impl Peers {
-    /// Channels to all other members. They connect when they are first used.
+    /// Channels to the other `members`, for a node that remembers nothing of them.
     pub fn new(net: &Arc<dyn Net>, members: &Members) -> anyhow::Result<Peers> {
-        let zone = members.get(members.me).map_or("", |me| me.az.as_str());
-        let lanes = |member: &Member| -> anyhow::Result<Lanes> {
-            let addressee = Addressee { cluster: members.cluster.clone(), az: member.az.clone() };
-            let dialer = Arc::new(Dialer::new(net, &member.peer, Some(addressee)));
-            let endpoint = peer_endpoint(zone, &member.peer)?;
-            Ok(Lanes {
+        Peers::following(net, Roster::new(members.clone()), Witness::default())
+    }
+
+    /// Channels to all other nodes of `roster`, also to later ones. They connect when they are first used.
+    pub fn following(
+        net: &Arc<dyn Net>,
+        roster: Roster,
+        witness: Witness,
+    ) -> anyhow::Result<Peers> {
+        let members = roster.now();
+        // A successor has the address of the node that it replaces, so this checks all addresses.
+        members.others().try_for_each(|member| endpoint(&member.peer).map(drop))?;
+        let zone = members.get(members.me).map(|me| me.az.clone()).unwrap_or_default();
+        let of_lanes = (net.clone(), roster.clone(), witness.clone());
+        let channels = PerPeer::new(&roster, move |member: &Member| {
+            let (net, roster, witness) = of_lanes.clone();
+            let addressee = Addressee { node: member.node, az: member.az.clone(), roster, witness };
+            let dialer = Arc::new(Dialer::new(&net, &member.peer, Some(addressee)));
+            let endpoint = peer_endpoint(&zone, &member.peer).ok()?;
+            Some(Lanes {
                 control: lazy(&dialer, &endpoint, 1 << 20),
                 bulk: lazy(&dialer, &endpoint, BULK_WINDOW_BYTES),
                 requests: lazy(&dialer, &endpoint, BULK_WINDOW_BYTES),
                 dialer,
             })
-        };
-        let channels = members
-            .others()
-            .map(|member| Ok((member.node, lanes(member)?)))
-            .collect::<anyhow::Result<_>>()?;
-        Ok(Peers { channels: Arc::new(channels) })
+        });
+        Ok(Peers { net: net.clone(), roster, witness, channels: Arc::new(channels) })
+    }
+
+    /// The nodes of the cluster.
+    pub fn roster(&self) -> &Roster {
+        &self.roster
+    }
+
+    /// What this node remembers of them.
+    pub fn witness(&self) -> &Witness {
+        &self.witness
+    }
+
+    /// A channel to whichever node listens at the address of `member`.
+    pub fn at_address_of(&self, member: &Member) -> anyhow::Result<Channel> {
+        let members = self.roster.now();
+        let zone = members.get(members.me).map_or("", |me| me.az.as_str());
+        Ok(peer_channel(&self.net, zone, &member.peer, 1 << 16)?.open())
     }
 
     /// Whether connecting to the node fails at once: refused, no route, no such name. A timeout
     /// does not count, since the network may be cut.
     pub async fn refuses_connections(&self, node: NodeId) -> bool {
-        let Some(lanes) = self.channels.get(&node) else { return false };
+        let Some(lanes) = self.channels.get(node) else { return false };
         lanes.dialer.is_refused().await
     }
 
     /// For heartbeats and votes.
     pub fn control(&self, node: NodeId) -> Option<Channel> {
-        self.channels.get(&node).map(|lanes| lanes.control.clone())
+        self.channels.get(node).map(|lanes| lanes.control.clone())
     }
 
     /// For replication.
     pub fn bulk(&self, node: NodeId) -> Option<Channel> {
-        self.channels.get(&node).map(|lanes| lanes.bulk.clone())
+        self.channels.get(node).map(|lanes| lanes.bulk.clone())
     }
 
     /// For forwarded requests.
     pub fn requests(&self, node: NodeId) -> Option<Channel> {
-        self.channels.get(&node).map(|lanes| lanes.requests.clone())
+        self.channels.get(node).map(|lanes| lanes.requests.clone())
     }
 }
 

@@ -30,7 +30,7 @@ fn peers() -> (Arc<MemoryNet>, Peers) {
         kinesis: String::new(),
     };
     let members = vec![member(NodeId(1), "az-a", "node-a:5567"), member(PEER, "az-b", NAME)];
-    let members = Members { cluster: "ours".to_owned(), me: NodeId(1), members };
+    let members = Members { cluster: "ours".to_owned(), me: NodeId(1), members, replaced: vec![] };
     let net = Arc::new(MemoryNet::default());
     let peers = Peers::new(&(net.clone() as Arc<dyn Net>), &members).unwrap();
     (net, peers)

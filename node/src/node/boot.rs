@@ -16,25 +16,27 @@ use crate::clock::steps;
 use crate::config::Config;
 use crate::disk::{Disk, Reserve};
 use crate::durability;
-use crate::founding::{self, SelfPortrait};
-use crate::identity::{Folder, Founding, Identity};
+use crate::founding::{self, Arrival, SelfPortrait, standing};
+use crate::identity::{Folder, Identity};
 use crate::log::{self, Log};
-use crate::members::{Member, Members};
+use crate::members::{Member, Members, Roster};
 use crate::memory::Budgets;
 use crate::metadata;
 use crate::metrics::Metrics;
-use crate::net::{self, Peers};
+use crate::moves;
+use crate::net::{self, PeerChannel, Peers};
 use crate::placement;
 use crate::quotas::Calls;
-use crate::raft::{self, Groups, Inbound};
+use crate::raft::{self, Groups, Inbound, Seed};
 use crate::reshard;
 use crate::retention;
-use crate::router::{Router, ShardMetrics};
+use crate::router::{MoveMetrics, Router, ShardMetrics};
 use crate::rpc;
 use crate::services::kinesis::Api;
 use crate::shard::Shards;
 use crate::tasks::{Kind, Tasks};
 use crate::upgrade;
+use crate::witness::Witness;
 use crate::world::World;
 
 /// How often the first founder campaigns in the new metadata group, in addition to the elections that Raft starts
@@ -49,8 +51,9 @@ const TABLES_FILE: &str = "db";
 pub(super) struct Boot {
     pub(super) config: Config,
     pub(super) world: World,
-    pub(super) folder: Folder,
+    pub(super) folder: Arc<Folder>,
     pub(super) portrait: SelfPortrait,
+    pub(super) arrival: Arrival,
     pub(super) tasks: Tasks,
     pub(super) metrics: Arc<Metrics>,
     pub(super) budgets: Budgets,
@@ -82,9 +85,36 @@ fn log_dir(config: &Config) -> PathBuf {
     config.data_dir.join("log")
 }
 
+/// Decides as whom this node starts, and refuses a directory that is known not to be current.
+pub(super) async fn arrive(
+    config: &Config,
+    world: &World,
+    folder: &Folder,
+    mut identity: Identity,
+) -> anyhow::Result<(SelfPortrait, Arrival)> {
+    let has_marks = config.cluster_version_max >= metadata::cluster_version::JOINS;
+    let witness = Witness::new(if has_marks { world.entropy.u64() } else { 0 });
+    let mut arrival = if config.join || config.rejoin { Arrival::Join } else { Arrival::Found };
+    let is_rejoining = config.rejoin && identity.founding.is_some();
+    if is_rejoining && planted!(ReturnsEmpty) {
+        folder.set_aside(&identity).await?;
+        identity.is_stale = false;
+    } else if is_rejoining {
+        folder.aside(&identity)?;
+        let fresh = Identity::new(&config.az, &*world.entropy);
+        arrival = Arrival::Rejoin(Box::new(std::mem::replace(&mut identity, fresh)));
+    } else {
+        standing::check_not_stale(folder, &identity)?;
+        check_log(config, world, &identity)?;
+        witness.load(folder).await;
+    }
+    let portrait = SelfPortrait::new(identity, config.cluster_version_max);
+    Ok((portrait.with(config.durability, witness, is_rejoining), arrival))
+}
+
 /// Refuses a data folder whose log has disappeared. The node has forgotten its votes with it, so it could vote
 /// twice in a term.
-pub(super) fn check_log(config: &Config, world: &World, identity: &Identity) -> anyhow::Result<()> {
+fn check_log(config: &Config, world: &World, identity: &Identity) -> anyhow::Result<()> {
     let dir = log_dir(config);
     let names = match world.disk.list(&dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => vec![],
@@ -92,7 +122,8 @@ pub(super) fn check_log(config: &Config, world: &World, identity: &Identity) -> 
     };
     if identity.log_created && names.is_empty() {
         bail!(
-            "the log in {} is missing: this node must not vote without it. Restore the directory",
+            "the log in {} is missing: this node must not vote without it. Put it back, or start with --rejoin to \
+             join as a new node",
             dir.display()
         );
     }
@@ -116,12 +147,9 @@ fn remove_old_tables(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
 
 impl Boot {
     /// Starts the floors one after the other, then watches readiness until the node stops.
-    pub(super) async fn run(mut self) -> anyhow::Result<()> {
-        let founding = self.join().await?;
-        let members = self.members(&founding)?;
-        tracing::info!(node = %members.me, az = %self.config.az, cluster = %members.cluster, "starting");
-        let peers = Peers::new(&self.world.net, &members)?;
-        let log = self.open_log().await?;
+    pub(super) async fn run(self) -> anyhow::Result<()> {
+        let (peers, log) = self.enter().await?;
+        let members = peers.roster().now();
         let in_log = log.groups();
         let groups = Groups::new(
             &raft::Config {
@@ -136,7 +164,6 @@ impl Boot {
             },
             log.clone(),
             &peers,
-            &members,
             &*self.world.entropy,
             self.tasks.clone(),
             self.metrics.clone(),
@@ -152,12 +179,19 @@ impl Boot {
             tracing::warn!(%error, "cannot remove the unused metadata tables of an older version");
         }
         let newest = self.config.cluster_version_max;
-        let metadata = metadata::Handle::open(&groups, &members, newest).await?;
+        let founding = self.portrait.identity().founding;
+        let founders = founding.iter().filter(|it| !it.is_restored).flat_map(|it| &it.founders);
+        let founders: Vec<NodeId> = founders.map(|founder| founder.node).collect();
+        let seed = match members.is_successor(members.me) {
+            true => Seed::Incoming,
+            false => Seed::Founders(&founders),
+        };
+        let metadata = metadata::Handle::open_from(&groups, seed, newest).await?;
         if let Some(floors) = self.floors.get() {
             let _ = floors.view.set((members.me, metadata.watch()));
         }
-        if fresh {
-            self.elect_first_leader(&groups, &members);
+        if fresh && founders.first() == Some(&members.me) {
+            self.elect_first_leader(&groups);
         }
         let shards = Shards::new(
             groups.clone(),
@@ -182,7 +216,6 @@ impl Boot {
         );
         let (ages, without_ages) = self.ages(in_log).await;
         let router = Router::new(
-            members,
             metadata.clone(),
             shards,
             groups.clone(),
@@ -197,6 +230,16 @@ impl Boot {
         durability::start(set, router.clone(), groups.clone(), metrics, &self.tasks);
         self.rpc.router.send_replace(Some(router.clone()));
         self.metrics.register_collector(ShardMetrics::of(&router));
+        self.metrics.register_collector(MoveMetrics::of(&router));
+        moves::start(
+            moves::Parts {
+                router: router.clone(),
+                metadata: metadata.clone(),
+                groups: groups.clone(),
+                failpoints: self.world.failpoints.clone(),
+            },
+            &self.tasks,
+        );
         let retention_day = self.config.retention_override_seconds.map(Duration::from_secs);
         reshard::start(
             reshard::Parts {
@@ -270,19 +313,42 @@ impl Boot {
         }
     }
 
-    async fn join(&mut self) -> anyhow::Result<Founding> {
-        let others = self.config.nodes.iter().filter(|node| node.az != self.config.az);
-        let others = others
-            .map(|node| {
-                let channel =
-                    net::peer_channel(&self.world.net, &self.config.az, &node.peer, 1 << 16)?;
-                Ok((node.az.clone(), channel))
-            })
-            .collect::<anyhow::Result<Vec<_>>>()?;
-        founding::join_or_found(&self.folder, &self.portrait, &others, &*self.world.entropy).await
+    /// Founds or joins the cluster, makes sure that this directory may take part in it, and opens the log.
+    async fn enter(&self) -> anyhow::Result<(Peers, Log)> {
+        let Boot { folder, portrait, world, .. } = self;
+        let others = self.others()?;
+        let waits = |why: &str| {
+            let _ = self.ready.send_replace(Err(format!("put=no read=no: waiting to join: {why}")));
+        };
+        founding::join_or_found(folder, portrait, &self.arrival, &others, &*world.entropy, waits)
+            .await?;
+        let _ = self.ready.send_replace(Err(readiness::STARTING.to_owned()));
+        let roster = Roster::new(self.members()?);
+        let members = roster.now();
+        tracing::info!(node = %members.me, az = %self.config.az, cluster = %members.cluster, "starting");
+        let responses = standing::ask_peers(folder, portrait, &roster, &others).await?;
+        let log = self.open_log().await?;
+        standing::check_log(folder, portrait, log.durable_block(), &responses).await?;
+        let peers = Peers::following(&world.net, roster.clone(), portrait.witness().clone())?;
+        let (folder, portrait, tasks) = (folder.clone(), portrait.clone(), self.tasks.clone());
+        self.tasks.spawn(Kind::Boot, async move {
+            let reason = standing::keep(&folder, &portrait, &roster, &tasks).await;
+            tasks.failed(Kind::Boot, format!("{reason:#}"));
+        });
+        Ok((peers, log))
     }
 
-    fn members(&self, founding: &Founding) -> anyhow::Result<Members> {
+    fn others(&self) -> anyhow::Result<Vec<(String, PeerChannel)>> {
+        let Config { nodes, az: own, .. } = &self.config;
+        let others = nodes.iter().filter(|node| node.az != *own);
+        others
+            .map(|node| {
+                Ok((node.az.clone(), net::peer_channel(&self.world.net, own, &node.peer, 1 << 16)?))
+            })
+            .collect()
+    }
+
+    fn members(&self) -> anyhow::Result<Members> {
         let member = |founder: &crate::identity::Founder| {
             let address = self.config.nodes.iter().find(|node| node.az == founder.az);
             let address =
@@ -294,21 +360,20 @@ impl Boot {
                 kinesis: address.kinesis.clone(),
             })
         };
-        let members = founding.founders.iter().map(member).collect::<anyhow::Result<Vec<_>>>()?;
         let identity = self.portrait.identity();
-        let me = founding
-            .names(&identity)
+        let (me, founding) = (identity.node().zip(identity.founding.as_ref()))
             .context("this data directory is not in the cluster's founding document")?;
-        Ok(Members { cluster: founding.cluster.clone(), me: me.node, members })
+        let members = founding.founders.iter().map(member).collect::<anyhow::Result<Vec<_>>>()?;
+        let mut members =
+            Members { cluster: founding.cluster.clone(), me, members, replaced: vec![] };
+        members.learn(&identity.successors);
+        Ok(members)
     }
 
     /// The first founder campaigns in the new metadata group until the group has a leader. It repeats this because
     /// the other nodes may not have opened the group yet. If the first founder is away, another node campaigns
     /// after its election timeout.
-    fn elect_first_leader(&self, groups: &Groups, members: &Members) {
-        if members.ids().first() != Some(&members.me) {
-            return;
-        }
+    fn elect_first_leader(&self, groups: &Groups) {
         let groups = groups.clone();
         self.tasks.spawn(Kind::Boot, async move {
             for _ in 0..FIRST_CAMPAIGNS_MAX {
@@ -322,7 +387,7 @@ impl Boot {
         });
     }
 
-    async fn open_log(&mut self) -> anyhow::Result<Log> {
+    async fn open_log(&self) -> anyhow::Result<Log> {
         let config = log::Config {
             dir: log_dir(&self.config),
             segment_bytes: self.config.log.segment_bytes,
@@ -341,10 +406,8 @@ impl Boot {
         )
         .await
         .context("opening the log")?;
-        let mut identity = self.portrait.identity();
-        if !identity.log_created {
-            identity.log_created = true;
-            self.folder.save(&identity).await?;
+        if !self.portrait.identity().log_created {
+            self.portrait.change(&self.folder, |identity| identity.log_created = true).await?;
         }
         Ok(log)
     }
@@ -367,6 +430,7 @@ mod tests {
             nonce: String::new(),
             log_created: true,
             founding: None,
+            ..Identity::default()
         };
         let check = || check_log(&config, &World::real(), &identity).map_err(|e| format!("{e:#}"));
         let gone = check().expect_err("no log");

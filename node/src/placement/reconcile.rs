@@ -66,7 +66,8 @@ pub(super) fn plan(
     for stream in view.streams.values().filter(|s| s.status != StreamStatus::Deleting) {
         for (place, shard) in stream.all_shards().enumerate() {
             alive.insert(shard.group);
-            if shard.replicas.contains(&me) && !open.contains(&shard.group) {
+            let belongs_here = shard.replicas.contains(&me) || view.destination(shard) == Some(me);
+            if belongs_here && !open.contains(&shard.group) {
                 plan.open.push(shard.clone());
                 let serves =
                     stream.status != StreamStatus::Creating && place < stream.map.shards().len();

@@ -57,7 +57,7 @@ pub(crate) async fn bench() -> Bench {
         peer: "127.0.0.1:1".to_owned(),
         kinesis: String::new(),
     };
-    let members = Members { cluster: "c".to_owned(), me: ME, members: vec![me] };
+    let members = Members { cluster: "c".to_owned(), me: ME, members: vec![me], replaced: vec![] };
     let net: Arc<dyn Net> = Arc::new(TcpNet);
     let peers = Peers::new(&net, &members).expect("peers");
     let config = raft::Config {
@@ -67,7 +67,7 @@ pub(crate) async fn bench() -> Bench {
         knows_pulses: true,
     };
     let (of_tasks, of_metrics) = (tasks.clone(), metrics.clone());
-    let groups = Groups::new(&config, log, &peers, &members, &OsEntropy, of_tasks, of_metrics);
+    let groups = Groups::new(&config, log, &peers, &OsEntropy, of_tasks, of_metrics);
     let groups = groups.expect("groups");
     let clock = Arc::new(StillClock);
     let shards = Shards::new(

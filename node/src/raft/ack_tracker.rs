@@ -24,8 +24,9 @@ use tristream_proto::domain::{Durability, GroupId, NodeId};
 use tristream_proto::wire;
 
 use self::trail::{Seat, Trail, ZONES};
+use super::quorum::Voters;
 use crate::log::{Entry, EntryId, EntryKind};
-use crate::members::Members;
+use crate::members::{PerPeer, Roster};
 use crate::tasks::{Kind, Tasks};
 
 pub use trail::RECEIPTS_MAX;
@@ -37,10 +38,14 @@ const SWEEP_EVERY: Duration = Duration::from_secs(60);
 type Reporter = Box<dyn Fn(GroupId, EntryId) + Send + Sync>;
 
 /// The copies of the entries of all shards that this node leads, or led.
-#[derive(Default)]
 pub struct Copies {
-    /// Id and zone of the node in each seat. This node has the first.
-    seats: Vec<(NodeId, String)>,
+    me: NodeId,
+    /// The zone of each seat. This node has the first.
+    zones: Vec<String>,
+    /// The seat of each peer, and whether it and this node are founders, which vote in all of their groups.
+    seats: PerPeer<(Seat, bool)>,
+    /// For each group, the peers that make a quorum with this node.
+    partners: RwLock<BTreeMap<GroupId, Vec<NodeId>>>,
     levels: RwLock<Levels>,
     trails: Mutex<BTreeMap<GroupId, Trail>>,
     reporters: Mutex<BTreeMap<NodeId, Reporter>>,
@@ -57,10 +62,26 @@ pub struct Levels {
 
 impl Copies {
     /// Begins at full durability.
-    pub(super) fn start(members: &Members, tasks: &Tasks) -> Arc<Copies> {
+    pub(super) fn start(roster: &Roster, tasks: &Tasks) -> Arc<Copies> {
+        let (members, of_seats) = (roster.now(), roster.clone());
         let nodes = members.get(members.me).into_iter().chain(members.others()).take(ZONES);
-        let seats = nodes.map(|member| (member.node, member.az.clone())).collect();
-        let copies = Arc::new(Copies { seats, ..Copies::default() });
+        let zones: Vec<String> = nodes.map(|member| member.az.clone()).collect();
+        let seated = zones.clone();
+        let seats = PerPeer::new(roster, move |peer| {
+            let members = of_seats.now();
+            let are_founders =
+                !members.is_successor(peer.node) && !members.is_successor(members.me);
+            Some((Seat(seated.iter().position(|zone| *zone == peer.az)?), are_founders))
+        });
+        let copies = Arc::new(Copies {
+            me: members.me,
+            zones,
+            seats,
+            partners: RwLock::default(),
+            levels: RwLock::default(),
+            trails: Mutex::default(),
+            reporters: Mutex::default(),
+        });
         let swept = Arc::downgrade(&copies);
         tasks.spawn(Kind::Helper, async move {
             loop {
@@ -97,7 +118,7 @@ impl Copies {
 
     /// How an entry that this node made was acknowledged, if it still knows.
     pub fn ack(&self, group: GroupId, id: EntryId) -> Option<wire::Ack> {
-        let zones = self.seats.iter().map(|(_, zone)| zone.as_str());
+        let zones = self.zones.iter().map(String::as_str);
         self.with_trail(group, id, |trail| trail.ack(id, zones))?
     }
 
@@ -123,29 +144,49 @@ impl Copies {
 
     /// The disk of `node` has the entries up to `upto`.
     pub(super) fn synced(&self, group: GroupId, node: NodeId, upto: EntryId) {
-        if let Some(seat) = self.seat(node) {
+        if let Some(seat) = self.seat(group, node) {
             self.with_trail(group, upto, |trail| trail.synced(seat, upto, Instant::now()));
         }
     }
 
     /// A follower has the entries up to `upto` in memory.
-    pub(super) fn held(&self, group: GroupId, upto: EntryId) {
-        self.with_trail(group, upto, |trail| trail.held(upto, Instant::now()));
+    pub(super) fn held(&self, group: GroupId, node: NodeId, upto: EntryId) {
+        if self.seat(group, node).is_some() {
+            self.with_trail(group, upto, |trail| trail.held(upto, Instant::now()));
+        }
+    }
+
+    /// Notes who votes in a group.
+    pub(super) fn set_voters(&self, group: GroupId, voters: &Voters) {
+        let mut partners = voters.ids();
+        partners.retain(|peer| voters.is_quorum(|node| node == self.me || node == *peer));
+        self.partners.write().insert(group, partners);
+    }
+
+    /// Forgets the voters of closed groups.
+    pub(super) fn retain(&self, is_open: impl Fn(GroupId) -> bool) {
+        self.partners.write().retain(|group, _| is_open(*group));
     }
 
     /// Sets how `leader` is told of entries in this node's memory.
     pub(super) fn report_to(&self, leader: NodeId, reporter: Reporter) {
-        if self.seat(leader).is_some() {
+        if self.seats.get(leader).is_some() {
             self.reporters.lock().insert(leader, reporter);
         }
     }
 
-    fn seat(&self, node: NodeId) -> Option<Seat> {
-        self.seats.iter().position(|(seated, _)| *seated == node).map(Seat)
+    /// The seat of a node whose copies count in `group`. Those of a learner do not.
+    fn seat(&self, group: GroupId, node: NodeId) -> Option<Seat> {
+        if node == self.me {
+            return Some(Seat::LEADER);
+        }
+        let &(seat, are_founders) = self.seats.get(node)?;
+        let is_partner = || self.partners.read().get(&group).is_some_and(|all| all.contains(&node));
+        (are_founders || is_partner() || planted!(LearnerCounts)).then_some(seat)
     }
 
     fn is_own(&self, id: EntryId) -> bool {
-        self.seat(id.node) == Some(Seat::LEADER)
+        id.node == self.me
     }
 
     /// Two nodes may lead in terms of the same number, so a trail is shown only entries of this one.

@@ -5,17 +5,16 @@
 //!
 //! From 0.10.2 on, openraft does this reliably by itself (`Group::confirmed_index`), and this module may go.
 
-use std::future::ready;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::raft::VoteRequest;
 
+use super::Machine;
 use super::group::Inner;
 use super::network::Connection;
 use super::types::{LeaderId, RaftVote};
-use super::{Machine, Status};
 
 /// How long a follower may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -30,14 +29,16 @@ impl<M: Machine> Inner<M> {
     /// in a group of three, and none to a node that is down. The question is a pre-vote, which every version answers
     /// with its own vote, at once and without a change.
     pub(super) async fn is_followed(&self, leader: LeaderId) -> bool {
-        let Status { members, silent_ms, .. } = self.status();
-        let needed = members.len() / 2;
+        let (voters, silent_ms) = (self.voters(), self.status().silent_ms);
         let silence = |node| {
             let heard = silent_ms.iter().find(|(other, _)| *other == node);
             heard.and_then(|(_, silent)| *silent).unwrap_or(u64::MAX)
         };
-        let mut others: Vec<_> = members.into_iter().filter(|node| *node != self.me).collect();
+        let mut others: Vec<_> = voters.ids().into_iter().filter(|node| *node != self.me).collect();
         others.sort_by_key(|node| silence(*node));
+        let is_quorum =
+            |nodes: &[_]| voters.is_quorum(|node| node == self.me || nodes.contains(&node));
+        let needed = (0..others.len()).take_while(|count| !is_quorum(&others[..*count])).count();
 
         let question = VoteRequest::new(RaftVote::new(leader.term, leader.node_id), None);
         let asked = others.into_iter().enumerate().map(|(turn, node)| {
@@ -48,11 +49,14 @@ impl<M: Machine> Inner<M> {
                     tokio::time::sleep(OTHERS_AFTER).await;
                 }
                 let answer = connection.ask_pre_vote(question, ANSWER_TIMEOUT).await;
-                answer.is_ok_and(|answer| *answer.vote.leader_id() == leader)
+                answer.is_ok_and(|answer| *answer.vote.leader_id() == leader).then_some(node)
             }
         });
-        let answers: FuturesUnordered<_> = asked.collect();
-        let followers = answers.filter(|follows| ready(*follows));
-        followers.take(needed).count().await == needed
+        let (mut answers, mut followers) = (asked.collect::<FuturesUnordered<_>>(), Vec::new());
+        while !is_quorum(&followers) {
+            let Some(follower) = answers.next().await else { return false };
+            followers.extend(follower);
+        }
+        true
     }
 }

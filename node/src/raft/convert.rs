@@ -151,6 +151,15 @@ pub(super) fn to_wire_append(request: AppendEntriesRequest<Types>) -> wire::Appe
     }
 }
 
+/// The bytes of the commands in a request.
+pub(super) fn command_bytes(request: &AppendEntriesRequest<Types>) -> usize {
+    let bytes = |entry: &RaftEntry| match &entry.payload {
+        EntryPayload::Normal(command) => command.0.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    };
+    request.entries.iter().map(bytes).sum()
+}
+
 fn to_wire_entry(entry: RaftEntry) -> wire::LogEntry {
     to_wire_log_entry(to_log(entry))
 }
@@ -220,6 +229,7 @@ pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
         claims_version: None,
         voted: None,
         knows_dormancy: false,
+        mark: None,
         result: result.into(),
         id: id.map(to_wire_id),
         vote,

@@ -176,6 +176,7 @@ impl<M: Machine> Inner<M> {
         let lags = status.matched.iter().any(|(_, matched)| *matched < status.last_index);
         match standing {
             Standing::Stopped | Standing::Follows { .. } => return,
+            Standing::Idle if self.is_learner() => return,
             // An entry may have come since `takeover` found that it needs no leader.
             Standing::Unled { .. } => return self.news.changed(self.id),
             Standing::Leads { .. } if lags => {

@@ -55,6 +55,8 @@ pub(super) struct Inner<M: Machine> {
     pub(super) leadership: watch::Sender<Leadership>,
     pub(super) config: Config,
     pub(super) news: Arc<News>,
+    /// Whether the group was opened to be moved here, so that this replica began as a learner.
+    pub(super) is_incoming: bool,
     /// The term in which the group was opened here.
     pub(super) opened_in: u64,
     /// The last term whose leadership this replica began to transfer. openraft takes no more proposals in it.
@@ -328,6 +330,13 @@ impl<M: Machine> Group<M> {
         }
         tokio::time::timeout(deadline, self.inner.wait_until(is_built)).await??;
         raft.trigger().purge_log(upto).await.map_err(io::Error::other)?;
+        // openraft purges nothing that it is sending, so a slow learner would fill this disk with expired records.
+        let Status { members, matched, .. } = self.status();
+        let is_overtaken = |(node, at): &(NodeId, _)| !members.contains(node) && *at < Some(upto);
+        let overtaken = matched.into_iter().filter(is_overtaken);
+        for arrears in overtaken.filter_map(|(node, _)| self.inner.transport.arrears(node)) {
+            arrears.overtake(self.inner.id);
+        }
         Ok(Some(upto))
     }
 }
@@ -352,7 +361,10 @@ impl<M: Machine> Inner<M> {
     ///
     /// # Errors
     /// The group has stopped.
-    async fn wait_until(&self, is_so: impl Fn(&RaftDataMetrics<Types>) -> bool) -> io::Result<()> {
+    pub(super) async fn wait_until(
+        &self,
+        is_so: impl Fn(&RaftDataMetrics<Types>) -> bool,
+    ) -> io::Result<()> {
         let mut metrics = self.raft.data_metrics();
         while !is_so(&metrics.borrow_watched()) {
             metrics.changed().await.map_err(io::Error::other)?;

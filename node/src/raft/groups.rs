@@ -4,6 +4,7 @@
 //! consensus starts only once every entry that may be uncommitted can be read; a group that was destroyed is
 //! never opened again. Must not know which group is for what.
 
+mod drain;
 mod leadership;
 mod observer;
 
@@ -11,15 +12,17 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
 use futures::StreamExt;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::wire;
 
 use super::ack_tracker::Copies;
 use super::dormancy::{self, Retired};
@@ -37,7 +40,6 @@ use super::{Config, Leadership, Machine, Status, convert, founding, heartbeats, 
 use crate::disk::FreeSpace;
 use crate::entropy::Entropy;
 use crate::log::{EntryId, GroupLog, Log};
-use crate::members::Members;
 use crate::metrics::Metrics;
 use crate::net::Peers;
 use crate::tasks::{Kind, Tasks};
@@ -51,6 +53,16 @@ const YIELD_ALL_TIMEOUT: Duration = Duration::from_secs(2);
 const YIELDS_AT_ONCE: usize = 64;
 /// How long it takes checkpoints, which shorten its next start.
 const CHECKPOINT_ALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What becomes of a group whose log is empty on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seed<'a> {
+    /// It is founded with these voters, in the same order on every replica. They are empty for a group that is not new
+    /// or may have been deleted: it then has no members until a leader sends it entries.
+    Founders(&'a [NodeId]),
+    /// Its replica is being moved here. This node is a learner until its log names it as a voter.
+    Incoming,
+}
 
 /// The groups open on this node. Clones are handles.
 #[derive(Clone)]
@@ -75,6 +87,9 @@ struct Registry {
     /// Counts the groups whose consensus has ended.
     ends: watch::Sender<u64>,
     retired: Arc<Retired>,
+    drained_until: watch::Sender<Option<Instant>>,
+    /// Whether some groups still count a replaced node among their voters.
+    has_moves: AtomicBool,
 }
 
 /// Keeps a group in `Registry::opening` until it is dropped.
@@ -95,7 +110,6 @@ impl Groups {
         config: &Config,
         log: Log,
         peers: &Peers,
-        members: &Members,
         entropy: &dyn Entropy,
         tasks: Tasks,
         metrics: Arc<Metrics>,
@@ -104,19 +118,17 @@ impl Groups {
         let room = FreeSpace::new();
         let transport = Arc::new(Transport::new(
             peers,
-            members,
             entropy.u64(),
             config.election_timeout_min,
             &room,
             &tasks,
         ));
-        let others = members.others().map(|member| member.node).collect();
-        let repair = Arc::new(Repair::new(log.clone(), others, transport.clone()));
+        let repair = Arc::new(Repair::new(log.clone(), transport.clone()));
         let groups = Groups {
             inner: Arc::new(Registry {
                 config: config.clone(),
                 log,
-                me: members.me,
+                me: peers.roster().now().me,
                 transport,
                 repair,
                 peers: peers.clone(),
@@ -128,6 +140,8 @@ impl Groups {
                 opening: Mutex::default(),
                 ends: watch::channel(0).0,
                 retired: Arc::default(),
+                drained_until: watch::channel(None).0,
+                has_moves: AtomicBool::new(false),
             }),
         };
         groups.spawn_tasks();
@@ -145,27 +159,37 @@ impl Groups {
             dormancy::run(self.inner.retired.clone(), tasks.clone(), here.clone()),
         );
         tasks.spawn(Kind::Failover, heartbeats::run(config.clone(), tasks.clone(), here.clone()));
+        tasks.spawn(Kind::Helper, drain::run(self.inner.drained_until.subscribe(), here.clone()));
         tasks.spawn(Kind::Failover, takeover::run(here));
-        for (to, _) in transport.neighbours.iter() {
-            tasks.spawn(
-                Kind::Failover,
-                pulse::send(transport.clone(), to, log.clone(), config.clone(), tasks.clone()),
-            );
-        }
+        tasks.spawn(
+            Kind::Failover,
+            pulse::send_to_all(transport.clone(), log.clone(), config.clone(), tasks.clone()),
+        );
     }
 
-    /// Opens a group on this node: restores `machine` from its newest checkpoint, and applies the entries after
-    /// it that are known to be committed.
-    ///
-    /// `founders` are the members of a new group, in the same order on every replica. They are ignored if the
-    /// log has entries. They are empty for a group that is not new or may have been deleted: if its log is
-    /// empty, the group has no members until a leader sends it entries.
+    /// Like [`Groups::open_from`], with [`Seed::Founders`].
     pub async fn open<M: Machine>(
         &self,
         id: GroupId,
         machine: M,
         founders: &[NodeId],
     ) -> anyhow::Result<Group<M>> {
+        self.open_from(id, machine, Seed::Founders(founders)).await
+    }
+
+    /// Opens a group on this node: restores `machine` from its newest checkpoint, and applies the entries after
+    /// it that are known to be committed.
+    pub async fn open_from<M: Machine>(
+        &self,
+        id: GroupId,
+        machine: M,
+        seed: Seed<'_>,
+    ) -> anyhow::Result<Group<M>> {
+        let founders = match seed {
+            Seed::Founders(founders) => founders.to_vec(),
+            Seed::Incoming if planted!(JoinerFounds) => self.inner.transport.roster.now().ids(),
+            Seed::Incoming => Vec::new(),
+        };
         let registry = &self.inner;
         anyhow::ensure!(!registry.open.read().contains_key(&id), "group {id} is already open");
         let closing = CancellationToken::new();
@@ -176,7 +200,7 @@ impl Groups {
         // Consensus takes all that it reads in the log as durable. If the group was open before, the log may still be
         // writing what that one gave it.
         log.settle().await.with_context(|| format!("the log of group {id}"))?;
-        founding::found(&log, founders).await.with_context(|| format!("founding group {id}"))?;
+        founding::found(&log, &founders).await.with_context(|| format!("founding group {id}"))?;
         repairing_log
             .repair_uncommitted()
             .await
@@ -222,6 +246,7 @@ impl Groups {
             leadership: watch::channel(Leadership::default()).0,
             config: registry.config.clone(),
             news: registry.news.clone(),
+            is_incoming: seed == Seed::Incoming,
             opened_in: vote.map_or(0, |vote| vote.leader_id().term),
             handed_over_in: AtomicU64::new(0),
             heard: Heard::default(),
@@ -329,7 +354,10 @@ impl Groups {
             return;
         };
         let mut others = status.matched;
-        others.retain(|(node, _)| *node != me);
+        others.retain(|(node, _)| *node != me && status.members.contains(node));
+        // Replicas that are equally far take turns, so that the leaderships are spread.
+        let first = id.0.checked_rem(others.len() as u64).unwrap_or(0);
+        others.rotate_left(first as usize);
         others.sort_by_key(|(_, at)| Reverse(*at));
         for (to, _) in others {
             match self.transfer_leadership_if_it_has(id, to, needed).await {
@@ -423,8 +451,31 @@ impl Groups {
         self.inner.open.read().get(&id).cloned()
     }
 
-    pub(super) fn me(&self) -> NodeId {
+    /// This node.
+    pub fn me(&self) -> NodeId {
         self.inner.me
+    }
+
+    /// About how many bytes of entries a group has on this node.
+    pub fn log_bytes(&self, id: GroupId) -> u64 {
+        self.log(id).bytes_from(0)
+    }
+
+    /// Notes whether any replica is waiting to be moved, and limits the rate at which this node receives such replicas.
+    pub fn set_moves(&self, has_moves: bool, bytes_per_second: Option<u64>) {
+        self.inner.has_moves.store(has_moves, Ordering::Relaxed);
+        self.inner.transport.intake.set_rate(bytes_per_second);
+    }
+
+    /// The time for which a leader counts without proof.
+    pub fn lease(&self) -> Duration {
+        self.inner.config.lease()
+    }
+
+    /// How much this process has written, for peers to remember.
+    pub(super) fn mark(&self) -> Option<wire::Mark> {
+        let start = Some(self.inner.transport.witness.start()).filter(|start| *start != 0)?;
+        Some(wire::Mark { start, block: self.inner.log.durable_block() })
     }
 
     pub(super) fn config(&self) -> &Config {
@@ -452,13 +503,21 @@ impl Groups {
     /// The running groups that nobody leads with a majority, as far as this node knows.
     pub fn unled(&self) -> Vec<GroupId> {
         let mut doubted = self.inner.news.unclaimed();
-        match self.neighbours().are_majority(|peer| peer.signs().answers) {
+        // A group that waits for a move has no voter to spare.
+        let has_quorums = match self.inner.has_moves.load(Ordering::Relaxed) {
+            true => self.neighbours().iter().all(|(_, peer)| peer.signs().answers),
+            false => self.neighbours().are_majority(|peer| peer.signs().answers),
+        };
+        match has_quorums {
             true => doubted.extend(self.inner.transport.failing()),
             false => doubted.extend(self.ids()),
         }
         let is_unled = |group: &Arc<dyn Peer>| {
             // The other nodes serve a group that has stopped here, and `placement` opens it again.
-            group.led_by().is_none() && group.standing() != Standing::Stopped && !group.is_retired()
+            group.led_by().is_none()
+                && group.standing() != Standing::Stopped
+                && !group.is_retired()
+                && !group.is_learner()
         };
         doubted.into_iter().filter(|id| self.peer(*id).as_ref().is_some_and(is_unled)).collect()
     }

@@ -19,6 +19,7 @@ use tristream_proto::domain::NodeId;
 
 use super::group::Inner;
 use super::peer_liveness::is_within;
+use super::quorum::Voters;
 use super::types::Types;
 use super::{Machine, Status};
 
@@ -35,7 +36,7 @@ pub(super) enum Standing {
     Follows {
         claimed_by: Option<NodeId>,
     },
-    /// It has none, and needs no leader (`dormancy`).
+    /// It has none, and does not look for a leader: it needs none (`dormancy`), or it is a learner.
     Idle,
     /// It has none, and needs one.
     Unled {
@@ -133,7 +134,7 @@ impl<M: Machine> Inner<M> {
             Some(leader) if is_within(self.message(leader), timeout) => {
                 Standing::Follows { claimed_by: None }
             }
-            _ if self.needs_no_leader() => Standing::Idle,
+            _ if self.is_learner() || self.needs_no_leader() => Standing::Idle,
             former => {
                 let is_electing =
                     self.is_retired() || former.is_none() && (term == 0 || term != self.opened_in);
@@ -176,10 +177,10 @@ impl<M: Machine> Inner<M> {
     /// On the leader: when a majority last answered.
     pub(super) fn quorum_answer(&self, metrics: &RaftMetrics<Types>) -> Option<Instant> {
         let acked = instant(metrics.last_quorum_acked.as_ref()?);
-        let mut others: Vec<_> =
-            self.answers(metrics).filter(|(node, _)| *node != self.me).map(|(_, at)| at).collect();
-        others.sort_unstable();
-        acked.max(others.get(others.len() / 2).copied().flatten())
+        let answers: Vec<_> = self.answers(metrics).collect();
+        let answer =
+            |node| answers.iter().find(|(other, _)| *other == node).and_then(|(_, at)| *at);
+        acked.max(Voters::of(metrics.membership_config.membership()).reached(answer).flatten())
     }
 
     /// On the leader: when each replica last answered. Once it has answered in this term, its node's answers to pulses

@@ -16,6 +16,8 @@
 //! |---|---|
 //! | proposals, read barrier (ReadIndex) | `group`, `confirmation` |
 //! | open and close groups, leader transfer | `groups` |
+//! | who counts toward a quorum | `quorum` |
+//! | moving a replica to a successor, and its rate | `membership`, `intake` |
 //! | timeouts, settings of openraft | `config` |
 //! | signs of life between nodes: sending, receiving | `pulse`, `heartbeats`; `peer_liveness` |
 //! | elections, failover | `takeover` |
@@ -38,15 +40,18 @@ mod group;
 mod groups;
 mod heartbeats;
 mod inbound;
+mod intake;
 mod leader_status;
 mod log_store;
 mod lost_memory;
+mod membership;
 mod network;
 mod peer;
 mod peer_liveness;
 mod peer_stream;
 mod pieces;
 mod pulse;
+mod quorum;
 mod repair;
 mod repairing_log;
 mod snapshot;
@@ -64,9 +69,11 @@ use crate::log::EntryId;
 pub use ack_tracker::{Copies, Levels, RECEIPTS_MAX};
 pub use config::Config;
 pub use group::{Group, Proposal};
-pub use groups::Groups;
+pub use groups::{Groups, Seed};
 pub use inbound::Inbound;
+pub use membership::{MoveStep, Stage};
 pub use peer_liveness::Neighbours;
+pub use quorum::Voters;
 
 /// The target under which `openraft` logs. It reports an absent peer several times a second for each group.
 pub const LOG_TARGET: &str = "openraft";

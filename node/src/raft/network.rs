@@ -146,7 +146,7 @@ impl Connection {
     }
 
     fn link(&self) -> Result<&Link, RpcError> {
-        let link = self.transport.peers.get(&self.to);
+        let link = self.transport.peers.get(self.to);
         link.ok_or_else(|| unreachable(format_args!("node {} is not a cluster member", self.to)))
     }
 

@@ -22,6 +22,8 @@ use super::convert::{self, Appended};
 use super::dormancy::By;
 use super::group::Inner;
 use super::leader_status::Standing;
+use super::membership::is_voter;
+use super::quorum::Voters;
 use super::snapshot::SnapshotOf;
 use super::takeover::Pledge;
 use super::types::{RaftVote, Types};
@@ -81,6 +83,8 @@ pub(super) trait Peer: Send + Sync {
     /// A checkpoint that covers `index`, for a replica that cannot continue without one.
     fn checkpoint_for(&self, index: u64) -> BoxFuture<'_, io::Result<GroupCheckpoint>>;
     fn status(&self) -> Status;
+    fn voters(&self) -> Voters;
+    fn is_learner(&self) -> bool;
     /// Who leads with a majority behind it. Cheaper than `status`.
     fn led_by(&self) -> Option<NodeId>;
     fn leadership(&self) -> watch::Receiver<Leadership>;
@@ -121,6 +125,10 @@ impl<M: Machine> Peer for Inner<M> {
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
     ) -> BoxStream<'static, Result<Appended, String>> {
+        let requests = match self.is_learner() && !self.id.is_meta() {
+            true => self.paced(requests),
+            false => requests,
+        };
         let requests = requests.take_until(self.ending.clone().cancelled_owned()).boxed();
         let (answers, heard) = (self.raft.stream_append(requests), self.heard.clone());
         Box::pin(answers.map(move |answer| {
@@ -273,6 +281,14 @@ impl<M: Machine> Peer for Inner<M> {
         Inner::status(self)
     }
 
+    fn voters(&self) -> Voters {
+        Inner::voters(self)
+    }
+
+    fn is_learner(&self) -> bool {
+        Inner::is_learner(self)
+    }
+
     fn led_by(&self) -> Option<NodeId> {
         Inner::led_by(self)
     }
@@ -301,6 +317,25 @@ impl<M: Machine> Peer for Inner<M> {
 
     fn end(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.shared.end())
+    }
+}
+
+impl<M: Machine> Inner<M> {
+    /// Delays `requests` by the node's limit on moves, for as long as this replica is a learner.
+    fn paced(
+        &self,
+        requests: BoxStream<'static, AppendEntriesRequest<Types>>,
+    ) -> BoxStream<'static, AppendEntriesRequest<Types>> {
+        let (transport, raft, me) = (self.transport.clone(), self.raft.clone(), self.me);
+        Box::pin(requests.then(move |request| {
+            let (transport, is_learner) = (transport.clone(), !is_voter(&raft, me));
+            async move {
+                if is_learner {
+                    transport.intake.admit(convert::command_bytes(&request)).await;
+                }
+                request
+            }
+        }))
     }
 }
 

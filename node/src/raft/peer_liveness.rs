@@ -3,7 +3,7 @@
 //! Invariant: everything here ages. A peer's claims prove something only as of its newest pulse that vouched for them,
 //! and nothing once its process is known to have died. Must not know openraft, nor how pulses travel.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,13 +12,16 @@ use tokio::time::Instant;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
+use super::quorum::Voters;
+use crate::members::{PerPeer, Roster};
+
 /// A peer that has not answered for longer may be down.
 const QUIET: Duration = Duration::from_secs(2);
 
 /// The other nodes of the cluster.
-#[derive(Debug)]
 pub struct Neighbours {
-    peers: BTreeMap<NodeId, Neighbour>,
+    roster: Roster,
+    peers: PerPeer<Neighbour>,
 }
 
 /// One of them.
@@ -26,6 +29,8 @@ pub struct Neighbours {
 pub(super) struct Neighbour {
     /// A peer is missed after such a silence.
     timeout: Duration,
+    /// When this node began to listen for it.
+    known_since: Instant,
     life: Mutex<Life>,
     /// Changes when the peer answers after it was missed.
     returns: watch::Sender<()>,
@@ -57,18 +62,33 @@ pub(super) struct Signs {
 }
 
 impl Neighbours {
-    pub(super) fn new(nodes: impl Iterator<Item = NodeId>, timeout: Duration) -> Neighbours {
-        let unknown =
-            || Neighbour { timeout, life: Mutex::default(), returns: watch::channel(()).0 };
-        Neighbours { peers: nodes.map(|node| (node, unknown())).collect() }
+    pub(super) fn new(roster: &Roster, timeout: Duration) -> Neighbours {
+        let peers = PerPeer::new(roster, move |_| {
+            let (known_since, returns) = (Instant::now(), watch::channel(()).0);
+            Some(Neighbour { timeout, known_since, life: Mutex::default(), returns })
+        });
+        Neighbours { roster: roster.clone(), peers }
     }
 
     pub(super) fn get(&self, node: NodeId) -> Option<&Neighbour> {
-        self.peers.get(&node)
+        self.peers.get(node)
     }
 
+    /// The peers that were not replaced.
     pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, &Neighbour)> {
-        self.peers.iter().map(|(node, peer)| (*node, peer))
+        self.peers.iter()
+    }
+
+    /// Whether a peer responds to pulses.
+    pub fn responds(&self, node: NodeId) -> bool {
+        self.get(node).is_some_and(|peer| peer.signs().answers)
+    }
+
+    /// For how long this node has listened for a peer without hearing from it.
+    pub fn silence(&self, node: NodeId) -> Duration {
+        let Some(peer) = self.get(node) else { return Duration::ZERO };
+        let life = peer.life.lock();
+        life.called.max(life.answered).unwrap_or(peer.known_since).elapsed()
     }
 
     /// A peer has called this node, so it lives.
@@ -85,12 +105,14 @@ impl Neighbours {
 
     /// Whether a peer has not answered for a while.
     pub fn is_one_quiet(&self) -> bool {
-        self.peers.values().any(|peer| !peer.has_answered(QUIET))
+        self.iter().any(|(_, peer)| !peer.has_answered(QUIET))
     }
 
-    /// Whether the peers that `counts` make a majority with this node.
+    /// Whether the peers that `counts` are a quorum with this node, in the groups that have no replica to move.
     pub(super) fn are_majority(&self, counts: impl Fn(&Neighbour) -> bool) -> bool {
-        self.iter().filter(|(_, peer)| counts(peer)).count() >= self.peers.len().div_ceil(2)
+        let members = self.roster.now();
+        let counts = |node| node == members.me || self.get(node).is_some_and(&counts);
+        Voters::new(members.ids()).is_quorum(counts)
     }
 
     /// Whether a peer has claimed `group` with a newer leadership than that of `leader` in `term`.
@@ -208,7 +230,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_pulse_renews_only_the_claims_that_it_means_and_vouches_for() {
-        let all = Neighbours::new([PEER].into_iter(), TIMEOUT);
+        let all = Neighbours::new(&Roster::of(2), TIMEOUT);
         let peer = all.get(PEER).expect("is known");
         let first = Instant::now();
         assert_eq!(peer.pulsed(pulse(5, Some(3), true), drop), 5);
@@ -233,7 +255,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_peer_is_quiet_until_it_answers_and_some_time_after() {
-        let all = Neighbours::new([PEER].into_iter(), TIMEOUT);
+        let all = Neighbours::new(&Roster::of(2), TIMEOUT);
         assert!(all.is_one_quiet());
         all.get(PEER)
             .expect("is known")

@@ -185,7 +185,9 @@ impl PeerStream {
                     Ok(answer) => {
                         room.heard(peer, answer.storage_full);
                         match answer.held.as_ref().map(convert::from_wire_id) {
-                            Some(id) => copies.held(GroupId(answer.group), convert::entry_id(&id)),
+                            Some(id) => {
+                                copies.held(GroupId(answer.group), peer, convert::entry_id(&id))
+                            }
                             None => connection.deliver(answer),
                         }
                     }

@@ -69,14 +69,21 @@ impl Claims {
     }
 }
 
-/// Sends pulses to one peer until the node stops. None waits for the answer to the one before: the way may be long.
-pub(super) async fn send(
-    transport: Arc<Transport>,
-    to: NodeId,
-    log: Log,
-    config: Config,
-    tasks: Tasks,
-) {
+/// Sends pulses to every current peer until the node stops.
+pub(super) async fn send_to_all(transport: Arc<Transport>, log: Log, config: Config, tasks: Tasks) {
+    let mut rosters = transport.roster.watch();
+    loop {
+        let peers = rosters.borrow_and_update().others().map(|peer| peer.node).collect::<Vec<_>>();
+        let pulses = peers.into_iter().map(|to| send(&transport, to, &log, &config, &tasks));
+        tokio::select! {
+            _ = futures::future::join_all(pulses) => return,
+            _ = rosters.changed() => {}
+        }
+    }
+}
+
+/// Sends pulses to one peer. None waits for the answer to the one before: the way may be long.
+async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tasks: &Tasks) {
     let neighbours = &transport.neighbours;
     let Some(peer) = neighbours.get(to) else { return };
     let mut due = pin!(sleep_until(Instant::now()));
@@ -88,12 +95,16 @@ pub(super) async fn send(
                 let is_in_touch = neighbours.are_majority(|peer| peer.has_answered(config.lease()));
                 let vouches = config.knows_pulses && is_in_touch && log.stalled_for() < config.stall_max();
                 let pulse = transport.claims.pulse(known, vouches);
-                asked.push(timeout(config.lease(), transport.pulse(to, pulse)));
+                let (sent, answer) = (Instant::now(), timeout(config.lease(), transport.pulse(to, pulse)));
+                asked.push(async move { (sent, answer.await.ok().and_then(Result::ok)) });
             }
-            Some(answer) = asked.next() => if let Ok(Ok(answer)) = answer {
-                known = answer.claims_version;
-                peer.answered(&answer);
-            },
+            Some((sent, answer)) = asked.next() => {
+                transport.witness.pulsed(to, sent, answer.as_ref().and_then(|answer| answer.mark));
+                if let Some(answer) = answer {
+                    known = answer.claims_version;
+                    peer.answered(&answer);
+                }
+            }
         }
     }
 }

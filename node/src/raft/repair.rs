@@ -72,13 +72,17 @@ pub(super) struct Outcome {
 /// Repairs the damaged entries of all groups.
 pub(super) struct Repair {
     pub(super) log: Log,
-    pub(super) others: Vec<NodeId>,
     transport: Arc<Transport>,
 }
 
 impl Repair {
-    pub(super) fn new(log: Log, others: Vec<NodeId>, transport: Arc<Transport>) -> Repair {
-        Repair { log, others, transport }
+    pub(super) fn new(log: Log, transport: Arc<Transport>) -> Repair {
+        Repair { log, transport }
+    }
+
+    /// The nodes to ask.
+    pub(super) fn others(&self) -> Vec<NodeId> {
+        self.transport.roster.now().others().map(|member| member.node).collect()
     }
 
     /// Asks the peers in turn for these entries of `group`, until all are repaired or all peers were asked.
@@ -86,7 +90,7 @@ impl Repair {
         indexes.truncate(ENTRIES_MAX);
         let asked = indexes.len();
         let mut purged = BTreeSet::new();
-        for &peer in &self.others {
+        for peer in self.others() {
             if let Some(fetched) = self.ask(group, peer, &indexes).await {
                 purged.extend(indexes.iter().copied().filter(|&index| fetched.has_purged(index)));
                 self.write_back(group, peer, fetched.entries, &mut indexes).await;
@@ -112,7 +116,7 @@ impl Repair {
     ) -> io::Result<bool> {
         indexes.truncate(ENTRIES_MAX);
         let (log, asked) = (self.log.group(group), indexes.len());
-        for &peer in &self.others {
+        for peer in self.others() {
             let Some(fetched) = self.ask(group, peer, &indexes).await else { continue };
             self.write_back(group, peer, fetched.entries, &mut indexes).await;
             let there = |index: u64| {
@@ -145,7 +149,7 @@ impl Repair {
         group: GroupId,
         index: u64,
     ) -> io::Result<bool> {
-        for &peer in &self.others {
+        for peer in self.others() {
             let connection = Connection::new(self.transport.clone(), group, peer);
             let (at, state) = match connection.fetch_checkpoint(index, CHECKPOINT_TIMEOUT).await {
                 Ok(Some(fetched)) if fetched.0.index >= index => fetched,

@@ -57,7 +57,7 @@ impl RepairingLog {
     #[cfg(test)]
     pub(super) fn without_peers(log: crate::log::Log, group: GroupId) -> RepairingLog {
         let transport = super::network::Transport::nowhere();
-        let repair = Repair::new(log, Vec::new(), Arc::new(transport));
+        let repair = Repair::new(log, Arc::new(transport));
         RepairingLog::new(group, Arc::new(repair), CancellationToken::new())
     }
 
@@ -149,7 +149,7 @@ impl RepairingLog {
             if is_replaced {
                 return Ok(());
             }
-            if self.repair.others.is_empty() || Instant::now() >= until {
+            if self.repair.others().is_empty() || Instant::now() >= until {
                 return Err(lost);
             }
             sleep(PAUSE).await;

@@ -147,6 +147,9 @@ impl Lookout {
         };
         let others = self.peers.iter().filter(may_stand).map(|(node, _)| *node);
         let candidates: Vec<NodeId> = others.chain([groups.me()]).collect();
-        agenda::turn(&candidates, groups.me(), id)
+        match groups.drained_for().is_zero() {
+            true => agenda::turn(&candidates, groups.me(), id),
+            false => candidates.len() as u32,
+        }
     }
 }

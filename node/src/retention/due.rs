@@ -46,6 +46,12 @@ impl Memory {
         is_due
     }
 
+    /// No node has told the ages, so they are asked for again in the next pass. A replica that was moved here has none
+    /// of its own.
+    pub(super) fn ask_again(&mut self) {
+        self.asked = None;
+    }
+
     /// Whether to take a checkpoint: records came after the newest one, and 1/16 of the retention has passed since.
     /// So the last records of a shard that falls idle get a checkpoint, too.
     pub(super) fn wants_checkpoint(

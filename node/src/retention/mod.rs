@@ -143,6 +143,9 @@ impl Retention {
             return;
         }
         let others = router.ask_ages(&due, AGES_DEADLINE).await;
+        if others.is_empty() {
+            due.keys().for_each(|group| self.memory.entry(*group).or_default().ask_again());
+        }
         self.seeds.sow(router, open, &others).await;
     }
 

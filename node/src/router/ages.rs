@@ -59,7 +59,8 @@ impl Router {
         deadline: Duration,
     ) -> Vec<ClockSample> {
         let groups_of: Vec<u64> = groups.keys().map(|group| group.0).collect();
-        let ask = self.inner.members.others().map(|member| async {
+        let members = self.members();
+        let ask = members.others().map(|member| async {
             let mut clock = None;
             for groups_of in groups_of.chunks(GROUPS_PER_CALL) {
                 let ask = wire::ClockRequest { groups: groups_of.to_vec() };

@@ -91,7 +91,7 @@ impl Router {
         replicas: &[NodeId],
         until: Instant,
     ) -> Result<u64, Error> {
-        let search = Search::new(self.inner.members.me, replicas);
+        let search = Search::new(self.inner.me, replicas);
         let leader = || self.leader_of(group);
         let attempt = |route, left: Duration| -> BoxFuture<'_, Result<u64, AttemptError>> {
             let left = left.min(ATTEMPT_TIME);

@@ -120,19 +120,8 @@ impl Feed {
         self.position
     }
 
-    /// The stream as this node's view has it. An error if it was deleted, also if a new stream has its name. The view
-    /// needs no confirmation: it had this incarnation before, so it cannot be older than that.
     fn check_stream(&self) -> Result<Arc<Stream>, Error> {
-        let view = self.views.borrow();
-        match view.streams.get(&self.stream.name) {
-            Some(now)
-                if now.incarnation == self.stream.incarnation
-                    && now.status != StreamStatus::Deleting =>
-            {
-                Ok(now.clone())
-            }
-            _ => Err(Error::StreamNotFound(self.stream.name.clone())),
-        }
+        current(&self.views.borrow(), &self.stream)
     }
 
     /// Waits until an entry is applied or the metadata view changes: it may have the children, or lack the stream.
@@ -151,6 +140,16 @@ impl Feed {
     }
 }
 
+/// The stream as this node's view has it. An error if it was deleted, also if a new stream has its name. The view needs
+/// no confirmation: it had this incarnation before, so it cannot be older than that.
+fn current(view: &View, stream: &Stream) -> Result<Arc<Stream>, Error> {
+    let is_same = |now: &&Arc<Stream>| {
+        now.incarnation == stream.incarnation && now.status != StreamStatus::Deleting
+    };
+    let now = view.streams.get(&stream.name).filter(is_same);
+    now.cloned().ok_or_else(|| Error::StreamNotFound(stream.name.clone()))
+}
+
 /// A feed that goes on with this node's next replica when one closes.
 struct Lasting {
     router: Router,
@@ -160,6 +159,7 @@ struct Lasting {
     bytes_max: usize,
     feed: Option<Feed>,
     broken_since: Option<Instant>,
+    has_begun: bool,
     is_blind: bool,
     ended: bool,
 }
@@ -184,6 +184,7 @@ impl Router {
             bytes_max,
             feed: None,
             broken_since: None,
+            has_begun: false,
             is_blind: false,
             ended: false,
         };
@@ -200,7 +201,7 @@ impl Lasting {
         while !self.ended {
             match self.attempt().await {
                 Ok(portion) => {
-                    self.broken_since = None;
+                    (self.broken_since, self.has_begun) = (None, true);
                     self.ended = !portion.children.is_empty();
                     return Some(Ok(portion));
                 }
@@ -222,7 +223,35 @@ impl Lasting {
         None
     }
 
+    /// The next portion from another node's replica. `None` if there is nothing new yet.
+    async fn attempt_there(&mut self) -> Result<Option<Portion>, Error> {
+        let size = (PORTION_RECORDS, self.bytes_max);
+        let now = current(&self.router.view(), &self.stream)?;
+        let read = self.router.read_there(&self.shard, self.position, size, self.has_begun);
+        let (mut page, is_stale) = read.await?;
+        page.next = self.position.max(page.next);
+        self.position = page.next;
+        let children = now.children_of(self.shard.id).filter(|_| page.at_end).cloned().collect();
+        let portion = Portion { page, children, map_version: now.map_version() };
+        if !self.has_begun || !portion.page.records.is_empty() || !portion.children.is_empty() {
+            return Ok(Some(portion));
+        }
+        if is_stale {
+            return Err(Error::Unavailable("the shard has no leader".to_owned()));
+        }
+        self.broken_since = None;
+        if portion.page.at_end {
+            sleep(BROKEN_PAUSE).await;
+        }
+        Ok(None)
+    }
+
     async fn attempt(&mut self) -> Result<Portion, Error> {
+        while self.feed.is_none() && !self.router.has_replica(&self.shard) {
+            if let Some(portion) = Box::pin(self.attempt_there()).await? {
+                return Ok(portion);
+            }
+        }
         if self.feed.is_none() {
             let handle = self.router.replica(self.shard.group).await?;
             let (stream, views) = (self.stream.clone(), self.router.watch_view());

@@ -4,9 +4,9 @@
 //! and cannot be repeated fails with `Retry` only when the request certainly reached no handler, or the handler said
 //! that it had no effect. Must not know which node should be asked.
 
+mod nodes;
 mod put_stream;
 
-use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use super::attempt::AttemptError;
 use super::gather::{self, Gather, Target, WasSent};
 use super::puts::PutAnswer;
 use super::subscription_leases::{Claim, Lost};
-use crate::members::{Member, Members};
+use crate::members::{Member, PerPeer};
 use crate::metadata::Outcome;
 use crate::net::Peers;
 use crate::tasks::{self, Tasks};
@@ -44,22 +44,22 @@ const ANSWER_SLACK: Duration = Duration::from_millis(50);
 pub(super) struct Forward {
     peers: Peers,
     /// The AZ of each node, by which errors name it.
-    zones: Arc<BTreeMap<NodeId, String>>,
+    zones: Arc<PerPeer<String>>,
     gather: Gather,
-    streams: Arc<BTreeMap<NodeId, Arc<PutStream>>>,
+    streams: Arc<PerPeer<Arc<PutStream>>>,
     tasks: Tasks,
 }
 
 impl Forward {
-    pub(super) fn new(peers: Peers, members: &Members, tasks: Tasks) -> Forward {
-        let zone = |member: &Member| (member.node, member.az.clone());
-        let zones = Arc::new(members.members.iter().map(zone).collect());
-        let stream = |&Member { node: to, .. }: &Member| {
+    pub(super) fn new(peers: Peers, tasks: Tasks) -> Forward {
+        let zones = Arc::new(PerPeer::new(peers.roster(), |member| Some(member.az.clone())));
+        let (members, channels) = (peers.roster().now(), peers.clone());
+        let stream = move |&Member { node: to, .. }: &Member| {
             let cluster = members.cluster.clone();
             let hello = wire::Hello { cluster, node: members.me.0, to: to.0, ..Default::default() };
-            Some((to, Arc::new(PutStream::new(peer_client(peers.requests(to)?), hello))))
+            Some(Arc::new(PutStream::new(peer_client(channels.requests(to)?), hello)))
         };
-        let streams = Arc::new(members.others().filter_map(stream).collect());
+        let streams = Arc::new(PerPeer::new(peers.roster(), stream));
         Forward { peers, zones, gather: Gather::default(), streams, tasks }
     }
 
@@ -99,7 +99,7 @@ impl Forward {
         while let Some(mut batch) = self.gather.next(&target) {
             let request = std::mem::take(&mut batch.request);
             let left = batch.until.saturating_duration_since(Instant::now());
-            let turn = self.streams.get(&target.node).and_then(|stream| stream.turn(&self.tasks));
+            let turn = self.streams.get(target.node).and_then(|stream| stream.turn(&self.tasks));
             let answer = self.send(target.node, turn, request, left).await;
             let is_ones_fault = matches!(answer, Err(AttemptError::Final(Error::Invalid(_))));
             batch.answer(&answer, is_ones_fault);
@@ -268,8 +268,8 @@ impl Forward {
         left: Duration,
     ) -> Result<wire::ProbeResponse, AttemptError> {
         let mut client = self.peer(node)?;
-        repeatable(self.zone(node), client.probe(bounded(wire::ProbeRequest { az }, left)), left)
-            .await
+        let request = wire::ProbeRequest { az, ..Default::default() };
+        repeatable(self.zone(node), client.probe(bounded(request, left)), left).await
     }
 
     /// Asks a node for its picture of the cluster.
@@ -327,7 +327,7 @@ impl Forward {
 
     /// How errors name a node.
     fn zone(&self, node: NodeId) -> &str {
-        self.zones.get(&node).map_or("a node", String::as_str)
+        self.zones.get(node).map_or("a node", String::as_str)
     }
 
     fn tristream(&self, node: NodeId) -> Result<TristreamClient<Channel>, AttemptError> {

@@ -4,6 +4,7 @@
 //! router never repeats a request whose outcome is unknown, except a put whose records carry the id of their call,
 //! which the shard recognises. Must not know HTTP, JSON, or what a gRPC service does.
 
+mod admission;
 mod ages;
 mod attempt;
 mod barrier;
@@ -11,10 +12,12 @@ mod feed;
 mod forward;
 mod gather;
 mod loads;
+mod moves;
 mod puts;
 mod quota;
 mod receipts;
 mod records;
+mod remote_reads;
 mod reshard;
 mod route;
 mod shard_metrics;
@@ -30,11 +33,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tristream_proto::domain::{Effect, GroupId, NodeId, Retry, ShardId, StreamName};
+use tristream_proto::wire;
 
 use crate::ages::Ages;
 use crate::clock::Clock;
 use crate::entropy::Entropy;
-use crate::members::Members;
+use crate::members::{Members, Roster};
 use crate::metadata::{self, Settings, StreamMode, View};
 use crate::net::Peers;
 use crate::raft::Groups;
@@ -53,6 +57,7 @@ use barrier::Barriers;
 use forward::Forward;
 use unreachable_peers::Outlook;
 
+pub use moves::MoveMetrics;
 pub use shard_metrics::ShardMetrics;
 
 /// Why a node of a new cluster refuses clients.
@@ -160,7 +165,10 @@ pub struct Router {
 }
 
 struct Inner {
-    members: Members,
+    me: NodeId,
+    roster: Roster,
+    /// The progress of moves, while this node drives them.
+    moves: Mutex<Option<wire::MoveStatus>>,
     forward: Forward,
     metadata: metadata::Handle,
     shards: Shards,
@@ -186,7 +194,6 @@ impl Router {
     /// attempts; `limited` says whether AWS's limits on control calls are enforced; `tasks` has those that forward puts.
     #[expect(clippy::too_many_arguments, reason = "one for each floor below")]
     pub fn new(
-        members: Members,
         metadata: metadata::Handle,
         shards: Shards,
         groups: Groups,
@@ -197,9 +204,12 @@ impl Router {
         limited: bool,
         tasks: Tasks,
     ) -> Router {
-        let (forward, barriers) = (Forward::new(peers, &members, tasks), Barriers::default());
+        let roster = peers.roster().clone();
+        let (forward, barriers) = (Forward::new(peers, tasks), Barriers::default());
         let inner = Inner {
-            members,
+            me: roster.now().me,
+            roster,
+            moves: Mutex::default(),
             forward,
             metadata,
             shards,
@@ -228,8 +238,8 @@ impl Router {
     }
 
     /// The nodes.
-    pub fn members(&self) -> &Members {
-        &self.inner.members
+    pub fn members(&self) -> Arc<Members> {
+        self.inner.roster.now()
     }
 
     /// The metadata view of this node, which may lag behind the leader's.
@@ -257,7 +267,8 @@ impl Router {
 
     /// Whether a group is that of a closed shard which this node reads without a leader.
     pub fn is_retired(&self, group: GroupId) -> bool {
-        self.local_shard(group).is_some_and(|shard| shard.is_retired())
+        self.local_shard(group)
+            .is_some_and(|it| it.is_retired() || (!it.shard().is_open() && it.is_learner()))
     }
 
     /// This node's replica of a shard, when it is open.

@@ -154,7 +154,7 @@ trait Cluster: Sync {
 
 impl Cluster for Router {
     fn me(&self) -> NodeId {
-        self.inner.members.me
+        self.inner.me
     }
 
     fn views(&self) -> watch::Receiver<Arc<View>> {

@@ -53,7 +53,7 @@ impl Router {
     /// Counts an answer at the leader, or here if there is none: a stale page means that no leader answers.
     async fn admit_read(&self, group: GroupId, bytes: u64, is_stale: bool) -> Result<(), Duration> {
         let leader = self.counter_of(group).filter(|_| !is_stale);
-        if let Some(node) = leader.filter(|node| *node != self.inner.members.me)
+        if let Some(node) = leader.filter(|node| *node != self.inner.me)
             && let Ok(wait) = self.inner.forward.admit_read(node, group, bytes, ASK_TIME).await
         {
             return wait.map_or(Ok(()), Err);
@@ -67,9 +67,10 @@ impl Router {
         if !shard.is_retired() {
             return shard.leadership().leader;
         }
-        let (me, neighbours) = (self.inner.members.me, self.inner.groups.neighbours());
+        let (me, neighbours) = (self.inner.me, self.inner.groups.neighbours());
         let lives = |node: &NodeId| *node == me || neighbours.has_called(*node, 2 * ASK_TIME);
-        shard.shard().replicas.iter().copied().find(lives)
+        let members = self.members();
+        shard.shard().replicas.iter().map(|node| members.in_place_of(*node)).find(lives)
     }
 
     /// Counts an answer to a reader at this node, or returns after which time readers may have more.

@@ -29,6 +29,10 @@ impl Router {
         number: SequenceNumber,
     ) -> Result<Option<wire::RecordReceipt>, Error> {
         let Some(shard) = stream.map.get(number.shard) else { return Ok(None) };
+        if !self.has_replica(shard) {
+            let why = "this node is still receiving the shard: ask another node";
+            return Err(Error::Unavailable(why.to_owned()));
+        }
         let (replica, place) = (self.replica(shard.group).await?, number.position());
         replica.wait_applied(place.index, COMMIT_TIME).await;
         let mut page = replica.read(place, 1, 1).await?;
@@ -43,7 +47,8 @@ impl Router {
         }
         let record = page.records.first().filter(|record| record.sequence_number == number);
         let Some((record, id)) = record.zip(replica.entry_id(place.index)) else { return Ok(None) };
-        let leader = self.inner.members.get(id.node);
+        let members = self.members();
+        let leader = members.get(id.node);
         let leader = leader.map_or_else(|| format!("node {}", id.node), |node| node.az.clone());
         let ack = self.ack(shard.group, id, &leader).await;
         Ok(Some(wire::RecordReceipt {
@@ -62,14 +67,14 @@ impl Router {
 
     /// How this node acknowledged an entry that it made.
     pub fn ack_here(&self, asked: wire::RecallAckRequest) -> wire::RecallAckResponse {
-        let id = EntryId { term: asked.term, node: self.inner.members.me, index: asked.index };
+        let id = EntryId { term: asked.term, node: self.inner.me, index: asked.index };
         wire::RecallAckResponse { ack: self.inner.groups.copies().ack(GroupId(asked.group), id) }
     }
 
     /// The error says why it is not known.
     async fn ack(&self, group: GroupId, id: EntryId, leader: &str) -> Result<wire::Ack, String> {
         let ask = wire::RecallAckRequest { group: group.0, term: id.term, index: id.index };
-        let answer = match id.node == self.inner.members.me {
+        let answer = match id.node == self.inner.me {
             true => Ok(self.ack_here(ask)),
             false => self.inner.forward.recall_ack(id.node, ask, ANSWER_TIME).await,
         };

@@ -30,6 +30,20 @@ impl Router {
         count_max: usize,
         bytes_max: usize,
     ) -> Result<(Page, bool), Error> {
+        if self.has_replica(shard) {
+            return self.read_here(shard, from, count_max, bytes_max).await;
+        }
+        let _reading = self.inner.reads.try_acquire().map_err(|_| ReadError::Busy)?;
+        Box::pin(self.read_there(shard, from, (count_max, bytes_max), false)).await
+    }
+
+    pub(super) async fn read_here(
+        &self,
+        shard: &Shard,
+        from: RecordPosition,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<(Page, bool), Error> {
         let _reading = self.inner.reads.try_acquire().map_err(|_| ReadError::Busy)?;
         let replica = self.replica(shard.group).await?;
         let mut page = replica.read(from, count_max, bytes_max).await?;
@@ -62,6 +76,20 @@ impl Router {
     /// the records that it lacks may be older than that time, and the read must not show them. The caller may try
     /// again, at any node. (A time in the future means the tip, although records with earlier stamps follow.)
     pub async fn seek(&self, shard: &Shard, from: ReadFrom) -> Result<RecordPosition, Error> {
+        match from {
+            ReadFrom::Latest if !self.has_replica(shard) => self.seek_there(shard, None).await,
+            ReadFrom::Time(at) if !self.has_replica(shard) => {
+                self.seek_there(shard, Some(at)).await
+            }
+            _ => self.seek_here(shard, from).await,
+        }
+    }
+
+    pub(super) async fn seek_here(
+        &self,
+        shard: &Shard,
+        from: ReadFrom,
+    ) -> Result<RecordPosition, Error> {
         let until = Instant::now() + CONFIRM_TIME;
         match from {
             ReadFrom::TrimHorizon => return Ok(RecordPosition::default()),

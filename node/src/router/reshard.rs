@@ -139,7 +139,7 @@ impl Router {
         deadline: Duration,
         attempt: impl Fn(Route, Duration) -> BoxFuture<'a, Result<T, AttemptError>>,
     ) -> Result<T, Error> {
-        let search = Search::new(self.inner.members.me, &shard.replicas);
+        let search = Search::new(self.inner.me, &shard.replicas);
         let leader = || self.leader_of(shard.group);
         let until = Instant::now() + deadline;
         let attempt = |route, left: Duration| -> BoxFuture<'a, Result<T, AttemptError>> {

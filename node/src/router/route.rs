@@ -44,7 +44,8 @@ impl Search {
     /// The next node: the newest hint, or else any replica that was not asked in this round.
     pub(super) fn next(&mut self) -> Route {
         let asked = &self.asked;
-        let is_new = |node: &NodeId| self.replicas.contains(node) && !asked.contains(node);
+        // A hint need not be among the replicas: a successor may lead before the metadata shows its replica.
+        let is_new = |node: &NodeId| !asked.contains(node);
         let hinted = self.hint.filter(is_new);
         let Some(node) = hinted.or_else(|| self.replicas.iter().copied().find(is_new)) else {
             return Route::NoLeader;
@@ -112,10 +113,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_no_replica_is_never_asked() {
-        let script = [("begin", 9), ("ask", 8), ("ask", 0), ("ask", 0)];
-        assert_eq!(play(4, &[1, 2], &script), ["1", "2", "nobody"]);
-        assert_eq!(play(4, &[], &[("begin", 4), ("ask", 0)]), ["nobody"]);
+    fn a_node_that_is_no_replica_is_asked_only_on_a_hint() {
+        let script = [("begin", 9), ("ask", 8), ("ask", 0), ("ask", 0), ("ask", 0), ("ask", 0)];
+        assert_eq!(play(4, &[1, 2], &script), ["9", "8", "1", "2", "nobody"]);
+        assert_eq!(play(4, &[], &[("begin", 0), ("ask", 0)]), ["nobody"]);
     }
 
     #[test]

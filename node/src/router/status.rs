@@ -9,6 +9,7 @@ use tristream_proto::wire;
 
 use super::Router;
 use super::loads::{CLIENT_KEYS_MAX, on_demand, thin_all};
+use crate::members::Member;
 use crate::metadata::{View, cluster_version};
 use crate::raft::Status;
 
@@ -19,13 +20,13 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 impl Router {
     /// The status of the cluster, from every node that answers within a second.
     pub async fn cluster_status(&self) -> wire::ClusterStatusResponse {
-        let members = &self.inner.members;
+        let members = &*self.members();
         let (answers, mut groups) = self.all_groups().await;
         let set = self.inner.groups.copies().levels().set;
         let agree = answers.values().all(|answer| Durability::from_wire(&answer.durability) == set);
         let durability = if agree { set } else { Durability::QuorumFsync }.to_string();
         thin_all(&mut groups, CLIENT_KEYS_MAX);
-        let node = |member: &crate::members::Member| {
+        let node = |member: &Member| {
             let answer = answers.get(&member.node);
             let is_me = member.node == members.me;
             wire::NodeStatus {
@@ -58,6 +59,10 @@ impl Router {
                     None if is_me => set.to_string(),
                     None => String::new(),
                 },
+                drained_seconds: match answer {
+                    None if is_me => self.drained_seconds(),
+                    answer => answer.map_or(0, |answer| answer.drained_seconds),
+                },
             }
         };
         let nodes = members.members.iter().map(node).collect();
@@ -65,7 +70,12 @@ impl Router {
         let (dormant_groups, groups) = groups
             .into_iter()
             .partition(|group| group.leader == 0 && self.is_retired(GroupId(group.group)));
+        let own = self.inner.moves.lock().clone();
+        let moves = own.or_else(|| answers.into_values().find_map(|answer| answer.moves));
         wire::ClusterStatusResponse {
+            moves: moves.or_else(|| self.unreported_moves()),
+            move_bytes_per_second: self.view().move_bytes_per_second.unwrap_or(0),
+            collected_by: members.me.0,
             cluster,
             nodes,
             groups,
@@ -79,25 +89,27 @@ impl Router {
     /// cluster.
     pub async fn cluster_versions_max(&self) -> Vec<Option<u32>> {
         let answers = self.probe_others().await.into_iter();
-        answers.map(|answer| Some(spoken(answer?.cluster_version_max))).collect()
+        answers.map(|(_, answer)| Some(spoken(answer?.cluster_version_max))).collect()
     }
 
     /// The zone of each other node, and the durability that it is set to if it answers.
     pub async fn durabilities(&self) -> Vec<(String, Option<Durability>)> {
         let answers = self.probe_others().await.into_iter();
-        let levels = answers.map(|answer| Some(Durability::from_wire(&answer?.durability)));
-        self.inner.members.others().map(|member| member.az.clone()).zip(levels).collect()
+        let level = |answer: wire::ProbeResponse| Durability::from_wire(&answer.durability);
+        answers.map(|(member, answer)| (member.az, answer.map(level))).collect()
     }
 
-    async fn probe_others(&self) -> Vec<Option<wire::ProbeResponse>> {
-        let members = &self.inner.members;
+    pub(super) async fn probe_others(&self) -> Vec<(Member, Option<wire::ProbeResponse>)> {
+        let members = &*self.members();
         let own_az = members.get(members.me).map(|me| me.az.clone()).unwrap_or_default();
         let ask = members.others().map(|member| {
             let answer = self.inner.forward.probe(member.node, own_az.clone(), ANSWER_TIME);
             async move {
-                let answer = answer.await.ok()?;
-                let is_member = answer.cluster == members.cluster && answer.az == member.az;
-                is_member.then_some(answer)
+                let answer = answer.await.ok();
+                (
+                    member.clone(),
+                    answer.filter(|it| it.cluster == members.cluster && it.az == member.az),
+                )
             }
         });
         join_all(ask).await
@@ -108,7 +120,8 @@ impl Router {
     pub(super) async fn all_groups(
         &self,
     ) -> (BTreeMap<NodeId, wire::LedGroupsResponse>, Vec<wire::GroupStatus>) {
-        let ask = self.inner.members.others().map(|member| async move {
+        let members = self.members();
+        let ask = members.others().map(|member| async move {
             let answer = self.inner.forward.led_groups(member.node, ANSWER_TIME).await;
             (member.node, answer.ok())
         });
@@ -125,7 +138,7 @@ impl Router {
 
     /// What this node reports to a peer that collects the status: the groups that it leads, and its disk space.
     pub fn led_groups(&self) -> wire::LedGroupsResponse {
-        let me = self.inner.members.me.0;
+        let me = self.inner.me.0;
         let mut groups = self.known_groups();
         groups.retain(|group| group.leader == me);
         thin_all(&mut groups, usize::MAX);
@@ -140,7 +153,13 @@ impl Router {
             cluster_version_max,
             warnings,
             durability: self.inner.groups.copies().levels().set.to_string(),
+            moves: self.inner.moves.lock().clone(),
+            drained_seconds: self.drained_seconds(),
         }
+    }
+
+    fn drained_seconds(&self) -> u64 {
+        self.inner.groups.drained_for().as_millis().div_ceil(1_000) as u64
     }
 
     fn storage(&self) -> Option<wire::StorageStatus> {
@@ -156,7 +175,7 @@ impl Router {
     /// Every group of the view, as this node sees it.
     fn known_groups(&self) -> Vec<wire::GroupStatus> {
         let view = self.view();
-        let outline = outline(&view, &self.inner.members.ids());
+        let outline = outline(&view, &self.members().ids());
         let groups = &self.inner.groups;
         let on_demand = on_demand(&view);
         outline
@@ -186,7 +205,7 @@ impl Router {
 }
 
 /// The newest cluster version of a node that answers so: older programs name none.
-fn spoken(cluster_version_max: u32) -> u32 {
+pub(super) fn spoken(cluster_version_max: u32) -> u32 {
     cluster_version_max.max(cluster_version::FIRST)
 }
 

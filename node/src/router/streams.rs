@@ -81,7 +81,7 @@ impl Router {
 
     async fn fresh_view_within(&self, time: Duration) -> Fresh {
         let until = Instant::now() + time;
-        let nodes = self.inner.members.ids();
+        let nodes = self.members().ids();
         let is_confirmed = match self.barrier(GroupId::META, &nodes, until).await {
             Ok(index) => {
                 let left = until.saturating_duration_since(Instant::now());
@@ -152,7 +152,7 @@ impl Router {
             now: self.inner.clock.now(),
             record_bytes_max,
             tags: BTreeMap::from_iter(tags),
-            nodes: rotated(self.inner.members.ids(), self.view().next_group),
+            nodes: rotated(self.members().ids(), self.view().next_group),
             settings,
         };
         self.change(command, name, deadline).await
@@ -326,13 +326,17 @@ impl Router {
         Ok(())
     }
 
-    async fn proposed(&self, command: &Command, until: Instant) -> Result<(u64, Outcome), Error> {
+    pub(super) async fn proposed(
+        &self,
+        command: &Command,
+        until: Instant,
+    ) -> Result<(u64, Outcome), Error> {
         let proposed = self.propose(command, until).await;
         proposed.map_err(|error| self.explained(error, "changed"))
     }
 
     /// Waits for a change that is committed, even if this node does not apply it in time.
-    async fn applied(&self, index: u64, until: Instant) {
+    pub(super) async fn applied(&self, index: u64, until: Instant) {
         let left = until.saturating_duration_since(Instant::now());
         self.inner.metadata.wait_applied(index, left).await;
     }
@@ -340,7 +344,7 @@ impl Router {
     async fn propose(&self, command: &Command, until: Instant) -> Result<(u64, Outcome), Error> {
         let json = serde_json::to_vec(command).map_err(|e| Error::Invalid(e.to_string()))?;
         let json = Bytes::from(json);
-        let search = Search::new(self.inner.members.me, &self.inner.members.ids());
+        let search = Search::new(self.inner.me, &self.members().ids());
         let leader = || self.leader_of(GroupId::META);
         let attempt = |route, left| -> BoxFuture<'_, Result<(u64, Outcome), AttemptError>> {
             let json = json.clone();

@@ -172,7 +172,7 @@ impl Router {
 
     /// Asks the leader of a shard, on this node or one hop away.
     async fn claim(&self, shard: &Shard, claim: Claim) -> Result<Option<Lost>, Error> {
-        let search = Search::new(self.inner.members.me, &shard.replicas);
+        let search = Search::new(self.inner.me, &shard.replicas);
         let leader = || {
             let replica = self.local_shard(claim.group)?;
             replica.wake();

@@ -12,6 +12,7 @@ use tristream_proto::domain::{Effect, NodeId};
 use super::attempt::AttemptError;
 use super::{Error, Router};
 use crate::members::{Member, Members};
+use crate::raft::Voters;
 
 /// A node that does not answer within this time is absent.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
@@ -61,7 +62,7 @@ impl Router {
     /// Asks every other node who it is, and remembers those that do not answer as the node that they should be. If all
     /// do and this node has no leader for long (`is_unled`), asks them where they look for it.
     pub async fn look_around(&self, is_unled: bool) {
-        let members = &self.inner.members;
+        let members = &*self.members();
         let before = &self.absent();
         let own_az = members.get(members.me).map(|me| me.az.clone()).unwrap_or_default();
         let ask = members.others().map(|member| {
@@ -93,7 +94,7 @@ impl Router {
 
     /// Whether another node answers now, as the node that it should be. No group takes part.
     pub async fn answers(&self, member: &Member) -> bool {
-        let members = &self.inner.members;
+        let members = &*self.members();
         let own_az = members.get(members.me).map(|me| me.az.clone()).unwrap_or_default();
         let answer = self.inner.forward.probe(member.node, own_az, ANSWER_TIME).await;
         answer.is_ok_and(|answer| answer.cluster == members.cluster && answer.az == member.az)
@@ -117,11 +118,11 @@ impl Router {
 
     /// Why no group can have a majority; `None` while enough nodes answer.
     pub fn no_majority(&self) -> Option<String> {
-        no_majority(&self.inner.members, &self.inner.outlook.lock().absent)
+        no_majority(&self.members(), &self.inner.outlook.lock().absent)
     }
 
     async fn ask_where_they_look(&self) -> Option<String> {
-        let members = &self.inner.members;
+        let members = &*self.members();
         let me = members.get(members.me)?;
         let ask = members.others().map(|member| async move {
             let status = self.inner.forward.cluster_status(member.node, STATUS_TIME).await.ok()?;
@@ -159,8 +160,8 @@ impl Router {
 }
 
 fn no_majority(members: &Members, absent: &[Absent]) -> Option<String> {
-    let count = members.members.len();
-    if 2 * (count - absent.len().min(count)) > count {
+    let is_absent = |member: &Member| absent.iter().any(|absent| absent.az == member.az);
+    if Voters::new(members.ids()).is_quorum(|node| !members.get(node).is_some_and(is_absent)) {
         return None;
     }
     let names: Vec<String> = absent.iter().map(|absent| absent.az.clone()).collect();
@@ -200,7 +201,7 @@ mod tests {
             kinesis: String::new(),
         };
         let members = [1, 2, 3].map(member).to_vec();
-        let members = Members { cluster: String::new(), me: NodeId(1), members };
+        let members = Members { cluster: String::new(), me: NodeId(1), members, replaced: vec![] };
         assert_eq!(no_majority(&members, &[]), None);
         assert_eq!(no_majority(&members, &[absent("az-2")]), None);
         assert_eq!(

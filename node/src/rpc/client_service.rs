@@ -354,7 +354,7 @@ fn stream_name(text: &str) -> Result<StreamName, wire::Refusal> {
 
 /// The open shard on this node.
 fn open_here(router: &Router, shard: &Shard) -> Result<shard::Handle, wire::Refusal> {
-    router.local_shard(shard.group).ok_or_else(|| {
+    router.local_shard(shard.group).filter(|replica| !replica.is_learner()).ok_or_else(|| {
         status::not_leader("the shard is not open on this node", router.leader_of(shard.group))
     })
 }
@@ -499,14 +499,13 @@ fn describe(router: &Router, stream: &Stream) -> wire::Stream {
 }
 
 fn nodes(router: &Router) -> Vec<wire::NodeAddress> {
-    let members = router.members().members.iter();
     let address = |member: &crate::members::Member| wire::NodeAddress {
         node: member.node.0,
         az: member.az.clone(),
         peer: member.peer.clone(),
         kinesis: member.kinesis.clone(),
     };
-    members.map(address).collect()
+    router.members().members.iter().map(address).collect()
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 pub mod client_service;
 mod gate;
 mod misdirected;
+mod operator_service;
 pub mod peer_service;
 pub mod raft_service;
 pub mod status;
@@ -25,6 +26,7 @@ use tonic::{Request, Status};
 use tower::layer::layer_fn;
 use tower::util::option_layer;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
+use tristream_proto::wire::operator_server::OperatorServer;
 use tristream_proto::wire::raft_server::RaftServer;
 
 use crate::faults::Faults;
@@ -39,6 +41,7 @@ use crate::tasks::{Kind, Tasks};
 use crate::world::World;
 
 use misdirected::{Screen, is_host_name};
+use operator_service::OperatorService;
 
 pub use client_service::ClientService;
 pub use peer_service::PeerService;
@@ -71,6 +74,7 @@ pub struct Services {
     raft: RaftService,
     peer: PeerService,
     client: ClientService,
+    operator: OperatorService,
 }
 
 /// Makes the services, and the slots that they wait for.
@@ -92,6 +96,7 @@ pub fn services(
     );
     let services = Services {
         raft: RaftService::new(inbound_rx),
+        operator: OperatorService(router_rx.clone()),
         peer: PeerService::new(portrait, router_rx, client.clone()),
         client,
     };
@@ -111,7 +116,7 @@ pub fn serve(
         others.iter().filter(|other| is_host_name(other)).cloned().collect();
     let signpost = door.signpost();
     let screen = move |inner| Screen { inner, signpost: signpost.clone(), others: others.clone() };
-    let Services { raft, peer, client } = services;
+    let Services { raft, peer, client, operator } = services;
     let raft = RaftServer::new(raft)
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
@@ -129,7 +134,8 @@ pub fn serve(
         .layer(layer_fn(screen))
         .add_service(raft)
         .add_service(peer.into_server())
-        .add_service(client.into_server());
+        .add_service(client.into_server())
+        .add_service(OperatorServer::new(operator));
     let checks = futures::stream::unfold(door, |door| async move {
         let ((stream, from), signpost) = (door.next().await, door.signpost());
         Some((async move { signpost.check(stream, Protocol::Grpc, from).await }, door))

@@ -12,14 +12,15 @@ use futures::{StreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
-use tristream_proto::domain::GroupId;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
+use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 use tristream_proto::wire::peer_server::{Peer, PeerServer};
 use tristream_proto::wire::refusal::Kind;
 
 use super::{ClientService, status};
 use crate::founding::SelfPortrait;
+use crate::raft::ProposeError;
 use crate::router::{Claim, Router};
 
 /// Deadline for the quorum that confirms a peer's read barrier.
@@ -57,6 +58,10 @@ impl PeerService {
 
     fn router(&self) -> Result<Router, wire::Refusal> {
         self.router.borrow().clone().ok_or_else(|| status::refusal(Kind::Unavailable, NOT_YET))
+    }
+
+    fn running(&self) -> Result<Router, Status> {
+        self.router.borrow().clone().ok_or_else(|| Status::unavailable(NOT_YET))
     }
 
     async fn propose(
@@ -165,9 +170,55 @@ impl Peer for PeerService {
 
     async fn probe(
         &self,
-        _request: Request<wire::ProbeRequest>,
+        request: Request<wire::ProbeRequest>,
     ) -> Result<Response<wire::ProbeResponse>, Status> {
-        Ok(Response::new(self.portrait.probe()))
+        Ok(Response::new(self.portrait.respond(request.into_inner()).await))
+    }
+
+    async fn join(
+        &self,
+        request: Request<wire::JoinRequest>,
+    ) -> Result<Response<wire::JoinResponse>, Status> {
+        let refusal = match self.running()?.admit(request.into_inner()).await {
+            Ok(()) => None,
+            Err(ProposeError::Unavailable(why)) => Some(status::refusal(Kind::Unavailable, why)),
+            Err(error) => Some(status::of_propose(&error)),
+        };
+        Ok(Response::new(wire::JoinResponse { refusal }))
+    }
+
+    async fn step_move(
+        &self,
+        request: Request<wire::StepMoveRequest>,
+    ) -> Result<Response<wire::StepMoveResponse>, Status> {
+        let wire::StepMoveRequest { group, to } = request.into_inner();
+        let stepped = self.running()?.step_move_here(GroupId(group), NodeId(to)).await;
+        Ok(Response::new(stepped.map(Into::into).unwrap_or_else(|error| wire::StepMoveResponse {
+            refusal: Some(status::of_propose(&error)),
+            ..Default::default()
+        })))
+    }
+
+    async fn read_shard(
+        &self,
+        request: Request<wire::ReadShardRequest>,
+    ) -> Result<Response<wire::ReadShardResponse>, Status> {
+        let read = self.running()?.read_for_peer(request.into_inner()).await;
+        Ok(Response::new(read.unwrap_or_else(|error| wire::ReadShardResponse {
+            refusal: Some(status::of_router(&error)),
+            ..Default::default()
+        })))
+    }
+
+    async fn seek_shard(
+        &self,
+        request: Request<wire::SeekShardRequest>,
+    ) -> Result<Response<wire::SeekShardResponse>, Status> {
+        let found = self.running()?.seek_for_peer(request.into_inner()).await;
+        Ok(Response::new(found.unwrap_or_else(|error| wire::SeekShardResponse {
+            position: None,
+            refusal: Some(status::of_router(&error)),
+        })))
     }
 
     async fn propose_metadata(
@@ -197,10 +248,7 @@ impl Peer for PeerService {
         request: Request<wire::AdmitReadRequest>,
     ) -> Result<Response<wire::AdmitReadResponse>, Status> {
         let wire::AdmitReadRequest { group, bytes } = request.into_inner();
-        let Some(router) = self.router.borrow().clone() else {
-            return Err(Status::unavailable(NOT_YET));
-        };
-        let wait = router.admit_read_here(GroupId(group), bytes).err();
+        let wait = self.running()?.admit_read_here(GroupId(group), bytes).err();
         Ok(Response::new(wire::AdmitReadResponse {
             refused: wait.is_some(),
             // Rounded up, so that the next one is not too early.
@@ -242,30 +290,21 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::RecallAckRequest>,
     ) -> Result<Response<wire::RecallAckResponse>, Status> {
-        match &*self.router.borrow() {
-            Some(router) => Ok(Response::new(router.ack_here(request.into_inner()))),
-            None => Err(Status::unavailable(NOT_YET)),
-        }
+        Ok(Response::new(self.running()?.ack_here(request.into_inner())))
     }
 
     async fn clock(
         &self,
         request: Request<wire::ClockRequest>,
     ) -> Result<Response<wire::ClockResponse>, Status> {
-        match &*self.router.borrow() {
-            Some(router) => Ok(Response::new(router.tell_time(&request.into_inner()))),
-            None => Err(Status::unavailable(NOT_YET)),
-        }
+        Ok(Response::new(self.running()?.tell_time(&request.into_inner())))
     }
 
     async fn led_groups(
         &self,
         _: Request<wire::LedGroupsRequest>,
     ) -> Result<Response<wire::LedGroupsResponse>, Status> {
-        match &*self.router.borrow() {
-            Some(router) => Ok(Response::new(router.led_groups())),
-            None => Err(Status::unavailable(NOT_YET)),
-        }
+        Ok(Response::new(self.running()?.led_groups()))
     }
 }
 
@@ -283,6 +322,7 @@ mod tests {
             nonce: "n".to_owned(),
             log_created: false,
             founding: None,
+            ..Identity::default()
         };
         SelfPortrait::new(identity, 2)
     }
@@ -297,7 +337,7 @@ mod tests {
             &Tasks::new(),
         );
         let service = services.peer;
-        let request = wire::ProbeRequest { az: "az-a".to_owned() };
+        let request = wire::ProbeRequest { az: "az-a".to_owned(), ..Default::default() };
         let answer = Peer::probe(&service, Request::new(request)).await.expect("answers");
         assert_eq!((answer.get_ref().az.as_str(), answer.get_ref().nonce.as_str()), ("az-a", "n"));
         let request = Request::new(wire::ProposeMetadataRequest::default());

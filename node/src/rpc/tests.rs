@@ -28,6 +28,7 @@ fn open(descriptors: usize, tasks: &Tasks) -> (MemoryPort, Arc<Metrics>) {
         nonce: "n".to_owned(),
         log_created: false,
         founding: None,
+        ..Identity::default()
     };
     let ((port, listener), metrics) = (MemoryPort::open(), Arc::new(Metrics::new()));
     let admission = Admission::new(descriptors);

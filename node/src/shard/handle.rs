@@ -11,7 +11,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
-use tristream_proto::domain::{ReadFrom, Record, RecordPosition, SequenceNumber, Shard, Timestamp};
+use tristream_proto::domain::{
+    NodeId, ReadFrom, Record, RecordPosition, SequenceNumber, Shard, Timestamp,
+};
 
 use super::appender::Appender;
 use super::load::{Load, Observed};
@@ -24,7 +26,7 @@ use super::{
 use crate::log::{Entry, EntryId};
 use crate::memory::Responses;
 use crate::metrics::{Metrics, Refusal};
-use crate::raft::{Group, Leadership, Status};
+use crate::raft::{Group, Leadership, MoveStep, ProposeError, Status};
 use crate::tasks::Tasks;
 
 mod pages;
@@ -335,6 +337,16 @@ impl Handle {
             return None;
         }
         Some(self.inner.load.observed(leadership.term, Instant::now()))
+    }
+
+    /// Whether this replica is still being moved here, and may lack any part of the shard.
+    pub fn is_learner(&self) -> bool {
+        self.inner.group.is_learner()
+    }
+
+    /// Takes the next step in moving the replica of a replaced node to its successor `to`. Leader only.
+    pub async fn step_move(&self, to: NodeId) -> Result<MoveStep, ProposeError> {
+        self.inner.group.step_move(to).await
     }
 
     /// The state of the shard's Raft group, as this node sees it.

@@ -22,7 +22,7 @@ use crate::clock::Clock;
 use crate::memory::{Budgets, Responses};
 use crate::metrics::Metrics;
 use crate::quotas::{Figures, Quotas};
-use crate::raft::Groups;
+use crate::raft::{Groups, Seed};
 use crate::tasks::{Kind, Tasks};
 
 /// The shards open on this node.
@@ -176,8 +176,11 @@ impl Shards {
         let Inner {
             groups, me, clock, tasks, metrics, depth, responses, figures, load_window, ..
         } = &*self.inner;
-        let founders = if is_new { &shard.replicas[..] } else { &[] };
-        let group = groups.open(shard.group, ShardMachine::new(shard), founders).await?;
+        let seed = match shard.replicas.contains(me) {
+            true => Seed::Founders(if is_new { &shard.replicas } else { &[] }),
+            false => Seed::Incoming,
+        };
+        let group = groups.open_from(shard.group, ShardMachine::new(shard), seed).await?;
         let (of_group, of_depth) = (group.clone(), depth.clone());
         let (appender, task) =
             Appender::new(of_group, *me, clock.clone(), of_depth, figures.clone());

@@ -270,7 +270,7 @@ pub(super) mod sample {
             cluster: "otter".to_owned(),
             nodes: [(1, "az-a"), (2, "az-b"), (3, "az-c")].map(node).to_vec(),
             groups: stream.map.shards().iter().map(group).collect(),
-            dormant_groups: vec![],
+            ..Default::default()
         }
     }
 

@@ -5,6 +5,7 @@
 //! while it has a reshard or a goal. Must not know the tables, or who proposed a command.
 
 mod modes;
+mod nodes;
 mod rescale;
 mod reshards;
 mod settings;
@@ -99,6 +100,9 @@ fn carry_out(view: &View, command: &Command) -> Applied {
             let raised = || View { cluster_version: *to, ..view.clone() };
             Ok((*to > view.cluster_version).then(raised))
         }
+        Command::AdmitNode { successor } => nodes::admit(view, successor),
+        Command::FinishMoves { to, groups } => nodes::finish_moves(view, *to, groups),
+        Command::SetMoveRate { bytes_per_second } => nodes::set_move_rate(view, *bytes_per_second),
     }
 }
 

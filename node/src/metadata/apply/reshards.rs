@@ -110,7 +110,8 @@ fn begin(
     let child = |(index, (group, &range)): (u32, (u64, &HashKeyRange))| {
         // Sorted first, because the parent's replicas are rotated already. Rotated twice, the children of many splits
         // would all prefer the same leader.
-        let mut replicas = parents.first().map(|p| p.replicas.clone()).unwrap_or_default();
+        let replicas = parents.first().into_iter().flat_map(|parent| &parent.replicas);
+        let mut replicas: Vec<_> = replicas.map(|node| view.in_place_of(*node)).collect();
         replicas.sort();
         let by = group.checked_rem(replicas.len() as u64).unwrap_or(0);
         replicas.rotate_left(by as usize);

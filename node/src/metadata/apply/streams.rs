@@ -43,7 +43,9 @@ pub(super) fn create(view: &View, new: NewStream<'_>) -> Applied {
     after.map_version += 1;
     after.next_group += u64::from(new.shard_count);
     after.next_incarnation += 1;
-    let shards = shards(view.next_group, &new);
+    // The proposer may not have known of a successor yet.
+    let nodes: Vec<NodeId> = new.nodes.iter().map(|node| view.in_place_of(*node)).collect();
+    let shards = shards(view.next_group, &NewStream { nodes: &nodes, ..new });
     let map = match ShardMap::new(MapVersion(after.map_version), shards) {
         Ok(map) => map,
         Err(error) => unreachable!("uniform ranges tile the key space: {error}"),

@@ -23,6 +23,7 @@ impl Groups {
             let mut was_ready = false;
             loop {
                 let Some(inner) = group.upgrade() else { return };
+                inner.transport.copies.set_voters(inner.id, &inner.voters());
                 let now = inner.refresh_leadership();
                 inner.news.changed(inner.id);
                 if now.ready_here && !was_ready && inner.is_retired() {

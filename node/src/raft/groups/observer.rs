@@ -36,6 +36,9 @@ impl Registry {
     fn observe(&self) {
         let open: Vec<_> = self.open.read().iter().map(|(id, g)| (*id, g.clone())).collect();
         let (mut running, mut led, mut dormant, mut leads) = (0, 0, 0, BTreeSet::new());
+        let members = self.transport.roster.now();
+        let replaced = members.replaced.iter().map(|(member, _)| member);
+        let nodes: Vec<_> = members.members.iter().chain(replaced).map(|it| it.node).collect();
         for (id, group) in &open {
             let status = group.status();
             if status.stopped.is_some() {
@@ -48,6 +51,12 @@ impl Registry {
                 continue;
             }
             running += 1;
+            // A follower knows no lags, and a replica that has left the group has none.
+            let is_unknown = |node: &&_| !status.matched.iter().any(|(known, _)| known == *node);
+            nodes
+                .iter()
+                .filter(is_unknown)
+                .for_each(|node| self.metrics.forget_replica(id.0, node.0));
             self.metrics.set_term(id.0, status.term);
             led += usize::from(status.led_by() == Some(self.me));
             // Also without a majority: then all others lag.

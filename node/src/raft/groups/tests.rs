@@ -17,7 +17,7 @@ use super::*;
 use crate::disk::{Disk, Open, SimulatedDisk};
 use crate::entropy::OsEntropy;
 use crate::log::{self, EntryId};
-use crate::members::Member;
+use crate::members::{Member, Members};
 use crate::net::{MemoryNet, Net};
 use crate::raft::{MachineError, ProposeError, convert};
 use tristream_proto::wire;
@@ -59,7 +59,8 @@ async fn groups_on(disk: &SimulatedDisk, tasks: &Tasks) -> Groups {
         peer: "127.0.0.1:1".to_owned(),
         kinesis: String::new(),
     };
-    let members = Members { cluster: "c".to_owned(), me: NodeId(1), members: vec![me] };
+    let members =
+        Members { cluster: "c".to_owned(), me: NodeId(1), members: vec![me], replaced: vec![] };
     groups_of(disk, Arc::new(MemoryNet::default()), &members, tasks).await
 }
 
@@ -85,7 +86,7 @@ async fn groups_of(
         knows_pulses: true,
     };
     let log = log.expect("an empty log opens");
-    Groups::new(&config, log, &peers, members, &OsEntropy, tasks.clone(), metrics).expect("groups")
+    Groups::new(&config, log, &peers, &OsEntropy, tasks.clone(), metrics).expect("groups")
 }
 
 /// Opens a group with one member, which counts one command and then gets one that it does not know.

@@ -33,6 +33,8 @@ struct Groups {
     /// Since when no request of a group was answered.
     failing: BTreeMap<GroupId, Instant>,
     owing: BTreeSet<GroupId>,
+    /// The groups whose trim point has passed what the peer is being sent.
+    overtaken: BTreeSet<GroupId>,
     /// Where `take_owing` goes on, so that groups that fail again and again keep no other one waiting.
     next: u64,
 }
@@ -51,6 +53,15 @@ impl Arrears {
     /// The peer has answered the group, or is not asked by it any more.
     pub(in crate::raft) fn settled(&self, group: GroupId) {
         self.groups.lock().failing.remove(&group);
+    }
+
+    /// Has the group break its session at the next response, so that the peer continues from a checkpoint.
+    pub(in crate::raft) fn overtake(&self, group: GroupId) {
+        self.groups.lock().overtaken.insert(group);
+    }
+
+    pub(super) fn take_overtaken(&self, group: GroupId) -> bool {
+        self.groups.lock().overtaken.remove(&group)
     }
 
     pub(in crate::raft) fn failing_since(&self, group: GroupId) -> Option<Instant> {
@@ -78,6 +89,7 @@ impl Arrears {
         let mut groups = self.groups.lock();
         groups.failing.retain(|group, _| is_open(*group));
         groups.owing.retain(|group| is_open(*group));
+        groups.overtaken.retain(|group| is_open(*group));
     }
 
     /// Waits until a group whose request failed `at` that time may try again: when the peer returns, or after a pause.

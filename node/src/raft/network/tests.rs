@@ -191,17 +191,12 @@ async fn connections(seen: &Seen) -> Factory {
         cluster: "c".to_owned(),
         me: NodeId(1),
         members: vec![member(1, "az-1:1"), member(2, "az-2:1")],
+        replaced: vec![],
     };
     let net: Arc<dyn Net> = Arc::new(net);
     let peers = Peers::new(&net, &members).expect("peers");
-    let transport = Transport::new(
-        &peers,
-        &members,
-        7,
-        Duration::from_secs(1),
-        &FreeSpace::new(),
-        &Tasks::new(),
-    );
+    let transport =
+        Transport::new(&peers, 7, Duration::from_secs(1), &FreeSpace::new(), &Tasks::new());
     Factory { transport: Arc::new(transport), group: GroupId(5) }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! Invariant: a pulse never waits behind the messages of groups. Must not know openraft.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,21 +11,26 @@ use tristream_proto::wire;
 
 use super::retry_backlog::Arrears;
 use crate::disk::FreeSpace;
-use crate::members::{Member, Members};
+use crate::members::{Member, PerPeer, Roster};
 use crate::net::Peers;
 use crate::raft::ack_tracker::Copies;
+use crate::raft::intake::Intake;
 use crate::raft::lost_memory::Acks;
 use crate::raft::peer_liveness::Neighbours;
 use crate::raft::peer_stream::{FORMAT, Lane, PeerStream};
 use crate::raft::pulse::Claims;
 use crate::tasks::Tasks;
 use crate::warnings::Warnings;
+use crate::witness::Witness;
 
 /// The connections to all peers, shared by all groups of the node.
 pub(in crate::raft) struct Transport {
     pub(super) cluster: String,
     pub(super) me: NodeId,
-    pub(super) peers: BTreeMap<NodeId, Link>,
+    pub(super) peers: PerPeer<Link>,
+    pub(in crate::raft) roster: Roster,
+    pub(in crate::raft) witness: Witness,
+    pub(in crate::raft) intake: Intake,
     pub(in crate::raft) neighbours: Neighbours,
     pub(in crate::raft) claims: Claims,
     pub(in crate::raft) copies: Arc<Copies>,
@@ -48,75 +52,56 @@ impl Transport {
     /// Reaches no peer.
     #[cfg(test)]
     pub(in crate::raft) fn nowhere() -> Transport {
-        Transport {
-            cluster: String::new(),
-            me: NodeId(0),
-            peers: BTreeMap::new(),
-            neighbours: Neighbours::new(std::iter::empty(), Duration::ZERO),
-            claims: Claims::new(0),
-            copies: Arc::default(),
-        }
+        let net: Arc<dyn crate::net::Net> = Arc::new(crate::net::TcpNet);
+        let peers = Peers::new(&net, &Default::default()).expect("there is no address");
+        Transport::new(&peers, 0, Duration::ZERO, &FreeSpace::new(), &Tasks::new())
     }
 
     pub(in crate::raft) fn new(
         peers: &Peers,
-        members: &Members,
         incarnation: u64,
         missed_after: Duration,
         room: &FreeSpace,
         tasks: &Tasks,
     ) -> Self {
-        let copies = Copies::start(members, tasks);
-        let link = |member: &Member| {
-            let node = member.node;
-            let hello = wire::Hello {
-                cluster: members.cluster.clone(),
-                node: members.me.0,
-                incarnation,
-                format: FORMAT,
-                to: node.0,
-            };
-            let (bulk, control) = (peers.bulk(node)?, peers.control(node)?);
-            let stream = |lane, channel: &Channel| {
-                let (room, tasks) = (room.clone(), tasks.clone());
-                PeerStream::new(
-                    lane,
-                    node,
-                    channel.clone(),
-                    hello.clone(),
-                    room,
-                    copies.clone(),
-                    tasks,
-                )
-            };
-            let entries = stream(Lane::Entries, &bulk);
-            let heartbeats = stream(Lane::Heartbeats, &control);
-            let votes = stream(Lane::Heartbeats, &control);
-            let pulses = stream(Lane::Heartbeats, &control);
-            let acks = Acks::new(node, &member.az);
-            Some((
-                node,
-                Link {
-                    entries,
-                    heartbeats,
-                    control,
-                    bulk,
-                    acks,
-                    arrears: Arrears::new(),
-                    votes,
-                    pulses,
-                },
-            ))
+        let (roster, witness) = (peers.roster().clone(), peers.witness().clone());
+        let (cluster, me) = (roster.now().cluster.clone(), roster.now().me);
+        let copies = Copies::start(&roster, tasks);
+        let hello = wire::Hello {
+            cluster: cluster.clone(),
+            node: me.0,
+            incarnation,
+            format: FORMAT,
+            to: 0,
         };
-        let peers = members.others().filter_map(link).collect();
-        let neighbours = Neighbours::new(members.others().map(|member| member.node), missed_after);
-        let claims = Claims::new(incarnation);
+        let parts = (peers.clone(), room.clone(), copies.clone(), tasks.clone());
+        let link = move |&Member { node, ref az, .. }: &Member| {
+            let (bulk, control) = (parts.0.bulk(node)?, parts.0.control(node)?);
+            let stream = |lane, channel: &Channel| {
+                let (_, room, copies, tasks) = parts.clone();
+                let hello = wire::Hello { to: node.0, ..hello.clone() };
+                PeerStream::new(lane, node, channel.clone(), hello, room, copies, tasks)
+            };
+            Some(Link {
+                entries: stream(Lane::Entries, &bulk),
+                heartbeats: stream(Lane::Heartbeats, &control),
+                votes: stream(Lane::Heartbeats, &control),
+                pulses: stream(Lane::Heartbeats, &control),
+                control,
+                bulk,
+                acks: Acks::new(node, az),
+                arrears: Arrears::new(),
+            })
+        };
         Transport {
-            cluster: members.cluster.clone(),
-            me: members.me,
-            peers,
-            neighbours,
-            claims,
+            cluster,
+            me,
+            peers: PerPeer::new(&roster, link),
+            neighbours: Neighbours::new(&roster, missed_after),
+            roster,
+            witness,
+            intake: Intake::default(),
+            claims: Claims::new(incarnation),
             copies,
         }
     }
@@ -127,12 +112,12 @@ impl Transport {
         to: NodeId,
         pulse: wire::Pulse,
     ) -> Result<wire::AppendAnswer, String> {
-        let link = self.peers.get(&to).ok_or("no such peer")?;
+        let link = self.peers.get(to).ok_or("no such peer")?;
         link.pulses.ask(wire::ReplicateFrame { pulse: Some(pulse), ..Default::default() }).await
     }
 
     pub(in crate::raft) fn arrears(&self, with: NodeId) -> Option<&Arrears> {
-        self.peers.get(&with).map(|link| &link.arrears)
+        self.peers.get(with).map(|link| &link.arrears)
     }
 
     /// The groups whose requests fail at a peer that answers pulses.
@@ -142,7 +127,8 @@ impl Transport {
     }
 
     pub(in crate::raft) fn forget_closed(&self, is_open: impl Fn(GroupId) -> bool) {
-        self.peers.values().for_each(|link| link.arrears.retain(&is_open));
+        self.peers.iter().for_each(|(_, link)| link.arrears.retain(&is_open));
+        self.copies.retain(&is_open);
     }
 
     /// How many peers have lost memory, as the groups that this node leads show. Warns of each, and forgets what the peers
@@ -152,6 +138,6 @@ impl Transport {
         is_led: impl Fn(GroupId) -> bool,
         warnings: &Warnings,
     ) -> usize {
-        self.peers.values().filter(|link| link.acks.review(&is_led, warnings)).count()
+        self.peers.iter().filter(|(_, link)| link.acks.review(&is_led, warnings)).count()
     }
 }

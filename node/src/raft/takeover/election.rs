@@ -49,7 +49,7 @@ pub(super) async fn stand(groups: &Groups, id: GroupId, pause: Duration) {
 }
 
 async fn would_win(groups: &Groups, id: GroupId, group: &dyn Peer, pause: Duration) -> bool {
-    let (members, request) = (group.status().members, group.pre_vote_request());
+    let (voters, request) = (group.voters(), group.pre_vote_request());
     let lease = groups.config().lease();
     let answering = groups.neighbours().iter().filter(|(_, peer)| peer.signs().answers);
     let ask = |(to, _): (NodeId, _)| {
@@ -60,21 +60,22 @@ async fn would_win(groups: &Groups, id: GroupId, group: &dyn Peer, pause: Durati
         }
     };
     let mut answers: FuturesUnordered<_> = answering.map(ask).collect();
-    // A replica without entries knows no members. It asks all the same, because that wakes dormant ones.
-    let mut needed = if members.is_empty() { answers.len() } else { members.len() / 2 };
-    let (me, mut until) = (groups.me(), Instant::now() + lease);
-    // The answer of a candidate that this replica backs may free it of its pledge.
-    while needed > 0 || group.pledge().lock().excludes(me, Instant::now()) {
+    let (me, mut until, mut backers) = (groups.me(), Instant::now() + lease, Vec::new());
+    let has_quorum =
+        |backers: &[NodeId]| voters.is_quorum(|node| node == me || backers.contains(&node));
+    // A replica without entries knows no voters and never has a quorum. It asks all the same, because that wakes dormant
+    // ones. The answer of a candidate that this replica backs may free it of its pledge.
+    while !has_quorum(&backers) || group.pledge().lock().excludes(me, Instant::now()) {
         let Ok(Some(backer)) = timeout_at(until, answers.next()).await else { return false };
         if let Some(peer) = backer {
-            needed = needed.saturating_sub(1);
+            backers.push(peer);
             group.pledge().lock().returned_by(peer, me);
         }
-        if backer.is_none() || needed == 0 {
+        if backer.is_none() || has_quorum(&backers) {
             until = until.min(Instant::now() + pause);
         }
     }
-    members.contains(&me)
+    voters.ids().contains(&me)
 }
 
 /// Answers whether a peer would get this replica's vote. Changes no vote and no log.

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::*;
+use crate::members::Members;
 use crate::net::{Listener, Net, Stream};
 
 /// What a connection to the peer meets.
@@ -107,11 +108,15 @@ fn forward(peer: Peer) -> Forward {
         peer: format!("node-{id}:1"),
         kinesis: format!("node-{id}:2"),
     };
-    let members =
-        Members { cluster: "test".to_owned(), me: NodeId(1), members: vec![member(1), member(2)] };
+    let members = Members {
+        cluster: "test".to_owned(),
+        me: NodeId(1),
+        members: vec![member(1), member(2)],
+        replaced: vec![],
+    };
     let net: Arc<dyn Net> = Arc::new(peer);
     let peers = Peers::new(&net, &members).expect("addresses are legal");
-    Forward::new(peers, &members, Tasks::new())
+    Forward::new(peers, Tasks::new())
 }
 
 async fn put(peer: Peer, left: Duration) -> Result<PutAnswer, AttemptError> {

@@ -25,7 +25,8 @@ impl ClientService {
         let stopping = self.tasks.stopping();
         let first = stopping.run_until_cancelled(puts.next()).await.flatten().transpose()?;
         let hello = first.and_then(|first| first.hello).unwrap_or_default();
-        let (cluster, me) = (&router.members().cluster, router.members().me);
+        let members = router.members();
+        let (cluster, me) = (&members.cluster, members.me);
         if (&hello.cluster, hello.to) != (cluster, me.0) {
             let why =
                 format!("this is node {me} of cluster {cluster}: the stream is for another one");

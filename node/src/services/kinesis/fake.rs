@@ -584,7 +584,7 @@ impl Streams for Fake {
             }),
             cluster_version_max: 2,
             warnings: vec![],
-            durability: String::new(),
+            ..Default::default()
         };
         soon(wire::ClusterStatusResponse {
             cluster: "otter".to_owned(),
@@ -592,7 +592,7 @@ impl Streams for Fake {
             groups: vec![group(0, "", 3), group(9, "orders", 0)],
             dormant_groups: vec![],
             cluster_version: 1,
-            durability: String::new(),
+            ..Default::default()
         })
     }
 }

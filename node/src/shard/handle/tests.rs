@@ -63,7 +63,7 @@ async fn bench(disk: SimulatedDisk) -> Bench {
         peer: "127.0.0.1:1".to_owned(),
         kinesis: String::new(),
     };
-    let members = Members { cluster: "c".to_owned(), me: ME, members: vec![me] };
+    let members = Members { cluster: "c".to_owned(), me: ME, members: vec![me], replaced: vec![] };
     let net: Arc<dyn Net> = Arc::new(TcpNet);
     let peers = Peers::new(&net, &members).expect("peers");
     let config = raft::Config {
@@ -73,8 +73,7 @@ async fn bench(disk: SimulatedDisk) -> Bench {
         knows_pulses: true,
     };
     let (of_log, of_tasks) = (log.clone(), tasks.clone());
-    let groups =
-        Groups::new(&config, of_log, &peers, &members, &OsEntropy, of_tasks, metrics.clone());
+    let groups = Groups::new(&config, of_log, &peers, &OsEntropy, of_tasks, metrics.clone());
     let groups = groups.expect("groups");
     let clock = Arc::new(StillClock(AtomicU64::new(NOW)));
     let budgets = Budgets::within(Some(0));
