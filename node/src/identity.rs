@@ -22,8 +22,8 @@ const FORMAT: u32 = 1;
 /// Format of a directory that has joined or was restored. Releases up to 0.4.0 would take it for a founder's.
 pub const FORMAT_JOINED: u32 = 2;
 const FILE: &str = "identity.toml";
-/// The beginning of the name of the subdirectory in which `--rejoin` keeps the old data.
-const SET_ASIDE: &str = "set-aside-";
+/// The subdirectory in which `--rejoin` keeps the old data.
+const SET_ASIDE: &str = "set-aside";
 /// No file that is read as a whole is longer.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -193,23 +193,27 @@ impl Folder {
     /// # Errors
     /// The data of an earlier identity is still there. A forgotten `--rejoin` would otherwise replace the node, and add
     /// a copy of its data, at every start.
-    pub fn aside(&self, identity: &Identity) -> anyhow::Result<PathBuf> {
-        let own = format!("{SET_ASIDE}{}", identity.node().unwrap_or_default());
-        let names = self.disk.list(&self.dir).context("cannot list the data directory")?;
-        match names.iter().find(|name| name.starts_with(SET_ASIDE) && **name != own) {
-            Some(earlier) => bail!(
+    pub async fn aside(&self, identity: &Identity) -> anyhow::Result<PathBuf> {
+        let aside = self.dir.join(SET_ASIDE);
+        let earlier = match self.read(&format!("{SET_ASIDE}/{FILE}")).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(aside),
+            earlier => earlier.with_context(|| format!("cannot read {}", aside.display()))?,
+        };
+        let earlier = toml::from_str::<Identity>(&String::from_utf8_lossy(&earlier));
+        if !earlier.is_ok_and(|earlier| earlier.nonce == identity.nonce) {
+            bail!(
                 "this directory has rejoined before, and {} still holds its old data. Nothing was changed. Start \
                  without --rejoin, or delete that subdirectory to rejoin once more",
-                self.dir.join(earlier).display()
-            ),
-            None => Ok(self.dir.join(own)),
+                aside.display()
+            );
         }
+        Ok(aside)
     }
 
     /// Moves the node's data into a subdirectory, which is a data directory itself. It may be repeated after a crash.
     /// The caller saves a new identity afterwards.
     pub async fn set_aside(&self, identity: &Identity) -> anyhow::Result<PathBuf> {
-        let aside = self.aside(identity)?;
+        let aside = self.aside(identity).await?;
         let failed = || format!("cannot move the old data to {}", aside.display());
         self.save(&Identity { is_stale: true, ..identity.clone() }).await?;
         self.disk.create_dir_all(&aside.join("log")).with_context(failed)?;

@@ -84,6 +84,8 @@ struct State {
     marks: Marks,
     /// For each peer: when the newest finished pulse was sent, and whether the peer responded to it.
     pulses: BTreeMap<NodeId, (Instant, bool)>,
+    /// Whether the last of the starts is that of this process.
+    has_log: bool,
     is_open: bool,
 }
 
@@ -124,7 +126,8 @@ impl Witness {
 
     /// Notes the newest block that this process found in the log, and judges the `responses` that peers gave before.
     pub fn open(&self, block: u64, responses: &[wire::ProbeResponse]) -> Result<(), Verdict> {
-        self.state.send_modify(|State { marks, .. }| {
+        self.state.send_modify(|State { marks, has_log, .. }| {
+            *has_log = true;
             marks.starts.drain(..marks.starts.len().saturating_sub(STARTS_MAX - 1));
             marks.starts.push(Mark { start: self.start, block });
         });
@@ -148,7 +151,9 @@ impl Witness {
 
     /// Judges this node by what a peer remembers of it. A verdict is final.
     pub fn judge(&self, remembered: Option<wire::Mark>) -> Result<(), Verdict> {
-        if remembered.is_some_and(|mark| self.state.borrow().marks.lack(mark.into())) {
+        let lacks =
+            |state: &State, mark: wire::Mark| state.has_log && state.marks.lack(mark.into());
+        if remembered.is_some_and(|mark| lacks(&self.state.borrow(), mark)) {
             self.condemn(Verdict::Stale);
         }
         self.verdict.borrow().map_or(Ok(()), Err)
@@ -237,7 +242,16 @@ mod tests {
         assert!(marks.lack(mark(1, 60)));
         assert!(!marks.lack(mark(3, 1_000)), "the running process");
         assert!(marks.lack(mark(7, 91)) && !marks.lack(mark(7, 90)), "an unknown process");
-        assert!(!Marks::default().lack(mark(1, 5)), "the log is not open yet");
+    }
+
+    #[test]
+    fn a_start_that_was_not_saved_causes_no_alarm() {
+        let witness = Witness::new(3);
+        witness.state.send_modify(|state| state.marks.starts = vec![mark(1, 0)]);
+        let remembered = Some(wire::Mark { start: 2, block: 40 });
+        let response = wire::ProbeResponse { remembered, ..Default::default() };
+        assert_eq!(witness.hear(&response), Ok(()), "the log is not open yet");
+        assert_eq!(witness.open(40, &[response]), Ok(()));
     }
 
     #[tokio::test(start_paused = true)]

@@ -108,7 +108,7 @@ pub async fn read_all(address: &str, stream: &str) -> anyhow::Result<Contents> {
             if records.is_empty() && page.body["MillisBehindLatest"] == json!(0) {
                 break;
             }
-            if records.is_empty() && page.stale {
+            if iterator.is_null() || (records.is_empty() && page.stale) {
                 break;
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use tristream_client::Options;
 use tristream_cluster_tests::in_process::load::{Attempt, Load};
 use tristream_cluster_tests::in_process::reading::{judge, read_whole};
@@ -40,7 +40,7 @@ async fn with_copy() -> anyhow::Result<(Cluster, Vec<Attempt>, PathBuf)> {
 async fn refusal(cluster: &mut Cluster, dir: &Path) -> anyhow::Result<String> {
     cluster.config_mut(SEAT).data_dir = dir.to_owned();
     let why = match cluster.run(SEAT).await {
-        Ok(()) => cluster.failure(SEAT).await?,
+        Ok(()) => cluster.failure(SEAT).await.with_context(|| format!("on {}", dir.display()))?,
         Err(error) => format!("{error:#}"),
     };
     cluster.crash(SEAT).await?;
@@ -51,8 +51,8 @@ async fn rejoin(cluster: &mut Cluster, dir: &Path, attempts: &[Attempt]) -> anyh
     (cluster.config_mut(SEAT).data_dir, cluster.config_mut(SEAT).rejoin) = (dir.to_owned(), true);
     cluster.run(SEAT).await?;
     ensure!(cluster.wait_whole(SEAT).await? == 4);
-    ensure!(dir.join("set-aside-3/identity.toml").exists());
-    ensure!(std::fs::read_dir(dir.join("set-aside-3/log"))?.count() > 0);
+    ensure!(dir.join("set-aside/identity.toml").exists());
+    ensure!(std::fs::read_dir(dir.join("set-aside/log"))?.count() > 0);
     judge(attempts, &read_whole(cluster.kinesis(SEAT), STREAM).await?)
 }
 
@@ -82,6 +82,7 @@ async fn an_older_copy_is_refused_and_then_rejoins() -> anyhow::Result<()> {
     for seat in [SEAT, 1, 0] {
         cluster.crash(seat).await?;
     }
+
     cluster.run(0).await?;
     let why = refusal(&mut cluster, &copied).await?;
     ensure!(why.contains("is stale") && why.contains("--rejoin"), "{why}");

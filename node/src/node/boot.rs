@@ -100,7 +100,7 @@ pub(super) async fn arrive(
         folder.set_aside(&identity).await?;
         identity.is_stale = false;
     } else if is_rejoining {
-        folder.aside(&identity)?;
+        folder.aside(&identity).await?;
         let fresh = Identity::new(&config.az, &*world.entropy);
         arrival = Arrival::Rejoin(Box::new(std::mem::replace(&mut identity, fresh)));
     } else {
