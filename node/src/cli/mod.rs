@@ -70,7 +70,7 @@ pub fn command() -> clap::Command {
 }
 
 /// More than blocking work can take at a time, so that the log's writes always find a thread: 128 reads of files
-/// (`disk/real.rs`), fewer than 512 hashes of large puts (`api/call.rs`, bounded by the memory for their bodies), and a
+/// (`disk/real.rs`), fewer than 512 hashes of large puts (`services/kinesis/call.rs`, bounded by the memory for their bodies), and a
 /// few tasks in the background. Threads exist only while they are needed.
 const BLOCKING_THREADS_MAX: usize = 1_024;
 
