@@ -13,6 +13,7 @@ mod doubt;
 mod hopes;
 mod kept;
 mod notes;
+mod replicas;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -26,6 +27,7 @@ use tristream_client::domain::{HashKey, HashKeyRange, Shard};
 pub use copies::Copy;
 pub use hopes::Hope;
 pub use notes::{Aside, CLIENTS, LAB};
+pub use replicas::{Census, Promotion, Replica, Replicas};
 
 /// A history that several clients write to. Its lock is never held across an await.
 pub type Shared = Arc<Mutex<History>>;
@@ -234,6 +236,8 @@ pub struct History {
     begun: Vec<(Begun, u64)>,
     copies: copies::Copies,
     hopes: Vec<Hope>,
+    /// What the simulation has seen inside the nodes.
+    pub replicas: Replicas,
     notes: notes::Notes,
     recorded: Option<Recorded>,
     /// Only where records expire and the time is known.
@@ -258,6 +262,7 @@ impl History {
             begun: Vec::new(),
             copies: copies::Copies::default(),
             hopes: Vec::new(),
+            replicas: Replicas::default(),
             notes: notes::Notes::default(),
             recorded: None,
             kept: None,

@@ -15,6 +15,8 @@
 //! | an iterator begins at the requested place | `promises/iterators_begin_as_asked.rs` |
 //! | open shards tile the key space, and records lie in their shard | `promises/ranges_tile.rs` |
 //! | the cluster recovers once faults are over | `promises/heals_when_calm.rs` |
+//! | every group returns to three complete voters | `promises/three_copies_again.rs` |
+//! | a node never reports less of its log than before | `promises/told_never_falls.rs` |
 //!
 //! | clusters | file |
 //! |---|---|

@@ -11,7 +11,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 19] = planted![
+pub const PLANTED: [(&str, &str); 25] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -31,6 +31,12 @@ pub const PLANTED: [(&str, &str); 19] = planted![
     "window-not-handed-to-children",
     "split-without-seal",
     "version-raised-early",
+    "stale-directory-that-votes",
+    "addressee-unchecked",
+    "learner-promoted-early",
+    "learner-counts-in-a-quorum",
+    "joiner-founds-a-group",
+    "returned-replica-votes-empty",
 ];
 
 /// The faults that take records at every lower level of durability, whoever leads and however the timing falls: each

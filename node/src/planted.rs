@@ -106,7 +106,7 @@ mod table {
         PromotedEarly "learner-promoted-early"
             "A learner becomes a voter, and its move ends, before it has caught up.",
         LearnerCounts "learner-counts-in-a-quorum"
-            "A learner counts as a voter in confirmations, pre-votes and acknowledgements.",
+            "The acknowledgements of a learner count as those of the voter that it is to replace.",
         JoinerFounds "joiner-founds-a-group"
             "A node that has joined writes a first entry of its own in the groups that it receives.",
         ReturnsEmpty "returned-replica-votes-empty"

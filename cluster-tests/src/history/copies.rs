@@ -1,11 +1,11 @@
 //! Which disks have stored which records, and since when. Only the simulation knows this; recordings lack it.
 //!
-//! Invariant: for each zone and place only the first copy counts. Must not judge.
+//! Invariant: for each node and place only the first copy counts. Must not judge.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use tristream_client::domain::{self, RecordPosition};
+use tristream_client::domain::{self, NodeId, RecordPosition};
 
 use super::{History, RecordId, SequenceNumber};
 
@@ -14,6 +14,8 @@ use super::{History, RecordId, SequenceNumber};
 pub struct Copy {
     /// Whose disk.
     pub zone: &'static str,
+    /// The zone's node, unless it is a founder.
+    pub successor: Option<NodeId>,
     /// The record's place in its shard's log.
     pub at: RecordPosition,
     /// How many events had happened by then.
@@ -29,9 +31,11 @@ impl History {
     /// A zone's disk has synced a record.
     pub fn note_copy(&mut self, zone: &'static str, id: RecordId, at: RecordPosition) {
         let (after, since) = (self.events.len(), self.started.elapsed());
+        let successor = self.replicas.successors.get(zone).copied();
         let copies = self.copies.entry(id).or_default();
-        if !copies.iter().any(|copy| copy.zone == zone && copy.at == at) {
-            copies.push(Copy { zone, at, after, since });
+        if !copies.iter().any(|copy| (copy.zone, copy.successor, copy.at) == (zone, successor, at))
+        {
+            copies.push(Copy { zone, successor, at, after, since });
         }
     }
 

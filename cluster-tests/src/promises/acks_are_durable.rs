@@ -2,7 +2,7 @@
 //! names, so that a power loss of all nodes does not lose it.
 //!
 //! Compares acknowledgements with the disks, not with readers, so no power loss is needed to find one that is early.
-//! Only the simulation watches disks.
+//! Only the simulation watches disks. The disk of a successor counts only once it has taken its predecessor's vote.
 //!
 //! An acknowledgement is judged at the moment at which the client gets it: one that is early by less than its way to
 //! the client is not seen. Whether a copy is still there later, and whether the name of its file is durable, is judged
@@ -24,7 +24,9 @@ pub fn check(history: &History) -> Verdict {
         let acked = position.number.place();
         let copies = history.copies(*id).iter();
         let there = copies.filter(|copy| copy.after <= place && Some(copy.at) == acked);
-        let zones: BTreeSet<&str> = there.map(|copy| copy.zone).collect();
+        let votes = |node| history.replicas.votes(node, &position.shard, place);
+        let of_voters = there.filter(|copy| copy.successor.is_none_or(votes));
+        let zones: BTreeSet<&str> = of_voters.map(|copy| copy.zone).collect();
         verdict.check_about(zones.len() >= QUORUM, || {
             let by = match zones.first() {
                 None => "no disk kept it".to_owned(),
@@ -38,7 +40,7 @@ pub fn check(history: &History) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use tristream_client::domain::{self, RecordPosition, ShardId};
+    use tristream_client::domain::{self, NodeId, RecordPosition, ShardId};
 
     use super::super::liars::Story;
     use super::*;
@@ -75,6 +77,22 @@ mod tests {
         assert_eq!((verdict.checked, verdict.broken), (2, 2));
         assert!(verdict.told[0].ends_with("no disk kept it"), "{verdict}");
         assert!(verdict.told[1].ends_with("only the disk of az-a kept it"), "{verdict}");
+    }
+
+    #[test]
+    fn the_disk_of_a_learner_does_not_count() {
+        let (mut story, moved) = (Story::new(), (NodeId(4), "s".to_owned()));
+        story.0.replicas.successors.insert("az-c", NodeId(4));
+        story.0.replicas.moved.insert(moved.clone(), None);
+        let a = story.send("k", "a");
+        story.0.note_copy("az-a", a, HERE);
+        story.0.note_copy("az-c", a, HERE);
+        ack(&mut story, a);
+        let now = story.0.events().len();
+        story.0.replicas.moved.insert(moved, Some(now));
+        ack(&mut story, a);
+        let verdict = check(&story.0);
+        assert_eq!((verdict.checked, verdict.broken), (2, 1));
     }
 
     #[test]

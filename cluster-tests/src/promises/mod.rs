@@ -15,7 +15,9 @@ pub mod nothing_stored_twice;
 pub mod order_per_key;
 pub mod order_within_shard;
 pub mod ranges_tile;
+pub mod three_copies_again;
 pub mod tips_are_fresh;
+pub mod told_never_falls;
 #[cfg(test)]
 mod vacuity;
 
@@ -172,7 +174,8 @@ impl fmt::Display for Verdict {
 }
 
 /// The promises that every history can show. The simulation also judges [`tips_are_fresh`],
-/// [`iterators_begin_as_asked`], [`acks_are_durable`] and [`heals_when_calm`].
+/// [`iterators_begin_as_asked`], [`acks_are_durable`], [`heals_when_calm`], [`three_copies_again`] and
+/// [`told_never_falls`].
 pub fn judge(history: &History) -> Vec<Verdict> {
     vec![
         acked_records_survive::check(history),

@@ -18,7 +18,7 @@ pub(super) struct Words {
 }
 
 /// In the order of the page.
-pub(super) const PROMISES: [Words; 10] = [
+pub(super) const PROMISES: [Words; 12] = [
     Words {
         promise: SURVIVE,
         name: "No acked record is lost",
@@ -78,6 +78,18 @@ pub(super) const PROMISES: [Words; 10] = [
         name: "The cluster heals by itself",
         checked: "[check|checks] after the last fault: puts succeed, and every node can be read",
         broken: "[step|steps] of healing did not end in time",
+    },
+    Words {
+        promise: "three_copies_again",
+        name: "Every shard returns to three copies",
+        checked: "[check|checks] of a group's voters and of the entries that they hold",
+        broken: "[check|checks] found a voter missing or incomplete",
+    },
+    Words {
+        promise: "told_never_falls",
+        name: "No node forgets what it has synced",
+        checked: "[comparison|comparisons] of a node's newest durable block with its previous report",
+        broken: "[report|reports] showed a node that had lost synced data",
     },
 ];
 

@@ -16,10 +16,13 @@ use tristream_node::disk::{Damage, SimulatedDisk};
 use turmoil::Sim;
 
 use super::blocks::Copy;
+use super::board::Board;
+use super::census::Observer;
 use super::fault::Fault;
 use super::inject::{SOON_MS, STOP_MAX_MS};
 use super::onlooker::Onlooker;
 use super::place::{AZS, Ended, Place, RESERVE_BYTES};
+use super::replacement::Replacement;
 use super::watched::WatchedDisk;
 
 /// The host of all clients.
@@ -67,6 +70,9 @@ pub(super) enum Undo {
     Reads(usize),
     OwnDisk(usize),
     Kill(usize),
+    /// Restarts a node on the earlier copy of its disk.
+    Restore,
+    StartCopy,
     /// Kills the life of this number, if it has not stopped.
     StopByForce(usize, u64),
 }
@@ -90,6 +96,8 @@ pub(super) struct Cluster {
     pub(super) footers_rot: Option<bool>,
     /// Power losses that wait for unsynced bytes.
     pub(super) armed: Vec<Fault>,
+    pub(super) replacement: Replacement,
+    pub(super) observer: Observer,
     coverage: BTreeMap<String, u64>,
     /// Violations by the nodes.
     pub(super) violations: Vec<String>,
@@ -136,6 +144,8 @@ impl Cluster {
             rotten: None,
             footers_rot: None,
             armed: Vec::new(),
+            replacement: Replacement::default(),
+            observer: Observer::default(),
             coverage: BTreeMap::new(),
             violations: Vec::new(),
             onlooker: None,
@@ -150,7 +160,11 @@ impl Cluster {
         let disk = self.watch(node, disk);
         let place = Arc::new(Place::new(node, seed, log, retention_seconds, disk));
         self.places.push(place.clone());
-        self.sim.host(AZS[node], move || {
+        self.add_host(AZS[node], place);
+    }
+
+    pub(super) fn add_host(&mut self, name: &str, place: Arc<Place>) {
+        self.sim.host(name, move || {
             let place = place.clone();
             async move {
                 place.live().await;
@@ -222,16 +236,19 @@ impl Cluster {
     }
 
     /// Runs one tick.
-    pub(super) fn step(&mut self) -> turmoil::Result {
+    pub(super) fn step(&mut self, board: &Board) -> turmoil::Result {
         tristream_interpose::set_clock(self.sim.elapsed());
         self.sim.step()?;
         self.now = self.sim.elapsed().as_millis() as u64;
+        self.observe(board);
+        self.spring_traps();
         (0..3).for_each(|node| self.heed_end(node));
         while let Some(entry) = self.undo.first_entry().filter(|entry| entry.key().0 <= self.now) {
             let undo = entry.remove();
             self.undo(undo);
         }
         self.fire_armed();
+        self.operate();
         Ok(())
     }
 
@@ -287,6 +304,8 @@ impl Cluster {
             Undo::Kill(node) => {
                 self.process_crash(node, SOON_MS);
             }
+            Undo::Restore => self.restore(),
+            Undo::StartCopy => self.start_copy(),
             Undo::StopByForce(node, life) => {
                 if self.runs(node) && self.places[node].state.lock().lives == life {
                     self.violations
@@ -312,6 +331,10 @@ impl Cluster {
                 tracing::info!(node, reason, "ended by a fault of its disk");
                 self.count(&format!("fault_{why}"), 1);
                 self.make_room(node);
+            }
+            Ended::Failed(reason) if reason.contains("is stale") && self.is_stale(node) => {
+                self.count("stale_directories_refused", 1);
+                self.rejoin();
             }
             Ended::Failed(reason) => {
                 self.violate(format!("{} stopped itself: {reason}", AZS[node]));
@@ -341,6 +364,7 @@ impl Cluster {
     pub(super) fn mend(&mut self) {
         tracing::info!("calm");
         self.armed.clear();
+        self.places.iter().for_each(|place| place.traps.clear());
         for undo in std::mem::take(&mut self.undo).into_values() {
             if !matches!(undo, Undo::StopByForce(..)) {
                 self.undo(undo);

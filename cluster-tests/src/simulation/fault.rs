@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
-/// Nodes are numbered 0, 1, 2; times are in milliseconds.
+/// `node` is the number of a zone, 0, 1 or 2, whichever node runs in it. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fault", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Fault {
@@ -64,6 +64,62 @@ pub enum Fault {
     ClockJumpEverywhere { by: i64 },
     /// A node's clock runs fast or slow, by parts in a million.
     ClockDrift { node: usize, ppm: i64 },
+    /// A node's disk is destroyed, and the node starts on an empty one with `--join`.
+    LostDisk { node: usize, back_after: u64 },
+    /// A node's disk is copied, and after `age` the node restarts on that copy. Then an operator uses `--rejoin`.
+    OldDisk { node: usize, age: u64, back_after: u64 },
+    /// A node's disk is copied, and after `age` the copy starts as another process on another host.
+    SecondCopy { node: usize, age: u64 },
+    /// A node loses power when a move reaches this step, after `skip` moves have passed it.
+    CrashInMove {
+        step: Step,
+        victim: Victim,
+        #[serde(default)]
+        skip: u32,
+        back_after: u64,
+    },
+    /// Not a fault: all later events are postponed until a replacement has come this far.
+    Wait { until: Milestone },
+}
+
+/// The failpoints of a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// The successor was added as a learner.
+    LearnerAdded,
+    /// The learner has not caught up within a second.
+    Copying,
+    /// The joint membership is committed.
+    Joint,
+    /// The new membership is committed.
+    Promoted,
+    /// The view names the successor as a replica.
+    Finished,
+}
+
+/// Whom a crash in a move hits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Victim {
+    /// The metadata leader, which drives the moves.
+    Driver,
+    /// The leader of the group whose membership changed last.
+    Leader,
+    /// The new node.
+    Successor,
+    /// The new node, which also loses its disk.
+    SuccessorDisk,
+}
+
+/// How far a replacement has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Milestone {
+    /// The successor runs under its new id, so its moves begin.
+    Admitted,
+    /// The view has no moves left.
+    Whole,
 }
 
 impl Fault {
@@ -93,6 +149,10 @@ impl Fault {
             "clock_jump_everywhere",
             "clock_drift",
             "rot",
+            "lost_disk",
+            "old_disk",
+            "second_copy",
+            "crash_in_move",
         ]
         .into_iter()
     }
@@ -123,6 +183,11 @@ impl Fault {
             Fault::ClockJumpEverywhere { .. } => "clock_jump_everywhere",
             Fault::ClockDrift { .. } => "clock_drift",
             Fault::Rot { .. } => "rot",
+            Fault::LostDisk { .. } => "lost_disk",
+            Fault::OldDisk { .. } => "old_disk",
+            Fault::SecondCopy { .. } => "second_copy",
+            Fault::CrashInMove { .. } => "crash_in_move",
+            Fault::Wait { .. } => "wait",
         }
     }
 }
@@ -163,7 +228,8 @@ pub fn schedule(seed: u64, span_ms: u64, storm: Storm) -> Vec<Event> {
     if storm == Storm::PowerLossAll {
         events.extend(power_lost_everywhere(&mut random, span_ms));
     }
-    rot_on_one_node(&mut random, &mut events);
+    let rotten = rot_on_one_node(&mut random, &mut events);
+    events.extend(replacements(seed, span_ms, rotten));
     events.extend(all_clocks_set(seed, span_ms));
     events.sort_by_key(|event| event.at);
     events
@@ -171,12 +237,65 @@ pub fn schedule(seed: u64, span_ms: u64, storm: Storm) -> Vec<Event> {
 
 /// Bits flip on one node only, so that a majority has every record undamaged. With two damaged nodes a replica that
 /// lags may be the only one left.
-fn rot_on_one_node(random: &mut SmallRng, events: &mut [Event]) {
+fn rot_on_one_node(random: &mut SmallRng, events: &mut [Event]) -> usize {
     let rotten = random.random_range(0..3);
     for event in events {
         if let Fault::Rot { node, .. } = &mut event.fault {
             *node = rotten;
         }
+    }
+    rotten
+}
+
+/// In one seed of six a second copy starts. In one of four `node` is replaced, and sometimes another one after it. The
+/// other faults wait for the admission, so that they hit the moves.
+fn replacements(seed: u64, span_ms: u64, mut node: usize) -> Vec<Event> {
+    let random = &mut SmallRng::seed_from_u64(seed ^ 0x1057);
+    let (part, mut events) = ((span_ms / 10).max(1), Vec::new());
+    if random.random_ratio(1, 6) {
+        let (node, age) = (random.random_range(0..3), random.random_range(100..2_000));
+        let fault = Fault::SecondCopy { node, age };
+        events.push(Event { at: random.random_range(0..6 * part), fault });
+    }
+    let rounds = [0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 2][random.random_range(0..12)];
+    let mut at = random.random_range(0..3 * part);
+    for round in 0..rounds {
+        let mut faults = Vec::new();
+        if round > 0 {
+            faults.push(Fault::Wait { until: Milestone::Whole });
+            node = (node + random.random_range(1..3)) % 3;
+        }
+        let (age, back_after) = (random.random_range(200..3_000), back_after(random));
+        faults.push(match random.random() {
+            true => Fault::LostDisk { node, back_after },
+            false => Fault::OldDisk { node, age, back_after },
+        });
+        (0..random.random_range(0..4)).for_each(|_| faults.extend(crashes_in_move(random)));
+        events.extend(faults.into_iter().map(|fault| Event { at, fault }));
+        // The second wait is for the successor of a successor.
+        for pause in [0..part, part..2 * part] {
+            at += random.random_range(pause);
+            events.push(Event { at, fault: Fault::Wait { until: Milestone::Admitted } });
+        }
+    }
+    events
+}
+
+/// One crash. Shards are too small to be copied for long, so the step `Copying` needs a successor that is down.
+fn crashes_in_move(random: &mut SmallRng) -> Vec<Fault> {
+    use {Step::*, Victim::*};
+    let step = [LearnerAdded, Copying, Joint, Promoted, Finished][random.random_range(0..5)];
+    let victims = [Driver, Driver, Leader, Leader, Successor, Successor, SuccessorDisk];
+    let victim = victims[random.random_range(0..victims.len())];
+    let (skip, back_after) = (random.random_range(0..3), back_after(random));
+    let crash =
+        |step, victim, skip, back_after| Fault::CrashInMove { step, victim, skip, back_after };
+    match step {
+        Copying => {
+            vec![crash(LearnerAdded, Successor, skip, 1_500), crash(step, victim, 0, back_after)]
+        }
+        Finished => vec![crash(step, victim, 0, back_after)],
+        _ => vec![crash(step, victim, skip, back_after)],
     }
 }
 
@@ -310,7 +429,7 @@ mod tests {
     fn every_kind_is_drawn() {
         let events = (0..50).flat_map(mixed);
         let drawn: BTreeSet<&str> = events.map(|event| event.fault.kind()).collect();
-        assert_eq!(drawn, Fault::kinds().collect());
+        assert_eq!(drawn, Fault::kinds().chain(["wait"]).collect());
     }
 
     #[test]

@@ -14,6 +14,7 @@ use super::cluster::{CLIENTS, Cluster, SYNC_MIN, Undo, host};
 use super::fault::Fault;
 use super::place::{AZS, LOG_DIR, RESERVE_BYTES};
 use super::rot;
+use super::traps::Trap;
 
 /// A node that has not stopped so long after SIGTERM is killed.
 pub(super) const STOP_MAX_MS: u64 = 15_000;
@@ -69,6 +70,20 @@ impl Cluster {
             Fault::ClockDrift { node, ppm } => {
                 self.places[node].clock.drift(ppm);
                 self.runs(node)
+            }
+            Fault::LostDisk { node, back_after } => self.destroy_disk(node, back_after),
+            // The next three are counted when they happen.
+            Fault::OldDisk { node, age, back_after } => {
+                self.copy_to_restore(node, age, back_after);
+                false
+            }
+            Fault::SecondCopy { node, age } => {
+                self.copy_to_start(node, age);
+                false
+            }
+            Fault::CrashInMove { step, victim, skip, back_after } => {
+                self.set_trap(Trap { step, victim, skip, back_after });
+                false
             }
             of_disk => self.inflict_on_disk(&of_disk),
         };
@@ -141,7 +156,7 @@ impl Cluster {
     }
 
     /// Cuts the power of these nodes; each comes back after its milliseconds.
-    fn power_loss(&mut self, nodes: &[(usize, u64)]) -> bool {
+    pub(super) fn power_loss(&mut self, nodes: &[(usize, u64)]) -> bool {
         let mut hit = false;
         for &(node, back_after) in nodes {
             if !self.runs(node) {
@@ -190,7 +205,10 @@ impl Cluster {
     /// One node at a time: three empty disks would be a new cluster.
     fn lose_disk(&mut self, node: usize, back_after: u64, found_after: u64) {
         let strange = self.places.iter().any(|place| place.has_a_strange_disk());
-        if strange || !self.power_loss(&[(node, back_after)]) {
+        if strange
+            || self.replacement.zone() == Some(node)
+            || !self.power_loss(&[(node, back_after)])
+        {
             return;
         }
         // Faults of the node's own disk end here, since later ones hit the other disk.
@@ -213,10 +231,10 @@ impl Cluster {
         }
     }
 
-    /// Damages one node, the same one in the whole run, so that two undamaged copies of each record remain. Besides
+    /// Damages one node, the same one until its disk is replaced, so that two undamaged copies of each record remain. Besides
     /// payloads, bits flip either in the heads of entries or in footers, since a node repairs each from the other.
     fn rot(&mut self, node: usize, bits: usize) -> bool {
-        if self.rotten.is_some_and(|rotten| rotten != node)
+        if self.rotten.into_iter().chain(self.replacement.zone()).any(|other| other != node)
             || self.places[node].has_a_strange_disk()
         {
             return false;

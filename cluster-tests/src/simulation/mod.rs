@@ -11,6 +11,9 @@
 //! | faults, drawn from a seed | `fault.rs` |
 //! | faults, read from a script | `script.rs` |
 //! | carries out each fault | `inject.rs` |
+//! | lost, old and copied disks, and what an operator does about them | `replacement.rs` |
+//! | crashes at the steps of a move | `traps.rs` |
+//! | notes what replicas hold and who votes | `census.rs` |
 //! | finds the fewest faults that still break a promise | `shrink.rs` |
 //! | planted bugs | `plant.rs` |
 //! | three nodes: start, end of faults, restart | `cluster.rs` |
@@ -34,6 +37,7 @@
 
 mod blocks;
 mod board;
+mod census;
 mod clients;
 mod cluster;
 mod crowd;
@@ -46,6 +50,7 @@ mod onlooker;
 mod operator;
 mod place;
 mod plant;
+mod replacement;
 mod report;
 mod resharder;
 mod rot;
@@ -55,11 +60,12 @@ mod shrink;
 mod subscription;
 mod surveyor;
 mod trace;
+mod traps;
 mod tuner;
 mod watched;
 mod world;
 
-pub use fault::{Event, Fault, Storm, schedule};
+pub use fault::{Event, Fault, Milestone, Step, Storm, Victim, schedule};
 pub use plant::Plant;
 pub use report::{EVERYWHERE, Report, Sum};
 pub use run::{Settings, older_nodes, retention_seconds, run};

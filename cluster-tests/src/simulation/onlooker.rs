@@ -17,6 +17,8 @@ pub(super) struct Onlooker {
     phase: Option<Phase>,
     down: [bool; 3],
     faults: u64,
+    /// The zone and the words of the replacement and of the second copy that are shown.
+    shown: [Option<(usize, &'static str)>; 2],
     /// The faults that are on: until when, and their ids.
     lasting: Vec<(u64, String)>,
 }
@@ -35,6 +37,22 @@ impl Cluster {
         let is_over = |(until, _): &mut (u64, String)| *until <= self.now || phase > Phase::Storm;
         for (_, id) in onlooker.lasting.extract_if(.., is_over) {
             board.aside(Note::FaultEnds { id });
+        }
+        let states = self.replacement.words().into_iter().zip(["replacement", "second copy"]);
+        for ((now, id), shown) in states.zip(&mut onlooker.shown).filter(|(it, was)| it.0 != **was)
+        {
+            if std::mem::replace(shown, now).is_some() {
+                board.aside(Note::FaultEnds { id: id.to_owned() });
+            }
+            if let Some((node, what)) = now {
+                let (zones, what) = (vec![AZS[node].to_owned()], format!("{} {what}", AZS[node]));
+                board.aside(Note::FaultBegins {
+                    id: id.to_owned(),
+                    kind: FaultKind::BadDisk,
+                    zones,
+                    what,
+                });
+            }
         }
         let mut sights: Vec<Sight> = Vec::new();
         for ((place, zone), was_down) in self.places.iter().zip(AZS).zip(&mut onlooker.down) {
@@ -86,7 +104,8 @@ fn name(phase: Phase) -> Option<&'static str> {
     }
 }
 
-/// Kind, nodes, milliseconds and words of a fault. None for one that ends a process: that is noted when it is gone.
+/// Kind, nodes, milliseconds and words of a fault. None for one that ends a process or replaces a disk: that is noted
+/// when it happens.
 fn band(fault: &Fault) -> Option<(FaultKind, Vec<usize>, u64, String)> {
     use FaultKind::{BadDisk, Clock, Cut, Lossy, Slow, SlowDisk};
     let on =
@@ -96,7 +115,12 @@ fn band(fault: &Fault) -> Option<(FaultKind, Vec<usize>, u64, String)> {
         | Fault::PowerLossUnsynced { .. }
         | Fault::PowerLossEverywhere { .. }
         | Fault::ProcessCrash { .. }
-        | Fault::Stop { .. } => return None,
+        | Fault::Stop { .. }
+        | Fault::LostDisk { .. }
+        | Fault::OldDisk { .. }
+        | Fault::SecondCopy { .. }
+        | Fault::CrashInMove { .. }
+        | Fault::Wait { .. } => return None,
         Fault::Isolate { node, clients: true, lasts } => {
             on(Cut, node, lasts, "is cut off from nodes and clients")
         }

@@ -8,19 +8,20 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tristream_client::domain::Durability;
+use tristream_client::domain::{Durability, NodeId};
 use tristream_node::config::{Config, Log, NodeAddress, Raft};
 use tristream_node::disk::{Damage, Disk, SimulatedDisk};
-use tristream_node::failpoint::NoFailpoints;
+use tristream_node::identity::Identity;
 use tristream_node::metadata::cluster_version;
 use tristream_node::metrics::Metrics;
 use tristream_node::node::Window;
 use tristream_node::{Node, World};
 
+use super::traps::Traps;
 use super::watched::WatchedDisk;
 use super::world::{SeededEntropy, SimulatedClock, SimulatedNet};
 
-/// The nodes' names and availability zones.
+/// The availability zones, which are also the names of their hosts.
 pub(super) const AZS: [&str; 3] = ["az-a", "az-b", "az-c"];
 const PEER_PORT: u16 = 5567;
 /// The window of the load of on-demand streams: shorter than a run, so that shards are also merged again.
@@ -69,9 +70,21 @@ pub(super) struct Place {
     pub(super) durability: OnceLock<Durability>,
     pub(super) clock: Arc<SimulatedClock>,
     pub(super) stop: Notify,
+    /// The failpoints of its processes.
+    pub(super) traps: Arc<Traps>,
+    pub(super) flags: Mutex<Flags>,
     pub(super) state: Mutex<State>,
     /// The counters of each process so far.
     metrics: Mutex<Vec<Arc<Metrics>>>,
+}
+
+/// How the operator starts the node.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Flags {
+    /// With `--join`, which stays on.
+    pub(super) join: bool,
+    /// With `--rejoin`, as long as the directory has this id.
+    pub(super) rejoin: Option<NodeId>,
 }
 
 /// The disk in use, and the node's own one while another is in use.
@@ -116,9 +129,38 @@ impl Place {
             durability: OnceLock::new(),
             clock,
             stop,
+            traps: Arc::default(),
+            flags: Mutex::default(),
             state,
             metrics,
         }
+    }
+
+    /// Another machine with the same settings and this disk.
+    pub(super) fn twin(&self, seed: u64, disk: WatchedDisk) -> Place {
+        Place::new(self.node, seed, self.log.clone(), self.retention_seconds, disk)
+    }
+
+    /// Shows what the running process knows.
+    pub(super) fn window(&self) -> Window {
+        self.state.lock().window.clone()
+    }
+
+    /// Whether the running process is one of an older program.
+    pub(super) fn is_older(&self) -> bool {
+        self.state.lock().lives == 1 && self.begins_older.get().is_some()
+    }
+
+    /// Replaces the node's disk for good. Only while no process runs.
+    pub(super) fn swap(&self, disk: WatchedDisk) {
+        self.disks.lock().plugged = disk;
+    }
+
+    /// The node id that the data directory has.
+    fn id(&self) -> Option<NodeId> {
+        let bytes =
+            self.disk().restarted().synced(&Path::new(DATA_DIR).join("identity.toml")).ok()?;
+        toml::from_str::<Identity>(std::str::from_utf8(&bytes).ok()?).ok()?.node()
     }
 
     /// Runs an older program until the node restarts. Call it before the first start.
@@ -194,9 +236,9 @@ impl Place {
             entropy: SeededEntropy::new(
                 self.seed.wrapping_mul(1_000_003).wrapping_add(life * 3 + self.node as u64),
             ),
-            failpoints: Arc::new(NoFailpoints),
+            failpoints: self.traps.clone(),
         };
-        let node = match Node::start(self.config(life), world).await {
+        let node = match Node::start(self.config(), world).await {
             Ok(node) => node,
             Err(error) => return Ended::NotStarted(format!("{error:#}")),
         };
@@ -235,18 +277,18 @@ impl Place {
         state.ended = None;
     }
 
-    fn config(&self, life: u64) -> Config {
+    fn config(&self) -> Config {
         let address = |node: usize| NodeAddress {
             az: AZS[node].to_owned(),
             peer: peer_address(node),
             kinesis: format!("{}:{KINESIS_PORT}", AZS[node]),
         };
-        let is_older = life == 1 && self.begins_older.get().is_some();
+        let Flags { join, rejoin } = *self.flags.lock();
         Config {
             az: AZS[self.node].to_owned(),
             data_dir: PathBuf::from(DATA_DIR),
-            join: false,
-            rejoin: false,
+            join: join && !self.has_a_strange_disk(),
+            rejoin: rejoin.is_some() && rejoin == self.id(),
             kinesis_listen: Some(format!("0.0.0.0:{KINESIS_PORT}")),
             peer_listen: Some(format!("0.0.0.0:{PEER_PORT}")),
             tls_listen: None,
@@ -270,7 +312,7 @@ impl Place {
             on_demand_window_seconds: ON_DEMAND_WINDOW_SECONDS,
             enable_faults: false,
             fault_token: None,
-            cluster_version_max: if is_older {
+            cluster_version_max: if self.is_older() {
                 cluster_version::FIRST
             } else {
                 cluster_version::NEWEST

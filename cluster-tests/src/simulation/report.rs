@@ -34,7 +34,7 @@ pub struct Report {
 }
 
 /// Events that a sweep must show, besides a fault of each kind.
-const MUST_HAPPEN: [&str; 30] = [
+const MUST_HAPPEN: [&str; 33] = [
     "acked_records",
     "terms",
     "elections",
@@ -65,6 +65,9 @@ const MUST_HAPPEN: [&str; 30] = [
     "moments_listed",
     "older_programs",
     "cluster_version_raised",
+    "nodes_replaced",
+    "stale_directories_refused",
+    "second_copies_refused",
 ];
 
 /// The fault that hits all nodes at once.

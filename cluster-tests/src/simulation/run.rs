@@ -22,7 +22,7 @@ use super::blocks::Copy;
 use super::board::{Board, Phase, STREAM};
 use super::clients;
 use super::cluster::{Client, Cluster};
-use super::fault::{Event, Fault, Storm, schedule};
+use super::fault::{Event, Fault, Milestone, Storm, schedule};
 use super::onlooker::Onlooker;
 use super::place::AZS;
 use super::plant::Plant;
@@ -31,7 +31,7 @@ use super::trace::Trace;
 use super::{crowd, fan_out, iterator_client, kinesis, operator, resharder, surveyor, tuner};
 use crate::history::{self, History, Hope, RecordId};
 use crate::losses::{self, Losses};
-use crate::promises::{self, About, Verdict};
+use crate::promises::{self, About, Verdict, three_copies_again};
 use crate::recording::{self, FaultNote};
 
 /// The cluster forms, and the stream is active, within this time.
@@ -45,6 +45,11 @@ const USABLE: &str = "a reshard, a put to each open shard, a stream created and 
 const WHOLE: &str = "each replica of each shard read whole";
 /// Every replica is complete within this time of the last put.
 const AUDIT_MAX_MS: u64 = 60_000;
+/// A lost node is replaced within this time: ten seconds of silence, perhaps twice, and the moves.
+const REPLACED_MAX_MS: u64 = 40_000;
+const REPLACED: &str = "a lost node replaced";
+/// Every group has three complete voters within this time of the audit.
+const CENSUS_MAX_MS: u64 = 10_000;
 const PRODUCERS: u64 = 2;
 /// Stories that are told of one promise.
 const STORIES_MAX: usize = 2;
@@ -206,19 +211,24 @@ fn phases(
     board: &Arc<Board>,
     fault_notes: &mut Vec<FaultNote>,
 ) -> Result<(), String> {
-    let formed = |board: &Board| board.phase() == Phase::Storm;
+    let formed = |_: &Cluster| board.phase() == Phase::Storm;
     if !until(cluster, FORMING_MAX_MS, board, formed)? {
         return Err(format!("no cluster and stream within {FORMING_MAX_MS} ms"));
     }
     if settings.plant == Some(Plant::DisksLie) {
         cluster.let_disks_lie();
     }
-    let begin = cluster.now();
+    let mut begin = cluster.now();
     let last = script.last().map_or(0, |event| event.at);
-    let end = begin + settings.storm_ms.max(last);
     let mut events = script.iter().peekable();
-    while cluster.now() < end {
+    while cluster.now() < begin + settings.storm_ms.max(last) {
         while let Some(event) = events.next_if(|event| begin + event.at <= cluster.now()) {
+            if let Fault::Wait { until: milestone } = event.fault {
+                let paused = cluster.now();
+                until(cluster, REPLACED_MAX_MS, board, |it| it.awaits(milestone).is_none())?;
+                begin += cluster.now() - paused;
+                continue;
+            }
             let after = board.with_history(|history| history.events().len());
             let (at, what) = (Duration::from_millis(cluster.now()), format!("{:?}", event.fault));
             fault_notes.push(FaultNote { after, at, what });
@@ -233,11 +243,19 @@ fn phases(
     cluster.mend();
     board.enter(Phase::Calm);
     until(cluster, CALM_MIN_MS, board, |_| false)?;
-    if hope(cluster, board, USABLE, CALM_MAX_MS, Board::unhealed)? {
+    let unreplaced = |cluster: &Cluster| cluster.awaits(Milestone::Whole);
+    if (unreplaced(cluster).is_none()
+        || hope(cluster, board, REPLACED, REPLACED_MAX_MS, unreplaced)?)
+        && hope(cluster, board, USABLE, CALM_MAX_MS, |_| board.unhealed())?
+    {
         board.enter(Phase::Audit);
-        let unread = |board: &Board| (board.phase() != Phase::Done).then(|| board.waits_for());
+        let unread = |_: &Cluster| (board.phase() != Phase::Done).then(|| board.waits_for());
         hope(cluster, board, WHOLE, AUDIT_MAX_MS, unread)?;
     }
+    let is_whole =
+        |it: &Cluster| it.census().iter().all(|group| three_copies_again::flaw(group).is_none());
+    until(cluster, CENSUS_MAX_MS, board, is_whole)?;
+    board.change_history(|history| history.replicas.census = cluster.census());
     Ok(())
 }
 
@@ -247,12 +265,12 @@ fn hope(
     board: &Board,
     what: &'static str,
     most_ms: u64,
-    missing: impl Fn(&Board) -> Option<String>,
+    missing: impl Fn(&Cluster) -> Option<String>,
 ) -> Result<bool, String> {
     let begun = cluster.now();
-    until(cluster, most_ms, board, |board| missing(board).is_none())?;
+    until(cluster, most_ms, board, |cluster| missing(cluster).is_none())?;
     let (within, took) = (Duration::from_millis(most_ms), cluster.now() - begun);
-    let took = missing(board).map_or(Ok(Duration::from_millis(took)), Err);
+    let took = missing(cluster).map_or(Ok(Duration::from_millis(took)), Err);
     let came = took.is_ok();
     board.note_hope(Hope { what, within, took });
     Ok(came)
@@ -263,23 +281,23 @@ fn until(
     cluster: &mut Cluster,
     most_ms: u64,
     board: &Board,
-    come: impl Fn(&Board) -> bool,
+    come: impl Fn(&Cluster) -> bool,
 ) -> Result<bool, String> {
     let end = cluster.now() + most_ms;
     while cluster.now() < end {
-        if come(board) {
+        if come(cluster) {
             return Ok(true);
         }
         step(cluster, board)?;
     }
-    Ok(come(board))
+    Ok(come(cluster))
 }
 
 fn step(cluster: &mut Cluster, board: &Board) -> Result<(), String> {
     if board.expires() {
         board.time_is(cluster.times());
     }
-    cluster.step().map_err(|error| format!("the simulation stopped: {error}"))?;
+    cluster.step(board).map_err(|error| format!("the simulation stopped: {error}"))?;
     cluster.look(board);
     Ok(())
 }
@@ -292,6 +310,8 @@ fn verdicts(history: &History) -> Vec<Verdict> {
     verdicts.push(promises::acks_are_durable::check(history));
     verdicts.push(promises::tips_are_fresh::check(history));
     verdicts.push(promises::iterators_begin_as_asked::check(history));
+    verdicts.push(three_copies_again::check(history));
+    verdicts.push(promises::told_never_falls::check(history));
     verdicts
 }
 
@@ -300,7 +320,7 @@ fn is_violation(verdict: &Verdict) -> bool {
     match verdict.promise {
         // Why there was no calm is reported elsewhere. Faults may keep every iterator from working in one seed, so only
         // a sweep must show some.
-        "heals_when_calm" | "iterators_begin_as_asked" => verdict.broken > 0,
+        "heals_when_calm" | "three_copies_again" | "iterators_begin_as_asked" => verdict.broken > 0,
         // In one seed, faults and expiry may leave only vacuous checks. A promise without any check was not judged.
         _ => verdict.broken > 0 || verdict.checked + verdict.vacuous == 0,
     }

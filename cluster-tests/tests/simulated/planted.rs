@@ -108,6 +108,14 @@ pinned! {
     split_without_seal "split-without-seal",
     // The third node runs an older program, which stops at the first command that it does not know.
     version_raised_early "version-raised-early",
+    stale_directory_that_votes "stale-directory-that-votes",
+    // In this script and the next, one of the two remaining voters loses power while the successor is a learner. The other
+    // one must then acknowledge nothing.
+    addressee_unchecked "addressee-unchecked",
+    learner_counts_in_a_quorum "learner-counts-in-a-quorum",
+    learner_promoted_early "learner-promoted-early",
+    joiner_founds_a_group "joiner-founds-a-group",
+    returned_replica_votes_empty "returned-replica-votes-empty",
 }
 
 /// Bugs that another test than their script's catches: its file in `tests`, and its name.

@@ -139,6 +139,32 @@ fn disks_fail_in_every_way_that_a_node_is_to_survive() {
     assert!(count("refused_records") > 0, "the full disk refused no put: {reports:?}");
 }
 
+/// Two zones are replaced in turn, one of them twice, while shards split and expire.
+#[test]
+fn nodes_are_replaced_despite_a_crash_at_every_step_of_a_move() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let history = folder.path().join("run.jsonl").display().to_string();
+    let script = script("replacements.json");
+    let report = report(&["simulate", "--script", &script, "--json", "--history", &history]);
+    assert_eq!(report.violations, [""; 0]);
+    let steps = ["learner_added", "copying", "joint", "promoted", "finished"];
+    let others = ["second_copies_refused", "stale_directories_refused", "reshards", "purges"];
+    let crashes = steps.map(|step| format!("crashes_at_move.{step}"));
+    for what in crashes.iter().map(String::as_str).chain(others) {
+        assert!(report.coverage.get(what) > Some(&0), "{what}: {report:?}");
+    }
+    assert_eq!((report.coverage["nodes_replaced"], report.coverage["fault_crash_in_move"]), (2, 6));
+    let page = std::fs::read_to_string(folder.path().join("run.html")).expect("a page");
+    for shown in [
+        "<h1>Every tested promise held",
+        r#""zones":["az-a","az-b","az-c"]"#,
+        "az-c has lost its data and is being replaced",
+        "az-a runs on an old copy of its disk",
+    ] {
+        assert!(page.contains(shown), "{shown}");
+    }
+}
+
 /// A leader pauses before it calls a dead follower again. Simulated time stands still in a loop without pauses, and the
 /// run then ends by `--patience`.
 #[test]

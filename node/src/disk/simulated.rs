@@ -73,6 +73,13 @@ impl SimulatedDisk {
         SimulatedDisk { inner: Arc::clone(&self.inner), life }
     }
 
+    /// A snapshot: a healthy disk with everything that is readable on this one now, all of it durable.
+    pub fn snapshot(&self) -> SimulatedDisk {
+        let copy = SimulatedDisk::new();
+        copy.state().copy_from(&self.state());
+        copy
+    }
+
     /// Kills the process: open handles and locks are gone, all written bytes stay readable, and
     /// unsynced ones can still be lost by a power loss.
     pub fn process_crash(&self) {

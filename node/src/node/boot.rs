@@ -67,6 +67,7 @@ pub(super) struct Boot {
 pub(super) struct Floors {
     pub(super) groups: Groups,
     pub(super) log: Log,
+    pub(super) witness: Witness,
     /// This node and its view of the metadata, for a [`super::Window`].
     pub(super) view: OnceLock<(NodeId, watch::Receiver<Arc<metadata::View>>)>,
 }
@@ -171,7 +172,8 @@ impl Boot {
         self.watch_free_space(&groups);
         let fresh = log.group(GroupId::META).state().last.is_none();
         // From here on a shutdown closes the groups and the log.
-        let _ = self.floors.set(Floors { groups: groups.clone(), log, view: OnceLock::new() });
+        let (witness, view) = (self.portrait.witness().clone(), OnceLock::new());
+        let _ = self.floors.set(Floors { groups: groups.clone(), log, witness, view });
         // Before any group opens: a peer may need an entry of this log to repair its own before its group can open.
         let inbound = Inbound::new(groups.clone(), members.cluster.clone());
         self.rpc.inbound.send_replace(Some(inbound));

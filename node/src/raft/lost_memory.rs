@@ -51,7 +51,7 @@ struct Acked {
 pub(super) struct Before {
     group: GroupId,
     term: u64,
-    index: Option<u64>,
+    pub(super) index: Option<u64>,
 }
 
 impl Acks {

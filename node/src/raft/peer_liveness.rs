@@ -84,6 +84,12 @@ impl Neighbours {
         self.get(node).is_some_and(|peer| peer.signs().answers)
     }
 
+    /// Whether any peer has called this process or responded to it.
+    pub fn has_heard_any(&self) -> bool {
+        let is_heard = |life: &Life| life.called.or(life.answered).is_some();
+        self.iter().any(|(_, peer)| is_heard(&peer.life.lock()))
+    }
+
     /// For how long this node has listened for a peer without hearing from it.
     pub fn silence(&self, node: NodeId) -> Duration {
         let Some(peer) = self.get(node) else { return Duration::ZERO };

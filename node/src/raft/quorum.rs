@@ -20,12 +20,7 @@ impl Voters {
 
     pub(super) fn of(membership: &Membership<u64, ()>) -> Voters {
         let set = |ids: &BTreeSet<u64>| ids.iter().copied().map(NodeId).collect();
-        let mut sets: Vec<BTreeSet<NodeId>> =
-            membership.get_joint_config().iter().map(set).collect();
-        if membership.learner_ids().next().is_some() && planted!(LearnerCounts) {
-            sets.iter_mut().for_each(|set| set.extend(membership.learner_ids().map(NodeId)));
-        }
-        Voters(sets)
+        Voters(membership.get_joint_config().iter().map(set).collect())
     }
 
     /// Whether the nodes that `counts` accepts are a quorum.

@@ -64,6 +64,18 @@ impl State {
         State { capacity_bytes, ..State::default() }
     }
 
+    /// Takes over the names and the readable bytes of `other` as durable ones.
+    pub(super) fn copy_from(&mut self, other: &State) {
+        let synced = |Content { now, .. }: &Content| Content {
+            now: now.clone(),
+            durable: now.clone(),
+            ..Content::default()
+        };
+        self.files = other.files.iter().map(|(file, content)| (*file, synced(content))).collect();
+        (self.next_file, self.dirs) = (other.next_file, other.dirs.clone());
+        (self.names, self.durable_names) = (other.names.clone(), other.names.clone());
+    }
+
     /// Ends the process, with its open files and locks.
     pub(super) fn crash(&mut self) {
         self.life += 1;

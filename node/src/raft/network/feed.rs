@@ -93,6 +93,19 @@ async fn place_after_failure(to: &Connection) -> Option<SemaphorePermit<'_>> {
     arrears.place().await
 }
 
+/// For a planted bug: whether the peer was replaced, and its successor soon acknowledges the entries of `request`.
+async fn has_successor_acked(to: &Connection, request: &AppendEntriesRequest<Types>) -> bool {
+    let successor = Some(to.transport.roster.now().in_place_of(to.to)).filter(|it| *it != to.to);
+    let Some(link) = successor.and_then(|node| to.transport.peers.get(node)) else { return false };
+    let last = request.entries.last().map(|entry| entry.log_id.index());
+    let acked = async {
+        while link.acks.before(to.group, &request.vote).index < last {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(Duration::from_secs(5), acked).await.is_ok()
+}
+
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Feed<'_, S> {
     /// The next answer; `None` once the input has ended and every request is answered.
     pub(super) async fn next(&mut self) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
@@ -146,6 +159,9 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Feed<'_, S> {
                 (State::Unanswered, request.leader_commit.map(|id| id.index()));
             if request.entries.is_empty() {
                 return Some(self.to.probe(request, self.deadline).await);
+            }
+            if planted!(LearnerCounts) && has_successor_acked(self.to, &request).await {
+                return Some(Ok(Ok(request.entries.last().map(|entry| entry.log_id))));
             }
             let before = acks.before(self.to.group, &request.vote);
             match self.to.session().await {

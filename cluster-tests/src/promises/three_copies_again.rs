@@ -1,0 +1,125 @@
+//! Once faults are over, every group has three voters, on the current nodes of three zones, and each holds everything
+//! that is committed. No successor is called a voter before it holds what was committed when it was admitted.
+//!
+//! A replica of a closed shard is complete with the seal: it may be dormant, and miss later entries, which hold no
+//! records. Only the simulation sees replicas.
+
+use super::Verdict;
+use crate::history::{Census, History, Promotion, Replica};
+
+const COPIES: usize = 3;
+
+/// Judges a history whose replicas were watched.
+pub fn check(history: &History) -> Verdict {
+    let mut verdict = Verdict::new("three_copies_again");
+    for Promotion { node, group, by, committed, held } in &history.replicas.promotions {
+        verdict.check(held >= committed, || {
+            let (held, committed) = (entries(*held), entries(*committed));
+            format!("group {group}: {by} called node {node} a voter when it had {held} of {committed} committed entries")
+        });
+    }
+    for census in &history.replicas.census {
+        let flaw = flaw(census);
+        verdict.check(flaw.is_none(), || {
+            format!("group {}: {}", census.group, flaw.unwrap_or_default())
+        });
+    }
+    verdict
+}
+
+/// Why a group does not have three complete voters.
+pub fn flaw(Census { listed, replicas, .. }: &Census) -> Option<String> {
+    let (mut nodes, mut listed) =
+        (Vec::from_iter(replicas.iter().map(|it| it.node)), listed.clone());
+    nodes.sort_unstable();
+    listed.sort_unstable();
+    if nodes.len() != COPIES || nodes != listed {
+        return Some(format!("its replicas are on {nodes:?}, and the view lists {listed:?}"));
+    }
+    let newest = replicas.iter().max_by_key(|it| (it.committed, it.last))?;
+    if newest.voters != nodes {
+        return Some(format!("its voters are {:?}, not {nodes:?}", newest.voters));
+    }
+    replicas.iter().find_map(|Replica { node, voters, last, is_sealed, .. }| {
+        if !voters.contains(node) {
+            return Some(format!("node {node} does not know that it votes"));
+        }
+        let (held, committed) = (entries(*last), entries(newest.committed));
+        (held < committed && !is_sealed)
+            .then(|| format!("node {node} has {held} of {committed} committed entries"))
+    })
+}
+
+/// How many entries there are up to this index.
+fn entries(last: Option<u64>) -> u64 {
+    last.map_or(0, |index| index + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use tristream_client::domain::{GroupId, NodeId};
+
+    use super::*;
+
+    fn ids(ids: &[u64]) -> Vec<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    /// The breaches in a group on nodes 1, 2 and 4, after `change`.
+    fn told(change: impl FnOnce(&mut Census)) -> String {
+        let (voters, last) = (ids(&[1, 2, 4]), Some(9));
+        let replica = |node| Replica {
+            node,
+            voters: voters.clone(),
+            last,
+            committed: last,
+            is_sealed: false,
+        };
+        let replicas = ids(&[1, 2, 4]).into_iter().map(replica).collect();
+        let mut census = Census { group: GroupId(7), listed: ids(&[4, 1, 2]), replicas };
+        change(&mut census);
+        let mut history = History::new();
+        history.replicas.census.push(census);
+        check(&history).told.concat()
+    }
+
+    #[test]
+    fn a_replica_that_is_missing_or_not_listed_is_a_breach() {
+        assert_eq!(told(|_| {}), "");
+        assert!(told(|it| it.replicas.truncate(2)).contains("its replicas are on"));
+        assert!(told(|it| it.listed = ids(&[1, 2, 3])).contains("the view lists"));
+    }
+
+    #[test]
+    fn a_joint_membership_or_a_learner_that_remains_is_a_breach() {
+        let joint = |replica: &mut Replica| replica.voters = ids(&[1, 2, 3, 4]);
+        assert!(told(|it| it.replicas.iter_mut().for_each(joint)).contains("its voters are"));
+        let learner = told(|it| {
+            (it.replicas[2].voters, it.replicas[2].committed) = (ids(&[1, 2, 3]), Some(8));
+        });
+        assert_eq!(learner, "group 7: node 4 does not know that it votes");
+    }
+
+    #[test]
+    fn only_a_sealed_replica_may_lack_entries() {
+        let lagging = |is_sealed| {
+            told(|it| {
+                let replica = &mut it.replicas[1];
+                (replica.last, replica.committed, replica.is_sealed) =
+                    (Some(8), Some(8), is_sealed);
+            })
+        };
+        assert_eq!(lagging(false), "group 7: node 2 has 9 of 10 committed entries");
+        assert_eq!(lagging(true), "");
+    }
+
+    #[test]
+    fn a_successor_that_is_promoted_without_the_committed_entries_is_a_breach() {
+        let mut history = History::new();
+        let (node, group, committed) = (NodeId(4), GroupId(7), Some(5));
+        let promotion = |held| Promotion { node, group, by: "the view", committed, held };
+        history.replicas.promotions = [None, Some(4), Some(5)].map(promotion).into();
+        let verdict = check(&history);
+        assert_eq!((verdict.checked, verdict.broken), (3, 2));
+    }
+}
