@@ -111,8 +111,10 @@ impl Committer {
     async fn commit(&mut self, writes: Vec<Write>) -> io::Result<()> {
         let frames: Vec<&Frame> =
             writes.iter().flat_map(|write| &write.frames).map(|(_, frame)| frame).collect();
-        let written =
-            if frames.is_empty() { Ok(None) } else { self.write(&frames).await.map(Some) };
+        let written = match frames.is_empty() {
+            true => self.begin_first().await.map(|()| None),
+            false => self.write(&frames).await.map(Some),
+        };
         match written {
             Ok(places) => {
                 self.shared.durable_block.store(self.next_batch - 1, Ordering::Relaxed);
@@ -202,6 +204,14 @@ impl Committer {
         self.shared.state.lock().segments.insert(header.sequence, Segment::new(header));
         self.shared.sealer.notify_one();
         Ok(writer)
+    }
+
+    /// Begins a segment if the log has none.
+    async fn begin_first(&mut self) -> io::Result<()> {
+        if self.shared.state.lock().segments.is_empty() {
+            self.active = Some(self.begin_segment(0).await?);
+        }
+        Ok(())
     }
 
     /// Ends the segment and begins the next one, so that compaction can free the space of this one.

@@ -493,7 +493,7 @@ impl GroupLog {
     }
 
     /// Waits until everything that the log accepted before this call is durable: entries, votes and
-    /// all other changes.
+    /// all other changes. A new log has its first segment afterwards.
     ///
     /// # Errors
     /// The log stopped.

@@ -409,6 +409,8 @@ impl Boot {
         .await
         .context("opening the log")?;
         if !self.portrait.identity().log_created {
+            // A successor writes nothing until a leader reaches it, and a log without a file would pass for a lost one.
+            log.group(GroupId::META).settle().await.context("creating the log")?;
             self.portrait.change(&self.folder, |identity| identity.log_created = true).await?;
         }
         Ok(log)
