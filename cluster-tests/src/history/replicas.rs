@@ -34,6 +34,8 @@ pub struct Promotion {
     pub committed: Option<u64>,
     /// The newest entry that the successor has received.
     pub held: Option<u64>,
+    /// Whether the move has ended although the successor has not received a membership in which it votes.
+    pub is_unaware: bool,
 }
 
 /// One group at one moment.

@@ -1,5 +1,6 @@
 //! Once faults are over, every group has three voters, on the current nodes of three zones, and each holds everything
-//! that is committed. No successor is called a voter before it holds what was committed when it was admitted.
+//! that is committed. No successor is called a voter before it holds what was committed when it was admitted, and no
+//! move ends before the successor knows that it votes.
 //!
 //! A replica of a closed shard is complete with the seal: it may be dormant, and miss later entries, which hold no
 //! records. Only the simulation sees replicas.
@@ -12,10 +13,13 @@ const COPIES: usize = 3;
 /// Judges a history whose replicas were watched.
 pub fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new("three_copies_again");
-    for Promotion { node, group, by, committed, held } in &history.replicas.promotions {
+    for Promotion { node, group, by, committed, held, is_unaware } in &history.replicas.promotions {
         verdict.check(held >= committed, || {
             let (held, committed) = (entries(*held), entries(*committed));
             format!("group {group}: {by} called node {node} a voter when it had {held} of {committed} committed entries")
+        });
+        verdict.check(!is_unaware, || {
+            format!("group {group}: the move ended before node {node} knew that it votes")
         });
     }
     for census in &history.replicas.census {
@@ -36,15 +40,17 @@ pub fn flaw(Census { listed, replicas, .. }: &Census) -> Option<String> {
     if nodes.len() != COPIES || nodes != listed {
         return Some(format!("its replicas are on {nodes:?}, and the view lists {listed:?}"));
     }
-    let newest = replicas.iter().max_by_key(|it| (it.committed, it.last))?;
-    if newest.voters != nodes {
-        return Some(format!("its voters are {:?}, not {nodes:?}", newest.voters));
+    // A dormant replica may have missed the last membership, which is committed on two.
+    let mut outdated = replicas.iter().filter(|it| it.voters != nodes);
+    if let Some(Replica { voters, .. }) = outdated.nth(1) {
+        return Some(format!("its voters are {voters:?}, not {nodes:?}"));
     }
+    let committed = entries(replicas.iter().filter_map(|it| it.committed).max());
     replicas.iter().find_map(|Replica { node, voters, last, is_sealed, .. }| {
         if !voters.contains(node) {
             return Some(format!("node {node} does not know that it votes"));
         }
-        let (held, committed) = (entries(*last), entries(newest.committed));
+        let held = entries(*last);
         (held < committed && !is_sealed)
             .then(|| format!("node {node} has {held} of {committed} committed entries"))
     })
@@ -93,7 +99,9 @@ mod tests {
     #[test]
     fn a_joint_membership_or_a_learner_that_remains_is_a_breach() {
         let joint = |replica: &mut Replica| replica.voters = ids(&[1, 2, 3, 4]);
-        assert!(told(|it| it.replicas.iter_mut().for_each(joint)).contains("its voters are"));
+        assert!(
+            told(|it| it.replicas.iter_mut().take(2).for_each(joint)).contains("its voters are")
+        );
         let learner = told(|it| {
             (it.replicas[2].voters, it.replicas[2].committed) = (ids(&[1, 2, 3]), Some(8));
         });
@@ -114,12 +122,22 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_that_is_promoted_without_the_committed_entries_is_a_breach() {
+    fn a_successor_that_is_promoted_without_the_committed_entries_or_its_knowledge_is_a_breach() {
         let mut history = History::new();
         let (node, group, committed) = (NodeId(4), GroupId(7), Some(5));
-        let promotion = |held| Promotion { node, group, by: "the view", committed, held };
-        history.replicas.promotions = [None, Some(4), Some(5)].map(promotion).into();
+        let promotion = |(held, is_unaware)| Promotion {
+            node,
+            group,
+            by: "the view",
+            committed,
+            held,
+            is_unaware,
+        };
+        history.replicas.promotions =
+            [(None, false), (Some(4), false), (Some(5), false), (Some(5), true)]
+                .map(promotion)
+                .into();
         let verdict = check(&history);
-        assert_eq!((verdict.checked, verdict.broken), (3, 2));
+        assert_eq!((verdict.checked, verdict.broken), (8, 3));
     }
 }

@@ -14,6 +14,8 @@ use super::cluster::Cluster;
 use super::place::AZS;
 use crate::history::{Census, History, Promotion, Replica};
 
+const VIEW: &str = "the view";
+
 /// What has been noted so far.
 #[derive(Default)]
 pub(super) struct Observer {
@@ -35,6 +37,8 @@ struct Move {
     shard: Option<String>,
     committed: Option<u64>,
     held: Option<u64>,
+    /// Whether the successor's own log has named it as a voter.
+    is_aware: bool,
     /// What has called the successor a voter so far.
     called_by: Vec<&'static str>,
 }
@@ -110,6 +114,7 @@ impl Cluster {
         for (zone, node, group, status) in &replicas {
             if let Some(to_it) = moves.get_mut(&(*node, *group)) {
                 to_it.held = to_it.held.max(status.last_index);
+                to_it.is_aware |= status.members.contains(node);
             }
             let size = (status.members.len(), status.matched.len());
             if status.leader == Some(*node) && sizes.insert(*group, size) != Some(size) {
@@ -120,23 +125,25 @@ impl Cluster {
             replicas.iter().map(|(_, _, group, it)| ("a membership", *group, &it.members));
         let listings = views.iter().flat_map(|view| shards(view));
         for (by, group, voters) in
-            memberships.chain(listings.map(|it| ("the view", it.group, &it.replicas)))
+            memberships.chain(listings.map(|it| (VIEW, it.group, &it.replicas)))
         {
             for &node in voters {
-                let Some(Move { shard, committed, held, called_by }) =
+                let Some(Move { shard, committed, held, is_aware, called_by }) =
                     moves.get_mut(&(node, group))
                 else {
                     continue;
                 };
                 if !called_by.contains(&by) {
                     called_by.push(by);
-                    let (committed, held) = (*committed, *held);
+                    let (committed, held, is_unaware) =
+                        (*committed, *held, by == VIEW && !*is_aware);
                     history.replicas.promotions.push(Promotion {
                         node,
                         group,
                         by,
                         committed,
                         held,
+                        is_unaware,
                     });
                 }
                 // In a joint membership every quorum still needs both other nodes.

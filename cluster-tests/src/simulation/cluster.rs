@@ -332,7 +332,9 @@ impl Cluster {
                 self.count(&format!("fault_{why}"), 1);
                 self.make_room(node);
             }
-            Ended::Failed(reason) if reason.contains("is stale") && self.is_stale(node) => {
+            Ended::Failed(reason) | Ended::NotStarted(reason)
+                if reason.contains("is stale") && self.is_stale(node) =>
+            {
                 self.count("stale_directories_refused", 1);
                 self.rejoin();
             }
