@@ -165,6 +165,15 @@ fn nodes_are_replaced_despite_a_crash_at_every_step_of_a_move() {
     }
 }
 
+/// The successor loses power while the joint membership is on its way to it, and the other two nodes restart.
+#[test]
+fn a_move_does_not_end_before_the_successor_knows_that_it_votes() {
+    let script = script("successor_misses_its_promotion.json");
+    let report = report(&["simulate", "--script", &script, "--json"]);
+    assert_eq!(report.violations, [""; 0]);
+    assert_eq!(report.coverage["crashes_at_move.joint"], 1);
+}
+
 /// A leader pauses before it calls a dead follower again. Simulated time stands still in a loop without pauses, and the
 /// run then ends by `--patience`.
 #[test]

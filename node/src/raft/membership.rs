@@ -33,7 +33,7 @@ const COMMIT_TIME: Duration = Duration::from_secs(2);
 pub enum Stage {
     /// The successor was added as a learner.
     Added,
-    /// The learner has not caught up yet.
+    /// The successor has not caught up yet.
     Copying,
     /// The joint membership is committed.
     Joint,
@@ -115,7 +115,9 @@ impl<M: Machine> Group<M> {
                 matched(&inner.raft.data_metrics().borrow_watched()).map_or(0, |id| id.index() + 1);
             MoveStep { stage, bytes_left: inner.log.bytes_from(next) }
         };
-        if stage == Stage::Joint && !planted!(PromotedEarly) {
+        // Also before the last step: a successor without the joint membership would not know that it votes, and in a
+        // dormant group nobody would tell it.
+        if stage != Stage::Added && !planted!(PromotedEarly) {
             let caught_up = inner.wait_until(|metrics| matched(metrics) >= committed);
             if !matches!(timeout(CATCH_UP_TIME, caught_up).await, Ok(Ok(()))) {
                 return Ok(at(Stage::Copying));
