@@ -97,6 +97,7 @@ impl Node {
         let others = config.nodes.iter().filter(|node| node.az != config.az);
         let others: Vec<String> = others.map(|node| node.peer.clone()).collect();
         let peer_door = door(peer_listener, Port::Peer, rpc::CLIENTS_MAX);
+        let services = services.at_home(&config.account, &config.region);
         rpc::serve(peer_door, services, &others, faults.clone(), &tasks);
         let net = clients_net.clone();
         tasks.spawn(

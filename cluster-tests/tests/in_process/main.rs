@@ -1,6 +1,7 @@
 //! Durability, clocks, partitions, restarts, deletion, overload, quotas, expiry, damaged disks and resharding on three
 //! nodes in one process. The table in `docs/internals/promises.md` says which promise each test shows.
 
+mod accounts;
 mod addresses;
 mod clocks;
 mod deletion;

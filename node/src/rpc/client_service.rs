@@ -48,6 +48,8 @@ pub struct ClientService {
     clock: Arc<dyn Clock>,
     deadline_default: Duration,
     budget: Responses,
+    /// The cluster's own account and region.
+    pub(super) home: Arc<(String, String)>,
 }
 
 impl ClientService {
@@ -59,7 +61,7 @@ impl ClientService {
         deadline_default: Duration,
         budget: Responses,
     ) -> ClientService {
-        ClientService { router, tasks, clock, deadline_default, budget }
+        ClientService { router, tasks, clock, deadline_default, budget, home: Arc::default() }
     }
 
     /// The service for a tonic server, with the limits of the protocol.
@@ -71,6 +73,23 @@ impl ClientService {
         Budgeted { inner, budget }
     }
 
+    fn is_home(&self, name: &StreamName) -> bool {
+        name.scope() == Some((&self.home.0, &self.home.1))
+    }
+
+    /// The name by which the metadata knows an existing stream. The cluster's own account and region are not part of it.
+    async fn existing_name(&self, text: &str) -> Result<StreamName, wire::Refusal> {
+        let name = stream_name(text)?;
+        if !self.is_home(&name) {
+            return Ok(name);
+        }
+        // Earlier releases stored such a name as it was given. A plain name that no stream has might find one of another
+        // account.
+        let streams = &self.router()?.fresh_view().await.view.streams;
+        let is_plain = !streams.contains_key(&name) && streams.contains_key(&name.at_home());
+        Ok(if is_plain { name.at_home() } else { name })
+    }
+
     fn router(&self) -> Result<Router, wire::Refusal> {
         self.router.borrow().clone().ok_or_else(|| {
             status::refusal(Kind::Unavailable, "the node has not joined its cluster yet")
@@ -78,14 +97,15 @@ impl ClientService {
     }
 
     async fn stream(&self, router: &Router, name: &str) -> Result<Arc<Stream>, wire::Refusal> {
-        let name = stream_name(name)?;
+        let name = self.existing_name(name).await?;
         found(router.stream_meant(&name).await, &name)
     }
 
     async fn create(&self, request: wire::CreateStreamRequest) -> Result<(), wire::Refusal> {
         let router = self.router()?;
+        let name = stream_name(&request.name)?;
         let stream = NewStream {
-            name: stream_name(&request.name)?,
+            name: if self.is_home(&name) { name.at_home() } else { name },
             shard_count: match request.shard_count {
                 0 => limits::SHARDS_DEFAULT,
                 count => count,
@@ -109,7 +129,7 @@ impl ClientService {
         &self,
         request: &wire::DescribeStreamRequest,
     ) -> Result<(wire::Stream, Vec<wire::NodeAddress>), wire::Refusal> {
-        let (router, name) = (self.router()?, stream_name(&request.name)?);
+        let (router, name) = (self.router()?, self.existing_name(&request.name).await?);
         let version = MapVersion(request.map_version_min);
         let stream = found(router.stream_since(&name, version, DESCRIBE_MAP_TIME).await, &name)?;
         Ok((describe(&router, &stream), nodes(&router)))
@@ -136,7 +156,7 @@ impl ClientService {
     }
 
     async fn store(&self, request: wire::PutRequest) -> Result<wire::PutResponse, wire::Refusal> {
-        let (router, name) = (self.router()?, stream_name(&request.stream)?);
+        let (router, name) = (self.router()?, self.existing_name(&request.stream).await?);
         let deadline = match request.deadline_ms {
             0 => self.deadline_default,
             millis => Duration::from_millis(u64::from(millis)).min(DEADLINE_MAX),

@@ -77,6 +77,14 @@ pub struct Services {
     operator: OperatorService,
 }
 
+impl Services {
+    /// Lets native clients spell out the cluster's own account and region in the names of streams.
+    pub fn at_home(mut self, account: &str, region: &str) -> Services {
+        self.client.home = Arc::new((account.to_owned(), region.to_owned()));
+        self
+    }
+}
+
 /// Makes the services, and the slots that they wait for.
 pub fn services(
     portrait: SelfPortrait,

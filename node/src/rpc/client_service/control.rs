@@ -9,7 +9,7 @@ use tristream_proto::domain::{HashKey, ShardId};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
 
-use super::{ClientService, stream_name};
+use super::ClientService;
 use crate::metadata::{Stream, StreamMode};
 use crate::router::Router;
 use crate::rpc::status;
@@ -75,7 +75,7 @@ impl ClientService {
 
     /// The stream from a confirmed view, as a change needs it.
     pub(super) async fn newest(&self, name: &str) -> Result<(Router, Arc<Stream>), wire::Refusal> {
-        let (router, name) = (self.router()?, stream_name(name)?);
+        let (router, name) = (self.router()?, self.existing_name(name).await?);
         let view = router.confirmed_view().await;
         let stream = super::found(view.map(|view| view.stream_meant(&name).cloned()), &name)?;
         Ok((router, stream))
