@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use aws_sdk_kinesis::types::{ShardIteratorType, StartingPosition};
 use bytes::Bytes;
 use tonic::transport::Channel;
 use tristream_client::domain::{ShardId, StreamName};
@@ -10,7 +11,8 @@ use tristream_client::wire::operator_client::OperatorClient;
 use tristream_client::{Client, Options, wire};
 use tristream_cluster_tests::in_process::load::{Attempt, Fate, Load, put};
 use tristream_cluster_tests::in_process::reading::{judge, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
+use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
+use tristream_cluster_tests::sdk;
 use tristream_node::Config;
 
 const STREAM: &str = "orders";
@@ -163,29 +165,36 @@ async fn a_slow_move_is_shown_serves_reads_and_keeps_other_zones_from_being_repl
     };
     wait_until("the status shows the move", is_under_way).await?;
 
-    // The new node reads the end of the shard, which it does not have yet, through another one.
-    let ask = async |action, body| {
-        let limit = Duration::from_secs(20);
-        tristream_cluster_tests::in_process::reading::kinesis(
-            cluster.kinesis(2),
-            action,
-            &body,
-            limit,
-        )
-        .await
-    };
-    let begin = serde_json::json!({
-        "StreamName": "bulk", "ShardId": "shardId-000000000000",
-        "ShardIteratorType": "AT_SEQUENCE_NUMBER", "StartingSequenceNumber": number.to_string(),
-    });
-    let iterator = ask("GetShardIterator", begin).await?;
-    let page = serde_json::json!({ "ShardIterator": iterator.body["ShardIterator"] });
-    let page = ask("GetRecords", page).await?;
+    // The new node serves the end of the shard, which it does not have yet, through another one.
+    let (aws, shard) = (sdk::client(cluster.kinesis(2), 3), "shardId-000000000000");
+    let at = ShardIteratorType::AtSequenceNumber;
+    let iterator = aws.get_shard_iterator().stream_name("bulk").shard_id(shard);
+    let iterator = iterator.shard_iterator_type(at).starting_sequence_number(number.to_string());
+    let iterator = iterator.send().await?.shard_iterator;
+    let page = aws.get_records().set_shard_iterator(iterator).send().await?;
     ensure!(
-        page.body["Records"][0]["SequenceNumber"] == number.to_string(),
-        "{iterator:?} {page:?}"
+        page.records.first().is_some_and(|it| it.sequence_number == number.to_string()),
+        "{page:?}"
     );
-    ensure!(!page.stale);
+    let arn = "arn:aws:kinesis:us-east-1:000000000000:stream/bulk";
+    let consumer = aws.register_stream_consumer().stream_arn(arn).consumer_name("c").send().await?;
+    let consumer = consumer.consumer.context("no consumer")?.consumer_arn;
+    let latest = StartingPosition::builder().r#type(ShardIteratorType::Latest).build()?;
+    let subscribe =
+        aws.subscribe_to_shard().consumer_arn(consumer).shard_id(shard).starting_position(latest);
+    let mut events = subscribe.send().await?.event_stream;
+    let newest = put(&client, "bulk", "key", "newest".into()).await?;
+    let pushed = async {
+        loop {
+            let event = events.recv().await?.context("the subscription ended")?;
+            let records =
+                event.as_subscribe_to_shard_event().map(|it| it.records()).unwrap_or_default();
+            if let Some(first) = records.first() {
+                return anyhow::Ok(first.sequence_number.clone());
+            }
+        }
+    };
+    ensure!(tokio::time::timeout(PATIENCE, pushed).await?? == newest.to_string());
 
     // The shard still needs both original nodes, so an empty directory in the place of one must wait.
     cluster.stop(1).await?;
@@ -249,4 +258,23 @@ async fn a_drained_node_gives_up_its_leaderships_until_it_restarts() -> anyhow::
     })
     .await?;
     judge_everywhere(&cluster, &load.finish().await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_expire_during_a_move_are_not_copied() -> anyhow::Result<()> {
+    let brief = |config: &mut Config| config.retention_override_seconds = Some(20);
+    let mut cluster = Cluster::start_with(Storage::Real, brief).await?;
+    cluster.create_stream(STREAM, 1).await?;
+    set_rate(&cluster, 1 << 20).await?;
+    cluster.wipe(2).await?;
+    cluster.stops().arm("move.learner_added");
+    cluster.run(2).await?;
+    cluster.stops().held().await?;
+    // At this rate, copying them would take longer than the test waits.
+    let client = patient(&cluster)?;
+    for _ in 0..120 {
+        put(&client, STREAM, "key", Bytes::from(vec![b'x'; 1_000_000])).await?;
+    }
+    cluster.stops().release();
+    cluster.wait_whole(2).await.map(drop)
 }

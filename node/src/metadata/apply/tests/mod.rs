@@ -1,6 +1,7 @@
 //! Tests of the commands: each on a view, with the view after it and its outcome.
 
 mod modes;
+mod nodes;
 mod random;
 mod rescale;
 mod reshards;
