@@ -70,9 +70,9 @@ async fn wrong_folders_and_ports_are_refused_untouched() -> anyhow::Result<()> {
     // A newer format of the folder, and of the log.
     let identity = dir.join("identity.toml");
     let text = std::fs::read_to_string(&identity)?;
-    std::fs::write(&identity, text.replace("format = 1", "format = 2"))?;
+    std::fs::write(&identity, text.replace("format = 1", "format = 3"))?;
     let reason = refused(&mut cluster, seat).await?;
-    ensure!(reason.contains("has format 2"), "{reason}");
+    ensure!(reason.contains("has format 3"), "{reason}");
     std::fs::write(&identity, &text)?;
     let segment = dir.join("log").join("0000000001.seg");
     let bytes = std::fs::read(&segment)?;

@@ -250,13 +250,15 @@ impl Case {
     async fn leader(&self, cluster: &Cluster, is: impl Fn(&str) -> bool) -> anyhow::Result<usize> {
         admin::wait("a leader to kill", PATIENCE, async || {
             let view = admin::view(cluster.kinesis(0)).await?;
-            let groups = view.groups.iter().filter(|group| {
+            let is_meant = |group: &&admin::Group| {
                 group.stream.as_deref() == Some(&*self.stream)
                     && group.shard.as_deref().is_some_and(&is)
-            });
+            };
+            let leaders = view.groups.iter().filter(is_meant).filter_map(|group| group.leader);
+            // On a slow machine a parent is dormant by the last step. Then any of its replicas will do.
+            let dormant = view.dormant_groups.iter().filter(is_meant).map(|_| 1);
             // Nodes are numbered from 1 by AZ, and the seats are in that order.
-            let leaders = groups.filter_map(|group| group.leader.filter(|node| *node > 0));
-            Ok(leaders.map(|node| node as usize - 1).next())
+            Ok(leaders.chain(dormant).find(|node| *node > 0).map(|node| node as usize - 1))
         })
         .await
     }
