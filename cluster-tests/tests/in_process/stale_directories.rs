@@ -143,3 +143,25 @@ async fn a_second_copy_is_refused_and_rejoins_once_the_original_has_stopped() ->
     cluster.stop(SEAT).await?;
     rejoin(&mut cluster, &copied, &attempts).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_that_stops_right_after_the_last_write_remembers_it() -> anyhow::Result<()> {
+    let (mut cluster, _, copied) = with_copy().await?;
+    cluster.stop(SEAT).await?;
+    std::fs::remove_dir_all(&copied)?;
+    copy(&cluster.data_dir(SEAT), &copied)?;
+    // The witness saves its marks at its start, and then not for five seconds.
+    for seat in [0, SEAT] {
+        cluster.stop(seat).await?;
+        cluster.run(seat).await?;
+    }
+    write(&cluster, "after").await?;
+    cluster.wait_whole(SEAT).await?;
+    for seat in [SEAT, 0, 1] {
+        cluster.stop(seat).await?;
+    }
+    cluster.run(0).await?;
+    let why = refusal(&mut cluster, &copied).await?;
+    ensure!(why.contains("is stale"), "{why}");
+    Ok(())
+}

@@ -68,19 +68,22 @@ pub async fn check_log(
     }
 }
 
-/// Saves the successors and the marks as they change. Returns when this node must stop, with the reason.
+/// Saves the successors and the marks as they change, and once more when the node stops.
+///
+/// # Errors
+/// This node must stop.
 pub async fn keep(
     folder: &Folder,
     portrait: &SelfPortrait,
     roster: &Roster,
     tasks: &Tasks,
-) -> anyhow::Error {
+) -> anyhow::Result<()> {
+    let stopping = tasks.stopping();
     let (witness, mut rosters, mut saved) = (portrait.witness(), roster.watch(), String::new());
     loop {
         let members = rosters.borrow_and_update().clone();
-        if let Err(error) = check_not_replaced(folder, &members) {
-            return error;
-        }
+        let is_last = stopping.is_cancelled();
+        check_not_replaced(folder, &members)?;
         // After a failure the next round tries again. Meanwhile the peers and the metadata log have the same facts.
         let successors: Vec<Successor> = members.successors().cloned().collect();
         if successors != portrait.identity().successors {
@@ -100,9 +103,13 @@ pub async fn keep(
                 Err(error) => tracing::debug!(%error, "cannot save the marks of peers; retrying"),
             }
         }
+        if is_last {
+            return Ok(());
+        }
         tokio::select! {
             biased;
-            verdict = witness.verdict() => return condemn(folder, portrait, verdict).await,
+            verdict = witness.verdict() => return Err(condemn(folder, portrait, verdict).await),
+            () = stopping.cancelled() => {}
             _ = rosters.changed() => {}
             () = tasks.tick(SAVE_EVERY) => {}
         }

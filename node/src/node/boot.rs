@@ -333,9 +333,10 @@ impl Boot {
         standing::check_log(folder, portrait, log.durable_block(), &responses).await?;
         let peers = Peers::following(&world.net, roster.clone(), portrait.witness().clone())?;
         let (folder, portrait, tasks) = (folder.clone(), portrait.clone(), self.tasks.clone());
-        self.tasks.spawn(Kind::Boot, async move {
-            let reason = standing::keep(&folder, &portrait, &roster, &tasks).await;
-            tasks.failed(Kind::Boot, format!("{reason:#}"));
+        self.tasks.spawn_to_end(Kind::Boot, async move {
+            if let Err(reason) = standing::keep(&folder, &portrait, &roster, &tasks).await {
+                tasks.failed(Kind::Boot, format!("{reason:#}"));
+            }
         });
         Ok((peers, log))
     }
