@@ -262,19 +262,26 @@ async fn a_drained_node_gives_up_its_leaderships_until_it_restarts() -> anyhow::
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_expire_during_a_move_are_not_copied() -> anyhow::Result<()> {
-    let brief = |config: &mut Config| config.retention_override_seconds = Some(20);
+    let brief = |config: &mut Config| config.retention_override_seconds = Some(2);
     let mut cluster = Cluster::start_with(Storage::Real, brief).await?;
     cluster.create_stream(STREAM, 1).await?;
+    let aws = sdk::client(cluster.kinesis(0), 3);
+    let longer = aws.increase_stream_retention_period().stream_name(STREAM);
+    longer.retention_period_hours(8_760).send().await?;
     set_rate(&cluster, 1 << 20).await?;
-    cluster.wipe(2).await?;
-    cluster.stops().arm("move.learner_added");
-    cluster.run(2).await?;
-    cluster.stops().held().await?;
     // At this rate, copying them would take longer than the test waits.
     let client = patient(&cluster)?;
     for _ in 0..120 {
         put(&client, STREAM, "key", Bytes::from(vec![b'x'; 1_000_000])).await?;
     }
-    cluster.stops().release();
+    cluster.wipe(2).await?;
+    cluster.run(2).await?;
+    let is_copying = async || {
+        let moves = client.cluster_status().await.ok().and_then(|status| status.moves);
+        moves.is_some_and(|it| it.bytes_per_second > 100_000 && it.bytes_left > 90_000_000)
+    };
+    wait_until("the records are being copied", is_copying).await?;
+    let shorter = aws.decrease_stream_retention_period().stream_name(STREAM);
+    shorter.retention_period_hours(24).send().await?;
     cluster.wait_whole(2).await.map(drop)
 }
