@@ -4,6 +4,7 @@
 //! to ask, which is the shard's leader if known. Must not know how records are gathered.
 
 mod control;
+mod operator;
 mod receipt;
 
 use std::future::Future;
@@ -21,7 +22,7 @@ use tristream_proto::domain::{
 use tristream_proto::wire;
 
 use crate::asked::Asked;
-use crate::connections::{Connections, Stub};
+use crate::connections::{Connections, Route, Stub, stub};
 use crate::consumer::Consumer;
 use crate::error::{Error, accepted};
 use crate::map_cache::{MapCache, StreamDescription, StreamStatus};
@@ -252,6 +253,10 @@ impl Client {
         self.inner.connections.node(node)
     }
 
+    pub(crate) fn connections(&self) -> &Connections {
+        &self.inner.connections
+    }
+
     pub(crate) fn small_puts(&self) -> &SmallPuts {
         &self.inner.small_puts
     }
@@ -344,6 +349,11 @@ impl Client {
         asked.note(name.unwrap_or_else(|| "a node".to_owned()), error);
     }
 
+    /// The replicas of a shard. Its map keeps its version when a node is replaced, so it may name former ones.
+    pub(crate) fn replicas(&self, shard: &Shard) -> Vec<NodeId> {
+        shard.replicas.iter().map(|node| self.inner.connections.current(*node)).collect()
+    }
+
     /// Updates the cached leader of a shard after an error of the node `asked`.
     pub(crate) fn learn_leader(&self, shard: &Shard, asked: Option<NodeId>, error: &Error) {
         let (maps, Some(asked)) = (&self.inner.maps, asked) else { return };
@@ -354,10 +364,12 @@ impl Client {
             Error::NotLeader { .. } => maps.forget_leader(shard.group, asked),
             // The node may be dying, and another request to it could end with an unknown outcome. Any other replica
             // can name the leader as well.
-            Error::Unavailable(_) | Error::Unknown(_) => match next_replica(shard, asked) {
-                Some(other) => maps.set_leader(shard.group, other),
-                None => maps.forget_leader(shard.group, asked),
-            },
+            Error::Unavailable(_) | Error::Unknown(_) => {
+                match next_replica(&self.replicas(shard), self.inner.connections.current(asked)) {
+                    Some(other) => maps.set_leader(shard.group, other),
+                    None => maps.forget_leader(shard.group, asked),
+                }
+            }
             _ => {}
         }
     }
@@ -380,6 +392,15 @@ impl Client {
         F: Fn(Stub) -> Fut,
         Fut: Future<Output = Result<T, Error>>,
     {
+        self.ask_over(policy, move |route| question(stub(route))).await
+    }
+
+    /// The same for a call of any service.
+    async fn ask_over<T, F, Fut>(&self, policy: Policy, question: F) -> Result<T, Error>
+    where
+        F: Fn(Route) -> Fut,
+        Fut: Future<Output = Result<T, Error>>,
+    {
         let options = self.options();
         let until = Instant::now() + options.deadline;
         let (mut retries, mut asked) = (Retries::new(policy, options), Asked::default());
@@ -393,7 +414,7 @@ impl Client {
                     // There may be no retry, so the first attempt gets all the time.
                     Policy::OnlyWithoutEffect => rest,
                 };
-                let node = self.inner.connections.stub(&address)?;
+                let node = self.inner.connections.route(&address)?;
                 let begun = Instant::now();
                 last = match timeout(time, question(node)).await {
                     Ok(Ok(answer)) => {
@@ -426,9 +447,9 @@ impl Client {
 }
 
 /// The replica that follows `node` in the shard's list.
-fn next_replica(shard: &Shard, node: NodeId) -> Option<NodeId> {
-    let at = shard.replicas.iter().position(|replica| *replica == node)?;
-    let other = shard.replicas[(at + 1) % shard.replicas.len()];
+fn next_replica(replicas: &[NodeId], node: NodeId) -> Option<NodeId> {
+    let at = replicas.iter().position(|replica| *replica == node)?;
+    let other = replicas[(at + 1) % replicas.len()];
     (other != node).then_some(other)
 }
 

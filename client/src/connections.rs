@@ -17,7 +17,8 @@ use tristream_proto::wire;
 use tristream_proto::wire::tristream_client::TristreamClient;
 
 use self::directory::{Directory, Node};
-use self::link::{Link, Route};
+use self::link::Link;
+pub(crate) use self::link::Route;
 use crate::connector::Connector;
 use crate::error::Error;
 use crate::options::Options;
@@ -76,17 +77,25 @@ impl Connections {
 
     /// Adds the addresses that a node reported.
     pub(crate) fn learn(&self, nodes: &[wire::NodeAddress]) {
-        let mut directory = self.directory.lock();
-        for node in nodes.iter().filter(|node| !node.peer.is_empty()) {
-            let (zone, address) = (node.az.clone(), node.peer.clone());
-            directory.nodes.insert(NodeId(node.node), Node { zone, address });
-        }
+        let reported = nodes.iter().filter(|node| !node.peer.is_empty()).map(|node| {
+            (NodeId(node.node), Node { zone: node.az.clone(), address: node.peer.clone() })
+        });
+        self.directory.lock().learn(reported.collect());
+    }
+
+    /// The node that has replaced `node`, or else `node` itself.
+    pub(crate) fn current(&self, node: NodeId) -> NodeId {
+        self.directory.lock().current(node)
+    }
+
+    /// The address of the node with this id, if it is known.
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
+        self.directory.lock().get(node).map(|node| node.address.clone())
     }
 
     /// A stub whose calls reach only the node with this id, if its address is known.
     pub(crate) fn node(&self, node: NodeId) -> Option<Stub> {
-        let address = self.directory.lock().nodes.get(&node)?.address.clone();
-        self.stub(&address).ok()
+        self.stub(&self.address_of(node)?).ok()
     }
 
     /// The name of a node in errors: its zone, if that is known, and its address.
@@ -101,8 +110,7 @@ impl Connections {
 
     /// The same, of the node with this id.
     pub(crate) fn name_of(&self, node: NodeId) -> String {
-        let address = self.directory.lock().nodes.get(&node).map(|node| node.address.clone());
-        address.map_or_else(|| format!("node {node}"), |address| self.name(&address))
+        self.address_of(node).map_or_else(|| format!("node {node}"), |address| self.name(&address))
     }
 
     /// All known addresses, beginning with the one that answered last.
@@ -131,6 +139,11 @@ impl Connections {
     /// A stub for `address`. If a node was reported there, its calls reach only that node. All stubs of an address share
     /// a connection.
     pub(crate) fn stub(&self, address: &str) -> Result<Stub, Error> {
+        self.route(address).map(stub)
+    }
+
+    /// The same for a stub of any service.
+    pub(crate) fn route(&self, address: &str) -> Result<Route, Error> {
         let mut links = self.links.lock();
         let link = match links.get(address) {
             Some(link) => link.clone(),
@@ -150,10 +163,14 @@ impl Connections {
                 link
             }
         };
-        Ok(TristreamClient::new(Route(link))
-            .max_decoding_message_size(limits::GRPC_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(limits::GRPC_MESSAGE_BYTES_MAX))
+        Ok(Route(link))
     }
+}
+
+pub(crate) fn stub(route: Route) -> Stub {
+    TristreamClient::new(route)
+        .max_decoding_message_size(limits::GRPC_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(limits::GRPC_MESSAGE_BYTES_MAX)
 }
 
 fn endpoint(address: &str) -> Result<Endpoint, Error> {
@@ -186,6 +203,19 @@ mod tests {
         for bad in [&[][..], &["localhost"], &["host:port"], &["a b:1"], &["host:70000"]] {
             assert!(matches!(connections(bad), Err(Error::Invalid(_))), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn a_successor_takes_the_place_of_the_node_at_its_address() {
+        let connections = connections(&["a:1"]).expect("valid");
+        let node = |node| wire::NodeAddress { node, peer: "b:1".to_owned(), ..Default::default() };
+        // The third report comes from a node that lags.
+        for id in [2, 4, 2, 5] {
+            connections.learn(&[node(id)]);
+            assert_eq!(connections.current(NodeId(2)), NodeId(id));
+        }
+        assert_eq!(connections.address_of(NodeId(4)).as_deref(), Some("b:1"));
+        assert_eq!(connections.address_of(NodeId(6)), None);
     }
 
     #[test]

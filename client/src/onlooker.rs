@@ -10,8 +10,9 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::{sleep, timeout};
-use tristream_proto::domain::{NodeId, StreamName};
+use tristream_proto::domain::{NodeId, ShardMap, StreamName};
 use tristream_proto::recording::{Changes, Note, Sight};
+use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::{DescribeStreamRequest, DescribeStreamResponse, NodeAddress};
 
 use crate::connections::{Connections, Stub};
@@ -32,6 +33,8 @@ pub struct Onlooker {
     unheard: BTreeSet<usize>,
     sights: BTreeMap<usize, Sight>,
     changes: Changes,
+    /// The nodes that may lack replicas of the stream, each with the number that was last noted for it.
+    receiving: BTreeMap<usize, Option<u64>>,
 }
 
 /// What came of one question.
@@ -42,6 +45,8 @@ pub struct Look {
     pub zone: String,
     /// Whether it answered in time.
     pub answered: bool,
+    /// Whether it answered only that it is unavailable, as it does until it has joined its cluster.
+    pub is_unavailable: bool,
     /// What has changed since the look before.
     pub notes: Vec<Note>,
 }
@@ -62,7 +67,9 @@ impl Onlooker {
         };
         let (questions, sights, changes) = Default::default();
         let (stream, unheard) = (stream.clone(), (0..nodes.len()).collect());
-        let onlooker = Onlooker { connections, stream, nodes, questions, unheard, sights, changes };
+        let receiving = (0..nodes.len()).map(|at| (at, None)).collect();
+        let onlooker =
+            Onlooker { connections, stream, nodes, questions, unheard, sights, changes, receiving };
         (0..onlooker.nodes.len()).for_each(|node| onlooker.ask_after(node, Duration::ZERO));
         Ok(onlooker)
     }
@@ -80,11 +87,15 @@ impl Onlooker {
     /// Waits for the next answer of any node, or for its silence. Cancel safe.
     pub async fn look(&mut self) -> Look {
         let (at, answer) = self.questions.select_next_some().await;
-        let (node, zone) = (NodeId(self.nodes[at].node), self.nodes[at].az.clone());
-        let (answered, mut pause) = (answer.is_some(), PAUSE);
+        let (zone, answered, mut pause) = (self.nodes[at].az.clone(), answer.is_some(), PAUSE);
+        let DescribeStreamResponse { stream, nodes, refusal } = answer.unwrap_or_default();
+        let is_unavailable = refusal.is_some_and(|refusal| refusal.kind() == Kind::Unavailable);
         self.sights.remove(&at);
-        let stream = answer.and_then(|answer| StreamDescription::try_from(answer.stream?).ok());
+        let mut notes = Vec::new();
+        let stream = stream.and_then(|stream| StreamDescription::try_from(stream).ok());
         if let Some(StreamDescription { map, leaders, .. }) = stream {
+            notes = self.replacements(&nodes, &map);
+            let node = NodeId(self.nodes[at].node);
             pause += Duration::from_millis(leaders.len() as u64);
             let leaders = map.shards().iter().zip(leaders);
             let leaders = leaders.filter_map(|(shard, leader)| Some((shard.id, leader?))).collect();
@@ -94,8 +105,41 @@ impl Onlooker {
         self.unheard.remove(&at);
         // Until each node has had its say, a shard may have a leader that nobody has heard yet.
         let sights = self.sights.values().filter(|_| self.unheard.is_empty());
-        let notes = self.changes.notes(&sights.collect::<Vec<_>>());
-        Look { zone, answered, notes }
+        notes.extend(self.changes.notes(&sights.collect::<Vec<_>>()));
+        Look { zone, answered, is_unavailable, notes }
+    }
+
+    /// Learns the ids of nodes that have replaced lost ones, and notes how many of the shards they have received.
+    fn replacements(&mut self, reported: &[NodeAddress], map: &ShardMap) -> Vec<Note> {
+        let (mut notes, of) = (Vec::new(), map.shards().len() as u64);
+        for (at, known) in self.nodes.iter_mut().enumerate() {
+            let Some(&NodeAddress { node, .. }) = reported.iter().find(|it| it.az == known.az)
+            else {
+                continue;
+            };
+            let zone = &known.az;
+            let mut note = |has| notes.push(Note::Replicas { zone: zone.clone(), node, has, of });
+            if node > known.node {
+                known.node = node;
+                self.receiving.insert(at, Some(0));
+                note(0);
+            }
+            // A node that lags still reports the former id.
+            let Some(noted) = self.receiving.get_mut(&at).filter(|_| node == known.node) else {
+                continue;
+            };
+            let has = map.shards().iter().filter(|it| it.replicas.contains(&NodeId(node)));
+            let has = has.count() as u64;
+            let is_news = if has == of { noted.is_some() } else { Some(has) > *noted };
+            if is_news {
+                *noted = Some(has);
+                note(has);
+            }
+            if has == of {
+                self.receiving.remove(&at);
+            }
+        }
+        notes
     }
 
     fn ask_after(&self, node: usize, pause: Duration) {

@@ -34,6 +34,8 @@ pub(crate) struct Looks {
     streams: Mutex<HashMap<StreamName, Look>>,
     /// The silent node that was last found replaced in a shard, and when.
     replaced: watch::Sender<Option<(NodeId, Instant)>>,
+    /// Held by the request that asks for the address of a new node.
+    learning: tokio::sync::Mutex<()>,
 }
 
 struct Look {
@@ -55,8 +57,10 @@ pub(crate) async fn successor_of(
     silent: NodeId,
 ) -> NodeId {
     let asked = Instant::now();
-    let mut others: Vec<NodeId> =
-        shard.replicas.iter().copied().filter(|node| *node != silent).collect();
+    // A node that has replaced `silent` is at the same address, so it has the request already.
+    let current = |node| client.connections().current(node);
+    let is_other = |node: &NodeId| current(*node) != current(silent);
+    let mut others: Vec<NodeId> = shard.replicas.iter().copied().filter(is_other).collect();
     others.sort_unstable();
     if others.is_empty() {
         return std::future::pending().await;
@@ -65,18 +69,33 @@ pub(crate) async fn successor_of(
     loop {
         if let Some((begun, count)) = client.looks().begin(&stream.name) {
             let leaders = leaders_by(client, others[count % others.len()], &stream.name).await;
-            if leaders.get(&shard.group).is_some_and(|leader| *leader != silent) {
+            if leaders.get(&shard.group).is_some_and(is_other) {
                 client.maps().replace_leader(silent, &leaders);
             }
             client.looks().end(&stream.name, begun, leaders);
         }
         if let Some(leader) = client.looks().leader(&stream.name, shard.group, asked)
-            && leader != silent
+            && is_other(&leader)
         {
             client.looks().found_replaced(silent);
             return leader;
         }
         sleep(PAUSE_MIN).await;
+    }
+}
+
+/// Learns the address of `leader` from the node that named it, if `leader` has joined since the client last asked. One
+/// request asks for all; the others try the shard's replicas meanwhile.
+pub(crate) async fn learn_address(
+    client: &Client,
+    stream: &StreamName,
+    leader: NodeId,
+    named_by: NodeId,
+) {
+    if client.connections().address_of(leader).is_none()
+        && let Ok(_learning) = client.looks().learning.try_lock()
+    {
+        leaders_by(client, named_by, stream).await;
     }
 }
 
@@ -124,12 +143,13 @@ impl Looks {
     }
 }
 
-/// The leaders of a stream's shards as one node knows them.
+/// The leaders of a stream's shards as one node knows them. The client also learns their addresses.
 async fn leaders_by(client: &Client, node: NodeId, name: &StreamName) -> HashMap<GroupId, NodeId> {
     let request = wire::DescribeStreamRequest { name: name.to_string(), map_version_min: 0 };
     let described = async {
-        let answer = client.node(node)?.describe_stream(request).await.ok()?;
-        answer.into_inner().stream
+        let answer = client.node(node)?.describe_stream(request).await.ok()?.into_inner();
+        client.connections().learn(&answer.nodes);
+        answer.stream
     };
     let stream = timeout(LOOK_TIMEOUT, described).await.ok().flatten().unwrap_or_default();
     let led = stream.shards.into_iter().filter(|shard| shard.leader != 0);

@@ -26,6 +26,8 @@ pub(super) struct Directory {
     /// The addresses that the caller gave.
     pub(super) given: Vec<String>,
     pub(super) nodes: BTreeMap<NodeId, Node>,
+    /// The addresses of nodes that were replaced. Cached shard maps still name them.
+    former: BTreeMap<NodeId, String>,
     /// Index of the address that is asked first: the one that answered last.
     pub(super) first: usize,
     cluster: Option<String>,
@@ -36,6 +38,27 @@ pub(super) struct Directory {
 impl Directory {
     pub(super) fn new(given: Vec<String>) -> Directory {
         Directory { given, ..Directory::default() }
+    }
+
+    /// Adds the nodes of one report. Each replaces any other node at its address.
+    pub(super) fn learn(&mut self, reported: BTreeMap<NodeId, Node>) {
+        let is_taken = |node: &Node| reported.values().any(|new| new.address == node.address);
+        let replaced =
+            self.nodes.extract_if(.., |id, it| !reported.contains_key(id) && is_taken(it));
+        self.former.extend(replaced.map(|(id, node)| (id, node.address)));
+        self.former.retain(|id, _| !reported.contains_key(id));
+        self.nodes.extend(reported);
+    }
+
+    /// The node that is now at the address of `node`, which is usually `node` itself.
+    pub(super) fn current(&self, node: NodeId) -> NodeId {
+        let Some(address) = self.former.get(&node) else { return node };
+        self.nodes.iter().find(|(_, it)| it.address == *address).map_or(node, |(id, _)| *id)
+    }
+
+    /// The same node with its zone and address, if they are known.
+    pub(super) fn get(&self, node: NodeId) -> Option<&Node> {
+        self.nodes.get(&self.current(node))
     }
 
     /// All known addresses, the given ones first.

@@ -82,6 +82,7 @@ pub(super) struct State {
     /// Descriptions name no leaders.
     pub(super) leaders_untold: bool,
     pub(super) addresses: BTreeMap<u64, String>,
+    successors: BTreeMap<u64, u64>,
     puts_running: BTreeMap<u32, usize>,
     pub(super) overlapped: bool,
 }
@@ -132,6 +133,15 @@ impl Fake {
         let server = self.servers.remove(&node).expect("a running node");
         let end = move || server.shutdown_timeout(Duration::from_secs(10));
         tokio::task::spawn_blocking(end).await.expect("ended");
+    }
+
+    /// The server of `node` goes on as its successor, which leads every shard.
+    pub(super) fn replace(&self, node: u64, successor: u64) {
+        let mut state = self.state.lock();
+        let address = state.addresses.remove(&node).expect("a current node");
+        state.addresses.insert(successor, address);
+        state.successors.insert(node, successor);
+        state.leaders.values_mut().for_each(|leader| *leader = successor);
     }
 
     pub(super) fn address(&self, node: u64) -> String {
@@ -299,7 +309,7 @@ impl Node {
             _ => return Err(stale(state.map_version)),
         };
         let leader = state.leaders.get(&id).copied().unwrap_or_default();
-        if leader != self.id {
+        if leader != *state.successors.get(&self.id).unwrap_or(&self.id) {
             return Err(wire::Refusal { leader, ..of(Kind::NotLeader) });
         }
         if state.sealed.contains(&id) {

@@ -63,6 +63,20 @@ async fn a_redirect_is_followed_and_remembered() {
 }
 
 #[tokio::test]
+async fn a_node_that_has_replaced_another_is_found_with_one_redirect() {
+    let fake = Fake::start(1).await;
+    let client = fake.client(&[1], options());
+    put(&client).await.expect("stored by node 1");
+    fake.replace(3, 4);
+    for _ in 0..3 {
+        put(&client).await.expect("stored by node 4");
+    }
+    let state = fake.state.lock();
+    let servers: Vec<u64> = state.asked.iter().map(|asked| asked.0).collect();
+    assert_eq!((servers, state.described), (vec![1, 1, 3, 3, 3], 2));
+}
+
+#[tokio::test]
 async fn a_dead_leader_is_left_for_its_successor() {
     let mut fake = Fake::start(1).await;
     // The connection may break under the first attempt, and then its outcome is not known.

@@ -57,6 +57,17 @@ pub enum Note {
         /// As it began.
         id: String,
     },
+    /// A node that replaces a lost one has received more of the stream's shards.
+    Replicas {
+        /// Its zone.
+        zone: String,
+        /// Its id.
+        node: u64,
+        /// The number of shards that it has.
+        has: u64,
+        /// The number of shards of the stream.
+        of: u64,
+    },
     /// A disk has synced a record. Noted only for the records of a [`Breach`].
     Synced {
         /// Whose disk.

@@ -52,7 +52,8 @@ async fn leaders(
 ) -> anyhow::Result<()> {
     let (mut first_look, mut answers) = (Some(first_look), BTreeMap::new());
     loop {
-        let Look { zone, answered, notes, .. } = onlooker.look().await;
+        let Look { zone, answered, is_unavailable, notes, .. } = onlooker.look().await;
+        let answered = answered && !is_unavailable;
         let id = format!("{zone}/silent");
         match (answers.insert(zone.clone(), answered).unwrap_or(true), answered) {
             (true, false) => {

@@ -1,0 +1,43 @@
+//! Calls by which an operator maintains the cluster: drains, and the rate at which a new node receives its replicas.
+//!
+//! Each may be repeated. A node of release 0.4.0 supports none of them, which gives `Error::Protocol`.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use tristream_proto::domain::NodeId;
+use tristream_proto::wire;
+use tristream_proto::wire::operator_client::OperatorClient;
+
+use super::{Client, answer};
+use crate::error::{Error, accepted};
+use crate::retry::Policy;
+
+impl Client {
+    /// Makes a node transfer its leaderships and accept none for `time`, at most 24 hours, or until it restarts. Zero
+    /// ends a drain. It returns when the transfers have begun, and does not check whether the other nodes can take over;
+    /// see [`status::shortfall`](crate::status::shortfall).
+    pub async fn drain(&self, node: NodeId, time: Duration) -> Result<(), Error> {
+        let seconds = time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0));
+        let request = wire::DrainRequest { node: node.0, seconds, is_forwarded: false };
+        // During an upgrade, the other nodes may be unable to forward the call.
+        if let Some(address) = self.connections().address_of(node) {
+            self.connections().prefer(&address);
+        }
+        self.ask_over(Policy::Always, |route| async move {
+            accepted(answer(OperatorClient::new(route).drain(request).await)?.refusal)
+        })
+        .await
+    }
+
+    /// Limits the rate at which a node that replaces a lost one receives its replicas. The limit is at least 1 MiB per
+    /// second, and also applies to later replacements. `None` removes it.
+    pub async fn set_move_rate(&self, bytes_per_second: Option<NonZeroU64>) -> Result<(), Error> {
+        let bytes_per_second = bytes_per_second.map_or(0, NonZeroU64::get);
+        let request = wire::SetMoveRateRequest { bytes_per_second };
+        self.ask_over(Policy::Always, |route| async move {
+            accepted(answer(OperatorClient::new(route).set_move_rate(request).await)?.refusal)
+        })
+        .await
+    }
+}
