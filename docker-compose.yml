@@ -17,6 +17,8 @@ x-node: &node
 x-environment: &environment
   TRISTREAM_NODES: "az-a=az-a:5567/az-a:4567,az-b=az-b:5567/az-b:4567,az-c=az-c:5567/az-c:4567"
   TRISTREAM_DATA_DIR: /var/lib/tristream
+  # A node whose volume was removed copies the data from the other two: see docs/operating/replace.md.
+  TRISTREAM_JOIN: "1"
   TRISTREAM_KINESIS_LISTEN: 0.0.0.0:4567
   TRISTREAM_PEER_LISTEN: 0.0.0.0:5567
   # The first node to start generates a certificate for all three. Clients must trust ca.pem in this directory.

@@ -1,5 +1,5 @@
 //! `tristream fault`: injects faults by hand, for tests. The nodes themselves stop, delay and lose messages if their
-//! settings allow it; this command pauses, kills and revives the processes of a `tristream up`.
+//! settings allow it; this command pauses, kills, wipes and revives the processes of a `tristream up`.
 //!
 //! Invariant: the command reports only what has happened.
 
@@ -7,6 +7,7 @@ mod admin;
 mod process;
 mod siblings;
 mod transport;
+mod wipe;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -28,8 +29,8 @@ const HELP: &str = "\
 partition, delay and loss affect the messages between nodes, and require nodes that run with
 --enable-faults (`tristream up --enable-faults`). Clients can still reach every node. These faults
 end automatically after one minute, or after --for, which is at most ten minutes.
-pause, resume and kill affect the nodes started by `tristream up` on this machine. heal ends all
-faults; `tristream up` then restarts the killed nodes.
+pause, resume, kill and wipe affect the nodes started by `tristream up` on this machine. heal ends
+all faults; `tristream up` then restarts the killed nodes.
 
 Examples:
   tristream fault partition --az az-b --for 30s       isolate az-b from the other nodes
@@ -97,6 +98,21 @@ enum What {
     /// Kill the processes of these zones' nodes (SIGKILL).
     #[command(after_help = "Example:\n  tristream fault kill --az az-b")]
     Kill(Nodes),
+    /// Delete a node's data and kill it, as if its disk had failed. A new node then replaces it.
+    /// Requires --enable-faults, and that the other two nodes have caught up.
+    #[command(after_help = "Example:\n  tristream fault wipe az-b && tristream moves --wait")]
+    Wipe {
+        /// Zone or id of the node.
+        node: String,
+        /// Data directory of the cluster, as given to `tristream up`.
+        #[arg(
+            long,
+            env = "TRISTREAM_UP_DIR",
+            value_name = "DIR",
+            default_value = "tristream-data"
+        )]
+        data_dir: PathBuf,
+    },
     /// End all faults: network faults, and paused or killed processes.
     #[command(after_help = "Example:\n  tristream fault heal")]
     Heal {
@@ -185,6 +201,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         What::Pause(nodes) => return process::pause(nodes, json).await,
         What::Resume(nodes) => process::resume(&Folder::open(&nodes.data_dir)?, &nodes.az).await?,
         What::Kill(nodes) => return process::kill(nodes, json).await,
+        What::Wipe { node, data_dir } => {
+            return wipe::run(&endpoints, &Folder::open(&data_dir)?, &node, json).await;
+        }
         What::Heal { az, data_dir } => return heal(&admin, &az, &data_dir, json).await,
         What::List => transport::list(&admin).await?,
     };

@@ -7,9 +7,11 @@
 //! API; applications should use `tristream-client`.
 
 mod bench;
+mod drain;
 mod endpoints;
 mod fault;
 pub mod http;
+mod moves;
 pub mod pid_file;
 mod put;
 mod recording;
@@ -19,6 +21,7 @@ pub mod stop_signals;
 mod stream;
 mod table;
 mod tail;
+mod waiting;
 pub mod when;
 
 use std::process::ExitCode;
@@ -42,6 +45,10 @@ pub enum Command {
     Tail(tail::Args),
     /// Show nodes, leaders and lag.
     Status(status::Args),
+    /// Move all leaders off a node, so that it can be stopped safely.
+    Drain(drain::Args),
+    /// Show or limit the copying of replicas to a node that replaces a lost one.
+    Moves(moves::Args),
     /// Inject network and process faults, and heal them.
     Fault(fault::Args),
     /// Measure a running cluster under load.
@@ -56,6 +63,8 @@ impl Command {
             Command::Put(args) => put::run(args).await,
             Command::Tail(args) => tail::run(args).await,
             Command::Status(args) => status::run(args).await,
+            Command::Drain(args) => drain::run(args).await,
+            Command::Moves(args) => moves::run(args).await,
             Command::Fault(args) => fault::run(args).await,
             Command::Bench(args) => bench::run(args).await,
         }

@@ -16,6 +16,7 @@ use super::endpoints::{Endpoints, explain};
 use super::fault::{self, Node};
 use super::screen::{self, CLEAR, Colours};
 use super::table::{Align, Table, WIDTH};
+use super::{moves, when};
 
 /// Time between two updates of `--watch`.
 const WATCH_STEP: Duration = Duration::from_secs(1);
@@ -25,7 +26,8 @@ const FAULTS_MAX: Duration = Duration::from_millis(500);
 /// What `--help` adds to the flags.
 const HELP: &str = "\
 The first table shows the nodes. The second shows the Raft group of each shard: its leader, and the
-lag of its replicas in log entries. Nearly full disks, hot keys and injected faults appear below.
+lag of its replicas in log entries. Below them appear drains, the progress of a node that replaces a
+lost one, nearly full disks, hot keys and injected faults.
 
 Examples:
   tristream status
@@ -94,6 +96,13 @@ fn show(status: &wire::ClusterStatusResponse, faults: &Faults, colours: Colours)
         .extend(Durability::from_wire(&status.durability).warning().map(|line| colours.bad(&line)));
     lines.push(String::new());
     lines.extend(bold_head(&nodes(status), colours));
+    if let Some(moving) = &status.moves {
+        lines.extend(moves::progress(moving).iter().map(|line| colours.bad(line)));
+        lines.extend(moves::limit(status));
+    }
+    lines.extend(status.nodes.iter().filter(|node| node.drained_seconds > 0).map(|node| {
+        format!("{} is drained for another {}", node.az, when::lasting(node.drained_seconds))
+    }));
     lines.extend(older_programs(status).map(|line| colours.bad(&line)));
     lines.extend(status.nodes.iter().filter_map(nearly_full).map(|line| colours.bad(&line)));
     lines.extend(status.nodes.iter().flat_map(warnings).map(|line| colours.bad(&line)));
@@ -121,11 +130,26 @@ fn summary(status: &wire::ClusterStatusResponse, colours: Colours) -> String {
         0 => format!("all {} groups have a leader", status.groups.len()),
         n => format!("{n} of {} groups without a leader", status.groups.len()),
     };
-    let good = alive == status.nodes.len() && leaderless == 0;
-    let is_lost = 2 * alive <= status.nodes.len();
-    let lost = if is_lost { ": no majority, so nothing can be stored" } else { "" };
-    let health = format!("{nodes}, {groups}{lost}");
+    let trouble = match 2 * alive <= status.nodes.len() {
+        true => Some(": no majority, so nothing can be stored".to_owned()),
+        false => unmoved(status),
+    };
+    let good = alive == status.nodes.len() && leaderless == 0 && trouble.is_none();
+    let health = format!("{nodes}, {groups}{}", trouble.unwrap_or_default());
     format!("cluster {}: {}", status.cluster, if good { health } else { colours.bad(&health) })
+}
+
+/// The end of the summary while a replaced node is still a voter. Such groups need both nodes other than its successor,
+/// which has the highest id.
+fn unmoved(status: &wire::ClusterStatusResponse) -> Option<String> {
+    let is_replaced = |id: &u64| status.nodes.iter().all(|node| node.id != *id);
+    let groups = status.groups.iter().chain(&status.dormant_groups);
+    let count = groups.filter(|group| group.members.iter().any(is_replaced)).count();
+    let successor = status.nodes.iter().max_by_key(|node| node.id).filter(|_| count > 0)?;
+    Some(match status.nodes.iter().find(|node| !node.alive && node.id != successor.id) {
+        Some(down) => format!("\n  no majority in {count} groups, which need {} back", down.az),
+        None => format!("\n  only two copies of {count} groups until {} has them", successor.az),
+    })
 }
 
 fn nodes(status: &wire::ClusterStatusResponse) -> Table {
@@ -175,7 +199,7 @@ fn groups(status: &wire::ClusterStatusResponse, zones: &BTreeMap<u64, &str>) -> 
             if group.leader == 0 { "none".to_owned() } else { zone(group.leader) },
             group.term.to_string(),
             group.committed.to_string(),
-            lag(group, &zone),
+            lag(group, zones),
         ]);
     }
     table
@@ -215,8 +239,9 @@ fn nearly_full(node: &wire::NodeStatus) -> Option<String> {
     ))
 }
 
-fn size(bytes: u64) -> String {
+pub(super) fn size(bytes: u64) -> String {
     match bytes {
+        1..0x10_0000 => format!("{} KiB", bytes.div_ceil(1 << 10)),
         0..0x4000_0000 => format!("{} MiB", bytes >> 20),
         _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
     }
@@ -236,11 +261,11 @@ fn hot_key(group: &wire::GroupStatus) -> Option<String> {
     ))
 }
 
-/// The replicas that lag, by zone; `-` if there is none.
-fn lag(group: &wire::GroupStatus, zone: &impl Fn(u64) -> String) -> String {
+/// The replicas on current nodes that lag, by zone; `-` if there is none.
+fn lag(group: &wire::GroupStatus, zones: &BTreeMap<u64, &str>) -> String {
     let behind = group.replicas.iter().filter(|replica| replica.lag > 0);
     let text: Vec<String> =
-        behind.map(|replica| format!("{} {}", zone(replica.node), replica.lag)).collect();
+        behind.filter_map(|it| Some(format!("{} {}", zones.get(&it.node)?, it.lag))).collect();
     if text.is_empty() { "-".to_owned() } else { text.join(", ") }
 }
 
@@ -346,6 +371,57 @@ orders          3      8  none       4       1000  az-c 136"
             "cluster c0ffee: 1 of 3 nodes alive, 3 of 3 groups without a leader: \
              no majority, so nothing can be stored"
         );
+    }
+
+    /// Node 4 has replaced node 3, and votes only in the metadata group so far.
+    fn moving() -> wire::ClusterStatusResponse {
+        let mut status = status("orders");
+        (status.nodes[2].id, status.nodes[2].alive) = (4, true);
+        status.groups[0].members = vec![1, 2, 4];
+        status.groups[1].replicas.push(wire::ReplicaStatus { node: 4, matched: 100, lag: 900 });
+        status.groups[2].leader = 1;
+        status.move_bytes_per_second = 20 << 20;
+        status.moves = Some(wire::MoveStatus {
+            node: 4,
+            az: "az-c".to_owned(),
+            groups_left: 2,
+            groups: 3,
+            bytes_left: 3 << 30,
+            bytes_per_second: 20 << 20,
+            seconds_left: Some(154),
+            waits: vec!["a reason".to_owned()],
+        });
+        status
+    }
+
+    #[test]
+    fn moves_and_drains_are_shown_and_a_replaced_node_is_not() {
+        let mut status = moving();
+        status.nodes[0].drained_seconds = 90;
+        let shown = show(&status, &Faults::new(), Colours::off());
+        assert_eq!(
+            shown[6..10],
+            [
+                "az-c (node 4) has 1 of 3 groups; 3.0 GiB left at 20 MiB/s, about 3 min",
+                "  held up: a reason",
+                "moves are limited to 20 MiB/s; change that with `tristream moves --rate`",
+                "az-a is drained for another 90 s",
+            ]
+        );
+        assert!(shown[13].ends_with("1000  az-c 900") && shown[14].ends_with("  -"), "{shown:#?}");
+    }
+
+    #[test]
+    fn a_successor_counts_only_where_it_votes() {
+        let mut status = moving();
+        let line = summary(&status, Colours::on());
+        assert!(
+            line.contains("\x1b[31m") && line.contains("only two copies of 2 groups"),
+            "{line}"
+        );
+        status.nodes[1].alive = false;
+        let line = summary(&status, Colours::off());
+        assert!(line.ends_with("no majority in 2 groups, which need az-b back"), "{line}");
     }
 
     #[test]

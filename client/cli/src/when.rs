@@ -39,6 +39,21 @@ pub fn duration(text: &str) -> Option<Duration> {
     count.checked_mul(seconds).map(Duration::from_secs)
 }
 
+/// Reads the value of a flag as a time span that is not zero.
+pub(super) fn span(text: &str) -> Result<Duration, String> {
+    let time = duration(text).filter(|time| !time.is_zero());
+    time.ok_or_else(|| "expected a whole number with s, m, h or d, such as 10m".to_owned())
+}
+
+/// A number of seconds in the largest unit of which it has at least two.
+pub(super) fn lasting(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", (seconds + 30) / 60),
+        _ => format!("{:.1} h", seconds as f64 / 3_600.0),
+    }
+}
+
 /// Reads a date, and a time if there is one. It splits the text itself, because the parser of `chrono` also
 /// takes `2026-1-1`, blanks in between and leap seconds.
 fn civil(text: &str) -> Option<Timestamp> {

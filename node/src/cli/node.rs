@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use clap::builder::FalseyValueParser;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::watch;
 use tristream_cli::Siblings;
@@ -27,6 +28,7 @@ closed terminal stops it gracefully: it first transfers leadership to the other 
 
 Examples:
   tristream node --config /etc/tristream/node.toml
+  tristream node --config /etc/tristream/node.toml --join
   tristream node --az az-a --data-dir /var/lib/tristream \\
     --nodes az-a=a:5567/a:4567,az-b=b:5567/b:4567,az-c=c:5567/c:4567";
 
@@ -48,6 +50,14 @@ pub(super) struct Args {
     /// `az-a=host:peerport/host:kinesisport,az-b=...,az-c=...`.
     #[arg(long, env = "TRISTREAM_NODES", value_name = "NODES")]
     nodes: Option<String>,
+    /// If the data directory is empty and the cluster exists, replace this zone's lost node. Has no
+    /// effect on a directory in use, so it can stay on. Also applies with --config.
+    #[arg(long, env = "TRISTREAM_JOIN", value_parser = FalseyValueParser::new())]
+    join: bool,
+    /// Move the data into DIR/set-aside and join as a new node. For one start of a node whose
+    /// directory is refused as stale or as a copy. Also applies with --config.
+    #[arg(long)]
+    rejoin: bool,
     /// Address (host:port) to listen on for the Kinesis and admin APIs. By default, the address in
     /// --nodes.
     #[arg(long, env = "TRISTREAM_KINESIS_LISTEN", value_name = "ADDRESS")]
@@ -148,7 +158,14 @@ fn raise_descriptors() {
 
 impl Args {
     fn settings(&self) -> anyhow::Result<Config> {
-        let Some(path) = &self.config else { return self.flag_settings() };
+        let config = match &self.config {
+            Some(path) => self.file_settings(path)?,
+            None => self.flag_settings()?,
+        };
+        Ok(Config { join: config.join || self.join, rejoin: self.rejoin, ..config })
+    }
+
+    fn file_settings(&self, path: &Path) -> anyhow::Result<Config> {
         let config = load(path)?;
         if let Some((setting, _)) = self.tuning.contradiction(&config) {
             let (flag, key, path) = (setting.flag, setting.key, path.display());
@@ -295,6 +312,8 @@ mod tests {
             az: Some("az-b".to_owned()),
             data_dir: Some("/data".into()),
             nodes: Some(NODES.to_owned()),
+            join: false,
+            rejoin: false,
             kinesis_listen: None,
             peer_listen: Some("0.0.0.0:5567".to_owned()),
             tls_listen: None,

@@ -1,4 +1,4 @@
-//! Lets the console of a node pause and kill the nodes of its `tristream up`, through the code of `tristream fault`.
+//! Lets the console of a node pause, kill and wipe the nodes of its `tristream up`, through the code of `tristream fault`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -29,6 +29,10 @@ impl Processes for Siblings {
             Halt::Kill => tristream_cli::Halt::Kill,
         };
         Box::pin(Siblings::halt(self, zone, how, last))
+    }
+
+    fn wipe<'a>(&'a self, zone: &'a str, endpoint: &'a str) -> BoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(Siblings::wipe(self, zone, endpoint))
     }
 
     fn heal<'a>(&'a self, zone: &'a str) -> BoxFuture<'a, anyhow::Result<()>> {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
 
-const NAME: &str = "tls.toml";
+pub(super) const NAME: &str = "tls.toml";
 const HEAD: &str = "# The TLS port of this node, written by `tristream up`. It applies unless `node.toml` has \
      these keys.\n";
 

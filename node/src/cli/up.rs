@@ -4,6 +4,7 @@
 //! all nodes. When it is killed they continue, and the next `up` reports them. A node that dies stays dead, so that
 //! failures can be studied, unless `--respawn` is given.
 
+mod arrival;
 mod child;
 mod layout;
 mod probe;
@@ -30,7 +31,7 @@ use super::listen;
 use super::streams::StreamFlag;
 use super::tuning::Tuning;
 use child::Child;
-use layout::{Layout, Place};
+use layout::{Layout, Place, SavedSettings};
 use tls::TlsPorts;
 
 /// Longest wait until all three nodes are ready.
@@ -59,6 +60,8 @@ Ctrl-C, SIGTERM or a closed terminal stops all nodes; `nohup tristream up` survi
 node that dies stays down, unless --respawn is given: start it with `tristream node --config
 DIR/az-x/node.toml`, or all such nodes with `tristream fault heal` (or SIGUSR1). If `up` itself is
 killed, its nodes continue: the next `tristream up` prints the command that stops them.
+
+If one node's directory is missing, a new node replaces it and copies the data from the other two.
 
 Examples:
   tristream up
@@ -98,6 +101,10 @@ pub(super) struct Args {
     /// Restart a node when it dies.
     #[arg(long)]
     respawn: bool,
+    /// Set the data of this zone's node aside, and replace the node. For one start, after the
+    /// node's directory was refused as stale.
+    #[arg(long, value_name = "ZONE", value_parser = layout::ZONES)]
+    rejoin: Option<String>,
     #[command(flatten)]
     tuning: Tuning,
 }
@@ -115,6 +122,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let layout =
         Layout::find(&args.data_dir, args.listen, args.port, args.peer_port, &args.tuning)?;
     layout.check_free()?;
+    arrival::lost(&layout.places, args.rejoin.as_deref())?;
     layout.write()?;
     if let Some(notice) = layout.change_notice() {
         screen::say(format!("tristream: {notice}"));
@@ -126,7 +134,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let _pid_file = PidFile::write_up(&layout.dir)
         .with_context(|| format!("cannot write to {}", layout.dir.display()))?;
     let mut revive = signal(SignalKind::user_defined1()).context("cannot listen for SIGUSR1")?;
-    let mut up = Up::start(layout, tls, &args.streams.streams())?;
+    let mut up = Up::start(layout, tls, &args.streams.streams(), args.rejoin.as_deref())?;
     let outcome = tokio::select! {
         outcome = up.watch(args.respawn, &mut revive) => outcome,
         () = signals.next() => Ok(()),
@@ -148,6 +156,7 @@ enum Event {
 struct Up {
     layout: Layout,
     tls: Option<TlsPorts>,
+    settings: Vec<SavedSettings>,
     nodes: Vec<Running>,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
 }
@@ -167,10 +176,12 @@ impl Up {
         layout: Layout,
         tls: Option<TlsPorts>,
         streams: &InitialStreams,
+        rejoin: Option<&str>,
     ) -> anyhow::Result<Up> {
-        let mut up = Up { layout, tls, nodes: vec![], events: FuturesUnordered::new() };
+        let settings = layout.places.iter().map(SavedSettings::of).collect::<Result<_, _>>()?;
+        let mut up = Up { layout, tls, settings, nodes: vec![], events: FuturesUnordered::new() };
         for at in 0..up.layout.places.len() {
-            let started = up.spawn(at, streams);
+            let started = up.spawn(at, streams, rejoin);
             if let Err(error) = started {
                 up.kill(rustix::process::Signal::KILL);
                 return Err(error);
@@ -179,10 +190,29 @@ impl Up {
         Ok(up)
     }
 
-    /// Only the first start passes `streams`, so that a restarted node does not recreate a deleted stream.
-    fn spawn(&mut self, at: usize, streams: &InitialStreams) -> anyhow::Result<()> {
+    /// Only the first start passes `streams` and `rejoin`, so that a restarted node neither recreates a deleted stream nor
+    /// is replaced again.
+    fn spawn(
+        &mut self,
+        at: usize,
+        streams: &InitialStreams,
+        rejoin: Option<&str>,
+    ) -> anyhow::Result<()> {
         let place = &self.layout.places[at];
-        let child = Child::spawn(place, streams)?;
+        let is_lost = arrival::lost(&self.layout.places, rejoin)? == Some(place);
+        let (flag, why) = match rejoin == Some(&place.az) {
+            true => ("--rejoin", "sets its data aside"),
+            false => ("--join", "has no data"),
+        };
+        if is_lost {
+            screen::say(format!(
+                "tristream: {} {why}, so a new node replaces it in about 10 s and copies the data from the \
+                 other two (see `tristream moves`)",
+                place.az
+            ));
+        }
+        self.settings[at].restore(place)?;
+        let child = Child::spawn(place, streams, is_lost.then_some(flag))?;
         let running = Running {
             pid: Some(child.pid),
             started: Instant::now(),
@@ -222,7 +252,7 @@ impl Up {
     fn spawn_or_later(&mut self, at: usize) {
         // SIGUSR1 may have started it in the meantime.
         if self.nodes[at].pid.is_none()
-            && let Err(error) = self.spawn(at, &InitialStreams::default())
+            && let Err(error) = self.spawn(at, &InitialStreams::default(), None)
         {
             screen::say(format!("tristream: {error:#}"));
             self.respawn_later(at);
@@ -237,7 +267,7 @@ impl Up {
                 continue;
             }
             screen::say(format!("tristream: node {} is being restarted", place.az));
-            if let Err(error) = self.spawn(at, &InitialStreams::default()) {
+            if let Err(error) = self.spawn(at, &InitialStreams::default(), None) {
                 screen::say(format!("tristream: {error:#}"));
             }
         }
@@ -255,7 +285,8 @@ impl Up {
                     self.nodes[at].pid = None;
                     let place = &self.layout.places[at];
                     let tail = child::log_tail(place, self.nodes[at].log_from);
-                    format!("node {} exited ({}) before it was ready:\n{tail}", place.az, ending(status))
+                    let advice = rejoin_advice(place, &tail).unwrap_or_default();
+                    format!("node {} exited ({}) before it was ready:\n{tail}{advice}", place.az, ending(status))
                 }
                 _ => "the nodes have exited".to_owned(),
             },
@@ -309,7 +340,10 @@ impl Up {
         self.nodes[at].pid = None;
         let place = &self.layout.places[at];
         let what = format!("tristream: node {} exited ({})", place.az, ending(status));
-        if respawn {
+        let tail = child::log_tail(place, self.nodes[at].log_from);
+        if let Some(advice) = rejoin_advice(place, &tail) {
+            screen::say(format!("{what}:\n{tail}{advice}"));
+        } else if respawn {
             screen::say(format!("{what}; restarting it"));
             self.respawn_later(at);
         } else {
@@ -374,6 +408,12 @@ impl Up {
             }
         }
     }
+}
+
+/// What to do if the end of a node's log says that its directory can only rejoin.
+fn rejoin_advice(place: &Place, tail: &str) -> Option<String> {
+    let advice = format!("\nTo replace this node, start `tristream up` with --rejoin {}", place.az);
+    tail.contains("start with --rejoin").then_some(advice)
 }
 
 /// `exit status: 1` or `signal: 9 (SIGKILL)`.

@@ -7,9 +7,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use serde::Serialize;
+use serde_json::{Value, json};
 use tristream_proto::domain::{GroupId, MapVersion, Shard, ShardId, StreamName, Timestamp};
 
-use super::report::{Health, Lag, Led, Link, Report};
+use super::report::{Health, Lag, Led, Link, Missing, Report};
 use super::sample::Point;
 use super::{Console, ZONES};
 use crate::faults::Halt;
@@ -26,6 +27,9 @@ struct Cluster {
     metadata: Group,
     streams: Vec<Stream>,
     lags: Vec<Lag>,
+    missing: Vec<Missing>,
+    /// The `MoveStatus`, while a new node receives its replicas.
+    moves: Option<Value>,
 }
 
 #[derive(Serialize)]
@@ -94,6 +98,9 @@ impl Console {
             metadata: group(GroupId::META),
             streams: streams.collect(),
             lags: reports.iter().flatten().flat_map(|report| &report.lags).copied().collect(),
+            missing: reports.iter().flatten().flat_map(|it| &it.missing).copied().collect(),
+            moves: (reports.iter().flatten().find_map(|report| report.moves.clone()))
+                .or_else(|| self.parts.router.unreported_moves().map(|moves| json!(moves))),
         }
     }
 

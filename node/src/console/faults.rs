@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Console, Error, ZONES};
-use crate::faults::{Halt, LAST_MAX, Order};
+use crate::faults::{Halt, LAST_MAX, Order, Processes};
 
 const PATH: &str = "/admin/v1/faults";
 const ANSWER_TIME: Duration = Duration::from_secs(10);
@@ -38,6 +38,11 @@ pub enum FaultOrder {
         /// How long; by default until it is healed.
         for_ms: Option<u64>,
     },
+    /// The loss of its disk.
+    Wipe {
+        /// The zone.
+        az: String,
+    },
     /// The end of all its faults.
     Heal {
         /// The zone; by default all.
@@ -55,6 +60,11 @@ impl Console {
             FaultOrder::Impose { az, order } => self.impose(zone(&az)?, order, token).await,
             FaultOrder::Halt { az, how, for_ms } => {
                 self.halt(zone(&az)?, how, for_ms.map(Duration::from_millis)).await
+            }
+            FaultOrder::Wipe { az } => {
+                let members = self.members();
+                let (az, endpoint) = (&members[zone(&az)?].az, &members[self.me].peer);
+                self.processes()?.wipe(az, endpoint).await.map_err(failed)
             }
             FaultOrder::Heal { az: Some(az) } => self.heal(zone(&az)?, token).await,
             FaultOrder::Heal { az: None } => {
@@ -75,11 +85,13 @@ impl Console {
         }
     }
 
+    fn processes(&self) -> Result<&dyn Processes, Error> {
+        let why = "only nodes started by `tristream up` can be paused, killed and wiped from here";
+        self.parts.processes.get().map(Box::as_ref).ok_or_else(|| Error::Invalid(why.to_owned()))
+    }
+
     async fn halt(&self, zone: usize, how: Halt, last: Option<Duration>) -> Result<(), Error> {
-        let Some(processes) = self.parts.processes.get() else {
-            let why = "only nodes started by `tristream up` can be paused and killed from here";
-            return Err(Error::Invalid(why.to_owned()));
-        };
+        let processes = self.processes()?;
         if last.is_some_and(|last| last.is_zero() || last > LAST_MAX) {
             return Err(Error::Invalid(format!(
                 "for_ms must be between 1 and {}",

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tokio::time::Instant;
 use tristream_proto::domain::GroupId;
 
@@ -25,6 +26,10 @@ pub(super) struct Report {
     pub(super) health: Health,
     pub(super) led: Vec<Led>,
     pub(super) lags: Vec<Lag>,
+    /// The groups among `led` in which the node of a zone does not vote yet.
+    pub(super) missing: Vec<Missing>,
+    /// The `MoveStatus`, if this node drives moves.
+    pub(super) moves: Option<Value>,
     pub(super) newest: Option<Sample>,
     pub(super) samples: Vec<Sample>,
 }
@@ -43,6 +48,8 @@ pub(super) struct Health {
     pub(super) is_disk_low: bool,
     /// The level that it is set to.
     pub(super) durability: String,
+    /// For how much longer it is drained.
+    pub(super) drained_ms: u64,
 }
 
 /// How another node answers at its peer port.
@@ -62,6 +69,9 @@ pub(super) type Led = (GroupId, u64, f32, u16);
 /// A group, the zone of a replica, the committed entries that it lacks, and whether it needs a copy of a checkpoint.
 pub(super) type Lag = (GroupId, usize, u64, bool);
 
+/// A group, and a zone whose new node has yet to receive it.
+pub(super) type Missing = (GroupId, usize);
+
 impl Console {
     /// This node's report for another one, with its samples from `since` on.
     pub async fn report_for_peer(&self, since: u64) -> impl Serialize + use<> {
@@ -78,30 +88,46 @@ impl Console {
             damaged: parts.log.faulty().len(),
             is_disk_low: parts.groups.room().storage().is_some_and(|disk| disk.is_low),
             durability: parts.groups.copies().levels().set.to_string(),
+            drained_ms: parts.groups.drained_for().as_millis() as u64,
         };
-        let (led, lags) = self.led_here();
+        let (led, lags, missing) = self.led_here();
+        let moves = parts.router.driven_moves().map(|moves| json!(moves));
         let cluster = parts.router.members().cluster.clone();
         let newest = self.hour.lock().newest(self.me).cloned();
-        Report { cluster, zone: self.me, health, led, lags, newest, samples: vec![] }
+        Report {
+            cluster,
+            zone: self.me,
+            health,
+            led,
+            lags,
+            missing,
+            moves,
+            newest,
+            samples: vec![],
+        }
     }
 
-    fn led_here(&self) -> (Vec<Led>, Vec<Lag>) {
-        let (groups, me) = (&self.parts.groups, self.parts.router.members().me);
-        let (mut led, mut lags, loads) = (vec![], vec![], self.loads.lock());
+    fn led_here(&self) -> (Vec<Led>, Vec<Lag>, Vec<Missing>) {
+        let (groups, members) = (&self.parts.groups, self.parts.router.members());
+        let (me, loads) = (members.me, self.loads.lock());
+        let (mut led, mut lags, mut missing) = (vec![], vec![], vec![]);
         for group in groups.ids().into_iter().filter(|group| groups.led_by(*group) == Some(me)) {
             let Some(status) = groups.status(group) else { continue };
             let load = loads.get(&group).copied().unwrap_or_default();
             led.push((group, status.term, load.records, load.percent));
+            let zones = members.members.iter().enumerate();
+            let without_vote = zones.filter(|(_, member)| !status.members.contains(&member.node));
+            missing.extend(without_vote.map(|(zone, _)| (group, zone)));
             // Until a replica answers a new leader, that does not know how much it lacks.
             let known = status.matched.iter().filter_map(|(node, at)| Some((*node, (*at)?)));
-            for (node, matched) in known {
+            for (node, matched) in known.filter(|(node, _)| !members.is_replaced(*node)) {
                 let lacks = status.committed.unwrap_or_default().saturating_sub(matched);
                 if let Some(zone) = self.zone_of(node).filter(|_| lacks > 0) {
                     lags.push((group, zone, lacks, Some(matched) < status.purged));
                 }
             }
         }
-        (led, lags)
+        (led, lags, missing)
     }
 
     async fn link(&self, zone: usize) -> Option<Link> {

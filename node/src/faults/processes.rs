@@ -35,6 +35,10 @@ pub trait Processes: Send + Sync + 'static {
         last: Option<Duration>,
     ) -> BoxFuture<'a, anyhow::Result<()>>;
 
+    /// Deletes the data of a zone's node and has it replaced, if the cluster at the peer address `endpoint` can do
+    /// without it.
+    fn wipe<'a>(&'a self, zone: &'a str, endpoint: &'a str) -> BoxFuture<'a, anyhow::Result<()>>;
+
     /// Lets the node of a zone go on, or has it started again.
     fn heal<'a>(&'a self, zone: &'a str) -> BoxFuture<'a, anyhow::Result<()>>;
 }

@@ -2,8 +2,10 @@
 //!
 //! Must not know how the cluster status is gathered. `tristream_proto::status` defines its JSON.
 
-use http::{Method, StatusCode};
-use tristream_proto::status::Cluster;
+use std::time::Duration;
+
+use http::{Method, StatusCode, Uri};
+use tristream_proto::status::{Cluster, shortfall};
 
 use super::reply::{Answer, answer};
 use super::server::Server;
@@ -11,9 +13,12 @@ use super::server::Server;
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// A replica keeps up if it receives within this time what was committed before.
+const CATCH_UP_TIME: Duration = Duration::from_millis(250);
 
 /// Answers a request for one of these pages; `None` when the path is no such page.
-pub(super) async fn get(server: &Server, method: &Method, path: &str) -> Option<Answer> {
+pub(super) async fn get(server: &Server, method: &Method, uri: &Uri) -> Option<Answer> {
+    let path = uri.path();
     if path.starts_with("/admin/") && path != "/admin/v1/cluster" {
         return Some(answer(StatusCode::NOT_FOUND, Some(TEXT), "no such page\n"));
     }
@@ -28,18 +33,31 @@ pub(super) async fn get(server: &Server, method: &Method, path: &str) -> Option<
     }
     Some(match path {
         "/healthz" => answer(StatusCode::OK, Some(TEXT), "ok\n"),
-        "/readyz" => ready(server),
+        "/readyz" => ready(server, uri.query().unwrap_or_default()).await,
         "/metrics" => answer(StatusCode::OK, Some(OPEN_METRICS), server.metrics.encode()),
         _ => cluster(server).await,
     })
 }
 
-fn ready(server: &Server) -> Answer {
-    let reason = server.ready.borrow().clone().err();
+async fn ready(server: &Server, query: &str) -> Answer {
+    let mut reason = server.ready.borrow().clone().err();
+    if reason.is_none() && query.split('&').any(|pair| pair.split('=').next() == Some("whole")) {
+        reason = Box::pin(not_whole(server)).await.map(|why| format!("whole=no: this node {why}"));
+    }
     match reason {
         None => answer(StatusCode::OK, Some(TEXT), "ready\n"),
         Some(why) => answer(StatusCode::SERVICE_UNAVAILABLE, Some(TEXT), format!("{why}\n")),
     }
+}
+
+/// Why this node does not vote in every group or does not keep up; `None` if it does both.
+async fn not_whole(server: &Server) -> Option<String> {
+    let Some(api) = server.api.borrow().clone() else { return Some("is starting".to_owned()) };
+    let earlier = api.streams.cluster_status().await;
+    // An idle node needs no second status.
+    shortfall(&earlier, &earlier, earlier.collected_by)?;
+    tokio::time::sleep(CATCH_UP_TIME).await;
+    shortfall(&earlier, &api.streams.cluster_status().await, earlier.collected_by)
 }
 
 async fn cluster(server: &Server) -> Answer {

@@ -84,7 +84,7 @@ where
         return preflight(headers);
     } else if faults::is_for(parts.uri.path()) {
         return faults::answer(server, from, parts, body).await;
-    } else if let Some(page) = admin::get(server, &parts.method, parts.uri.path()).await {
+    } else if let Some(page) = admin::get(server, &parts.method, &parts.uri).await {
         return page;
     } else if !destination.allows_method() {
         complete(kinesis::denied())

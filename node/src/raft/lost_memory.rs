@@ -21,7 +21,7 @@ use crate::warnings::Warnings;
 /// After the name of the node.
 const WHAT_TO_DO: &str = "is missing records that it had acknowledged (its data directory is stale, or its disk lost \
      writes), and its vote can undo them: stop it now, then see \"A stale data directory\" in \
-     docs/operating/backup.md";
+     docs/operating/replace.md";
 
 /// What one peer has acked to this node.
 pub(super) struct Acks {

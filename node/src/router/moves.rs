@@ -81,8 +81,13 @@ impl Router {
         *self.inner.moves.lock() = status;
     }
 
+    /// The progress of the moves that this node drives.
+    pub fn driven_moves(&self) -> Option<wire::MoveStatus> {
+        self.inner.moves.lock().clone()
+    }
+
     /// What this node knows of the moves when no metadata leader reports on them.
-    pub(super) fn unreported_moves(&self) -> Option<wire::MoveStatus> {
+    pub fn unreported_moves(&self) -> Option<wire::MoveStatus> {
         let view = self.view();
         let (_, to) = view.moves().next()?;
         let all = view.streams.values().map(|stream| stream.all_shards().count()).sum::<usize>();

@@ -16,6 +16,8 @@ use crate::{pid_file, screen};
 
 /// How long to wait until a killed process is gone, or a new one runs.
 const CHANGE_MAX: Duration = Duration::from_secs(60);
+/// The zones of `tristream up`.
+const UP_ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
 /// The folder of a cluster.
@@ -33,6 +35,10 @@ impl Folder {
                 zones.extend(entry.file_name().into_string());
             }
         }
+        // A running `up` also restarts a node whose directory was deleted.
+        if pid_file::up(dir).is_some() {
+            zones = UP_ZONES.map(str::to_owned).into();
+        }
         zones.sort_unstable();
         if zones.is_empty() {
             bail!(
@@ -43,7 +49,7 @@ impl Folder {
         Ok(Folder { dir: dir.to_owned(), zones })
     }
 
-    fn check(&self, zones: &[String]) -> anyhow::Result<()> {
+    pub(super) fn check(&self, zones: &[String]) -> anyhow::Result<()> {
         match zones.iter().find(|zone| !self.zones.contains(zone)) {
             Some(strange) => {
                 bail!("no node is in {strange:?}: the zones are {}", self.zones.join(", "))
@@ -106,6 +112,22 @@ fn is_in_state(pid: Pid, states: [char; 2]) -> Option<bool> {
 fn signal(zone: &str, pid: Pid, signal: Signal) -> anyhow::Result<()> {
     kill_process(pid, signal)
         .with_context(|| format!("cannot signal node {zone} (process {pid:?})"))
+}
+
+/// Runs `act` while the node of a zone is paused, and then kills the node, also if `act` fails. Meanwhile the node keeps
+/// the lock of its directory, so no other process can start there.
+pub(super) async fn kill_after(
+    folder: &Folder,
+    zone: &str,
+    act: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let (pid, _deferred) = (folder.must_run(zone)?, StopSignals::listen()?);
+    signal(zone, pid, Signal::STOP)?;
+    let paused = wait_until(&format!("node {zone} to pause"), || may_be_stopped(pid)).await;
+    let acted = paused.and_then(|()| act());
+    signal(zone, pid, Signal::KILL)?;
+    wait_until(&format!("node {zone} to exit"), || is_gone(pid)).await?;
+    acted
 }
 
 pub(super) async fn pause(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
@@ -179,7 +201,7 @@ pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
 }
 
 /// A fault must end also when nobody reads about it any more: the reader may be the node that it has killed.
-fn unread(error: std::io::Error) -> std::io::Result<()> {
+pub(super) fn unread(error: std::io::Error) -> std::io::Result<()> {
     if error.kind() == std::io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) }
 }
 
@@ -235,7 +257,7 @@ pub(super) async fn heal(folder: &Folder, zones: &[String]) -> anyhow::Result<Ve
     Ok(done)
 }
 
-async fn revive(folder: &Folder, zone: &str) -> anyhow::Result<Done> {
+pub(super) async fn revive(folder: &Folder, zone: &str) -> anyhow::Result<Done> {
     let start_command = folder.start_command(zone);
     let Some(up) = folder.up() else {
         bail!(

@@ -1,4 +1,4 @@
-//! Lets the console of a node pause and kill the nodes of the `tristream up` that it belongs to.
+//! Lets the console of a node pause, kill and wipe the nodes of the `tristream up` that it belongs to.
 //!
 //! Invariant: a halt is the very command that the console shows, in a process of its own, which ends the fault also
 //! when it has hit this node. Must not know who may ask for one.
@@ -36,15 +36,27 @@ impl Siblings {
     /// Halts the node of a zone, for a time or until it is healed.
     pub async fn halt(&self, zone: &str, how: Halt, last: Option<Duration>) -> anyhow::Result<()> {
         ensure!(self.halted(zone) != Some(how), "{zone} already has this fault: heal it first");
-        let program = std::env::current_exe().context("cannot find the path of this binary")?;
         let verb = match how {
             Halt::Pause => "pause",
             Halt::Kill => "kill",
         };
+        let mut arguments = vec![format!("--az={zone}")];
+        arguments.extend(last.map(|last| format!("--for={}ms", last.as_millis())));
+        self.fault(verb, &arguments).await
+    }
+
+    /// Deletes the data of a zone's node, and has it replaced. `endpoint` is the peer address of a node.
+    pub async fn wipe(&self, zone: &str, endpoint: &str) -> anyhow::Result<()> {
+        self.fault("wipe", &[format!("--endpoint={endpoint}"), "--".to_owned(), zone.to_owned()])
+            .await
+    }
+
+    async fn fault(&self, verb: &str, arguments: &[String]) -> anyhow::Result<()> {
+        let program = std::env::current_exe().context("cannot find the path of this binary")?;
         let mut child = Command::new(program)
-            .args(["fault", verb, &format!("--az={zone}"), "--data-dir"])
+            .args(["fault", verb, "--data-dir"])
             .arg(self.folder())
-            .args(last.map(|last| format!("--for={}ms", last.as_millis())))
+            .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

@@ -23,8 +23,12 @@ pub(super) struct Child {
 }
 
 impl Child {
-    /// Starts the node of `place` with this program. Its output goes to its log file.
-    pub(super) fn spawn(place: &Place, streams: &InitialStreams) -> anyhow::Result<Child> {
+    /// Starts the node of `place` with this program. Its output goes to its log file. `flag` is `--join` or `--rejoin`.
+    pub(super) fn spawn(
+        place: &Place,
+        streams: &InitialStreams,
+        flag: Option<&str>,
+    ) -> anyhow::Result<Child> {
         let log = File::options()
             .create(true)
             .append(true)
@@ -36,6 +40,7 @@ impl Child {
             .arg("node")
             .arg("--config")
             .arg(&place.config)
+            .args(flag)
             .env("NO_COLOR", "1")
             .env("TRISTREAM_NODES_ON_MACHINE", "3")
             .env(streams::VARIABLE, streams.to_string())

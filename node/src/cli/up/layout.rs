@@ -15,11 +15,11 @@ use tristream_cli::pid_file;
 
 use super::settings;
 use crate::cli::tuning::Tuning;
-use crate::cli::{listen, node};
+use crate::cli::{listen, node, tls_file};
 use crate::config::NodeAddress;
 use crate::disk::{Disk, RealDisk};
 
-const ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
+pub(super) const ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
 const PORT_DEFAULT: u16 = 4567;
 const PEER_PORT_DEFAULT: u16 = 5567;
 const CONFIG_NAME: &str = "node.toml";
@@ -204,6 +204,31 @@ impl Layout {
             self.dir.display(),
             names.join(", ")
         );
+    }
+}
+
+/// The settings of a node as `up` found them, for a directory that is deleted while `up` runs.
+pub(super) struct SavedSettings {
+    node: String,
+    tls: Option<String>,
+}
+
+impl SavedSettings {
+    pub(super) fn of(place: &Place) -> anyhow::Result<SavedSettings> {
+        let node = fs::read_to_string(&place.config)
+            .with_context(|| format!("cannot read {}", place.config.display()))?;
+        Ok(SavedSettings { node, tls: fs::read_to_string(place.dir.join(tls_file::NAME)).ok() })
+    }
+
+    /// Writes the files again if they are gone.
+    pub(super) fn restore(&self, place: &Place) -> anyhow::Result<()> {
+        if place.config.exists() {
+            return Ok(());
+        }
+        write_settings(place, &self.node)?;
+        let path = place.dir.join(tls_file::NAME);
+        let written = self.tls.iter().try_for_each(|text| fs::write(&path, text));
+        written.with_context(|| format!("cannot write {}", path.display()))
     }
 }
 

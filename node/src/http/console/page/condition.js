@@ -2,7 +2,7 @@
 
 import { make } from './dom.js';
 import { cluster } from './model.js';
-import { count, lasting, listed, millis, several, visible } from './words.js';
+import { SECOND, bytes, count, lasting, listed, millis, received, several, visible } from './words.js';
 
 const RISKS = {
   'quorum-memory': 'two zones have it in memory. A power failure can lose acknowledged records',
@@ -24,6 +24,19 @@ export function durability() {
   return `Durability is reduced on ${listed(weak.map(({ name, health }) => `${name} (${health.durability})`))}. The nodes disagree: use the same setting on all three.`;
 }
 
+function ofMoves({ name, moves }) {
+  const time = moves.seconds_left ? `, about ${lasting(moves.seconds_left * SECOND)}` : '';
+  const left = moves.bytes_left ? `${bytes(moves.bytes_left)} left${time}.` : 'the rest have two copies.';
+  return [`The new node in ${name} has ${received(moves)};`, moves.waits.length ? `${visible(moves.waits.join('; '))}.` : left];
+}
+
+/** What follows from a silent zone. A group that a new node has yet to receive needs both other zones. */
+function without(zone) {
+  const moving = cluster.zones.find((other) => other.moves && other !== zone);
+  if (moving) return `the groups that ${moving.name} has yet to receive have no majority.`;
+  return unled() ? 'the others are electing new leaders.' : 'puts continue with two copies.';
+}
+
 /** What is wrong, the worst first: each a cause and its effect. */
 export function troubles() {
   const { zones, figures } = cluster;
@@ -35,7 +48,8 @@ export function troubles() {
   const deaf = heard.flatMap((zone) => each((other) => other.index > zone.index && (isDeaf(zone, other) || isDeaf(other, zone)), (other) => [zone, other]));
   return [
     ...each(({ health }) => health?.is_disk_low, ({ name }) => [`The disk of ${name} is nearly full;`, 'puts are refused.']),
-    ...silent.map(({ name, silent_ms }) => [`${name} has not responded for ${lasting(silent_ms)};`, unled() ? 'the others are electing new leaders.' : 'puts continue with two copies.']),
+    ...silent.map((zone) => [`${zone.name} has not responded for ${lasting(zone.silent_ms)};`, without(zone)]),
+    ...zones.filter(({ moves }) => moves).map(ofMoves),
     ...deaf.map(([one, other]) => [`${one.name} and ${other.name} cannot reach each other;`, 'the groups that they lead have two copies.']),
     ...each(({ health }) => health?.damaged, ({ name, health }) => [`${name} has ${several(health.damaged, 'damaged entry', 'damaged entries')};`, 'it is repairing its log from the other nodes.']),
     ...(unled() && !silent.length ? [[`${several(unled(), 'group has', 'groups have')} no leader;`, 'puts there wait.']] : []),
@@ -48,6 +62,8 @@ function remark() {
   const { zones } = cluster;
   const [faulty, late, warning] = [({ faults }) => faults.length, ({ lacks }) => lacks, ({ health }) => health?.warnings.length].map((is) => zones.find(is));
   if (faulty) return [`Fault on ${faulty.name}:`, `${visible(faulty.faults[0].words)}.`];
+  const drained = zones.find(({ health }) => health?.drained_ms);
+  if (drained) return ['', `${drained.name} is drained for another ${lasting(drained.health.drained_ms)}.`];
   if (late) return ['', `${late.name} is catching up.`];
   if (warning) return [`${warning.name} has a warning.`, ''];
   return ['', zones.every(({ health }) => health) ? 'All three zones are in sync.' : 'Metrics from a zone are missing.'];

@@ -1,7 +1,7 @@
 // The view of faults: choose a zone or a link, do something to it, and see what the leaders do.
 
 import { order } from './api.js';
-import { endpoint, flag, onSend, showCommand } from './command.js';
+import { endpoint, flag, onSend, quoted, showCommand } from './command.js';
 import { condition, troubles } from './condition.js';
 import { $, fill, make, offer, theirs } from './dom.js';
 import { drawLanes } from './lanes.js';
@@ -12,12 +12,14 @@ import { SECOND, lasting } from './words.js';
 const { kind, delay, loss, seconds, go } = $('impose').elements;
 const healed = $('heal').elements.zone;
 
+const isOfProcess = (fault) => fault in HALTS || fault === 'wipe';
 const folder = () => (!cluster.folder || cluster.folder.endsWith('/tristream-data') ? [] : [flag('data-dir', cluster.folder)]);
 
 /** What the form says, as an order to the node and as a command. */
 function plan() {
   const [{ az }, other] = target();
   const [fault, for_ms] = [kind.value, seconds.value * SECOND];
+  if (fault === 'wipe') return { body: { do: 'wipe', az }, command: ['tristream fault wipe', quoted(az), ...endpoint(), ...folder()] };
   const command = [`tristream fault ${fault}`, flag('az', az), ...(other ? [flag('from', other.az)] : []), `--for ${seconds.value}s`];
   if (HALTS[fault]) return { body: { do: 'halt', az, how: fault, for_ms }, command: [...command, ...folder()] };
   const [amount, ...flags] = {
@@ -29,19 +31,21 @@ function plan() {
   return { body: { do: 'impose', az, order: { fault, az: others, for_ms, ...amount } }, command: [...command, ...flags, ...endpoint()] };
 }
 
-const haltsThisNode = () => kind.value in HALTS && target()[0] === cluster.me;
+const haltsThisNode = () => isOfProcess(kind.value) && target()[0] === cluster.me;
 
 function drawForm() {
   for (const radio of kind) {
-    radio.disabled = radio.value in HALTS && (target().length > 1 || !cluster.folder);
+    radio.disabled = isOfProcess(radio.value) && (target().length > 1 || !cluster.folder);
     if (radio.disabled && radio.checked) kind.value = 'partition';
   }
   for (const select of [delay, loss]) select.parentNode.hidden = select.name !== kind.value;
+  seconds.parentNode.hidden = kind.value === 'wipe';
   fill('target', titleOf(target()));
   fill(go, [...kind].find(({ checked }) => checked).parentNode.textContent.trim());
   showCommand($('impose'), plan().command);
   if (haltsThisNode()) fill('caution', `${cluster.me.name} serves this page, which will not update until the node is back.`);
-  else fill('caution', cluster.folder ? '' : 'Only nodes started by “tristream up” can be paused and killed from here.');
+  else if (kind.value === 'wipe') fill('caution', `This deletes the data of ${target()[0].name}. After 10 s, a new node replaces it and copies the data from the other two.`);
+  else fill('caution', cluster.folder ? '' : 'Only nodes started by “tristream up” can be paused, killed and wiped from here.');
 }
 
 function imposedOn({ name, halted, faults }) {

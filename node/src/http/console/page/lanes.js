@@ -3,7 +3,7 @@
 import { $, badge, fill, make } from './dom.js';
 import { address, cluster } from './model.js';
 import { Sheet, clamp } from './sheet.js';
-import { count, lasting, ledBy, several } from './words.js';
+import { count, lasting, ledBy, received, several } from './words.js';
 
 /** Heights of the streams' names, and of the squares of a lane unless there are very many. */
 const HEAD = 22;
@@ -61,10 +61,11 @@ function paint() {
     const top = HEAD + index * lane;
     sheet.box('line', 0, top, sheet.width, 1);
     for (const { group, x, y } of cells) {
+      const isAbsent = isSilent || group.missing.includes(index);
       // A very small outline would look filled.
-      if (!isSilent && size > 6) sheet.frame(colour, x, top + y, size, size);
-      else if (!isSilent) sheet.box('line', x, top + y, size, size);
-      if (isSilent || group.behind[index]) sheet.box(isSilent ? 'soft' : 'ink', x + middle, top + y + middle, dot, dot);
+      if (!isAbsent && size > 6) sheet.frame(colour, x, top + y, size, size);
+      else if (!isAbsent) sheet.box('line', x, top + y, size, size);
+      if (isAbsent || group.behind[index]) sheet.box(isAbsent ? 'soft' : 'ink', x + middle, top + y + middle, dot, dot);
       if (group.id === pointed) sheet.frame('accent', x - 3, top + y - 3, size + 6, size + 6, 2);
     }
   }
@@ -80,8 +81,10 @@ function paint() {
   if (isMoving) frame = requestAnimationFrame(paint);
 }
 
-function state({ isSilent, silent_ms, health, copies, lacks }) {
+function state({ isSilent, silent_ms, health, copies, lacks, moves }) {
   if (isSilent) return `unreachable for ${lasting(silent_ms)}`;
+  if (moves) return `has ${received(moves)}`;
+  if (health?.drained_ms) return `drained for ${lasting(health.drained_ms)}`;
   if (health?.damaged) return `repairing ${several(health.damaged, 'entry', 'entries')}`;
   if (copies) return `copying ${several(copies, 'checkpoint')}`;
   if (lacks) return `${count(lacks)} entries behind`;
@@ -91,7 +94,8 @@ function state({ isSilent, silent_ms, health, copies, lacks }) {
 function point(id) {
   const group = cluster.byId.get(id);
   const lags = group?.behind.flatMap((lacks, zone) => `; ${cluster.zones[zone].name} is ${count(lacks)} entries behind`);
-  fill('group', group ? `${group.name}: ${ledBy(group)}${lags.join('')}` : '');
+  const missing = group?.missing.map((zone) => `; ${cluster.zones[zone].name} has no replica yet`);
+  fill('group', group ? `${group.name}: ${ledBy(group)}${[...missing, ...lags].join('')}` : '');
   pointed = id;
   paint();
 }

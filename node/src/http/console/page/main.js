@@ -41,7 +41,7 @@ function draw() {
   fill('durability', durability());
   fill('alert', (isOfStream && worst) || (failure?.message ?? ''));
   // Without the figures, which would have it read aloud every second.
-  fill('news', worst.replace(/ for \d+\s\w+|^[\d,.]+ /, ''));
+  fill('news', worst.replace(/ for \d+\s\w+|^[\d,.]+ /, '').replace(/ has [\d,]+ of .*/, ' is receiving its replicas.'));
   Object.keys(VIEWS).forEach((key, at) => Object.assign(all('nav a')[at], { href: address(key), ariaCurrent: key === tab ? 'page' : null }));
   for (const section of all('main > section')) section.hidden = section.id !== `${name}-view`;
   for (const select of all('.streams')) {

@@ -22,7 +22,7 @@ export async function fetchCluster() {
   const group = (name, [zone, [id, term, rate, percent]]) => {
     const leader = zones[zone]?.isSilent === false ? zones[zone] : null;
     if (leader) leader.leads += 1;
-    return { name, id, leader, term, rate, percent, behind: [] };
+    return { name, id, leader, term, rate, percent, behind: [], missing: [] };
   };
   const streams = told.streams.map((stream) => {
     const groups = stream.shards.map(([shard, state]) => Object.assign(group(`${stream.name} shard ${shard}`, state), { stream: stream.name, shard }));
@@ -38,10 +38,11 @@ export async function fetchCluster() {
     zones[zone].lacks += lacks;
     zones[zone].copies += isCopied;
   }
+  for (const [id, zone] of told.missing) byId.get(id)?.missing.push(zone);
   cluster = { ...told, me: zones[told.me], zones, streams, groups, byId };
 }
 
-function zonesOf({ zones }) {
+function zonesOf({ zones, moves }) {
   const endings = zones.map(({ az }) => /[a-z\d]$/i.exec(az)?.[0].toUpperCase());
   const letters = new Set(endings.filter(Boolean)).size === zones.length ? endings : 'ABC';
   return zones.map((zone, index) => ({
@@ -53,6 +54,8 @@ function zonesOf({ zones }) {
     colour: 'abc'[index],
     isSilent: zone.silent_ms !== null,
     faults: zone.health?.faults ?? [],
+    // Set while its new node receives its replicas.
+    moves: moves?.az === zone.az ? moves : null,
     leads: 0,
     lacks: 0,
     copies: 0,

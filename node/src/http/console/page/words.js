@@ -28,6 +28,8 @@ export function bytes(value) {
   return `${count(value / 1024 ** power)}\u00a0${['B', 'KiB', 'MiB', 'GiB'][power]}`;
 }
 
+export const received = ({ groups, groups_left }) => `${count(groups - groups_left)} of ${several(groups, 'group')}`;
+
 /** The first digits of the hash key at a place between 0 and 1. */
 export const hex = (place) => `${Math.min(0xffff, Math.floor(place * 0x10000)).toString(16).padStart(4, '0')}…`;
 

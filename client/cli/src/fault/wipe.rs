@@ -1,0 +1,111 @@
+//! `tristream fault wipe`: deletes the data of one node of a `tristream up`, which then replaces the node.
+//!
+//! Invariants: it deletes only within that node's directory, only if the node allows faults, and only while the other two
+//! nodes of the same cluster are whole.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+
+use super::process::{self, Folder};
+use super::{Done, listed};
+use crate::endpoints::Endpoints;
+use crate::pid_file;
+use crate::waiting::{Waiting, first_shortfall};
+
+/// How long the other nodes may take to catch up.
+const WHOLE_MAX: Duration = Duration::from_secs(5);
+const IDENTITY: &str = "identity.toml";
+/// The files that are not data: settings, messages, and those by which the process is found.
+const KEPT: [&str; 5] = ["node.toml", "tls.toml", "node.log", pid_file::NAME, "LOCK"];
+
+pub(super) async fn run(
+    endpoints: &Endpoints,
+    folder: &Folder,
+    node: &str,
+    json: bool,
+) -> anyhow::Result<ExitCode> {
+    let dir = folder.dir.display();
+    ensure!(folder.up().is_some(), "no `tristream up` is running in {dir}, so nothing was deleted");
+    // Two commands at once could each find the other's node whole.
+    let turn = File::open(folder.dir.join(pid_file::UP_NAME))?;
+    turn.try_lock().context("another wipe is in progress, so nothing was deleted")?;
+    let zone = check(endpoints, folder, node).await.context("nothing was deleted")?;
+    let own = folder.dir.join(&zone);
+    let delete = || delete_data(&own).with_context(|| format!("cannot empty {}", own.display()));
+    process::kill_after(folder, &zone, delete).await?;
+    drop(turn);
+    let words = format!(
+        "{zone}: killed, and its data deleted; a new node replaces it in about 10 s\n\
+         follow that with `tristream moves --wait`"
+    );
+    Done::new(&zone, words, "wiped").print(json).or_else(process::unread)?;
+    process::revive(folder, &zone).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The zone of the node, if it may be wiped.
+async fn check(endpoints: &Endpoints, folder: &Folder, node: &str) -> anyhow::Result<String> {
+    let mut waiting = Waiting::begin(endpoints, Some(WHOLE_MAX)).await?;
+    let node = waiting.node(node)?;
+    let (zone, cluster) = (node.az, waiting.status.cluster.clone());
+    folder.check(std::slice::from_ref(&zone))?;
+    ensure!(
+        node.alive,
+        "{zone} does not respond: run `tristream fault heal`, or wait until it has joined"
+    );
+    let identity = fs::read_to_string(folder.dir.join(&zone).join(IDENTITY)).unwrap_or_default();
+    ensure!(
+        identity.contains(&format!("cluster = \"{cluster}\"")),
+        "the cluster at {} is not the one in {}: correct --endpoint or --data-dir",
+        endpoints.endpoints.join(", "),
+        folder.dir.display()
+    );
+    ensure!(
+        listed(&node.kinesis).await?.is_some(),
+        "faults are disabled on {zone}: restart `tristream up` with --enable-faults"
+    );
+    let whole = waiting.until(|earlier, now| Ok(first_shortfall(earlier, now, Some(&zone))));
+    whole.await.context("the other two nodes must have every record")?;
+    Ok(zone)
+}
+
+/// Follows no symbolic link. The identity goes last, so that what remains after a failure is never taken for a new node.
+fn delete_data(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if KEPT.iter().chain([&IDENTITY]).any(|name| entry.file_name() == *name) {
+            continue;
+        }
+        match entry.file_type()?.is_dir() {
+            true => fs::remove_dir_all(entry.path())?,
+            false => fs::remove_file(entry.path())?,
+        }
+    }
+    fs::remove_file(dir.join(IDENTITY))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_data_within_the_directory_is_deleted() {
+        let root = tempfile::tempdir().expect("a directory");
+        let at = |path: &str| root.path().join(path);
+        let (gone, kept) =
+            (["b/log/1.seg", "b/marks", "b/identity.toml"], ["b/node.toml", "a/log/1.seg"]);
+        for path in gone.into_iter().chain(kept).map(at) {
+            fs::create_dir_all(path.parent().expect("a parent")).expect("created");
+            fs::write(path, "").expect("written");
+        }
+        std::os::unix::fs::symlink(at("a"), at("b/link")).expect("linked");
+        delete_data(&at("b")).expect("deleted");
+        assert_eq!(gone.map(|path| at(path).exists()), [false; 3]);
+        assert_eq!(kept.map(|path| at(path).exists()), [true; 2]);
+    }
+}

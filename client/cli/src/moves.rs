@@ -1,0 +1,158 @@
+//! `tristream moves`: shows, limits and waits for the copying of replicas to a node that replaces a lost one.
+//!
+//! Must not know how replicas are moved.
+
+use std::num::NonZeroU64;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde_json::json;
+use tristream_proto::wire::{ClusterStatusResponse as Status, MoveStatus};
+
+use crate::endpoints::{Endpoints, explain};
+use crate::status::size;
+use crate::waiting::{Waiting, first_shortfall};
+use crate::{screen, when};
+
+/// The cluster version that introduced joins, moves and drains.
+pub(super) const CLUSTER_VERSION_MIN: u32 = 4;
+const RATE_MIN: u64 = 1 << 20;
+const UNITS: [(&str, u64); 7] = [
+    ("", 1),
+    ("kb", 1_000),
+    ("kib", 1 << 10),
+    ("mb", 1_000_000),
+    ("mib", 1 << 20),
+    ("gb", 1_000_000_000),
+    ("gib", 1 << 30),
+];
+
+/// What `--help` adds to the flags.
+const HELP: &str = "\
+A node that replaces a lost one (`tristream node --join`) receives a copy of every shard. Until it
+has a shard, that shard has only two copies, so limit the rate only if the copying slows puts down.
+
+Examples:
+  tristream moves
+  tristream moves --wait
+  tristream moves --rate 50MiB
+  tristream moves --rate none";
+
+/// Arguments of `tristream moves`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = HELP)]
+pub struct Args {
+    /// Limit the bytes per second that a new node receives, such as 50MiB; at least 1MiB. The
+    /// cluster keeps the limit until it is set to `none`.
+    #[arg(long, value_name = "SIZE|none", value_parser = rate)]
+    rate: Option<Rate>,
+    /// Wait until all three nodes have every replica and have caught up.
+    #[arg(long)]
+    wait: bool,
+    /// Give up waiting after this time. By default, there is no limit.
+    #[arg(long, value_name = "TIME", value_parser = when::span, requires = "wait")]
+    timeout: Option<Duration>,
+    /// Print the result as JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+/// Bytes per second; `None` is no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Rate(Option<NonZeroU64>);
+
+fn rate(text: &str) -> Result<Rate, String> {
+    let text = text.to_ascii_lowercase();
+    if text == "none" {
+        return Ok(Rate(None));
+    }
+    let text = text.strip_suffix("/s").unwrap_or(&text);
+    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let unit = UNITS.iter().find(|(name, _)| *name == unit.trim());
+    let bytes = unit.and_then(|(_, bytes)| number.parse::<u64>().ok()?.checked_mul(*bytes));
+    match bytes {
+        Some(bytes) if bytes >= RATE_MIN => Ok(Rate(NonZeroU64::new(bytes))),
+        Some(_) => Err("the rate must be at least 1MiB; `none` removes the limit".to_owned()),
+        None => Err("expected `none`, or a whole number with MiB, GiB, MB or GB".to_owned()),
+    }
+}
+
+pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let mut waiting = Waiting::begin(&args.endpoints, args.timeout).await?;
+    if let Some(Rate(rate)) = args.rate {
+        let version = waiting.status.cluster_version;
+        ensure!(
+            version >= CLUSTER_VERSION_MIN,
+            "--rate needs cluster version {CLUSTER_VERSION_MIN}, and this cluster has version {version}: upgrade \
+             all nodes first"
+        );
+        let set = waiting.client.set_move_rate(rate).await;
+        set.map_err(|error| explain(error, &args.endpoints))?;
+        waiting.status.move_bytes_per_second = rate.map_or(0, NonZeroU64::get);
+    }
+    if args.wait {
+        let obstacle = |earlier: &Status, now: &Status| match &now.moves {
+            Some(moves) => Ok(Some(progress(moves).join("\n"))),
+            None => Ok(first_shortfall(earlier, now, None)),
+        };
+        waiting.until(obstacle).await?;
+    }
+    let status = &waiting.status;
+    if args.json {
+        let rate = NonZeroU64::new(status.move_bytes_per_second);
+        screen::line(json!({ "moves": status.moves, "move_bytes_per_second": rate }).to_string())?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let mut lines = match &status.moves {
+        Some(moves) => progress(moves),
+        None if args.wait => vec!["all nodes have every replica and have caught up".to_owned()],
+        None => vec!["no replicas are being moved".to_owned()],
+    };
+    let silent = status.nodes.iter().filter(|node| !node.alive);
+    lines.extend(silent.map(|node| format!("{} does not respond, or has not joined yet", node.az)));
+    lines.extend(limit(status));
+    screen::line(lines.join("\n"))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// How far the moves have come, and why they wait.
+pub(super) fn progress(moves: &MoveStatus) -> Vec<String> {
+    let MoveStatus { node, az, groups, groups_left, bytes_left, bytes_per_second, .. } = moves;
+    let has = groups.saturating_sub(*groups_left);
+    let mut line = format!("{az} (node {node}) has {has} of {groups} groups");
+    if *bytes_left > 0 {
+        line += &format!("; {} left", size(*bytes_left));
+    }
+    if *bytes_left > 0 && *bytes_per_second > 0 {
+        line += &format!(" at {}/s", size(*bytes_per_second));
+    }
+    if let Some(seconds) = moves.seconds_left.filter(|seconds| *seconds > 0) {
+        line += &format!(", about {}", when::lasting(seconds));
+    }
+    let waits = moves.waits.iter().map(|why| format!("  held up: {why}"));
+    std::iter::once(line).chain(waits).collect()
+}
+
+/// A line about the limit on the rate, if there is one.
+pub(super) fn limit(status: &Status) -> Option<String> {
+    let rate = size(NonZeroU64::new(status.move_bytes_per_second)?.get());
+    Some(format!("moves are limited to {rate}/s; change that with `tristream moves --rate`"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_are_read_with_their_units() {
+        for (text, bytes) in [("none", 0), ("50MiB", 50 << 20), ("2 gb/s", 2_000_000_000)] {
+            assert_eq!(rate(text), Ok(Rate(NonZeroU64::new(bytes))), "{text}");
+        }
+        for bad in ["", "0", "50", "1MB", "MiB", "1.5GiB", "-1MiB", "5Mbit", "99999999999999GiB"] {
+            assert!(rate(bad).is_err(), "{bad}");
+        }
+    }
+}
