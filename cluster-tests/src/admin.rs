@@ -5,7 +5,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -110,7 +110,7 @@ impl View {
         leaders
     }
 
-    /// The AZ of a node.
+    /// The AZ of a node, unless it was replaced.
     pub fn az(&self, node: u64) -> Option<&str> {
         self.nodes.iter().find(|known| known.id == node).map(|known| known.az.as_str())
     }
@@ -146,6 +146,24 @@ pub async fn metric(kinesis: &str, name: &str) -> anyhow::Result<f64> {
 pub async fn is_ready(kinesis: &str) -> bool {
     let answer = raw_http::get(kinesis, "/readyz", ASK_LIMIT).await;
     answer.is_ok_and(|answer| answer.status == 200)
+}
+
+/// Waits until a node answers 200 at `/readyz?whole`.
+pub async fn wait_whole(kinesis: &str, limit: Duration) -> anyhow::Result<()> {
+    wait(&format!("{kinesis} to be whole"), limit, async || {
+        let answer = raw_http::get(kinesis, "/readyz?whole", ASK_LIMIT).await?;
+        ensure!(answer.status == 200, "{}", String::from_utf8_lossy(answer.body.trim_ascii()));
+        Ok(Some(()))
+    })
+    .await
+}
+
+/// Waits until a node belongs to its cluster, and gives the id of the node in `zone`.
+pub async fn wait_id(kinesis: &str, zone: &str, limit: Duration) -> anyhow::Result<u64> {
+    wait(&format!("{kinesis} to belong to a cluster"), limit, async || {
+        Ok(view(kinesis).await?.nodes.iter().find(|node| node.az == zone).map(|node| node.id))
+    })
+    .await
 }
 
 /// Calls `look` until it gives something, or fails after `limit` with `what` and the last result.

@@ -1,5 +1,5 @@
 //! Chaos on real processes: producers (the native client and HTTP), a reader (the AWS SDK) and reshards, while nodes are
-//! killed, paused, cut off and slowed by a schedule from a seed.
+//! killed, wiped, paused, cut off and slowed by a schedule from a seed.
 //!
 //! Owns the faults, the time limit and the report; `scenario.rs` does the rest. Invariants: a run ends within
 //! [`Settings::limit`] and leaves no process behind; from the first fault on, every failure stands in the report. Must

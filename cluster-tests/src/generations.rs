@@ -27,6 +27,8 @@ pub use live::Live;
 
 /// Between two calls of a reader that is at the end.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// A reader of more shards looks less often, so that its calls do not saturate the nodes.
+const SHARDS_PER_LOOK: usize = 32;
 /// How many empty answers in a row a node may give while it says that there is more, or that it may be stale.
 const EMPTY_ANSWERS_MAX: u32 = 500;
 /// After such an answer.
@@ -160,8 +162,9 @@ pub async fn follow(
 ) -> anyhow::Result<()> {
     let mut family = Family::default();
     let mut readers = FuturesUnordered::new();
+    let pause = LOOK_EVERY * u32::try_from(roots.len().div_ceil(SHARDS_PER_LOOK))?.max(1);
     let follow_one = |shard: String, number: usize| {
-        let live = LiveShard { clients: clients.clone(), stream: stream.clone(), shard };
+        let live = LiveShard { clients: clients.clone(), stream: stream.clone(), shard, pause };
         live.follow(number, history.clone(), stop.clone())
     };
     for root in roots {
@@ -219,6 +222,7 @@ struct LiveShard {
     clients: Vec<Client>,
     stream: String,
     shard: String,
+    pause: Duration,
 }
 
 impl LiveShard {
@@ -255,7 +259,7 @@ impl LiveShard {
                 }
                 Err(_) => turn += 1,
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(self.pause).await;
         }
         Ok(None)
     }

@@ -365,8 +365,11 @@ impl Cluster {
                 && let Some(open) = stream.map.shards().iter().position(|shard| shard.is_open())
                 && let Some(Some(node)) = stream.leaders.get(open)
             {
-                // Nodes are numbered from 1 by AZ, and the seats are in that order.
-                return Ok(node.0 as usize - 1);
+                // The status lists the nodes by AZ, and the seats are in that order.
+                let nodes = client.cluster_status().await?.nodes;
+                if let Some(seat) = nodes.iter().position(|known| known.id == node.0) {
+                    return Ok(seat);
+                }
             }
             if Instant::now() > until {
                 bail!("{name} has no leader: {described:?}");

@@ -28,7 +28,7 @@
 //! | runs against three processes | file |
 //! |---|---|
 //! | the order of a run: load, faults, recovery, reading back, judgement | `scenario.rs` |
-//! | nodes are killed, paused, cut off and slowed | `chaos.rs` |
+//! | nodes are killed, wiped, paused, cut off and slowed | `chaos.rs` |
 //! | all nodes die at once | `kill_all.rs` |
 //! | the number of shards changes under load | `soak.rs` |
 //! | many splits and merges, and what nodes keep of them | `churn.rs` |
@@ -37,6 +37,7 @@
 //! | slow readers of large pages, and the nodes' peak memory | `slow_readers.rs` |
 //! | shards are offered more than their limit per second | `overload.rs` |
 //! | nodes get a newer program, one after the other | `upgrade.rs` |
+//! | nodes are drained and restarted, or lose their disks and are replaced | `replace.rs` |
 //! | records expire under load, and logs stop growing | `expiry.rs` |
 //!
 //! | clients and what they saw | file |
@@ -88,6 +89,7 @@ pub mod promises;
 pub mod proof;
 pub mod raw_http;
 pub mod recording;
+pub mod replace;
 pub mod response_cutter;
 pub mod scenario;
 pub mod sdk;

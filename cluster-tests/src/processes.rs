@@ -3,6 +3,8 @@
 //! Owns the processes and their folder. Invariant: dropping a `Cluster` ends all of its processes. Must not know what
 //! is stored.
 
+mod compose;
+
 use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -10,6 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use futures::future::try_join_all;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{admin, binary, command, ports, raw_http};
@@ -28,6 +31,8 @@ pub struct Options {
     pub ports: Option<(u16, u16)>,
     /// Further arguments of `tristream up`.
     pub up_arguments: Vec<String>,
+    /// Run each node by itself with the variables of `docker-compose.yml`, instead of `tristream up`.
+    pub as_compose: bool,
 }
 
 /// Three nodes.
@@ -35,6 +40,7 @@ pub struct Options {
 pub struct Cluster {
     binary: PathBuf,
     up_arguments: Vec<String>,
+    as_compose: bool,
     folder: tempfile::TempDir,
     kinesis_port: u16,
     peer_port: u16,
@@ -61,6 +67,7 @@ impl Cluster {
         let mut cluster = Cluster {
             binary,
             up_arguments: options.up_arguments,
+            as_compose: options.as_compose,
             folder,
             kinesis_port,
             peer_port,
@@ -90,6 +97,10 @@ impl Cluster {
 
     /// Runs `tristream up` on the folder, which may hold everything of an earlier run, and waits until it is ready.
     pub async fn up(&mut self) -> anyhow::Result<()> {
+        if self.as_compose {
+            ZONES.into_iter().try_for_each(|zone| self.restart(zone))?;
+            return try_join_all(ZONES.map(|zone| self.wait_ready(zone))).await.map(drop);
+        }
         self.launch()?;
         self.wait_up().await
     }
@@ -145,9 +156,22 @@ impl Cluster {
         self.binary = binary;
     }
 
+    /// Later runs of `tristream up` get these further arguments.
+    pub fn use_up_arguments(&mut self, arguments: &[&str]) {
+        self.up_arguments = arguments.iter().map(|word| (*word).to_owned()).collect();
+    }
+
     /// The binary that nodes are started with.
     pub fn binary(&self) -> &Path {
         &self.binary
+    }
+
+    /// A client command of the binary for this cluster. `line` has its words, separated by spaces.
+    pub fn tristream(&self, line: &str) -> tokio::process::Command {
+        let mut command = tokio::process::Command::new(&self.binary);
+        command.args(line.split(' ')).env("TRISTREAM_ENDPOINTS", self.peers().join(","));
+        command.env("TRISTREAM_UP_DIR", self.data_dir());
+        command
     }
 
     /// The folder given as `--data-dir`.
@@ -203,18 +227,39 @@ impl Cluster {
 
     /// Restarts a dead node, as an operator does: `tristream node --config DIR/az-x/node.toml`.
     pub fn restart(&mut self, zone: &str) -> anyhow::Result<()> {
+        self.restart_with(zone, &[])
+    }
+
+    /// Kills a zone's node and deletes its directory. Only its settings are written again.
+    pub async fn wipe(&mut self, zone: &str) -> anyhow::Result<()> {
+        self.kill(zone).await?;
+        let dir = self.data_dir().join(zone);
+        let settings = std::fs::read(dir.join("node.toml"));
+        std::fs::remove_dir_all(&dir)?;
+        if !self.as_compose {
+            std::fs::create_dir(&dir)?;
+            std::fs::write(dir.join("node.toml"), settings?)?;
+        }
+        Ok(())
+    }
+
+    /// Starts a node in place of a wiped one: with `--join`, or as compose starts any node.
+    pub fn join(&mut self, zone: &str) -> anyhow::Result<()> {
+        self.restart_with(zone, if self.as_compose { &[] } else { &["--join"] })
+    }
+
+    fn restart_with(&mut self, zone: &str, flags: &[&str]) -> anyhow::Result<()> {
         if self.is_running(zone) {
             bail!("{zone} runs");
         }
         let log = self.folder.path().join(format!("{zone}.by-hand.log"));
         let log = File::options().create(true).append(true).open(log)?;
         let mut command = Command::new(&self.binary);
-        command
-            .args(["node", "--config"])
-            .arg(self.data_dir().join(zone).join("node.toml"))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log);
+        command.arg("node").args(flags).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        match self.as_compose {
+            true => command.envs(compose::environment(self, zone)?),
+            false => command.arg("--config").arg(self.data_dir().join(zone).join("node.toml")),
+        };
         let child = command.spawn().context("cannot run `tristream node`")?;
         self.by_hand[usize::from(number(zone)?)] = Some(child);
         Ok(())

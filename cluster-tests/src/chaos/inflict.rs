@@ -1,6 +1,6 @@
 //! Inflicts the faults of a step on a real cluster, and sees whether they hit.
 //!
-//! Invariant: a step ends all of its faults. A hit is observed: the process was gone or stopped, or the node reports
+//! Invariant: a step ends all of its faults. A hit is observed: the process was gone, stopped or replaced, or the node reports
 //! messages that met the fault.
 
 use std::time::Duration;
@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use super::fault_log::FaultLog;
 use super::schedule::{Fault, Kind, Step};
-use crate::processes::{Cluster, ZONES};
+use crate::admin;
+use crate::processes::{Cluster, PROCESS_LIMIT, ZONES};
 use crate::raw_http::{self, Answer};
 
 const PATH: &str = "/admin/v1/faults";
@@ -56,6 +57,22 @@ async fn one(
             log.over(fault);
             Ok(ran && gone)
         }
+        Kind::Wipe => {
+            // A cluster survives the loss of one disk only while the other two have everything.
+            for address in cluster.addresses() {
+                admin::wait_whole(&address, PROCESS_LIMIT).await?;
+            }
+            let address = cluster.kinesis(zone)?;
+            let lost = admin::wait_id(&address, zone, PROCESS_LIMIT).await?;
+            log.begins(fault);
+            cluster.wipe(zone).await?;
+            tokio::time::sleep(last).await;
+            cluster.join(zone)?;
+            let successor = admin::wait_id(&address, zone, PROCESS_LIMIT).await?;
+            // The next faults may meet its moves.
+            log.over(fault);
+            Ok(successor > lost)
+        }
         Kind::Pause => {
             log.begins(fault);
             cluster.pause(zone)?;
@@ -94,7 +111,7 @@ async fn impose(
         Kind::Loss => {
             json!({"fault": "loss", "az": others, "for_ms": for_ms, "share": fault.share})
         }
-        Kind::Isolate | Kind::Kill | Kind::Pause => {
+        Kind::Isolate | Kind::Kill | Kind::Pause | Kind::Wipe => {
             json!({"fault": "partition", "az": others, "for_ms": for_ms})
         }
     };

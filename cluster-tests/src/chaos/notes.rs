@@ -22,7 +22,7 @@ pub(super) async fn watch(peers: Vec<String>, stream: &str, history: Shared) -> 
 
 pub(super) fn fault_begins(fault: &Fault) -> Note {
     let kind = match fault.kind {
-        Kind::Kill => FaultKind::Down,
+        Kind::Kill | Kind::Wipe => FaultKind::Down,
         Kind::Pause => FaultKind::Paused,
         Kind::Isolate | Kind::OneWay | Kind::Bridge => FaultKind::Cut,
         Kind::Delay => FaultKind::Slow,

@@ -30,11 +30,13 @@ pub enum Kind {
     Delay,
     /// Messages and their connections are lost.
     Loss,
+    /// `kill -9` and the loss of the data directory, then a new node in its place.
+    Wipe,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Kind; 7] = [
+    pub const ALL: [Kind; 8] = [
         Kind::Kill,
         Kind::Pause,
         Kind::Isolate,
@@ -42,10 +44,11 @@ impl Kind {
         Kind::Bridge,
         Kind::Delay,
         Kind::Loss,
+        Kind::Wipe,
     ];
 
     fn is_of_messages(self) -> bool {
-        !matches!(self, Kind::Kill | Kind::Pause)
+        !matches!(self, Kind::Kill | Kind::Pause | Kind::Wipe)
     }
 }
 
@@ -90,6 +93,7 @@ impl fmt::Display for Fault {
         let Fault { kind, zone, other, direction, delay_ms, share } = self;
         match kind {
             Kind::Kill => write!(f, "kill -9 {zone}"),
+            Kind::Wipe => write!(f, "{zone} loses its disk"),
             Kind::Pause => write!(f, "{zone} is paused"),
             Kind::Isolate => write!(f, "{zone} is cut off"),
             Kind::OneWay if *direction == "to" => write!(f, "messages from {zone} are cut"),
@@ -129,7 +133,8 @@ impl Schedule {
         Step {
             calm: Duration::from_millis(calm),
             last: Duration::from_millis(last),
-            around: around.filter(|around| around.zone != fault.zone),
+            // A new node is admitted only while both others can reach each other.
+            around: around.filter(|around| around.zone != fault.zone && kind != Kind::Wipe),
             fault,
         }
     }

@@ -1,9 +1,9 @@
-//! The nodes of a run: who watched them when, and the faults that were on them.
+//! The nodes of a run: who watched them when, the faults that were on them, and their replacements.
 //!
 //! Invariants: at any time the word of one watcher counts, or of none; a fault that several saw is one fault. Must not
 //! know shards.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::Serialize;
 use tristream_client::recording::{Event, FaultKind, Note};
@@ -16,6 +16,7 @@ pub(super) struct Nodes {
     pub(super) watches: Vec<Watch>,
     /// By their beginnings.
     pub(super) faults: Vec<Fault>,
+    pub(super) replacements: Vec<Replacement>,
     /// What an older recording says of faults: times and words only.
     remarks: Vec<(u64, String)>,
 }
@@ -42,6 +43,17 @@ pub(super) struct Fault {
     ended: bool,
 }
 
+/// The time in which a new node received the stream's shards.
+#[derive(Debug, Serialize)]
+pub(super) struct Replacement {
+    #[serde(flatten)]
+    pub(super) span: Span,
+    pub(super) zone: String,
+    node: u64,
+    /// A time, how many shards it had then, and how many there were.
+    steps: Vec<(u64, u64, u64)>,
+}
+
 impl Nodes {
     pub(super) fn of(run: &Timeline<'_>) -> Nodes {
         let (mut zones, mut watches) = (BTreeSet::new(), Vec::<Watch>::new());
@@ -59,8 +71,26 @@ impl Nodes {
             _ => None,
         });
         let remarks = remarks.collect();
-        Nodes { zones: zones.into_iter().collect(), watches, faults, remarks }
+        let (zones, replacements) = (zones.into_iter().collect(), replacements(run));
+        Nodes { zones, watches, faults, replacements, remarks }
     }
+}
+
+/// One that was not seen to end lasts for as long as somebody watched.
+fn replacements(run: &Timeline<'_>) -> Vec<Replacement> {
+    let mut by_node = BTreeMap::new();
+    for (at, by, note) in run.notes() {
+        let &Note::Replicas { ref zone, node, has, of } = note else { continue };
+        let span = Span { from: at, to: at };
+        let new = || Replacement { span, zone: zone.clone(), node, steps: Vec::new() };
+        let replacement = by_node.entry(node).or_insert_with(new);
+        // Several recorders note the same steps.
+        if replacement.steps.last().is_none_or(|&(_, had, all)| had <= has && had < all) {
+            replacement.steps.push((at, has, of));
+            replacement.span.to = if has < of { run.ends[by] } else { at };
+        }
+    }
+    by_node.into_values().collect()
 }
 
 fn faults(run: &Timeline<'_>) -> Vec<Fault> {

@@ -58,13 +58,15 @@ impl Picture<'_> {
         self.y += 8.0;
     }
 
-    /// A lane for each node that has a fault.
+    /// A lane for each node that has a fault or was replaced.
     fn nodes(&mut self) {
         let nodes = &self.proof.nodes;
         for zone in &nodes.zones {
             let faults: Vec<_> =
                 nodes.faults.iter().filter(|fault| fault.zones.contains(zone)).collect();
-            if faults.is_empty() {
+            let mut replacements =
+                nodes.replacements.iter().filter(|it| it.zone == *zone).peekable();
+            if faults.is_empty() && replacements.peek().is_none() {
                 continue;
             }
             self.text("", 14.0, 24.0, &cut(zone, 6));
@@ -72,6 +74,10 @@ impl Picture<'_> {
             for fault in faults {
                 self.band("fault", fault.span, 14.0, 12.0);
                 self.label(&mut free, fault.span.from, 11.0, fault.label);
+            }
+            for replacement in replacements {
+                self.band("soft", replacement.span, 14.0, 12.0);
+                self.label(&mut free, replacement.span.from, 11.0, "copying");
             }
             self.y += 29.0;
         }

@@ -134,7 +134,7 @@ fn calls_per_second_are_those_that_a_node_admits() {
 
 /// Constants that are private to their modules: the page, its words, the file below `node/src`, and the declaration.
 #[rustfmt::skip]
-const PRIVATE: [[&str; 4]; 22] = [
+const PRIVATE: [[&str; 4]; 25] = [
     ["deduplication.md", "| 10 minutes |", "shard/dedupe_window.rs", "AGE_MAX: Duration = Duration::from_secs(10 * 60);"],
     ["deduplication.md", "| rows | 65,536 |", "shard/dedupe_window.rs", "ROWS_MAX: usize = 65_536;"],
     ["deduplication.md", "| size of the rows | 8 MiB |", "shard/dedupe_window.rs", "bytes: 8 << 20,"],
@@ -150,6 +150,9 @@ const PRIVATE: [[&str; 4]; 22] = [
     ["limits.md", "10 in 24 hours", "metadata/apply/rescale.rs", "RESCALES_MAX: usize = 10;"],
     ["limits.md", "| 2 in 24 hours", "metadata/apply/modes.rs", "MODE_CHANGES_MAX: usize = 2;"],
     ["limits.md", "| 25 in 24 hours", "metadata/apply/settings.rs", "ENCRYPTION_CHANGES_MAX: usize = 25;"],
+    ["limits.md", "below 4,096", "members.rs", "NODE_IDS_MAX: u64 = 4_096;"],
+    ["limits.md", "at least 1 MiB/s", "metadata/apply/nodes.rs", "MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;"],
+    ["limits.md", "drain | 24 hours", "router/moves.rs", "DRAIN_TIME_MAX: Duration = Duration::from_secs(24 * 3600);"],
     ["on-demand.md", "every 3 seconds", "reshard/autoscale.rs", "INTERVAL: Duration = Duration::from_secs(3);"],
     ["on-demand.md", "need 0.6 or less", "reshard/autoscale_rule.rs", "MERGE_BELOW: f64 = 0.6;"],
     ["on-demand.md", "At most 8 splits and merges", "reshard/autoscale_rule.rs", "RESHARDS_MAX: usize = 8;"],

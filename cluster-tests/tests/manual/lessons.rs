@@ -16,12 +16,13 @@ const FOLDER: &str = "docs/guides/lessons";
 const HELD: &str = "Every tested promise held";
 /// What a lesson prints, its picture, and words in that.
 type Teaches = (&'static str, &'static str, &'static [&'static str]);
-const LESSONS: [Teaches; 5] = [
+const LESSONS: [Teaches; 6] = [
     ("ON DISK AT THE ACK", "acks.svg", &[HELD, "3 records", "cut off"]),
     (HELD, "failover.svg", &["az-a", "cut off", "class=\"zone"]),
     ("each number is in its place", "split.svg", &[HELD]),
     ("4 attempts, 2 records", "retries.svg", &[HELD, "down"]),
     ("exit status 1", "bug.svg", &["missing", "too early", "slow disk"]),
+    ("all nodes have every replica", "replace.svg", &[HELD, "no answer", "copying"]),
 ];
 
 #[tokio::test]

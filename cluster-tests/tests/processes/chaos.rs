@@ -37,6 +37,7 @@ async fn no_promise_breaks_in_half_a_minute_of_chaos() -> anyhow::Result<()> {
     let text = std::fs::read_to_string(&history)?;
     let notes = |kind: &str| text.matches(&format!(r#""note":"{kind}""#)).count() as u64;
     ensure!(notes("fault_begins") == inflicted && notes("leaders") > 1, "the page lacks lanes");
+    ensure!(notes("replicas") > 0, "the page does not show the replacement of the wiped node");
     // The form in which users record says the same.
     let settings = recording::Settings { all_puts: true, ..recording::Settings::default() };
     let judged = recording::judge(&[history], &settings)?;

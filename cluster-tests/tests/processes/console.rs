@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::json;
+use tristream_cluster_tests::command;
 use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
 
 use browser::Browser;
@@ -52,6 +53,7 @@ async fn walk(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
     visit(page, "cluster").await?;
     page.sees("#condition", "All 5 groups have a leader").await?;
     faults(cluster, page).await?;
+    wipe(cluster, page).await?;
     visit(page, "cluster").await?;
     page.sees("#condition", "All 5 groups have a leader").await?;
     ensure!(page.errors.is_empty(), "the browser's log: {:#?}", page.errors);
@@ -121,4 +123,24 @@ async fn faults(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
         page.sees("#fault-words", "No faults are active").await?;
     }
     Ok(())
+}
+
+/// The page comes from az-c, and the form is set to az-b.
+async fn wipe(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
+    let run = async |line: &str| command::stdout(&mut cluster.tristream(line), LIMIT).await;
+    // At the lowest rate, these records keep one group from moving for a while.
+    let lines = cluster.data_dir().join("lines");
+    std::fs::write(&lines, ("x".repeat(500_000) + "\n").repeat(60))?;
+    run(&format!("put orders --key one --file {}", lines.display())).await?;
+    run("moves --rate 1MiB --wait").await?;
+    page.click("[value=wipe]").await?;
+    page.sees("#impose", "tristream fault wipe az-b").await?;
+    page.click("#impose button").await?;
+    page.sees("#fault-words", "The new node in az-b has").await?;
+    page.sees("#fault-words", "MiB left, about").await?;
+    page.sees(".lane.b", " of 8 groups").await?;
+    run("moves --rate none").await?;
+    page.sees("#fault-words", "No faults are active").await?;
+    run("drain az-b").await?;
+    page.sees(".lane.b", "drained for").await
 }

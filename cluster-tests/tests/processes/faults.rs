@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
-use tokio::process::Command;
 use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
 use tristream_cluster_tests::recording::{self, Ruling, Settings};
 use tristream_cluster_tests::{admin, command, raw_http};
@@ -18,17 +17,9 @@ async fn start(up_arguments: &[&str]) -> anyhow::Result<Cluster> {
     Cluster::start(Options { up_arguments, ..Options::default() }).await
 }
 
-fn tristream(cluster: &Cluster, arguments: &[&str]) -> Command {
-    let mut command = Command::new(cluster.binary());
-    command.args(arguments).env("TRISTREAM_ENDPOINTS", cluster.peers().join(","));
-    command.env("TRISTREAM_UP_DIR", cluster.data_dir());
-    command
-}
-
 /// Runs a command line that must succeed. Gives its output.
 async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<String> {
-    let words: Vec<&str> = line.split(' ').collect();
-    command::stdout(&mut tristream(cluster, &words), LIMIT).await
+    command::stdout(&mut cluster.tristream(line), LIMIT).await
 }
 
 /// The nodes from which the node in `zone` gets heartbeats.

@@ -16,6 +16,7 @@ mod monitoring;
 mod operations;
 mod random_kills;
 mod released;
+mod replacement;
 mod reshard_churn;
 mod reshard_soak;
 #[cfg(target_os = "linux")]

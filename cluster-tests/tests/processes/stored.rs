@@ -21,7 +21,7 @@ use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
 use tristream_cluster_tests::{raw_http, sdk};
 
 /// What a node's folder holds besides its settings.
-const STORED: [&str; 4] = ["identity.toml", "log", "state", "ages"];
+const STORED: [&str; 5] = ["identity.toml", "log", "state", "ages", "marks"];
 /// Records expire by the wall clock: these are to stay for good.
 const RETENTION_SECONDS: i64 = 10 * 365 * 24 * 3600;
 /// For one request.

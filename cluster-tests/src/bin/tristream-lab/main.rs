@@ -6,6 +6,7 @@ mod clients;
 mod expiry;
 mod kill_all;
 mod overload;
+mod replace;
 mod report;
 mod reshard_churn;
 mod reshard_soak;
@@ -52,7 +53,7 @@ enum Command {
     Expiry(expiry::Arguments),
     /// Kill all three processes at once under load, again and again.
     KillAll(kill_all::Arguments),
-    /// Kill, pause, cut off and slow real processes under load, then check every promise.
+    /// Kill, wipe, pause, cut off and slow real processes under load, then check every promise.
     Chaos(chaos::Arguments),
     /// Measure how long shards lack a leader after partitions, stalls and starts in every order.
     Calm(calm::Arguments),
@@ -66,6 +67,8 @@ enum Command {
     SlowReaders(slow_readers::Arguments),
     /// Upgrade a cluster of an older program node by node, under load.
     Upgrade(upgrade::Arguments),
+    /// Delete the data of one node after the other under load, and replace each.
+    Replace(replace::Arguments),
     /// Judge recordings of `tristream put --history` and `tristream tail --history`.
     Verify(verify::Arguments),
     /// Make one page of a recording, which shows what happened and which promises held.
@@ -112,6 +115,7 @@ fn main() -> ExitCode {
         Command::SlowReaders(arguments) => slow_readers::run(&arguments),
         Command::WalkRust(arguments) => clients::walk_rust(&arguments),
         Command::Upgrade(arguments) => upgrade::run(&arguments),
+        Command::Replace(arguments) => replace::run(&arguments),
         Command::Verify(arguments) => verify::run(&arguments),
         Command::Report(arguments) => report::run(&arguments),
         Command::Seed(arguments) => simulate::one_seed(&arguments),

@@ -22,6 +22,7 @@ function phaseLane() {
 function nodeLane(zone, node) {
   const top = 15, floor = 38;
   const faults = proof.faults.filter(fault => fault.zones.includes(zone));
+  const replacements = proof.replacements.filter(replacement => replacement.zone === zone);
   const reigns = proof.shards.flatMap(shard => shard.reigns.filter(reign => reign.node === node).map(reign => ({ ...reign, shard })));
   const changes = new Map();
   for (const { from, to, shard } of reigns) {
@@ -38,8 +39,12 @@ function nodeLane(zone, node) {
   };
   const told = fault => lengthOf(fault)
     ? `${fault.what}, for ${fault.ended ? '' : 'at least '}${duration(lengthOf(fault))}.` : `${fault.what}.`;
+  const received = (replacement, time) => {
+    const [, has, of] = replacement.steps.findLast(([at]) => at <= time) ?? replacement.steps[0];
+    return `Node ${replacement.node} replaces the lost one, and has ${has} of ${counted(of, 'shard')}.`;
+  };
   return {
-    kind: 'node', name: zone, height: 40, middle: () => 27, stops: bordersOf([...reigns, ...faults]),
+    kind: 'node', name: zone, height: 40, middle: () => 27, stops: bordersOf([...reigns, ...faults, ...replacements]),
     draw(pen) {
       const outline = levels.map(([at, share]) => `H${view.x(at)}V${floor - share * (floor - top)}`);
       pen.path(`share ${zoneClass(node)}`, `M${view.x(0)},${floor}${outline.join('')}H${view.x(proof.length)}`);
@@ -48,8 +53,18 @@ function nodeLane(zone, node) {
         pen.box('fault', fault, top, floor - top, PATTERNS[fault.kind] ?? 'dots');
         pen.near(fault.label, fault.from, top - 4) || pen.before(fault.label, fault.from, top - 4, -6);
       }
+      for (const replacement of replacements.filter(view.shows)) {
+        const steps = replacement.steps.map(([at, has, of]) => `H${view.x(at)}V${floor - has / of * (floor - top)}`);
+        pen.box('well', replacement, top, floor - top);
+        pen.path('sign', `M${view.x(replacement.from)},${floor}${steps.join('')}H${view.x(replacement.to)}`);
+        pen.near('copying', replacement.from, top - 4);
+      }
     },
-    tell: time => [role(time), ...faults.filter(during(time, 2 * view.pixel)).map(told)],
+    tell: time => [
+      role(time),
+      ...faults.filter(during(time, 2 * view.pixel)).map(told),
+      ...replacements.filter(during(time, 2 * view.pixel)).map(replacement => received(replacement, time)),
+    ],
   };
 }
 

@@ -28,6 +28,7 @@ fn lines() -> Vec<Value> {
         json!({"event": "invoke", "record": 1, "key": TEXT, "data": TEXT}),
         json!({"event": "ok", "record": 1, "shard": TEXT, "sequence_number": "7"}),
         json!({"note": "fault_begins", "id": TEXT, "kind": "down", "zones": [TEXT], "what": TEXT}),
+        json!({"note": "replicas", "zone": TEXT, "node": 4, "has": 1, "of": 3}),
         json!({"event": "invoke", "record": 2, "key": TEXT, "data": ""}),
         json!({"event": "refused", "record": 2, "why": TEXT}),
         json!({"event": "reading", "from_oldest": true}),
@@ -63,6 +64,7 @@ async fn the_page_of_a_run_tells_a_breach_and_keeps_text_as_text() -> anyhow::Re
     for part in ["#durability", "#head code", "table", "#breaches", "#lanes"] {
         page.sees(part, TEXT).await?;
     }
+    page.sees("#lanes", "copying").await?;
     page.click(".steps button").await?;
     page.click("#next").await?;
     page.sees("#told", "Record 1 is acked").await?;

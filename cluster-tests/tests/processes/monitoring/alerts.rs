@@ -1,6 +1,7 @@
 //! Causes the condition of each alert rule in real nodes, and checks that the rule fires on their metrics.
 
 use std::fs::File;
+use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -183,7 +184,8 @@ async fn a_node_that_starts_from_a_stale_data_directory() -> anyhow::Result<()> 
     if !has_promtool() {
         return Ok(());
     }
-    let (mut cluster, _) = start(Storage::Real, |_| {}).await?;
+    // Newer nodes refuse such a directory before it can receive anything.
+    let (mut cluster, _) = start(Storage::Real, |config| config.cluster_version_max = 3).await?;
     let leader = cluster.leader(&[0, 1, 2], STREAM).await?;
     let seat = (leader + 1) % 3;
     let (directory, stale) = (cluster.data_dir(seat), cluster.folder().join("stale"));
@@ -204,6 +206,27 @@ async fn a_node_that_starts_from_a_stale_data_directory() -> anyhow::Result<()> 
     let leader = cluster.leader(&[leader], STREAM).await?;
     let mut prometheus = Prometheus::new(vec![cluster.kinesis(leader).to_owned()]);
     prometheus.wait(&[Fires("TristreamPeerLostMemory", JOB)]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_that_stops_before_it_has_its_replicas() -> anyhow::Result<()> {
+    if !has_promtool() {
+        return Ok(());
+    }
+    let (mut cluster, mut prometheus) = start(Storage::Simulated, |_| {}).await?;
+    let client = cluster.client(&[0, 1], Options { deadline: PATIENCE, ..Options::default() })?;
+    for _ in 0..40 {
+        put(&client, STREAM, "k", Bytes::from(vec![b'x'; 1_000_000])).await?;
+    }
+    client.set_move_rate(NonZeroU64::new(1 << 20)).await?;
+    cluster.wipe(2).await?;
+    cluster.run(2).await?;
+    cluster.wait_ready(&[2]).await?;
+    cluster.crash(2).await?;
+    prometheus.wait(&[Fires("TristreamMovesWait", JOB)]).await?;
+    client.set_move_rate(None).await?;
+    cluster.run(2).await?;
+    prometheus.wait(&[Silent("TristreamMovesWait")]).await
 }
 
 /// The file and offset of each copy of `mark` in the log of a data directory.
