@@ -75,6 +75,13 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} is falling behind"
           description: "New records have two copies. The node is down, or its disk or link is too slow."
+      - alert: TristreamMovesWait
+        expr: max by (job) (tristream_moves_waiting) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A new node is not receiving its replicas"
+          description: "Shards have only two copies until it has them. `tristream moves` says why the moves wait."
   - name: tristream-disks
     rules:
       - alert: TristreamDiskFull
