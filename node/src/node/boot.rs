@@ -128,6 +128,14 @@ fn check_log(config: &Config, world: &World, identity: &Identity) -> anyhow::Res
             dir.display()
         );
     }
+    let is_new = identity.founding.is_none() && identity.restored_ids_from.is_none();
+    if is_new && (config.join || config.rejoin) && !names.is_empty() {
+        bail!(
+            "data directory {} holds a log, but no identity, so it cannot join as a new node. Put its identity.toml \
+             back, or empty the directory",
+            config.data_dir.display()
+        );
+    }
     Ok(())
 }
 
@@ -443,6 +451,19 @@ mod tests {
         std::fs::write(log_dir(&config), "").expect("a file in its place");
         let refused = check().expect_err("no folder");
         assert!(refused.contains("Not a directory") && !refused.contains("missing"), "{refused}");
+    }
+
+    #[test]
+    fn a_log_without_its_identity_does_not_join() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let config: Config =
+            toml::from_str("az = 'az-a'\nnodes = []\ndata_dir = ''").expect("settings");
+        let config = Config { data_dir: dir.path().into(), join: true, ..config };
+        let check = || check_log(&config, &World::real(), &Identity::default());
+        std::fs::create_dir(log_dir(&config)).expect("created");
+        check().expect("an empty log");
+        std::fs::write(log_dir(&config).join("1.seg"), "").expect("written");
+        assert!(check().expect_err("a foreign log").to_string().contains("no identity"));
     }
 
     #[test]
