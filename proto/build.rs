@@ -7,6 +7,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "v1/peer.proto",
         "v1/raft.proto",
         "v1/operator.proto",
+        "v1/backup.proto",
     ];
     for file in files {
         println!("cargo:rerun-if-changed={file}");

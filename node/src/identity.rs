@@ -21,7 +21,8 @@ use crate::members::Successor;
 const FORMAT: u32 = 1;
 /// Format of a directory that has joined or was restored. Releases up to 0.4.0 would take it for a founder's.
 pub const FORMAT_JOINED: u32 = 2;
-const FILE: &str = "identity.toml";
+/// The name of the file.
+pub const FILE: &str = "identity.toml";
 /// The subdirectory in which `--rejoin` keeps the old data.
 const SET_ASIDE: &str = "set-aside";
 /// No file that is read as a whole is longer.
@@ -149,8 +150,7 @@ impl Folder {
         let bytes = self.read(FILE).await;
         let bytes = bytes.with_context(|| format!("cannot read {}", path.display()))?;
         let text = std::str::from_utf8(&bytes).context("identity.toml is not text")?;
-        check_format(text, &self.dir)?;
-        toml::from_str(text).with_context(|| format!("{} is damaged", path.display()))
+        parse(text, &self.dir)
     }
 
     /// Reads a small file of the directory.
@@ -236,6 +236,12 @@ impl Folder {
         self.disk.sync_dir(to).await?;
         self.disk.sync_dir(from).await
     }
+}
+
+/// Reads the text of the `identity.toml` in `dir`.
+pub fn parse(text: &str, dir: &Path) -> anyhow::Result<Identity> {
+    check_format(text, dir)?;
+    toml::from_str(text).with_context(|| format!("{} is damaged", dir.join(FILE).display()))
 }
 
 /// Checked before the other fields are read, since a newer format may have others.

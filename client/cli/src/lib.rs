@@ -3,9 +3,10 @@
 //! Invariants: output that a program may read goes to standard output, and everything else to standard error. An error
 //! names its cause and says what to do next. This crate does not depend on the node, so the two compile in parallel.
 //!
-//! The public items are those that `tristream node` and `tristream up` share with these commands. They are not a stable
+//! The public items are those that `tristream node`, `up` and `restore` share with these commands. They are not a stable
 //! API; applications should use `tristream-client`.
 
+pub mod backup;
 mod bench;
 mod drain;
 mod endpoints;
@@ -49,6 +50,8 @@ pub enum Command {
     Drain(drain::Args),
     /// Show or limit the copying of replicas to a node that replaces a lost one.
     Moves(moves::Args),
+    /// Copy a running cluster into a directory, or verify such a backup.
+    Backup(backup::Args),
     /// Inject network and process faults, and heal them.
     Fault(fault::Args),
     /// Measure a running cluster under load.
@@ -65,6 +68,7 @@ impl Command {
             Command::Status(args) => status::run(args).await,
             Command::Drain(args) => drain::run(args).await,
             Command::Moves(args) => moves::run(args).await,
+            Command::Backup(args) => Box::pin(backup::run(args)).await,
             Command::Fault(args) => fault::run(args).await,
             Command::Bench(args) => bench::run(args).await,
         }

@@ -4,6 +4,7 @@
 //! folder of its own.
 
 mod aws_cli_seeds;
+mod backup;
 mod chaos;
 mod console;
 mod cut_answers;

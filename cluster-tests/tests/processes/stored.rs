@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
-use tristream_cluster_tests::{raw_http, sdk};
+use tristream_cluster_tests::{command, raw_http, sdk};
 
 /// What a node's folder holds besides its settings.
 const STORED: [&str; 5] = ["identity.toml", "log", "state", "ages", "marks"];
@@ -63,14 +63,34 @@ async fn data_of_0cdde0a_opens_whole() -> anyhow::Result<()> {
     opens_whole("0cdde0a").await
 }
 
-async fn opens_whole(commit: &str) -> anyhow::Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn one_directory_of_each_release_restores_whole() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(Options::default()).await?;
+    for commit in ["19e5a39", "0cdde0a"] {
+        let (folder, expected) = unpack(commit)?;
+        cluster.stop().await?;
+        fs::remove_dir_all(cluster.data_dir())?;
+        let mut restore = tokio::process::Command::new(cluster.binary());
+        restore.arg("restore").arg(folder.path().join("data/az-b"));
+        command::stdout(restore.arg("--data-dir").arg(cluster.data_dir()), LIMIT).await?;
+        cluster.up().await?;
+        compare(&cluster, &expected, true).await.with_context(|| cluster.last_words())?;
+    }
+    cluster.stop().await
+}
+
+fn unpack(commit: &str) -> anyhow::Result<(tempfile::TempDir, Expected)> {
     let folder = tempfile::tempdir()?;
     let archive = format!("{}/stored/{commit}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     tar::Archive::new(GzDecoder::new(File::open(&archive)?)).unpack(folder.path())?;
     let expected = fs::read_to_string(folder.path().join("expected.json"))?;
     let expected: Expected = serde_json::from_str(&expected)?;
     ensure!(expected.commit == commit, "{archive} has the data of {}", expected.commit);
+    Ok((folder, expected))
+}
 
+async fn opens_whole(commit: &str) -> anyhow::Result<()> {
+    let (folder, expected) = unpack(commit)?;
     let keep = |settings: &mut toml::Table| {
         settings.insert("retention_override_seconds".to_owned(), RETENTION_SECONDS.into());
     };
@@ -80,7 +100,7 @@ async fn opens_whole(commit: &str) -> anyhow::Result<()> {
         replace(&folder.path().join("data").join(zone), &cluster.data_dir().join(zone))?;
     }
     cluster.up().await?;
-    let compared = compare(&cluster, &expected).await;
+    let compared = compare(&cluster, &expected, false).await;
     let compared = compared.with_context(|| cluster.last_words());
     let has_tables = |zone: &&str| cluster.data_dir().join(zone).join("state/db").exists();
     let with_tables: Vec<&str> = ZONES.into_iter().filter(has_tables).collect();
@@ -107,11 +127,14 @@ fn replace(stored: &Path, node: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn compare(cluster: &Cluster, expected: &Expected) -> anyhow::Result<()> {
+async fn compare(cluster: &Cluster, expected: &Expected, is_restored: bool) -> anyhow::Result<()> {
     for address in cluster.addresses() {
         let client = sdk::client(&address, 3);
         for (stream, shards) in &expected.shards {
-            let found = list_shards(&address, stream).await?;
+            let mut found = list_shards(&address, stream).await?;
+            if is_restored {
+                undo_restore(&mut found);
+            }
             ensure!(&found == shards, "{address}, {stream}: {found:#?}\nexpected {shards:#?}");
             let mut records = Vec::new();
             for shard in shards.iter().filter_map(|shard| shard[0].as_str()) {
@@ -141,6 +164,15 @@ async fn compare(cluster: &Cluster, expected: &Expected) -> anyhow::Result<()> {
     let put = client.put_record().stream_name("plain").partition_key("new").data(Blob::new("new"));
     put.send().await.context("a put to a stored stream")?;
     Ok(())
+}
+
+/// Removes the children that a restore has added, and reopens their parents.
+fn undo_restore(shards: &mut Vec<Value>) {
+    let is_added = |shard: &mut Value| shard[0].as_str() >= Some("shardId-000001000000");
+    let parents: Vec<Value> = shards.extract_if(.., is_added).map(|it| it[1].clone()).collect();
+    for shard in shards.iter_mut().filter(|shard| parents.contains(&shard[0])) {
+        shard[4].as_object_mut().and_then(|range| range.remove("EndingSequenceNumber"));
+    }
 }
 
 async fn call(address: &str, operation: &str, request: Value) -> anyhow::Result<Value> {

@@ -10,6 +10,7 @@ mod completions;
 mod fake_process;
 mod listen;
 mod node;
+mod restore;
 mod siblings;
 mod streams;
 mod tls_file;
@@ -41,6 +42,8 @@ enum Command {
     Node(node::Args),
     #[command(flatten)]
     Client(tristream_cli::Command),
+    /// Begin a new cluster from a backup, or from one surviving data directory.
+    Restore(restore::Args),
     /// Print a shell completion script.
     Completions(completions::Args),
 }
@@ -59,6 +62,7 @@ impl Command {
             Command::Up(args) => up::run(args).await,
             Command::Node(args) => node::run(args).await,
             Command::Client(command) => command.run().await,
+            Command::Restore(args) => restore::run(args).await,
             Command::Completions(args) => completions::run(&args),
         }
     }

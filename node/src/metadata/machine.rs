@@ -81,6 +81,11 @@ impl Machine {
         Machine { view, last: None, cluster_version_max, checkpoint_bytes: Cell::new(0) }
     }
 
+    /// A machine that has `view`, and has applied no entry.
+    pub(super) fn of(view: Arc<View>) -> Machine {
+        Machine { view: watch::channel(view).0, ..Machine::new(cluster_version::NEWEST) }
+    }
+
     /// The view. The receiver wakes when it changes.
     pub(super) fn watch(&self) -> watch::Receiver<Arc<View>> {
         self.view.subscribe()

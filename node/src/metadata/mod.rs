@@ -12,6 +12,7 @@ mod change;
 pub mod cluster_version;
 mod command;
 mod machine;
+pub mod offline;
 pub mod plan;
 #[cfg(test)]
 mod rebuild_tests;

@@ -121,6 +121,12 @@ fn check_log(config: &Config, world: &World, identity: &Identity) -> anyhow::Res
         Err(error) if error.kind() == io::ErrorKind::NotFound => vec![],
         names => names.with_context(|| format!("cannot list {}", dir.display()))?,
     };
+    if identity.restored_ids_from.is_some() && identity.founding.is_none() && names.is_empty() {
+        let dir = config.data_dir.display();
+        bail!(
+            "the restore of {dir} has not finished: run `tristream restore` again, or empty the directory"
+        );
+    }
     if identity.log_created && names.is_empty() {
         bail!(
             "the log in {} is missing: this node must not vote without it. Put it back, or start with --rejoin to \

@@ -27,6 +27,7 @@
 //! | a peer that lacks what it had acked | `lost_memory` |
 //! | whether a group has a leader, as far as this node knows | `leader_status` |
 //! | who has an entry since when: receipts, lower durability | `ack_tracker` |
+//! | backup, restore | `export`, `rebuild` |
 //! | damaged entries | `repair`, `repairing_log`, `checkpoint_recovery` |
 
 mod ack_tracker;
@@ -35,6 +36,7 @@ mod config;
 mod confirmation;
 mod convert;
 mod dormancy;
+mod export;
 mod founding;
 mod group;
 mod groups;
@@ -52,6 +54,7 @@ mod peer_stream;
 mod pieces;
 mod pulse;
 mod quorum;
+mod rebuild;
 mod repair;
 mod repairing_log;
 mod snapshot;
@@ -74,6 +77,7 @@ pub use inbound::Inbound;
 pub use membership::{MoveStep, Stage};
 pub use peer_liveness::Neighbours;
 pub use quorum::Voters;
+pub use rebuild::{Piece, Pieces, Rebuild};
 
 /// The target under which `openraft` logs. It reports an absent peer several times a second for each group.
 pub const LOG_TARGET: &str = "openraft";

@@ -7,6 +7,7 @@
 mod admission;
 mod ages;
 mod attempt;
+mod backup;
 mod barrier;
 mod feed;
 mod forward;

@@ -38,7 +38,7 @@ impl Router {
         shard.replicas.contains(&self.inner.me) || self.complete_replica(shard.group).is_ok()
     }
 
-    fn complete_replica(&self, group: GroupId) -> Result<shard::Handle, Error> {
+    pub(super) fn complete_replica(&self, group: GroupId) -> Result<shard::Handle, Error> {
         let missing = || Error::Unavailable(format!("group {group} has no complete replica here"));
         self.local_shard(group).filter(|replica| !replica.is_learner()).ok_or_else(missing)
     }

@@ -4,7 +4,7 @@
 //! only while the shard is open; a put that arrives here is never forwarded. Until the node has joined its cluster,
 //! every answer is "unavailable".
 
-mod budget;
+pub(super) mod budget;
 mod control;
 mod forwarded;
 mod subscribe;

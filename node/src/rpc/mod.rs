@@ -3,6 +3,7 @@
 //! Owns the translation between wire messages and domain types. Must not decide anything. The port is open before the
 //! floors below run: until then every service answers UNAVAILABLE.
 
+mod backup_service;
 pub mod client_service;
 mod gate;
 mod misdirected;
@@ -26,6 +27,7 @@ use tonic::{Request, Status};
 use tower::layer::layer_fn;
 use tower::util::option_layer;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
+use tristream_proto::wire::backup_server::BackupServer;
 use tristream_proto::wire::operator_server::OperatorServer;
 use tristream_proto::wire::raft_server::RaftServer;
 
@@ -40,6 +42,8 @@ use crate::router::Router;
 use crate::tasks::{Kind, Tasks};
 use crate::world::World;
 
+use backup_service::BackupService;
+use client_service::budget::Budgeted;
 use misdirected::{Screen, is_host_name};
 use operator_service::OperatorService;
 
@@ -75,6 +79,7 @@ pub struct Services {
     peer: PeerService,
     client: ClientService,
     operator: OperatorService,
+    backup: Budgeted<BackupServer<BackupService>>,
 }
 
 impl Services {
@@ -100,11 +105,12 @@ pub fn services(
         tasks.clone(),
         world.clock.clone(),
         put_deadline,
-        budget,
+        budget.clone(),
     );
     let services = Services {
         raft: RaftService::new(inbound_rx),
         operator: OperatorService(router_rx.clone()),
+        backup: Budgeted { inner: BackupServer::new(BackupService(router_rx.clone())), budget },
         peer: PeerService::new(portrait, router_rx, client.clone()),
         client,
     };
@@ -124,7 +130,7 @@ pub fn serve(
         others.iter().filter(|other| is_host_name(other)).cloned().collect();
     let signpost = door.signpost();
     let screen = move |inner| Screen { inner, signpost: signpost.clone(), others: others.clone() };
-    let Services { raft, peer, client, operator } = services;
+    let Services { raft, peer, client, operator, backup } = services;
     let raft = RaftServer::new(raft)
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
@@ -143,6 +149,7 @@ pub fn serve(
         .add_service(raft)
         .add_service(peer.into_server())
         .add_service(client.into_server())
+        .add_service(backup)
         .add_service(OperatorServer::new(operator));
     let checks = futures::stream::unfold(door, |door| async move {
         let ((stream, from), signpost) = (door.next().await, door.signpost());

@@ -29,6 +29,7 @@ use crate::metrics::{Metrics, Refusal};
 use crate::raft::{Group, Leadership, MoveStep, ProposeError, Status};
 use crate::tasks::Tasks;
 
+mod export;
 mod pages;
 mod retirement;
 mod trimming;

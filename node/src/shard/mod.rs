@@ -13,6 +13,7 @@
 //! | reads, read barrier | `reader`, `handle`, `coalesce` |
 //! | the replicated state, checkpoints | `machine` |
 //! | splits and merges: seal and handover | `handover`, `appender/control` |
+//! | backup, restore | `handle/export`, `rebuild` |
 //! | retention: trims | `handle/trimming` |
 //! | load, by which streams on demand scale | `load` |
 //! | what a shard takes and gives in a second | `appender/quota`, `tally` |
@@ -28,6 +29,7 @@ mod load;
 mod machine;
 mod queue;
 mod reader;
+pub mod rebuild;
 mod registry;
 mod tally;
 #[cfg(test)]

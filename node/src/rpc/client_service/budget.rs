@@ -89,11 +89,11 @@ impl Events {
     }
 }
 
-/// The client service within the budget.
+/// A service within the budget.
 #[derive(Clone)]
 pub struct Budgeted<S> {
-    pub(super) inner: S,
-    pub(super) budget: Responses,
+    pub(in crate::rpc) inner: S,
+    pub(in crate::rpc) budget: Responses,
 }
 
 impl<S: NamedService> NamedService for Budgeted<S> {

@@ -1,0 +1,145 @@
+//! `tristream backup`: copies a running cluster into a directory, or verifies such a directory.
+//!
+//! | part | file |
+//! |---|---|
+//! | what a backup consists of; pure | `backup/manifest.rs` |
+//! | its files: reading, writing, removing | `backup/directory.rs` |
+//! | the calls to the cluster | `backup/take.rs` |
+//!
+//! `tristream restore` reads a backup through [`Backup`]. Must not know what an entry or a checkpoint holds.
+
+mod directory;
+mod manifest;
+mod take;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use anyhow::ensure;
+use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
+use serde_json::json;
+
+use crate::endpoints::Endpoints;
+use crate::{NAME, screen, when};
+use directory::Writer;
+use manifest::Manifest;
+
+pub use directory::{Backup, Part, lock_for_reading};
+
+/// What `--help` adds to the flags.
+const HELP: &str = "\
+The backup holds all streams with their settings, and every retained record that was acknowledged
+before it began. Run the command again to update it: only new entries are copied, and expired
+records and deleted streams are removed. An interrupted run leaves the previous backup usable.
+
+Examples:
+  tristream backup /mnt/backup
+  tristream backup /mnt/backup --verify
+  tristream restore /mnt/backup";
+
+/// Arguments of `tristream backup`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = HELP)]
+pub struct Args {
+    /// Directory of the backup: a new or empty one, or an earlier backup of the same cluster.
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    /// Check every file of the backup against its checksum, without contacting the cluster.
+    #[arg(long)]
+    verify: bool,
+    /// Print the summary as JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let (manifest, added_bytes) = if args.verify {
+        (verify(&args.dir)?, None)
+    } else {
+        let (writer, previous) = Writer::open(&args.dir)?;
+        let manifest = take::run(&args.endpoints.endpoints, &writer, previous.as_ref()).await?;
+        writer.commit(&manifest)?;
+        let added_bytes = manifest.bytes_beyond(previous.as_ref());
+        (manifest, Some(added_bytes))
+    };
+    let (dir, begun, bytes) = (args.dir.display(), when::show(manifest.begun), manifest.bytes());
+    let Manifest { cluster, shards, .. } = &manifest;
+    if args.json {
+        let summary = json!({
+            "cluster": cluster,
+            "begun": begun,
+            "manifest": manifest.name(),
+            "shards": shards.len(),
+            "files": manifest.files().count(),
+            "bytes": bytes,
+            "added_bytes": added_bytes,
+        });
+        screen::line(summary.to_string())?;
+    } else {
+        let outcome = match added_bytes {
+            Some(added) => format!("of which {} are new", HumanBytes(added)),
+            None => "all intact".to_owned(),
+        };
+        let (shards, bytes) = (shards.len(), HumanBytes(bytes));
+        screen::line(format!(
+            "{dir} holds cluster {cluster} as of {begun}: {shards} shards, {bytes}, {outcome}"
+        ))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Names every damaged file on standard error.
+fn verify(dir: &Path) -> anyhow::Result<Manifest> {
+    let backup = Backup::open(dir)?;
+    let (progress, mut damaged) = (Progress::new("files", backup.manifest.files().count()), 0);
+    for file in backup.manifest.files() {
+        if let Err(error) = backup.read(file) {
+            progress.bar.suspend(|| screen::say(format!("{NAME}: {error:#}")));
+            damaged += 1;
+        }
+        progress.add_bytes(file.bytes);
+        progress.finish_one();
+    }
+    ensure!(
+        damaged == 0,
+        "the backup in {} cannot be restored. If the cluster still runs, delete the files named above and back up again",
+        dir.display()
+    );
+    Ok(backup.manifest)
+}
+
+/// A line of progress on standard error, if that is a terminal. It disappears when this is dropped.
+#[derive(Debug)]
+pub struct Progress {
+    bar: ProgressBar,
+    done: AtomicUsize,
+    of: String,
+}
+
+impl Progress {
+    /// Begins work on `count` things, such as `shards`.
+    pub fn new(things: &str, count: usize) -> Progress {
+        let style = ProgressStyle::with_template("{spinner} {msg}, {bytes} at {bytes_per_sec}");
+        let bar = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+        let bar = bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
+        let of = format!("of {count} {things}");
+        bar.set_message(format!("0 {of}"));
+        bar.enable_steady_tick(Duration::from_millis(200));
+        Progress { bar, done: 0.into(), of }
+    }
+
+    /// Counts bytes that were copied or checked.
+    pub fn add_bytes(&self, bytes: u64) {
+        self.bar.inc(bytes);
+    }
+
+    /// Counts one of the things as done.
+    pub fn finish_one(&self) {
+        let done = self.done.fetch_add(1, Ordering::Relaxed) + 1;
+        self.bar.set_message(format!("{done} {}", self.of));
+    }
+}

@@ -1,0 +1,236 @@
+//! The directory of a backup: reads, writes and removes its files.
+//!
+//! Invariants: a manifest appears only after all of its files are durable, and files disappear only after a manifest
+//! without them is durable, so the newest manifest is complete whenever a run is interrupted. Nothing is read without
+//! checking its checksum. Files with foreign names are never removed. Must not know where the content comes from.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use bytes::Bytes;
+use prost::Message;
+use tristream_proto::domain::GroupId;
+use tristream_proto::wire;
+
+use super::manifest::{self, CHECKPOINT, DataFile, Manifest, ShardLog};
+use crate::when;
+
+const LOCK: &str = "backup.lock";
+/// The suffix of a file that is being written.
+const DRAFT: &str = ".tmp";
+
+/// A complete backup. No run changes its directory while this exists.
+#[derive(Debug)]
+pub struct Backup {
+    dir: PathBuf,
+    pub(super) manifest: Manifest,
+    _lock: Option<File>,
+}
+
+/// The content of one file of a shard.
+#[derive(Clone, Debug)]
+pub enum Part {
+    /// The checkpoint at which the log begins.
+    Checkpoint(wire::GroupCheckpoint),
+    /// Consecutive entries. The checkpoint may cover the first ones.
+    Entries(wire::GroupEntries),
+}
+
+impl Backup {
+    /// Reads the newest manifest in `dir`, and changes nothing there.
+    pub fn open(dir: &Path) -> anyhow::Result<Backup> {
+        let lock = lock_for_reading(&dir.join(LOCK), "wait until `tristream backup` has finished")?;
+        let names = list(dir)?;
+        let Some(manifest) = newest_manifest(dir, &names)? else {
+            ensure!(names.iter().any(|name| is_ours(name)), "{} holds no backup", dir.display());
+            bail!(
+                "the backup is unfinished: {} is missing, and no later manifest exists. Run `tristream backup` again",
+                dir.join(manifest::manifest_name(1)).display()
+            );
+        };
+        Ok(Backup { dir: dir.to_owned(), manifest, _lock: lock })
+    }
+
+    /// The name of the cluster.
+    pub fn cluster(&self) -> &str {
+        &self.manifest.cluster
+    }
+
+    /// When the backup began, as text.
+    pub fn begun(&self) -> String {
+        when::show(self.manifest.begun)
+    }
+
+    /// The checkpoint of the metadata.
+    pub fn metadata(&self) -> anyhow::Result<Bytes> {
+        self.read(&self.manifest.metadata)
+    }
+
+    /// Whether the shard expired or was deleted while the backup ran.
+    pub fn is_gone(&self, group: GroupId) -> bool {
+        self.manifest.shards.get(&group).is_some_and(|log| log.is_gone)
+    }
+
+    /// Indexes of the shard's entries, each with its least age in milliseconds.
+    pub fn ages(&self, group: GroupId) -> &[(u64, u64)] {
+        self.manifest.shards.get(&group).map_or(&[], |log| &log.ages)
+    }
+
+    /// Reads the log of a shard, one file at a time. It is empty for a shard that was not copied.
+    pub fn parts(&self, group: GroupId) -> impl Iterator<Item = anyhow::Result<Part>> + Send {
+        self.manifest.shards.get(&group).into_iter().flat_map(ShardLog::files).map(|file| {
+            let content = self.read(file)?;
+            let part = match file.name.ends_with(CHECKPOINT) {
+                true => Message::decode(content).map(Part::Checkpoint),
+                false => Message::decode(content).map(Part::Entries),
+            };
+            part.with_context(|| format!("{} is damaged", self.dir.join(&file.name).display()))
+        })
+    }
+
+    pub(super) fn read(&self, file: &DataFile) -> anyhow::Result<Bytes> {
+        let path = self.dir.join(&file.name);
+        let (shown, expected) = (path.display(), file.bytes);
+        let unreadable = || format!("cannot read {shown}");
+        let bytes = fs::metadata(&path).with_context(unreadable)?.len();
+        ensure!(bytes == expected, "{shown} is damaged: it has {bytes} bytes, not {expected}");
+        let content = fs::read(&path).with_context(unreadable)?;
+        let is_intact = manifest::sha256(&content) == file.sha256;
+        ensure!(is_intact, "{shown} is damaged: its checksum is wrong");
+        Ok(content.into())
+    }
+}
+
+/// Keeps writers out by a shared lock on `path`, if that file exists. `advice` says what to do if one is at work.
+pub fn lock_for_reading(path: &Path, advice: &str) -> anyhow::Result<Option<File>> {
+    let file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file.with_context(|| format!("cannot open {}", path.display()))?,
+    };
+    file.try_lock_shared().map_err(|error| not_locked(error, path, advice))?;
+    Ok(Some(file))
+}
+
+fn not_locked(error: TryLockError, path: &Path, advice: &str) -> anyhow::Error {
+    let path = path.display();
+    match error {
+        TryLockError::WouldBlock => anyhow!("{path} is locked by another process: {advice}"),
+        TryLockError::Error(error) => anyhow!("cannot lock {path}: {error}"),
+    }
+}
+
+/// A directory that one run has locked.
+pub(super) struct Writer {
+    pub(super) dir: PathBuf,
+    _lock: File,
+}
+
+impl Writer {
+    /// Creates or locks the directory, and removes what an interrupted run has left. Returns the previous backup.
+    pub(super) fn open(dir: &Path) -> anyhow::Result<(Writer, Option<Manifest>)> {
+        let (shown, path) = (dir.display(), dir.join(LOCK));
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        created.with_context(|| format!("cannot create {shown}"))?;
+        let names = list(dir)?;
+        let is_empty = names.iter().all(|name| name.starts_with('.') || name == "lost+found");
+        ensure!(
+            is_empty || names.iter().any(|name| is_ours(name)),
+            "{shown} holds other files and no backup: choose a new or empty directory"
+        );
+        let lock = File::options().append(true).create(true).open(&path);
+        let lock = lock.with_context(|| format!("cannot open {}", path.display()))?;
+        let advice = "wait until the other backup or restore has finished";
+        lock.try_lock().map_err(|error| not_locked(error, &path, advice))?;
+        let previous = newest_manifest(dir, &list(dir)?)?;
+        let writer = Writer { dir: dir.to_owned(), _lock: lock };
+        writer.remove_all_but(previous.as_ref())?;
+        Ok((writer, previous))
+    }
+
+    /// Whether the file is still there with its size.
+    pub(super) fn has(&self, file: &DataFile) -> bool {
+        fs::metadata(self.dir.join(&file.name)).is_ok_and(|found| found.len() == file.bytes)
+    }
+
+    /// Writes a data file. `end` is the index after the last entry that it holds or covers.
+    pub(super) async fn add(
+        &self,
+        group: GroupId,
+        end: u64,
+        extension: &'static str,
+        content: Bytes,
+    ) -> anyhow::Result<DataFile> {
+        let dir = self.dir.clone();
+        let write = move || {
+            let file = DataFile::of(group, end, extension, &content);
+            write(&dir, &file.name, &content).map(|()| file)
+        };
+        tokio::task::spawn_blocking(write).await?
+    }
+
+    /// Makes `manifest` the backup of this directory, and removes the files that it does not need.
+    pub(super) fn commit(&self, manifest: &Manifest) -> anyhow::Result<()> {
+        self.sync()?;
+        write(&self.dir, &manifest.name(), manifest.encode()?.as_bytes())?;
+        self.remove_all_but(Some(manifest))
+    }
+
+    fn remove_all_but(&self, manifest: Option<&Manifest>) -> anyhow::Result<()> {
+        // The name of the manifest must be durable first, also if an interrupted run wrote it.
+        self.sync()?;
+        let files = manifest.into_iter().flat_map(Manifest::files).map(|file| file.name.clone());
+        let kept: BTreeSet<String> = files.chain(manifest.map(Manifest::name)).collect();
+        let mut names = list(&self.dir)?;
+        names.retain(|name| is_ours(name) && name != LOCK && !kept.contains(name));
+        // Older manifests go first, so that none names a missing file.
+        names.sort_by_key(|name| manifest::run_of(name).is_none());
+        for path in names.iter().map(|name| self.dir.join(name)) {
+            fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
+        }
+        Ok(())
+    }
+
+    fn sync(&self) -> anyhow::Result<()> {
+        let synced = File::open(&self.dir).and_then(|dir| dir.sync_all());
+        synced.with_context(|| format!("cannot sync {}", self.dir.display()))
+    }
+}
+
+/// The file gets its name only when its content is durable.
+fn write(dir: &Path, name: &str, content: &[u8]) -> anyhow::Result<()> {
+    let (draft, path) = (dir.join(format!("{name}{DRAFT}")), dir.join(name));
+    let write = || {
+        let mut file = File::create(&draft)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(&draft, &path)
+    };
+    write().with_context(|| format!("cannot write {}", path.display()))
+}
+
+fn is_ours(name: &str) -> bool {
+    let name = name.strip_suffix(DRAFT).unwrap_or(name);
+    name == LOCK || manifest::run_of(name).is_some() || manifest::is_data_file(name)
+}
+
+fn list(dir: &Path) -> anyhow::Result<Vec<String>> {
+    let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into());
+    let names = fs::read_dir(dir).and_then(|entries| entries.map(name).collect());
+    names.with_context(|| format!("cannot list {}", dir.display()))
+}
+
+fn newest_manifest(dir: &Path, names: &[String]) -> anyhow::Result<Option<Manifest>> {
+    let Some(run) = names.iter().filter_map(|name| manifest::run_of(name)).max() else {
+        return Ok(None);
+    };
+    let path = dir.join(manifest::manifest_name(run));
+    let content = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let manifest = Manifest::decode(&content).map_err(|why| anyhow!("{} {why}", path.display()))?;
+    let written_as = manifest.name();
+    ensure!(manifest.run == run, "{} was renamed: name it {written_as} again", path.display());
+    Ok(Some(manifest))
+}

@@ -1,0 +1,30 @@
+//! Gives a backup the checkpoint and the committed entries of a group, in their wire form.
+//!
+//! Invariant: the checkpoint is the one that a lagging replica would get, so no retained entry precedes it. Neither
+//! call wakes a dormant group. Must not know what a command means.
+
+use std::io;
+
+use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
+use tristream_proto::wire;
+
+use super::{Group, Machine, checkpoint_recovery, convert};
+
+impl<M: Machine> Group<M> {
+    /// The checkpoint at the trim point, if it covers the entry `index`.
+    pub async fn export_checkpoint(&self, index: u64) -> io::Result<Option<wire::GroupCheckpoint>> {
+        let purgeable = self.inspect(M::purgeable);
+        let found = checkpoint_recovery::serve(&self.inner.log, purgeable, index).await?;
+        Ok(found.last.is_some().then_some(found))
+    }
+
+    /// Applied entries from `from` on: one if `is_single`, or else about as many as fit a replication message.
+    pub async fn export_entries(
+        &self,
+        from: u64,
+        is_single: bool,
+    ) -> io::Result<Vec<wire::LogEntry>> {
+        let entries = self.read(from, if is_single { 1 } else { REPLICATION_BYTES_TARGET }).await?;
+        Ok(entries.into_iter().map(convert::to_wire_log_entry).collect())
+    }
+}

@@ -1,0 +1,231 @@
+//! Restores a lost cluster offline: writes one data directory, which founds a new cluster with two empty nodes.
+//!
+//! Invariants: every record keeps its sequence number, and none is given out again (`plan`); the source is not changed
+//! (`source`); no node starts on a directory whose restore has not finished, because its log gets its name last. Must not
+//! know Raft's formats or those of a backup.
+//!
+//! ```text
+//!  source --view--> plan --------------------------------> metadata::offline --.
+//!     '----logs---> shard::rebuild: old shards, sealed, and their children ----+--> log
+//! ```
+
+mod overlay;
+mod plan;
+mod source;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use futures::{StreamExt, TryStreamExt};
+use serde::Serialize;
+use tristream_cli::backup::Progress;
+use tristream_proto::domain::{GroupId, NodeId, SequenceNumber, Shard, StreamName, Timestamp};
+
+use crate::ages::{Aged, Ages};
+use crate::disk::{Disk, RealDisk};
+use crate::entropy::OsEntropy;
+use crate::identity::{FILE as IDENTITY, FORMAT_JOINED, Folder, Identity};
+use crate::log::{self, Log};
+use crate::metadata::{Stream, StreamStatus, View, offline};
+use crate::metrics::Metrics;
+use crate::raft::Piece;
+use crate::shard::rebuild::{self, Copied};
+use crate::tasks::Tasks;
+use source::Source;
+
+const LOG: &str = "log";
+/// The name of the log while it is being written.
+const LOG_DRAFT: &str = "log.restoring";
+
+/// What was restored.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    /// What a restore from this source can lose, in a sentence.
+    pub may_be_lost: String,
+    /// The shards of the lost cluster.
+    pub shards: Vec<RestoredShard>,
+}
+
+/// One shard of the lost cluster.
+#[derive(Debug, Serialize)]
+pub struct RestoredShard {
+    /// Its stream.
+    pub stream: StreamName,
+    /// Its id.
+    pub shard: String,
+    /// The number of its last record, if it has one.
+    pub last_sequence_number: Option<SequenceNumber>,
+    /// The new shard that takes its keys, if it was open.
+    pub continues_in: Option<String>,
+    /// Why it lacks records, or may lack more than [`Report::may_be_lost`] says.
+    pub incomplete: Option<String>,
+}
+
+/// Writes the data directory `dir` for the node in `az` from `source`, which is a backup or a data directory.
+pub async fn run(source: &Path, dir: &Path, az: &str, now: Timestamp) -> anyhow::Result<Report> {
+    let existing = std::path::absolute(dir)?.ancestors().find_map(|it| it.canonicalize().ok());
+    let is_inside = existing.zip(source.canonicalize().ok()).is_some_and(|(a, b)| a.starts_with(b));
+    ensure!(!is_inside, "{} lies within the source: choose another --data-dir", dir.display());
+    let tasks = Tasks::new();
+    let opened = Source::open(source, &tasks).await?;
+    let report = write_directory(&opened, dir, az, now, &tasks).await;
+    opened.close().await;
+    tasks.shutdown().await;
+    report.with_context(|| format!("cannot restore {}", source.display()))
+}
+
+/// Refuses a directory that holds a log or belongs to a cluster. One whose restore was interrupted does neither.
+pub fn check_unused(dir: &Path) -> anyhow::Result<()> {
+    let identity = std::fs::read_to_string(dir.join(IDENTITY)).ok();
+    let identity = identity.map(|text| crate::identity::parse(&text, dir)).transpose()?;
+    let has_log = RealDisk.list(&dir.join(LOG)).is_ok_and(|names| !names.is_empty());
+    if has_log || identity.is_some_and(|identity| identity.founding.is_some()) {
+        bail!(
+            "{} already holds a node's data: move it away, or choose another --data-dir",
+            dir.display()
+        );
+    }
+    Ok(())
+}
+
+async fn write_directory(
+    source: &Source,
+    dir: &Path,
+    az: &str,
+    now: Timestamp,
+    tasks: &Tasks,
+) -> anyhow::Result<Report> {
+    let old = source.view().await?;
+    let (voters, disk) = (plan::voters(&old), Arc::new(RealDisk));
+    check_unused(dir)?;
+    let (folder, _) = Folder::open(disk.clone(), &OsEntropy, dir, az).await?;
+    // Again, now that no node or other restore can run on it.
+    check_unused(dir)?;
+    let identity = Identity {
+        format: FORMAT_JOINED,
+        log_created: true,
+        restored_ids_from: Some(voters[0]),
+        ..Identity::new(az, &OsEntropy)
+    };
+    folder.save(&identity).await?;
+    let draft = dir.join(LOG_DRAFT);
+    let unwritable = || format!("cannot write {}", draft.display());
+    if draft.exists() {
+        std::fs::remove_dir_all(&draft).with_context(unwritable)?;
+    }
+    // An interrupted restore may have left the ages of another source.
+    let _ = disk.remove(&dir.join("ages"));
+    let ages = Ages::open(disk.clone(), dir).await;
+    let log = open_log(draft.clone(), disk.clone(), tasks).await.with_context(unwritable)?;
+    let streams = old.streams.values().filter(|stream| stream.status != StreamStatus::Deleting);
+    let streams: Vec<&Stream> = streams.map(|stream| &**stream).collect();
+    let progress = Progress::new("shards", streams.iter().flat_map(|it| it.all_shards()).count());
+    let restore = Restore { source, log, ages, voters, now, progress };
+    let shards = restore.cluster(&old, &streams).await;
+    let closed = restore.log.close().await.with_context(unwritable);
+    let shards = shards.and_then(|shards| closed.map(|()| shards));
+    let shards = shards.inspect_err(|_| drop(std::fs::remove_dir_all(&draft)))?;
+    restore.ages.begin().await.context("cannot write the ages of records")?;
+    disk.rename(&draft, &dir.join(LOG)).with_context(unwritable)?;
+    disk.sync_dir(dir).await.with_context(unwritable)?;
+    Ok(Report { may_be_lost: source.may_be_lost(), shards })
+}
+
+/// Opens a log that does no work in the background.
+async fn open_log(dir: PathBuf, disk: Arc<dyn Disk>, tasks: &Tasks) -> io::Result<Log> {
+    let config = log::Config {
+        rewrite_bytes_per_second: 0,
+        scrub_bytes_per_second: 0,
+        ..log::Config::new(dir)
+    };
+    Log::open(config, disk, Arc::new(OsEntropy), tasks.clone(), Arc::new(Metrics::new())).await
+}
+
+struct Restore<'a> {
+    source: &'a Source,
+    log: Log,
+    ages: Ages,
+    voters: [NodeId; 3],
+    now: Timestamp,
+    progress: Progress,
+}
+
+impl Restore<'_> {
+    async fn cluster(&self, old: &View, streams: &[&Stream]) -> anyhow::Result<Vec<RestoredShard>> {
+        let mut view = View { streams: BTreeMap::new(), successors: Vec::new(), ..old.clone() };
+        let mut shards = Vec::new();
+        for stream in streams {
+            let restored = self.stream(stream, &mut view).await;
+            shards.extend(restored.with_context(|| format!("stream {}", stream.name))?);
+        }
+        offline::write(view, self.log.group(GroupId::META), self.voters).await?;
+        Ok(shards)
+    }
+
+    /// Writes the shards of a stream, and adds it to `view`.
+    async fn stream(&self, old: &Stream, view: &mut View) -> anyhow::Result<Vec<RestoredShard>> {
+        let mut opened = BTreeMap::new();
+        for child in old.reshards.iter().flat_map(|reshard| &reshard.children) {
+            let second = rebuild::creation_second(child, self.source.pieces(child.group)).await?;
+            opened.extend(second.map(|second| (child.id, second)));
+        }
+        let mut stream = plan::settle(old, &opened)?;
+        let (mut shards, mut ends) = (BTreeMap::new(), BTreeMap::new());
+        for shard in stream.map.shards() {
+            let copied = self.copy(shard).await.with_context(|| shard.id.to_string())?;
+            let is_new = old.status == StreamStatus::Creating;
+            let restored = RestoredShard {
+                stream: stream.name.clone(),
+                shard: shard.id.to_string(),
+                last_sequence_number: copied.last_number,
+                continues_in: None,
+                incomplete: self.incomplete(shard, &copied).filter(|_| !is_new),
+            };
+            shards.insert(shard.id, restored);
+            ends.insert(shard.id, copied.sealed);
+        }
+        // A shard may have been sealed long ago, and lost children that were created since.
+        let closed = ends.values().map(|end| end.closed_second).fold(self.now.seconds(), u64::max);
+        plan::continue_in_children(&mut stream, closed + 1, self.voters, view)?;
+        for child in stream.map.open() {
+            let (parent, log) = (child.parents[0], self.log.group(child.group));
+            rebuild::begin(child, ends[&parent].last_arrival, log, self.voters).await?;
+            shards.entry(parent).and_modify(|it| it.continues_in = Some(child.id.to_string()));
+        }
+        view.streams.insert(stream.name.clone(), Arc::new(stream));
+        Ok(shards.into_values().collect())
+    }
+
+    async fn copy(&self, shard: &Shard) -> io::Result<Copied> {
+        let progress = &self.progress;
+        let old = self.source.pieces(shard.group).inspect_ok(|piece| {
+            if let Piece::Entries(entries) = piece {
+                progress.add_bytes(entries.iter().map(|entry| entry.payload.len() as u64).sum());
+            }
+        });
+        let log = self.log.group(shard.group);
+        let copied = rebuild::copy(shard, old.boxed(), log, self.voters, self.now).await?;
+        // An age that the source learned from its peers must not apply to the entries that the restore has added.
+        let within = |aged: Aged| Some(Aged { index: aged.index.min(copied.last_index?), ..aged });
+        let ages: Vec<Aged> =
+            self.source.ages(shard.group).into_iter().filter_map(within).collect();
+        // A longer retention would thin them out.
+        self.ages.believe(shard.group, &ages, Duration::ZERO);
+        progress.finish_one();
+        Ok(copied)
+    }
+
+    fn incomplete(&self, shard: &Shard, copied: &Copied) -> Option<String> {
+        let lacks_end = copied.last_index.is_none() || (!shard.is_open() && !copied.was_sealed);
+        let end = lacks_end.then_some("the source had not received its end");
+        let doubt = self.source.doubt(shard).or(end).map(str::to_owned);
+        let damage = (copied.damaged > 0).then(|| {
+            format!("its log has damaged entries, which were left out: {}", copied.damaged)
+        });
+        doubt.into_iter().chain(damage).reduce(|first, second| format!("{first}, and {second}"))
+    }
+}

@@ -1,0 +1,162 @@
+//! What a restore reads from: a backup, or the data directory of one stopped node.
+//!
+//! Invariant: neither is changed. A directory gives all of its entries, because an uncommitted one may have been
+//! acknowledged by the other nodes. Must not know what becomes of them.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use futures::{StreamExt, stream};
+use tristream_cli::backup::{Backup, Part, lock_for_reading};
+use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
+use tristream_proto::domain::{GroupId, Shard};
+
+use super::overlay::Overlay;
+use super::{IDENTITY, LOG, open_log};
+use crate::ages::{Aged, Ages};
+use crate::identity::{self, Identity};
+use crate::log::{Faulty, GroupLog, Log};
+use crate::metadata::{View, offline};
+use crate::raft::{Piece, Pieces};
+use crate::tasks::Tasks;
+
+/// An open source.
+pub(super) enum Source {
+    Backup(Box<Backup>),
+    Directory(Box<Directory>),
+}
+
+/// A surviving data directory.
+pub(super) struct Directory {
+    identity: Identity,
+    log: Log,
+    ages: Ages,
+    _lock: Option<fs::File>,
+}
+
+impl Source {
+    pub(super) async fn open(dir: &Path, tasks: &Tasks) -> anyhow::Result<Source> {
+        let shown = dir.display();
+        let path = dir.join(IDENTITY);
+        if !path.exists() {
+            if let Some(inner) = data_directory_in(dir) {
+                bail!("{shown} is not a data directory: name one, such as {}", inner.display());
+            }
+            return Ok(Source::Backup(Box::new(Backup::open(dir)?)));
+        }
+        let advice =
+            "stop that node first, or use `tristream backup` while its cluster has a majority";
+        let lock = lock_for_reading(&dir.join("LOCK"), advice)?;
+        let text = fs::read_to_string(&path);
+        let text = text.with_context(|| format!("cannot read {}", path.display()))?;
+        let identity = identity::parse(&text, dir)?;
+        let (disk, log_dir) = (Arc::new(Overlay::default()), dir.join(LOG));
+        let unreadable = || format!("cannot read the log in {}", log_dir.display());
+        disk.show(dir).and_then(|()| disk.show(&log_dir)).with_context(unreadable)?;
+        let ages = Ages::open(disk.clone(), dir).await;
+        let log = open_log(log_dir.clone(), disk, tasks).await.with_context(unreadable)?;
+        Ok(Source::Directory(Box::new(Directory { identity, log, ages, _lock: lock })))
+    }
+
+    pub(super) async fn close(&self) {
+        if let Source::Directory(directory) = self {
+            // Its writes only went to memory.
+            let _ = directory.log.close().await;
+        }
+    }
+
+    pub(super) async fn view(&self) -> anyhow::Result<Arc<View>> {
+        let unreadable = "cannot read the metadata";
+        let Source::Backup(backup) = self else {
+            let view = offline::replay(self.pieces(GroupId::META)).await.context(unreadable)?;
+            return view.context(
+                "this node has not received the metadata yet. Restore from a backup or from another directory, \
+                 such as the subdirectory set-aside that --rejoin has left",
+            );
+        };
+        offline::decode(backup.metadata()?).context(unreadable)
+    }
+
+    /// The log of a group, which is empty if the source lacks it.
+    pub(super) fn pieces(&self, group: GroupId) -> Pieces<'_> {
+        let piece = |part: anyhow::Result<Part>| match part {
+            Ok(Part::Checkpoint(checkpoint)) => checkpoint.try_into(),
+            Ok(Part::Entries(entries)) => entries.try_into(),
+            Err(error) => Err(io::Error::other(format!("{error:#}"))),
+        };
+        match self {
+            Source::Backup(backup) => stream::iter(backup.parts(group).map(piece)).boxed(),
+            Source::Directory(directory) => {
+                let log = directory.log.group(group);
+                stream::try_unfold((log, 0), read).boxed()
+            }
+        }
+    }
+
+    pub(super) fn ages(&self, group: GroupId) -> Vec<Aged> {
+        let aged = |&(index, ms): &(u64, u64)| Aged { index, age: Duration::from_millis(ms) };
+        match self {
+            Source::Backup(backup) => backup.ages(group).iter().map(aged).collect(),
+            Source::Directory(directory) => directory.ages.tell(group),
+        }
+    }
+
+    /// Why the source may lack any part of this shard, if it knows of a reason.
+    pub(super) fn doubt(&self, shard: &Shard) -> Option<&'static str> {
+        match self {
+            Source::Backup(backup) => (backup.is_gone(shard.group))
+                .then_some("it expired or was deleted while the backup ran"),
+            Source::Directory(directory) => {
+                (directory.identity.node()).filter(|node| !shard.replicas.contains(node)).map(
+                    |_| "it was still being moved to this node, so another directory may hold more",
+                )
+            }
+        }
+    }
+
+    /// What a restore from this source can lose, in a sentence.
+    pub(super) fn may_be_lost(&self) -> String {
+        match self {
+            Source::Backup(backup) => format!(
+                "Records and changes of streams that cluster {} acknowledged after {} may be lost.",
+                backup.cluster(),
+                backup.begun()
+            ),
+            Source::Directory(directory) => format!(
+                "Records and changes of streams that the other two nodes acknowledged without {} are lost{}. The last \
+                 records of a shard may never have been acknowledged.",
+                directory.identity.az,
+                if directory.identity.is_stale { ", and this directory is stale" } else { "" }
+            ),
+        }
+    }
+}
+
+/// A node's directory within `dir`, as `tristream up` makes them.
+fn data_directory_in(dir: &Path) -> Option<PathBuf> {
+    let paths = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path());
+    paths.filter(|path| path.join(IDENTITY).exists()).min()
+}
+
+/// The piece of a log that begins at index `next`, and the index after it.
+async fn read((log, next): (GroupLog, u64)) -> io::Result<Option<(Piece, (GroupLog, u64))>> {
+    if let Some(purged) = log.state().purged.filter(|purged| next <= purged.index) {
+        let checkpoint = log.read_checkpoint(purged).await?;
+        let missing = || io::Error::other("the checkpoint at which its log begins is damaged");
+        let piece = Piece::Checkpoint(purged, checkpoint.ok_or_else(missing)?);
+        return Ok(Some((piece, (log, purged.index + 1))));
+    }
+    let (piece, count) = match log.read(next..u64::MAX, REPLICATION_BYTES_TARGET).await {
+        Ok(entries) if entries.is_empty() => return Ok(None),
+        Ok(entries) => {
+            let count = entries.len() as u64;
+            (Piece::Entries(entries), count)
+        }
+        Err(error) => (Piece::Damaged(Faulty::of(&error).and(log.id(next)).ok_or(error)?), 1),
+    };
+    Ok(Some((piece, (log, next + count))))
+}
