@@ -96,6 +96,7 @@ pinned! {
     truncation_at_bit_rot "truncation-at-bit-rot",
     // A node is cut off for longer than records are kept.
     snapshot_past_the_trim_point "snapshot-past-the-trim-point",
+    // Each node is cut off in turn, so that a reader falls behind while records expire.
     purge_too_far "purge-too-far",
     unproven_tail_reported_as_durable "unproven-tail-reported-as-durable",
     one_record_lost_at_a_segments_border "one-record-lost-at-a-segments-border",
