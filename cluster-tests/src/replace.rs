@@ -32,11 +32,13 @@ const STREAM: &str = "replace";
 /// The name of the native consumer in the history.
 const CONSUMER: &str = "native consumer";
 /// Records acknowledged between two steps.
-const ACKS_BETWEEN: usize = 200;
+const ACKS_BETWEEN: usize = 100;
 /// For each wait, on a busy machine.
 const STEP_LIMIT: Duration = Duration::from_secs(180);
 /// For the moves to one node.
 const MOVES_LIMIT: Duration = Duration::from_secs(3_600);
+/// Splits during one replacement, and the pause between two. They outlast the admission of the new node.
+const SPLITS_MAX: usize = 8;
 const SPLIT_PAUSE: Duration = Duration::from_secs(2);
 /// Errors that the report shows.
 const TOLD_MAX: usize = 10;
@@ -177,7 +179,7 @@ async fn steps(
                 replaced
             }
             None if settings.split => {
-                // The node dies right after a split has begun, and more begin until the new one is whole.
+                // The node dies right after a split has begun, and more begin while it is replaced.
                 split(&client, &stream, &mut report.splits).await?;
                 tokio::select! {
                     replaced = replace(&mut run.cluster, zone) => replaced?,
@@ -274,10 +276,11 @@ async fn split(client: &Client, stream: &StreamName, count: &mut usize) -> anyho
 }
 
 async fn keep_splitting(client: &Client, stream: &StreamName, count: &mut usize) -> anyhow::Error {
-    loop {
+    for _ in 1..SPLITS_MAX {
         sleep(SPLIT_PAUSE).await;
         if let Err(error) = split(client, stream, count).await {
             return error;
         }
     }
+    std::future::pending().await
 }

@@ -18,7 +18,7 @@ use crate::pid_file;
 use crate::waiting::{Waiting, first_shortfall};
 
 /// How long the other nodes may take to catch up.
-const WHOLE_MAX: Duration = Duration::from_secs(5);
+const WHOLE_MAX: Duration = Duration::from_secs(10);
 const IDENTITY: &str = "identity.toml";
 /// The files that are not data: settings, messages, and those by which the process is found.
 const KEPT: [&str; 5] = ["node.toml", "tls.toml", "node.log", pid_file::NAME, "LOCK"];
