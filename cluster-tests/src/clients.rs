@@ -16,6 +16,8 @@ pub mod native;
 pub mod raw;
 pub mod rust_sdk;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
@@ -38,6 +40,10 @@ pub enum Kind {
     Native,
     /// HTTP by hand, up to five attempts.
     Http,
+    /// The native client, with a deadline that outlasts any failover on a busy machine.
+    PatientNative,
+    /// HTTP by hand, as patient. It also repeats a call of which some records failed.
+    PatientHttp,
     /// The AWS SDK for Rust, with so many attempts.
     RustSdk(u32),
     /// boto3 in its standard mode: up to three attempts.
@@ -48,8 +54,8 @@ impl Kind {
     /// What the names of such producers begin with.
     pub fn prefix(self) -> &'static str {
         match self {
-            Kind::Native => "native-",
-            Kind::Http => "http-",
+            Kind::Native | Kind::PatientNative => "native-",
+            Kind::Http | Kind::PatientHttp => "http-",
             Kind::RustSdk(_) => "rust-sdk-",
             Kind::Boto3 => "boto3-",
         }
@@ -63,12 +69,16 @@ impl Kind {
     ) -> anyhow::Result<Box<dyn PutClient>> {
         let addresses = cluster.addresses();
         Ok(match self {
-            Kind::Native => {
-                let options = tristream_client::Options::default();
+            Kind::Native | Kind::PatientNative => {
+                let mut options = tristream_client::Options::default();
+                if self == Kind::PatientNative {
+                    options.deadline = Duration::from_secs(60);
+                }
                 let client = tristream_client::Client::connect(cluster.peers(), options)?;
                 Box::new(native::Native(client))
             }
             Kind::Http => Box::new(raw::Raw::new(&addresses, number, 5)),
+            Kind::PatientHttp => Box::new(raw::Raw::new(&addresses, number, 20).repeating_parts()),
             Kind::RustSdk(attempts) => {
                 Box::new(rust_sdk::RustSdk::new(&addresses, number, attempts))
             }

@@ -127,7 +127,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         shards: settings.shards,
         producers: settings.producers,
         // Both try another node after a failure. A new node serves nothing for 10 s, which outlasts an SDK's retries.
-        clients: [Kind::Native, Kind::Http],
+        clients: [Kind::PatientNative, Kind::PatientHttp],
         pace: Pace { batch_max: 10, pause: Duration::from_millis(20), again: false },
         seed: settings.seed,
     };

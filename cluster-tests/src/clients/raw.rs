@@ -21,12 +21,18 @@ pub struct Raw {
     addresses: Vec<String>,
     turn: usize,
     attempts: u32,
+    repeats_parts: bool,
 }
 
 impl Raw {
     /// One that begins at the node `first` of those at `addresses` (host:port), and sends a call up to `attempts` times.
     pub fn new(addresses: &[String], first: usize, attempts: u32) -> Raw {
-        Raw { addresses: addresses.to_vec(), turn: first, attempts }
+        Raw { addresses: addresses.to_vec(), turn: first, attempts, repeats_parts: false }
+    }
+
+    /// Also repeats a call of which only some records failed. The shards recognize those that they have stored.
+    pub fn repeating_parts(self) -> Raw {
+        Raw { repeats_parts: true, ..self }
     }
 
     async fn call(&mut self, stream: &str, records: &[Put]) -> anyhow::Result<Vec<Outcome>> {
@@ -47,7 +53,13 @@ impl Raw {
             let address = &self.addresses[self.turn % self.addresses.len()];
             let sent = raw_http::send(address, "POST", "/", &headers, &body, ATTEMPT_LIMIT).await;
             last = match sent {
-                Ok(answer) if answer.status == 200 => return outcomes(&answer.json()?, records),
+                Ok(answer) if answer.status == 200 => {
+                    let outcomes = outcomes(&answer.json()?, records)?;
+                    match outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
+                        Some(failure) if self.repeats_parts => Failure::unknown(&failure.why),
+                        _ => return Ok(outcomes),
+                    }
+                }
                 Ok(answer) => {
                     let text = String::from_utf8_lossy(&answer.body).into_owned();
                     let failure = refused(answer.status, &text);
