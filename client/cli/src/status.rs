@@ -144,11 +144,17 @@ fn summary(status: &wire::ClusterStatusResponse, colours: Colours) -> String {
 fn unmoved(status: &wire::ClusterStatusResponse) -> Option<String> {
     let is_replaced = |id: &u64| status.nodes.iter().all(|node| node.id != *id);
     let groups = status.groups.iter().chain(&status.dormant_groups);
+    let all = groups.clone().count();
     let count = groups.filter(|group| group.members.iter().any(is_replaced)).count();
     let successor = status.nodes.iter().max_by_key(|node| node.id).filter(|_| count > 0)?;
     Some(match status.nodes.iter().find(|node| !node.alive && node.id != successor.id) {
-        Some(down) => format!("\n  no majority in {count} groups, which need {} back", down.az),
-        None => format!("\n  only two copies of {count} groups until {} has them", successor.az),
+        Some(down) => {
+            format!("\n  no majority in {count} of {all} groups until {} is back", down.az)
+        }
+        None => format!(
+            "\n  {count} of {all} groups have only two copies until {} has them",
+            successor.az
+        ),
     })
 }
 
@@ -416,12 +422,12 @@ orders          3      8  none       4       1000  az-c 136"
         let mut status = moving();
         let line = summary(&status, Colours::on());
         assert!(
-            line.contains("\x1b[31m") && line.contains("only two copies of 2 groups"),
+            line.contains("\x1b[31m") && line.contains("2 of 3 groups have only two"),
             "{line}"
         );
         status.nodes[1].alive = false;
         let line = summary(&status, Colours::off());
-        assert!(line.ends_with("no majority in 2 groups, which need az-b back"), "{line}");
+        assert!(line.ends_with("no majority in 2 of 3 groups until az-b is back"), "{line}");
     }
 
     #[test]

@@ -125,7 +125,7 @@ async fn wipes(cluster: &Cluster) -> anyhow::Result<()> {
         Ok((moves["moves"]["seconds_left"].as_u64() > Some(0)).then_some(()))
     })
     .await?;
-    prints(cluster, "status", "only two copies of").await?;
+    prints(cluster, "status", "only two copies").await?;
     refuses(cluster, "fault wipe az-c", "az-b has yet to receive").await?;
 
     run(cluster, "moves --rate none").await?;
