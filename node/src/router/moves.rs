@@ -174,8 +174,8 @@ impl Collector for MoveMetrics {
             ),
         ];
         for (name, help, value) in gauges {
-            let (name, gauge) = (format!("tristream_{name}"), ConstGauge::new(value));
-            gauge.encode(encoder.encode_descriptor(&name, help, None, gauge.metric_type())?)?;
+            let gauge = ConstGauge::new(value);
+            gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
         Ok(())
     }
