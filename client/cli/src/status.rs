@@ -383,6 +383,7 @@ orders          3      8  none       4       1000  az-c 136"
     fn moving() -> wire::ClusterStatusResponse {
         let mut status = status("orders");
         (status.nodes[2].id, status.nodes[2].alive) = (4, true);
+        status.nodes[2].cluster_version_max = 2;
         status.groups[0].members = vec![1, 2, 4];
         status.groups[1].replicas.push(wire::ReplicaStatus { node: 4, matched: 100, lag: 900 });
         status.groups[2].leader = 1;
