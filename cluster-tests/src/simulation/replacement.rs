@@ -171,7 +171,9 @@ impl Cluster {
     pub(super) fn start_copy(&mut self) {
         let Some(Twin { of, .. }) = self.replacement.twin.take() else { return };
         if !self.is_known_as_outdated(&of) {
-            return;
+            // A peer that has just restarted remembers little until its next pulse.
+            self.replacement.twin = Some(Twin { of, running: None });
+            return self.after(SOON_MS, Undo::StartCopy);
         }
         let disk = WatchedDisk::new(of.disk.clone(), Arc::new(|_| {}));
         let place = Arc::new(self.places[of.zone].twin(self.random.random(), disk));
