@@ -59,10 +59,8 @@ pub fn succession<'a>(
 ) -> impl Iterator<Item = NodeId> {
     let mut newest = node;
     let later = successors.into_iter().filter_map(move |successor| {
-        (successor.replaces == newest).then(|| {
-            newest = successor.node;
-            newest
-        })
+        newest = Some(successor.node).filter(|_| successor.replaces == newest)?;
+        Some(newest)
     });
     std::iter::once(node).chain(later)
 }

@@ -160,10 +160,13 @@ impl Witness {
     }
 
     fn condemn(&self, verdict: Verdict) {
-        let ignores = planted!(OldFolderVotes)
-            || planted!(EmptyFolderVotes)
-            || planted!(ReturnsEmpty)
-            || planted!(IgnoredFsyncError);
+        let ignores = [
+            planted!(OldFolderVotes),
+            planted!(EmptyFolderVotes),
+            planted!(ReturnsEmpty),
+            planted!(IgnoredFsyncError),
+        ]
+        .contains(&true);
         self.verdict.send_if_modified(|first| {
             let is_first = first.is_none() && !ignores;
             *first = first.or(is_first.then_some(verdict));

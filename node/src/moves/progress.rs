@@ -52,6 +52,10 @@ impl Progress {
         let average = known / self.bytes_left.len().max(1) as u64;
         let bytes_left = known + average * (groups_left - self.bytes_left.len() as u64);
 
+        // The metadata group moves first and alone, which says nothing about the speed.
+        if is_left.contains(&GroupId::META) {
+            self.samples.clear();
+        }
         self.samples.push_back((now, groups_left, bytes_left));
         while self.samples.get(1).is_some_and(|(at, ..)| now - *at >= WINDOW) {
             self.samples.pop_front();
