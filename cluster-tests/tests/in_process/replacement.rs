@@ -18,7 +18,7 @@ use tristream_node::Config;
 const STREAM: &str = "orders";
 
 fn stream() -> StreamName {
-    STREAM.parse().unwrap()
+    STREAM.parse().expect("a legal name")
 }
 
 /// A client that retries for longer than any election on a busy machine takes.

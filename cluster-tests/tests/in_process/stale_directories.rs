@@ -56,15 +56,16 @@ async fn rejoin(cluster: &mut Cluster, dir: &Path, attempts: &[Attempt]) -> anyh
     judge(attempts, &read_whole(cluster.kinesis(SEAT), STREAM).await?)
 }
 
-fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn files(dir: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut all = BTreeMap::new();
-    for path in std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
         match path.is_dir() {
-            true => all.extend(files(&path)),
-            false => drop(all.insert(path.clone(), std::fs::read(path).unwrap())),
+            true => all.extend(files(&path)?),
+            false => drop(all.insert(path.clone(), std::fs::read(path)?)),
         }
     }
-    all
+    Ok(all)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,10 +99,10 @@ async fn an_older_copy_is_refused_and_then_rejoins() -> anyhow::Result<()> {
     ensure!(why.contains("has rejoined before"), "with the flag left on: {why}");
 
     cluster.config_mut(SEAT).rejoin = false;
-    let before = files(&original);
+    let before = files(&original)?;
     let why = refusal(&mut cluster, &original).await?;
     ensure!(why.contains("node 3, which was replaced by node 4"), "{why}");
-    ensure!(files(&original) == before, "a replaced node's directory was changed");
+    ensure!(files(&original)? == before, "a replaced node's directory was changed");
     Ok(())
 }
 

@@ -21,7 +21,7 @@ use tristream_cluster_tests::{binary, command};
 const STREAM: &str = "orders";
 
 fn stream() -> StreamName {
-    STREAM.parse().unwrap()
+    STREAM.parse().expect("a legal name")
 }
 
 /// A client that retries for longer than any election on a busy machine takes.
@@ -37,7 +37,7 @@ async fn fill(cluster: &Cluster, name: &str, count: u64) -> anyhow::Result<Vec<A
 }
 
 fn tristream(subcommand: &str, path: &Path) -> Command {
-    let mut command = Command::new(binary::tristream().unwrap());
+    let mut command = Command::new(binary::tristream().expect("the binary is built"));
     command.arg(subcommand).arg(path).arg("--json");
     command
 }
@@ -103,8 +103,9 @@ async fn continues(cluster: &Cluster, attempts: &[Attempt]) -> anyhow::Result<()
 
 /// The shards of a restore's report that have a value in `field`.
 fn shards_with(report: &Value, field: &str) -> BTreeSet<String> {
-    let shards = report["shards"].as_array().unwrap().iter().filter(|it| !it[field].is_null());
-    shards.map(|shard| shard["shard"].as_str().unwrap().to_owned()).collect()
+    let shards =
+        report["shards"].as_array().expect("a list").iter().filter(|it| !it[field].is_null());
+    shards.map(|shard| shard["shard"].as_str().expect("an id").to_owned()).collect()
 }
 
 /// The length and checksum of every file below `dir`.
