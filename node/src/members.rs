@@ -102,7 +102,7 @@ impl Members {
         self.replaced.iter().map(|(_, successor)| successor)
     }
 
-    /// The current node that stands in the place of `node`, which may be `node` itself.
+    /// The newest successor of `node`, or `node` itself if it was not replaced.
     pub fn in_place_of(&self, node: NodeId) -> NodeId {
         succession(self.successors(), node).last().unwrap_or(node)
     }

@@ -77,7 +77,7 @@ impl View {
         })
     }
 
-    /// The current node that stands in the place of `node`, which may be `node` itself.
+    /// The newest successor of `node`, or `node` itself if it was not replaced.
     pub fn in_place_of(&self, node: NodeId) -> NodeId {
         succession(&self.successors, node).last().unwrap_or(node)
     }
