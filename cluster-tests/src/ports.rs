@@ -1,16 +1,23 @@
 //! Finds free ports on the loopback for clusters of tests.
 //!
-//! Invariant: the ports lie below the range that the system assigns to outgoing connections, since such a connection
-//! could take the port of a node that is down. Must not know who listens.
+//! Invariants: the ports lie below the range that the system assigns to outgoing connections, since such a connection
+//! could take the port of a node that is down. A process hands out a port again only after all others. Must not know who
+//! listens.
 
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::bail;
+use tokio::net::TcpSocket;
 
 /// The range of the ports. Linux assigns outgoing connections ports from 32768 on, macOS and Windows from 49152 on.
 const RANGE: Range<u16> = 10_000..32_000;
 const ATTEMPTS: usize = 200;
+
+/// The offset of the next port in the range. It begins at random, so that processes rarely meet.
+static NEXT: LazyLock<AtomicUsize> = LazyLock::new(|| rand::random_range(0..RANGE.len()).into());
 
 /// The first of `count` neighbouring free ports, none of which is among the `count` ports from `taken` on.
 ///
@@ -18,35 +25,55 @@ const ATTEMPTS: usize = 200;
 /// When none were found.
 pub fn free(count: u16, taken: Option<u16>) -> anyhow::Result<u16> {
     for _ in 0..ATTEMPTS {
-        let first = rand::random_range(RANGE);
+        let offset = NEXT.fetch_add(count.into(), Ordering::Relaxed) % RANGE.len();
+        let first = RANGE.start + u16::try_from(offset)?;
         if taken.is_some_and(|taken| first.abs_diff(taken) < count) {
             continue;
         }
-        let bind = |port| TcpListener::bind(("127.0.0.1", port)).ok();
-        // All stay open until the last one is known to be free.
-        if (first..first + count).map(bind).collect::<Option<Vec<_>>>().is_some() {
+        if (first..first + count).all(|port| probe(port).is_ok()) {
             return Ok(first);
         }
     }
     bail!("no {count} neighbouring free ports in {RANGE:?}")
 }
 
+/// Binds a port without listening. A child process that another thread is starting holds a copy of the socket until it
+/// calls `exec`, and a listening copy would keep the port in use after the probe.
+fn probe(port: u16) -> std::io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
+    Ok(socket)
+}
+
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+    use std::net::TcpListener;
+
     use super::*;
 
     #[test]
     fn they_do_not_overlap() {
-        let first = free(3, None).unwrap();
-        assert!(first.abs_diff(free(3, Some(first)).unwrap()) >= 3);
+        let ports: BTreeSet<u16> =
+            (0..300).map(|_| free(3, None).unwrap()).flat_map(|first| first..first + 3).collect();
+        assert_eq!(ports.len(), 900);
     }
 
     #[test]
     fn they_are_free() {
         let first = free(6, None).unwrap();
-        let held: Vec<TcpListener> = (first..first + 6)
-            .map(|port| TcpListener::bind(("127.0.0.1", port)).unwrap())
-            .collect();
-        assert_eq!(held.len(), 6);
+        for port in first..first + 6 {
+            let _listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+            assert!(probe(port).is_err(), "port {port} is in use");
+        }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_probe_that_outlives_its_search_does_not_hold_the_port() {
+        let port = free(1, None).unwrap();
+        let _inherited = probe(port).unwrap();
+        TcpListener::bind(("127.0.0.1", port)).unwrap();
     }
 }
