@@ -54,9 +54,17 @@ impl GroupId {
     /// The metadata group.
     pub const META: GroupId = GroupId(0);
 
+    /// The group of the lease tables. No shard's id comes near it.
+    pub const TABLES: GroupId = GroupId(1_000_000_000_000);
+
     /// Whether this is the metadata group.
     pub fn is_meta(self) -> bool {
         self == GroupId::META
+    }
+
+    /// Whether this is the group of a shard.
+    pub fn is_shard(self) -> bool {
+        self != GroupId::META && self != GroupId::TABLES
     }
 }
 
