@@ -8,11 +8,11 @@
 //!  layer 6  http   rpc                                 bytes <-> domain types; no decisions
 //!  layer 5  services  reshard  moves  retention  restore  upgrade  durability  console    one directory per AWS service | splits, merges, autoscaling | replicas move to a new node | expiry of records | a new cluster from a backup | the cluster version rises | the nodes agree on a level | what the console shows and does
 //!  layer 4  router   placement                         finds and calls the leader of a key's shard | opens and balances the groups of this node
-//!  layer 3  metadata   shard                           the two kinds of Raft group
+//!  layer 3  metadata   shard   tables                  the three kinds of Raft group
 //!  layer 2  raft                                       consensus; the only layer that uses `openraft`
 //!  layer 1  log   founding   ages                      the shared segmented log | founding and joining | how old entries are
 //!  layer 0  world disk net clock entropy tasks memory metrics members identity witness failpoint faults quotas warnings planted     the outside world, replaceable in simulation
-//!  crates   tristream_proto::domain  tristream_aws     types without I/O | the AWS wire protocols
+//!  crates   tristream_proto::domain  tristream_aws  tristream_tables     types without I/O | the AWS wire protocols | DynamoDB's operations
 //! ```
 
 // First, so that its macro is known everywhere.
@@ -46,6 +46,7 @@ pub mod router;
 
 pub mod metadata;
 pub mod shard;
+pub mod tables;
 
 pub mod raft;
 

@@ -1,7 +1,7 @@
 //! Moves the replicas of a replaced node to its successor. The metadata leader drives this from its view.
 //!
 //! ```text
-//!  AdmitNode --> the metadata group --> the shards, a few at a time --> FinishMoves
+//!  AdmitNode --> the metadata group --> the tables and the shards, a few at a time --> FinishMoves
 //!                each: learner, catch-up, joint membership, new membership   (raft/membership.rs)
 //! ```
 //!
@@ -10,7 +10,7 @@
 
 mod progress;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -196,7 +196,7 @@ impl<'a> Driver<'a> {
         let (view, to) = (self.parts.metadata.view(), self.to);
         let new: BTreeSet<GroupId> =
             placement::new_shards(&view).map(|shard| shard.group).collect();
-        let pending = view.moves().map(|(shard, _)| shard.group);
+        let pending = view.moves().map(|(group, _)| group);
         let done = pending.filter(|group| self.moved.contains(group) && !new.contains(group));
         let groups: Vec<GroupId> = done.take(FINISHED_PER_COMMAND).collect();
         if groups.is_empty() {
@@ -213,10 +213,9 @@ impl<'a> Driver<'a> {
     fn plan(&mut self) -> bool {
         let Parts { router, metadata, groups, .. } = self.parts;
         let (view, now) = (metadata.view(), Instant::now());
-        let pending: BTreeMap<GroupId, bool> =
-            view.moves().map(|(shard, _)| (shard.group, shard.is_open())).collect();
-        self.moved.retain(|group| group.is_meta() || pending.contains_key(group));
-        let mut left: Vec<GroupId> = pending.keys().copied().chain([GroupId::META]).collect();
+        let pending: BTreeSet<GroupId> = view.moves().map(|(group, _)| group).collect();
+        self.moved.retain(|group| group.is_meta() || pending.contains(group));
+        let mut left: Vec<GroupId> = pending.iter().copied().chain([GroupId::META]).collect();
         left.retain(|group| !self.moved.contains(group));
         if left.is_empty() && pending.is_empty() {
             return false;
@@ -225,7 +224,8 @@ impl<'a> Driver<'a> {
         // take puts, which a second failure would stop.
         let new: BTreeSet<GroupId> =
             placement::new_shards(&view).map(|shard| shard.group).collect();
-        left.sort_by_key(|group| (!new.contains(group), pending.get(group) != Some(&true)));
+        let closed: BTreeSet<GroupId> = placement::closed_shards(&view).collect();
+        left.sort_by_key(|it| (!new.contains(it), it.is_shard(), closed.contains(it)));
         // The successor learns of the shards from the metadata.
         let is_next = |group: &GroupId| {
             (group.is_meta() || self.moved.contains(&GroupId::META))
@@ -240,8 +240,7 @@ impl<'a> Driver<'a> {
         if !self.successor_responds() {
             status.waits = vec![format!("the new node in {az} does not respond")];
         }
-        let shards = view.streams.values().map(|stream| stream.all_shards().count());
-        (status.node, status.az, status.groups) = (self.to.0, az, shards.sum::<usize>() as u64 + 1);
+        (status.node, status.az, status.groups) = (self.to.0, az, view.group_count() as u64);
         router.show_moves(Some(status));
         true
     }

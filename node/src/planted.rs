@@ -111,6 +111,14 @@ mod table {
             "A node that has joined writes a first entry of its own in the groups that it receives.",
         ReturnsEmpty "returned-replica-votes-empty"
             "A node that rejoins sets its data aside and keeps its id.",
+        TableReadWithoutBarrier "table-read-without-barrier"
+            "A replica of the tables serves a read without a read barrier.",
+        EarlyUnlock "early-unlock"
+            "The leader of the tables evaluates writes before the earlier ones are applied.",
+        ForgottenCall "forgotten-call"
+            "The tables run a repeated write again.",
+        OldEpochAccepted "old-epoch-accepted"
+            "A member of a consumer group moves a shard's position after another one has taken the shard.",
     }
 
     thread_local! {

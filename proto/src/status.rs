@@ -28,6 +28,8 @@ pub struct Cluster {
     moves: Option<MoveStatus>,
     /// The limit on the rate of moves; `null` if there is none.
     move_bytes_per_second: Option<u64>,
+    /// The group of the lease tables; `null` until they are used.
+    tables: Option<Group>,
 }
 
 #[derive(Serialize)]
@@ -58,7 +60,7 @@ struct Storage {
     low: bool,
 }
 
-/// `group` is a number, or `meta` for the metadata group, which has no stream and no shard.
+/// `group` is a number, or `meta` or `tables` for the groups that have no stream and no shard.
 #[derive(Serialize)]
 struct Group {
     group: GroupName,
@@ -77,7 +79,7 @@ struct Group {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum GroupName {
-    Meta(&'static str),
+    Other(&'static str),
     Shard(u64),
 }
 
@@ -97,6 +99,13 @@ struct Replica {
     lag: u64,
 }
 
+impl ClusterStatusResponse {
+    /// The groups that need a leader: the metadata group, the shards that are not dormant, and the lease tables.
+    pub fn running_groups(&self) -> impl Iterator<Item = &GroupStatus> + Clone {
+        self.groups.iter().chain(&self.tables)
+    }
+}
+
 impl From<ClusterStatusResponse> for Cluster {
     fn from(status: ClusterStatusResponse) -> Cluster {
         Cluster {
@@ -108,6 +117,7 @@ impl From<ClusterStatusResponse> for Cluster {
             dormant_groups: status.dormant_groups.into_iter().map(Group::from).collect(),
             moves: status.moves,
             move_bytes_per_second: Some(status.move_bytes_per_second).filter(|rate| *rate > 0),
+            tables: status.tables.map(Group::from),
         }
     }
 }
@@ -152,12 +162,16 @@ impl From<NodeStatus> for Node {
 
 impl From<GroupStatus> for Group {
     fn from(group: GroupStatus) -> Group {
-        let meta = GroupId(group.group).is_meta();
+        let is_shard = GroupId(group.group).is_shard();
         let replicas = group.replicas.into_iter();
         Group {
-            group: if meta { GroupName::Meta("meta") } else { GroupName::Shard(group.group) },
-            stream: (!meta).then_some(group.stream),
-            shard: (!meta).then(|| ShardId::from(group.shard_index).to_string()),
+            group: match GroupId(group.group) {
+                GroupId::META => GroupName::Other("meta"),
+                GroupId::TABLES => GroupName::Other("tables"),
+                GroupId(id) => GroupName::Shard(id),
+            },
+            stream: is_shard.then_some(group.stream),
+            shard: is_shard.then(|| ShardId::from(group.shard_index).to_string()),
             leader: (group.leader != 0).then_some(group.leader),
             term: group.term,
             members: group.members,

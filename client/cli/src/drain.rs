@@ -73,7 +73,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut seconds = 0;
     if !args.end {
         let handed_over = waiting.until(|earlier, now| {
-            let leads = now.groups.iter().filter(|group| group.leader == id).count();
+            let leads = now.running_groups().filter(|group| group.leader == id).count();
             let leads = (leads > 0).then(|| format!("{az} still leads {leads} groups"));
             Ok(obstacle(earlier, now, &az)?.or(leads))
         });

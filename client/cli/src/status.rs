@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde_json::json;
 use tokio::time::timeout;
-use tristream_proto::domain::Durability;
+use tristream_proto::domain::{Durability, GroupId};
 use tristream_proto::status::Cluster;
 use tristream_proto::{load, wire};
 
@@ -124,11 +124,12 @@ fn bold_head(table: &Table, colours: Colours) -> Vec<String> {
 
 fn summary(status: &wire::ClusterStatusResponse, colours: Colours) -> String {
     let alive = status.nodes.iter().filter(|node| node.alive).count();
-    let leaderless = status.groups.iter().filter(|group| group.leader == 0).count();
+    let all = status.running_groups().count();
+    let leaderless = status.running_groups().filter(|group| group.leader == 0).count();
     let nodes = format!("{alive} of {} nodes alive", status.nodes.len());
     let groups = match leaderless {
-        0 => format!("all {} groups have a leader", status.groups.len()),
-        n => format!("{n} of {} groups without a leader", status.groups.len()),
+        0 => format!("all {all} groups have a leader"),
+        n => format!("{n} of {all} groups without a leader"),
     };
     let trouble = match 2 * alive <= status.nodes.len() {
         true => Some(": no majority, so nothing can be stored".to_owned()),
@@ -143,7 +144,7 @@ fn summary(status: &wire::ClusterStatusResponse, colours: Colours) -> String {
 /// which has the highest id.
 fn unmoved(status: &wire::ClusterStatusResponse) -> Option<String> {
     let is_replaced = |id: &u64| status.nodes.iter().all(|node| node.id != *id);
-    let groups = status.groups.iter().chain(&status.dormant_groups);
+    let groups = status.running_groups().chain(&status.dormant_groups);
     let all = groups.clone().count();
     let count = groups.filter(|group| group.members.iter().any(is_replaced)).count();
     let successor = status.nodes.iter().max_by_key(|node| node.id).filter(|_| count > 0)?;
@@ -170,7 +171,7 @@ fn nodes(status: &wire::ClusterStatusResponse) -> Table {
     ];
     let mut table = Table::new(&heads, 4);
     for node in &status.nodes {
-        let leads = status.groups.iter().filter(|group| group.leader == node.id).count();
+        let leads = status.running_groups().filter(|group| group.leader == node.id).count();
         table.row(vec![
             node.az.clone(),
             node.id.to_string(),
@@ -196,12 +197,17 @@ fn groups(status: &wire::ClusterStatusResponse, zones: &BTreeMap<u64, &str>) -> 
     ];
     let mut table = Table::new(&heads, 0);
     let zone = |node: u64| zones.get(&node).map_or_else(|| node.to_string(), |az| (*az).to_owned());
-    for group in &status.groups {
-        let meta = group.stream.is_empty();
+    for group in status.running_groups() {
+        let (none, id) = (|| "-".to_owned(), group.group.to_string());
+        let (stream, shard, id) = match GroupId(group.group) {
+            GroupId::META => ("(metadata)".to_owned(), none(), id),
+            GroupId::TABLES => ("(tables)".to_owned(), none(), none()),
+            _ => (group.stream.clone(), group.shard_index.to_string(), id),
+        };
         table.row(vec![
-            if meta { "(metadata)".to_owned() } else { group.stream.clone() },
-            if meta { "-".to_owned() } else { group.shard_index.to_string() },
-            group.group.to_string(),
+            stream,
+            shard,
+            id,
             if group.leader == 0 { "none".to_owned() } else { zone(group.leader) },
             group.term.to_string(),
             group.committed.to_string(),

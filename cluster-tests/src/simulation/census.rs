@@ -95,7 +95,7 @@ impl Cluster {
         let replicas = self.replicas();
         let main = view.stream(&board.stream).into_iter().flat_map(|stream| stream.all_shards());
         let names: BTreeMap<_, _> = main.map(|shard| (shard.group, shard.id.to_string())).collect();
-        for group in view.moves().map(|(shard, _)| shard.group).chain([GroupId::META]) {
+        for group in view.moves().map(|(group, _)| group).chain([GroupId::META]) {
             let of_group = replicas.iter().filter(|(_, _, id, _)| *id == group);
             let committed = of_group.filter_map(|(.., status)| status.committed).max();
             let shard = names.get(&group).cloned();

@@ -10,8 +10,10 @@ mod direct;
 mod file_lock;
 mod free_space;
 mod real;
+mod rows;
 mod simulated;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -23,6 +25,7 @@ use futures::future::BoxFuture;
 pub use file_lock::FileLock;
 pub use free_space::{FreeSpace, Reserve, Storage};
 pub use real::RealDisk;
+pub use rows::RowStore;
 pub use simulated::{Call, Damage, Flip, Lasting, SimulatedDisk};
 
 /// How a file is opened.
@@ -53,6 +56,10 @@ pub trait Disk: Send + Sync + 'static {
     /// Locks the folder for this process until the guard is dropped. Fails at once: with `WouldBlock`
     /// when somebody holds the lock, and only then.
     fn lock(&self, dir: &Path) -> io::Result<Box<dyn Send + Sync>>;
+    /// Opens an empty store of rows, in memory unless the disk is real. A real disk deletes everything in the directory.
+    fn open_rows(&self, _dir: &Path) -> io::Result<Box<dyn RowStore>> {
+        Ok(Box::new(BTreeMap::new()))
+    }
 }
 
 /// Free and total space of a disk.

@@ -101,6 +101,10 @@ fn announce(file: &fs::File, ranges: &[Range<u64>]) {
 fn announce(_: &fs::File, _: &[Range<u64>]) {}
 
 impl Disk for RealDisk {
+    fn open_rows(&self, dir: &Path) -> io::Result<Box<dyn super::RowStore>> {
+        Ok(Box::new(super::rows::Sled::open(dir)?))
+    }
+
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
     }

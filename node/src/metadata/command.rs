@@ -195,6 +195,11 @@ pub enum Command {
         /// `None` for no limit.
         bytes_per_second: Option<u64>,
     },
+    /// Places the group of the lease tables, unless it exists.
+    CreateTables {
+        /// The nodes that get a replica, one per AZ.
+        nodes: Vec<NodeId>,
+    },
 }
 
 impl Command {
@@ -221,6 +226,7 @@ impl Command {
             Command::AdmitNode { .. }
             | Command::FinishMoves { .. }
             | Command::SetMoveRate { .. } => cluster_version::JOINS,
+            Command::CreateTables { .. } => cluster_version::TABLES,
             Command::ChangeStream { .. } | Command::SetCommitment { .. } => {
                 cluster_version::SETTINGS
             }

@@ -16,7 +16,7 @@ use super::apply::apply;
 use super::cluster_version;
 use super::command::{Command, Outcome};
 use super::settings::Commitment;
-use super::view::{Stream, View};
+use super::view::{Stream, Tables, View};
 use crate::log::EntryId;
 use crate::members::Successor;
 use crate::raft;
@@ -51,6 +51,8 @@ struct Checkpoint {
     successors: Vec<Successor>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     move_bytes_per_second: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tables: Option<Tables>,
     streams: Vec<Arc<Stream>>,
 }
 
@@ -142,7 +144,7 @@ impl raft::Machine for Machine {
         self.note(at);
     }
 
-    fn checkpoint(&self) -> Bytes {
+    fn checkpoint(&self) -> Result<Bytes, MachineError> {
         let view = self.view.borrow();
         let checkpoint = Checkpoint {
             format: CHECKPOINT_FORMAT,
@@ -154,15 +156,12 @@ impl raft::Machine for Machine {
             commitments: view.commitments.clone(),
             successors: view.successors.clone(),
             move_bytes_per_second: view.move_bytes_per_second,
+            tables: view.tables.clone(),
             streams: view.streams.values().cloned().collect(),
         };
-        match serde_json::to_vec(&checkpoint) {
-            Ok(bytes) => {
-                self.checkpoint_bytes.set(bytes.len() as u64);
-                bytes.into()
-            }
-            Err(error) => unreachable!("a view has text keys and no failing types: {error}"),
-        }
+        let bytes = serde_json::to_vec(&checkpoint).map_err(|it| MachineError(it.to_string()))?;
+        self.checkpoint_bytes.set(bytes.len() as u64);
+        Ok(bytes.into())
     }
 
     fn restore(&mut self, checkpoint: Bytes) -> Result<(), MachineError> {
@@ -190,6 +189,7 @@ impl raft::Machine for Machine {
             commitments: from.commitments,
             successors: from.successors,
             move_bytes_per_second: from.move_bytes_per_second,
+            tables: from.tables,
         }));
         Ok(())
     }

@@ -90,16 +90,16 @@ fn a_node_stops_at_what_it_does_not_speak_and_says_so() {
     assert_eq!(machine.apply(at(1), &raise(2)).unwrap(), Outcome::Done);
     assert_eq!(machine.apply(at(2), &raise(1)).unwrap(), Outcome::Done, "it never falls");
     assert_eq!(view(&machine).cluster_version, 2);
-    let told = speaking(1).restore(machine.checkpoint()).unwrap_err().to_string();
+    let told = speaking(1).restore(machine.checkpoint().unwrap()).unwrap_err().to_string();
     assert!(told.contains("the cluster has version 2"), "{told}");
-    assert!(speaking(2).restore(machine.checkpoint()).is_ok());
+    assert!(speaking(2).restore(machine.checkpoint().unwrap()).is_ok());
 }
 
 #[test]
 fn before_the_first_rise_a_checkpoint_is_that_of_older_programs() {
     let mut machine = machine();
     apply(&mut machine, 1, &create("a", 1));
-    let checkpoint = machine.checkpoint();
+    let checkpoint = machine.checkpoint().unwrap();
     assert!(!std::str::from_utf8(&checkpoint).unwrap().contains("cluster_version"));
 }
 
@@ -121,7 +121,7 @@ fn a_bad_checkpoint_changes_nothing() {
         assert!(machine.restore(Bytes::copy_from_slice(bad.as_bytes())).is_err(), "{bad}");
     }
     assert_eq!(view(&machine), before);
-    machine.restore(Machine::new(NEWEST).checkpoint()).unwrap();
+    machine.restore(Machine::new(NEWEST).checkpoint().unwrap()).unwrap();
     assert_eq!(view(&machine), View::default());
 }
 
@@ -165,7 +165,7 @@ proptest! {
             let command = roll(&view(&whole), dice);
             apply(&mut whole, i as u64 + 1, &command);
             if i == checkpointed {
-                rebuilt.restore(whole.checkpoint()).unwrap();
+                rebuilt.restore(whole.checkpoint().unwrap()).unwrap();
             } else if i > checkpointed {
                 apply(&mut rebuilt, i as u64 + 1, &command);
             }

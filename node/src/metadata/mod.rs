@@ -42,7 +42,7 @@ pub use change::Change;
 pub use command::{Command, Outcome};
 pub use settings::{Commitment, Consumer, Distribution, Settings, ShardMetric};
 pub use size::is_full;
-pub use view::{Goal, Reshard, Stream, StreamMode, StreamStatus, View};
+pub use view::{Goal, Reshard, Stream, StreamMode, StreamStatus, Tables, View};
 
 /// A handle on the metadata group of this node. Clones are cheap.
 #[derive(Clone)]

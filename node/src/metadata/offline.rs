@@ -17,8 +17,8 @@ use crate::log::GroupLog;
 use crate::raft::{Machine as _, Pieces, Rebuild};
 
 /// The view as a checkpoint.
-pub fn encode(view: Arc<View>) -> Bytes {
-    Machine::of(view).checkpoint()
+pub fn encode(view: Arc<View>) -> io::Result<Bytes> {
+    Machine::of(view).checkpoint().map_err(io::Error::other)
 }
 
 /// The inverse of [`encode`], except that `View::applied` is 0.

@@ -118,6 +118,7 @@ fn may_grow(command: &Command) -> bool {
         | Command::AdmitNode { .. }
         | Command::FinishMoves { .. }
         | Command::SetMoveRate { .. }
+        | Command::CreateTables { .. }
         | Command::RaiseClusterVersion { .. } => false,
     }
 }

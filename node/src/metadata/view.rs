@@ -9,7 +9,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tristream_proto::domain::limits::{ACCOUNT_SHARDS_MAX, RETENTION_HOURS_DEFAULT};
 use tristream_proto::domain::{
-    HashKey, Incarnation, MapVersion, NodeId, Shard, ShardId, ShardMap, StreamName, Timestamp,
+    GroupId, HashKey, Incarnation, MapVersion, NodeId, Shard, ShardId, ShardMap, StreamName,
+    Timestamp,
 };
 
 use super::cluster_version;
@@ -37,6 +38,17 @@ pub struct View {
     pub successors: Vec<Successor>,
     /// The limit on the rate at which a successor receives its replicas.
     pub move_bytes_per_second: Option<u64>,
+    /// The group of the lease tables, which is created at its first use.
+    pub tables: Option<Tables>,
+}
+
+/// Where the group of the lease tables is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tables {
+    /// The voters that its first entry names. There are none in a restored cluster.
+    pub founders: Vec<NodeId>,
+    /// The nodes that have a replica.
+    pub replicas: Vec<NodeId>,
 }
 
 impl Default for View {
@@ -52,6 +64,7 @@ impl Default for View {
             commitments: BTreeMap::new(),
             successors: Vec::new(),
             move_bytes_per_second: None,
+            tables: None,
         }
     }
 }
@@ -82,18 +95,26 @@ impl View {
         succession(&self.successors, node).last().unwrap_or(node)
     }
 
-    /// The node that is to receive a replica of `shard`, if one of its replicas was on a lost node.
-    pub fn destination(&self, shard: &Shard) -> Option<NodeId> {
+    /// The node that is to receive one of `replicas`, if one of them is a lost node.
+    pub fn destination(&self, replicas: &[NodeId]) -> Option<NodeId> {
         let moved = |&node: &NodeId| Some(self.in_place_of(node)).filter(|to| *to != node);
-        shard.replicas.iter().find_map(moved)
+        replicas.iter().find_map(moved)
     }
 
-    /// The shards that are to be moved, each with its destination.
-    pub fn moves(&self) -> impl Iterator<Item = (&Shard, NodeId)> {
+    /// The groups that are to be moved, each with its destination. The metadata group is not among them.
+    pub fn moves(&self) -> impl Iterator<Item = (GroupId, NodeId)> {
         let streams = self.streams.values().take_while(|_| !self.successors.is_empty());
         let alive = streams.filter(|stream| stream.status != StreamStatus::Deleting);
-        let shards = alive.flat_map(|stream| stream.all_shards());
-        shards.filter_map(|shard| Some((shard, self.destination(shard)?)))
+        let shards =
+            alive.flat_map(|stream| stream.all_shards()).map(|it| (it.group, &it.replicas));
+        let tables = self.tables.iter().map(|tables| (GroupId::TABLES, &tables.replicas));
+        tables.chain(shards).filter_map(|(group, nodes)| Some((group, self.destination(nodes)?)))
+    }
+
+    /// The number of groups, including the metadata group.
+    pub fn group_count(&self) -> usize {
+        let shards = self.streams.values().map(|stream| stream.all_shards().count());
+        shards.sum::<usize>() + 1 + usize::from(self.tables.is_some())
     }
 
     /// The limit on open shards. Commands are refused by it, so it is that of the older programs as long as one of them

@@ -44,6 +44,8 @@ use crate::world::World;
 const FIRST_CAMPAIGNS_MAX: u32 = 10;
 const FIRST_CAMPAIGN_PAUSE: Duration = Duration::from_millis(250);
 
+/// The directory for the rows of the lease tables, which are rebuilt at each start.
+const ROWS_DIR: &str = "tables";
 /// The main file of the metadata tables of older programs.
 const TABLES_FILE: &str = "db";
 
@@ -230,10 +232,19 @@ impl Boot {
             },
             &self.tasks,
         );
+        let (disk, rows_dir) = (self.world.disk.clone(), self.config.data_dir.join(ROWS_DIR));
+        let tables = placement::Tables {
+            metadata: metadata.clone(),
+            groups: groups.clone(),
+            open_store: Arc::new(move || disk.open_rows(&rows_dir)),
+            clock: self.world.clock.clone(),
+            tasks: self.tasks.clone(),
+        };
         let (ages, without_ages) = self.ages(in_log).await;
         let router = Router::new(
             metadata.clone(),
             shards,
+            tables.start(),
             groups.clone(),
             peers,
             self.world.clock.clone(),

@@ -10,6 +10,7 @@
 //!                                   those again that stopped
 //!                --> first_leader   starts the first election of new groups    the preferred leader
 //!                --> stream_keeper  CREATING -> ACTIVE, DELETING -> gone       the metadata leader
+//!                --> tables         opens the group of the lease tables        every node
 //!  group status  --> balance        rebalances: moves leadership back to the   the group's leader
 //!                                   preferred node, by leader transfer
 //! ```
@@ -24,6 +25,7 @@ mod retries;
 #[cfg(test)]
 pub(crate) mod stopped_tests;
 mod stream_keeper;
+mod tables;
 #[cfg(test)]
 mod tests;
 
@@ -37,7 +39,9 @@ use crate::raft::Groups;
 use crate::shard::Shards;
 use crate::tasks::Tasks;
 
+pub use reconcile::closed as closed_shards;
 pub use retries::Retries;
+pub use tables::Tables;
 
 /// The parts of the node that placement uses.
 pub struct Parts {

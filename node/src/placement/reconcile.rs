@@ -66,7 +66,8 @@ pub(super) fn plan(
     for stream in view.streams.values().filter(|s| s.status != StreamStatus::Deleting) {
         for (place, shard) in stream.all_shards().enumerate() {
             alive.insert(shard.group);
-            let belongs_here = shard.replicas.contains(&me) || view.destination(shard) == Some(me);
+            let belongs_here =
+                shard.replicas.contains(&me) || view.destination(&shard.replicas) == Some(me);
             if belongs_here && !open.contains(&shard.group) {
                 plan.open.push(shard.clone());
                 let serves =
@@ -78,13 +79,13 @@ pub(super) fn plan(
     // Puts wait for the open shards.
     plan.open.sort_by_key(|shard| !shard.is_open());
     let deleted =
-        |group: &GroupId| !group.is_meta() && group.0 < view.next_group && !alive.contains(group);
+        |group: &GroupId| group.is_shard() && group.0 < view.next_group && !alive.contains(group);
     plan.destroy = open.union(here).copied().filter(deleted).collect();
     plan
 }
 
 /// The groups of closed shards, whose children have taken over.
-pub(super) fn closed(view: &View) -> impl Iterator<Item = GroupId> {
+pub fn closed(view: &View) -> impl Iterator<Item = GroupId> {
     let alive = view.streams.values().filter(|stream| stream.status != StreamStatus::Deleting);
     let shards = alive.flat_map(|stream| stream.map.shards());
     shards.filter(|shard| !shard.is_open()).map(|shard| shard.group)

@@ -125,7 +125,7 @@ impl Copies {
     /// Raft has accepted `entries` on this node. Returns the last one if this node made it: its sync is of interest.
     pub(super) fn appended(&self, group: GroupId, entries: &[Entry]) -> Option<EntryId> {
         let commands = entries.iter().filter(|entry| entry.kind == EntryKind::Command);
-        let last = commands.clone().next_back().filter(|_| !group.is_meta())?.id;
+        let last = commands.clone().next_back().filter(|_| group.is_shard())?.id;
         if !self.is_own(last) {
             if self.levels().set == Durability::QuorumMemory
                 && let Some(report) = self.reporters.lock().get(&last.node)

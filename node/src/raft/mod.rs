@@ -1,4 +1,4 @@
-//! Consensus: one Raft group per shard and one for the metadata, all on the node's shared log.
+//! Consensus: one Raft group per shard, one for the metadata and one for the lease tables, all on the node's shared log.
 //!
 //! Owns the types by which the floors above use a group: `Machine`, `Group`, `Groups`. No other floor uses
 //! `openraft`. Invariant: a proposal that is answered with `Ok` is synced on a majority and applied here. Must
@@ -100,8 +100,8 @@ pub trait Machine: Send + 'static {
     /// Notes that an entry without a command (blank, membership) was applied.
     fn advance(&mut self, _at: EntryId) {}
 
-    /// The whole state as of the last applied entry.
-    fn checkpoint(&self) -> Bytes;
+    /// The whole state as of the last applied entry. An error stops the group on this node.
+    fn checkpoint(&self) -> Result<Bytes, MachineError>;
 
     /// Replaces the state by a checkpoint.
     fn restore(&mut self, checkpoint: Bytes) -> Result<(), MachineError>;

@@ -153,7 +153,8 @@ impl<M: Machine> Rebuild<M> {
     async fn checkpoint(&mut self, membership: &RaftMembership) -> io::Result<()> {
         self.bytes_since_checkpoint = 0;
         let Some((log, last)) = self.target.as_ref().zip(self.last) else { return Ok(()) };
-        let checkpoint = convert::encode_checkpoint(membership, &self.machine.checkpoint());
+        let state = self.machine.checkpoint().map_err(convert::bad)?;
+        let checkpoint = convert::encode_checkpoint(membership, &state);
         log.checkpoint(last, checkpoint).await
     }
 }

@@ -119,7 +119,7 @@ impl<M: Machine> StateMachine<M> {
         if self.log.state().checkpoint.is_some_and(|newest| newest.index >= applied.index) {
             return Ok(());
         }
-        let state = self.shared.machine.lock().checkpoint();
+        let state = self.shared.machine.lock().checkpoint().map_err(machine_error)?;
         self.bytes_since_checkpoint = 0;
         let checkpoint = convert::encode_checkpoint(&self.membership, &state);
         self.log.checkpoint(applied, checkpoint).await

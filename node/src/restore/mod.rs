@@ -6,6 +6,7 @@
 //!
 //! ```text
 //!  source --view--> plan --------------------------------> metadata::offline --.
+//!     |----rows--------------------------------------> tables::offline ----+
 //!     '----logs---> shard::rebuild: old shards, sealed, and their children ----+--> log
 //! ```
 
@@ -30,10 +31,11 @@ use crate::disk::{Disk, RealDisk};
 use crate::entropy::OsEntropy;
 use crate::identity::{FILE as IDENTITY, FORMAT_JOINED, Folder, Identity};
 use crate::log::{self, Log};
-use crate::metadata::{Stream, StreamStatus, View, offline};
+use crate::metadata::{Stream, StreamStatus, Tables, View, offline};
 use crate::metrics::Metrics;
 use crate::raft::Piece;
 use crate::shard::rebuild::{self, Copied};
+use crate::tables;
 use crate::tasks::Tasks;
 use source::Source;
 
@@ -156,11 +158,17 @@ struct Restore<'a> {
 
 impl Restore<'_> {
     async fn cluster(&self, old: &View, streams: &[&Stream]) -> anyhow::Result<Vec<RestoredShard>> {
-        let mut view = View { streams: BTreeMap::new(), successors: Vec::new(), ..old.clone() };
+        let mut view =
+            View { streams: BTreeMap::new(), successors: Vec::new(), tables: None, ..old.clone() };
         let mut shards = Vec::new();
         for stream in streams {
             let restored = self.stream(stream, &mut view).await;
             shards.extend(restored.with_context(|| format!("stream {}", stream.name))?);
+        }
+        if let Some(rows) = self.source.tables(old).await.context("cannot read the lease tables")? {
+            tables::offline::from_backup(rows, self.log.group(GroupId::TABLES), self.voters)
+                .await?;
+            view.tables = Some(Tables { founders: Vec::new(), replicas: self.voters.to_vec() });
         }
         offline::write(view, self.log.group(GroupId::META), self.voters).await?;
         Ok(shards)

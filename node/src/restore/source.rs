@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use bytes::Bytes;
 use futures::{StreamExt, stream};
 use tristream_cli::backup::{Backup, Part, lock_for_reading};
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
@@ -22,6 +23,7 @@ use crate::identity::{self, Identity};
 use crate::log::{Faulty, GroupLog, Log};
 use crate::metadata::{View, offline};
 use crate::raft::{Piece, Pieces};
+use crate::tables;
 use crate::tasks::Tasks;
 
 /// An open source.
@@ -79,6 +81,17 @@ impl Source {
             );
         };
         offline::decode(backup.metadata()?).context(unreadable)
+    }
+
+    /// The rows of the lease tables, if the source has any.
+    pub(super) async fn tables(&self, view: &View) -> anyhow::Result<Option<Bytes>> {
+        match self {
+            Source::Backup(backup) => backup.tables(),
+            Source::Directory(_) if view.tables.is_none() => Ok(None),
+            Source::Directory(_) => {
+                Ok(Some(tables::offline::replay(self.pieces(GroupId::TABLES)).await?))
+            }
+        }
     }
 
     /// The log of a group, which is empty if the source lacks it.

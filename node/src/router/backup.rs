@@ -43,7 +43,8 @@ impl Router {
         Ok(wire::BackupBeginResponse {
             cluster: members.cluster.clone(),
             begun_ms: begun.0,
-            metadata: offline::encode(view),
+            has_tables: view.tables.is_some(),
+            metadata: offline::encode(view).map_err(unreadable)?,
             shards,
             peers: members.members.iter().map(|member| member.peer.clone()).collect(),
         })

@@ -79,6 +79,9 @@ impl Router {
         if group.is_meta() {
             return Ok(self.inner.metadata.read_barrier(deadline).await?);
         }
+        if group == GroupId::TABLES {
+            return Ok(self.open_tables()?.read_barrier(deadline).await?);
+        }
         match self.local_shard(group) {
             Some(shard) => shard.read_barrier(deadline).await,
             None => Err(ReadError::Unavailable(format!("group {group} is not open here"))),

@@ -6,6 +6,7 @@
 
 mod nodes;
 mod put_stream;
+mod tables;
 
 use std::error::Error as _;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Routing: finds the leader of a key's shard and calls it, on this node or one hop away.
 //!
 //! Owns forwarding (a forwarded request is never forwarded again) and retries within a deadline. Invariant: the
-//! router never repeats a request whose outcome is unknown, except a put whose records carry the id of their call,
-//! which the shard recognises. Must not know HTTP, JSON, or what a gRPC service does.
+//! router never repeats a request whose outcome is unknown, except a write that carries the id of its call,
+//! which the shard or the tables recognize. Must not know HTTP, JSON, or what a gRPC service does.
 
 mod admission;
 mod ages;
@@ -25,6 +25,7 @@ mod shard_metrics;
 mod status;
 mod streams;
 mod subscription_leases;
+mod tables;
 mod unreachable_peers;
 
 use std::collections::BTreeMap;
@@ -173,6 +174,7 @@ struct Inner {
     forward: Forward,
     metadata: metadata::Handle,
     shards: Shards,
+    tables: watch::Receiver<Option<crate::tables::Handle>>,
     groups: Groups,
     clock: Arc<dyn Clock>,
     ages: Ages,
@@ -190,13 +192,14 @@ struct Inner {
 }
 
 impl Router {
-    /// A router over this node's replicas (`metadata`, `shards`; `groups` gives their status) and the other nodes
+    /// A router over this node's replicas (`metadata`, `shards`, `tables`; `groups` gives their status) and the other nodes
     /// (`peers`). `clock` dates new streams, `ages` tells how old entries are, `entropy` randomises the pauses between
     /// attempts; `limited` says whether AWS's limits on control calls are enforced; `tasks` has those that forward puts.
     #[expect(clippy::too_many_arguments, reason = "one for each floor below")]
     pub fn new(
         metadata: metadata::Handle,
         shards: Shards,
+        tables: watch::Receiver<Option<crate::tables::Handle>>,
         groups: Groups,
         peers: Peers,
         clock: Arc<dyn Clock>,
@@ -214,6 +217,7 @@ impl Router {
             forward,
             metadata,
             shards,
+            tables,
             groups,
             clock,
             ages,
@@ -262,6 +266,9 @@ impl Router {
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         if group.is_meta() {
             return self.inner.metadata.watch_leader().borrow().leader;
+        }
+        if group == GroupId::TABLES {
+            return self.local_tables()?.watch_leader().borrow().leader;
         }
         self.local_shard(group).and_then(|shard| shard.leadership().leader)
     }

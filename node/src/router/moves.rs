@@ -72,6 +72,9 @@ impl Router {
         if group.is_meta() {
             return self.inner.metadata.step_move(to).await;
         }
+        if group == GroupId::TABLES {
+            return self.open_tables()?.step_move(to).await;
+        }
         let closed = || ProposeError::Unavailable(format!("group {group} is not open here"));
         self.local_shard(group).ok_or_else(closed)?.step_move(to).await
     }
@@ -90,12 +93,11 @@ impl Router {
     pub fn unreported_moves(&self) -> Option<wire::MoveStatus> {
         let view = self.view();
         let (_, to) = view.moves().next()?;
-        let all = view.streams.values().map(|stream| stream.all_shards().count()).sum::<usize>();
         Some(wire::MoveStatus {
             node: to.0,
             az: self.members().get(to)?.az.clone(),
             groups_left: view.moves().count() as u64,
-            groups: all as u64 + 1,
+            groups: view.group_count() as u64,
             waits: vec!["no metadata leader is driving the moves".to_owned()],
             ..Default::default()
         })

@@ -67,6 +67,7 @@ impl Router {
         };
         let nodes = members.members.iter().map(node).collect();
         let (cluster, cluster_version) = (members.cluster.clone(), self.view().cluster_version);
+        let tables = groups.pop_if(|group| group.group == GroupId::TABLES.0);
         let (dormant_groups, groups) = groups
             .into_iter()
             .partition(|group| group.leader == 0 && self.is_retired(GroupId(group.group)));
@@ -80,6 +81,7 @@ impl Router {
             nodes,
             groups,
             dormant_groups,
+            tables,
             cluster_version,
             durability,
         }
@@ -209,7 +211,7 @@ pub(super) fn spoken(cluster_version_max: u32) -> u32 {
     cluster_version_max.max(cluster_version::FIRST)
 }
 
-/// The groups that the metadata view requires, without leaders: the metadata group, and one per shard, also for the
+/// The groups that the metadata view requires, without leaders: the metadata group, the tables, and one per shard, also for the
 /// children of reshards under way.
 fn outline(view: &View, nodes: &[NodeId]) -> Vec<wire::GroupStatus> {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
@@ -224,6 +226,11 @@ fn outline(view: &View, nodes: &[NodeId]) -> Vec<wire::GroupStatus> {
             ..Default::default()
         }));
     }
+    groups.extend(view.tables.iter().map(|tables| wire::GroupStatus {
+        group: GroupId::TABLES.0,
+        members: ids(&tables.replicas),
+        ..Default::default()
+    }));
     groups.sort_by_key(|group| group.group);
     groups
 }

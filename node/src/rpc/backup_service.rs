@@ -1,4 +1,4 @@
-//! The gRPC service from which `tristream backup` copies the metadata and the shards.
+//! The gRPC service from which `tristream backup` copies the metadata, the lease tables and the shards.
 
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
@@ -32,6 +32,17 @@ impl Backup for BackupService {
         _: Request<wire::BackupBeginRequest>,
     ) -> Result<Response<wire::BackupBeginResponse>, Status> {
         respond(self.router()?.begin_backup().await)
+    }
+
+    async fn tables(
+        &self,
+        _: Request<wire::BackupTablesRequest>,
+    ) -> Result<Response<wire::BackupTablesResponse>, Status> {
+        let router = self.router()?;
+        let cluster = router.members().cluster.clone();
+        respond(
+            router.export_tables().await.map(|rows| wire::BackupTablesResponse { cluster, rows }),
+        )
     }
 
     async fn cut(

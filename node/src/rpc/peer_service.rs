@@ -187,6 +187,23 @@ impl Peer for PeerService {
         Ok(Response::new(wire::JoinResponse { refusal }))
     }
 
+    async fn call_tables(
+        &self,
+        request: Request<wire::CallTablesRequest>,
+    ) -> Result<Response<wire::CallTablesResponse>, Status> {
+        let (request, router) = (request.into_inner(), self.router());
+        let deadline = bounded(request.deadline_ms);
+        let call = async {
+            let result = Box::pin(router?.call_tables_here(request, deadline)).await;
+            result.map_err(|error| status::of_propose(&error))
+        };
+        let (status, body, refusal) = match call.await {
+            Ok(response) => (response.status.into(), response.body, None),
+            Err(refusal) => (0, Default::default(), Some(refusal)),
+        };
+        Ok(Response::new(wire::CallTablesResponse { status, body, refusal }))
+    }
+
     async fn step_move(
         &self,
         request: Request<wire::StepMoveRequest>,

@@ -16,6 +16,7 @@ mod dispatch;
 mod service;
 
 pub mod cloudwatch;
+pub mod dynamodb;
 pub mod kinesis;
 pub mod sts;
 
@@ -24,4 +25,5 @@ pub use dispatch::Destination;
 pub use service::{Context, Done, Handler, NO_OPERATION, Operation, Outcome, Request, Service};
 
 /// All services.
-pub static SERVICES: &[&Service] = &[&kinesis::SERVICE, &cloudwatch::SERVICE, &sts::SERVICE];
+pub static SERVICES: &[&Service] =
+    &[&kinesis::SERVICE, &cloudwatch::SERVICE, &sts::SERVICE, &dynamodb::SERVICE];

@@ -360,8 +360,8 @@ impl Machine for ShardMachine {
         self.step(at);
     }
 
-    fn checkpoint(&self) -> Bytes {
-        checkpoint::encode(self)
+    fn checkpoint(&self) -> Result<Bytes, MachineError> {
+        Ok(checkpoint::encode(self))
     }
 
     fn restore(&mut self, from: Bytes) -> Result<(), MachineError> {

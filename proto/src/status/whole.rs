@@ -24,7 +24,7 @@ pub fn shortfall(
         ));
     }
     let goals: BTreeMap<u64, u64> =
-        earlier.groups.iter().map(|it| (it.group, it.committed)).collect();
+        earlier.running_groups().map(|it| (it.group, it.committed)).collect();
     let keeps_up = |group: &&GroupStatus| {
         let goal = goals.get(&group.group).copied().unwrap_or(group.committed);
         let replica = group.replicas.iter().find(|replica| replica.node == node);
@@ -32,9 +32,9 @@ pub fn shortfall(
             && group.members.contains(&node)
             && replica.is_some_and(|replica| replica.matched >= goal.max(1))
     };
-    let behind = now.groups.len() - now.groups.iter().filter(keeps_up).count();
-    (behind > 0)
-        .then(|| format!("lags or has no leader in {behind} of {} groups", now.groups.len()))
+    let all = now.running_groups().count();
+    let behind = all - now.running_groups().filter(keeps_up).count();
+    (behind > 0).then(|| format!("lags or has no leader in {behind} of {all} groups"))
 }
 
 #[cfg(test)]
@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn a_node_that_is_silent_or_has_no_vote_or_no_leader_is_not_whole() {
-        let changes: [fn(&mut ClusterStatusResponse); 4] = [
+        let changes: [fn(&mut ClusterStatusResponse); 5] = [
+            |it| it.tables = Some(GroupStatus::default()),
             |it| it.nodes[0].alive = false,
             |it| it.groups[0].members = vec![1, 3, 4],
             |it| it.groups[0].leader = 0,

@@ -70,6 +70,11 @@ impl Backup {
         self.read(&self.manifest.metadata)
     }
 
+    /// The rows of the lease tables, if the cluster had any.
+    pub fn tables(&self) -> anyhow::Result<Option<Bytes>> {
+        self.manifest.tables.as_ref().map(|file| self.read(file)).transpose()
+    }
+
     /// Whether the shard expired or was deleted while the backup ran.
     pub fn is_gone(&self, group: GroupId) -> bool {
         self.manifest.shards.get(&group).is_some_and(|log| log.is_gone)

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use tristream_proto::domain::{GroupId, Timestamp};
 
 /// Rises when a backup gains something that an older binary must not ignore, such as another kind of group.
-pub(super) const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 2;
 const MANIFEST_PREFIX: &str = "manifest-";
 /// The extension of a file that holds a checkpoint.
 pub(super) const CHECKPOINT: &str = "checkpoint";
@@ -26,6 +26,8 @@ pub(super) struct Manifest {
     pub(super) cluster: String,
     pub(super) begun: Timestamp,
     pub(super) metadata: DataFile,
+    /// The rows of the lease tables, if the cluster has any. Format 1 lacks them.
+    pub(super) tables: Option<DataFile>,
     pub(super) shards: BTreeMap<GroupId, ShardLog>,
 }
 
@@ -94,7 +96,8 @@ impl Manifest {
     }
 
     pub(super) fn files(&self) -> impl Iterator<Item = &DataFile> {
-        std::iter::once(&self.metadata).chain(self.shards.values().flat_map(ShardLog::files))
+        let shards = self.shards.values().flat_map(ShardLog::files);
+        std::iter::once(&self.metadata).chain(&self.tables).chain(shards)
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -127,9 +130,9 @@ impl Manifest {
         }
         let invalid = |error| format!("is damaged: {error}");
         let Head { format } = serde_json::from_slice(json).map_err(invalid)?;
-        if format != FORMAT {
+        if !(1..=FORMAT).contains(&format) {
             return Err(format!(
-                "has format {format}, but this version supports only format {FORMAT}: use the version that wrote it"
+                "has format {format}, but this version supports only formats up to {FORMAT}: use the version that wrote it"
             ));
         }
         let manifest: Manifest = serde_json::from_slice(json).map_err(invalid)?;
@@ -180,7 +183,15 @@ mod tests {
         let shards = prop::collection::btree_map(any::<u64>().prop_map(GroupId), shard, 0..3);
         (any::<(u64, String, u64)>(), shards).prop_map(|((run, cluster, begun), shards)| {
             let (begun, metadata) = (Timestamp(begun), file(0, CHECKPOINT));
-            Manifest { format: FORMAT, run, cluster, begun, metadata, shards }
+            Manifest {
+                format: FORMAT,
+                run,
+                cluster,
+                begun,
+                tables: Some(file(1, CHECKPOINT)),
+                metadata,
+                shards,
+            }
         })
     }
 
@@ -212,8 +223,8 @@ mod tests {
         let refusal = |manifest: &Manifest| {
             Manifest::decode(manifest.encode().unwrap().as_bytes()).unwrap_err()
         };
-        let mut manifest = Manifest { format: 2, metadata: file(0, ENTRIES), ..Default::default() };
-        assert!(refusal(&manifest).contains("has format 2"));
+        let mut manifest = Manifest { format: 3, metadata: file(0, ENTRIES), ..Default::default() };
+        assert!(refusal(&manifest).contains("has format 3"));
         manifest.format = FORMAT;
         for name in ["../1-2-3.entries", "/1-2-3.entries", "1-2-3.entries/x", "notes.entries"] {
             manifest.metadata.name = name.to_owned();

@@ -1,4 +1,5 @@
-//! Copies what a backup directory lacks from a running cluster: the metadata first, and then each of its shards.
+//! Copies what a backup directory lacks from a running cluster: the lease tables first, then the metadata, and then each of
+//! its shards. So no consumer's checkpoint refers to a shard or a record that the backup lacks.
 //!
 //! Invariant: committed entries are equal on all replicas, so after any failure the copy continues at another node. That
 //! includes a purge that overtakes it, after which the node sends a newer checkpoint. Memory is bounded by one file for
@@ -9,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
 use tokio::time::{Instant, sleep};
@@ -46,12 +48,8 @@ pub(super) async fn run(
 ) -> anyhow::Result<Manifest> {
     let mut nodes = Nodes::default();
     nodes.add(endpoints)?;
-    let begin = async |mut node: Client| Ok(node.begin(wire::BackupBeginRequest {}).await?);
-    let begun = nodes.retry(BEGIN_PATIENCE, || 0, begin).await;
-    let begun =
-        begun.context("cannot begin the backup (check --endpoint and `tristream status`)")?;
-    let wire::BackupBeginResponse { cluster, begun_ms, metadata, shards, peers } =
-        begun.into_inner();
+    let first = nodes.begin().await?;
+    let cluster = first.cluster.clone();
     if let Some(previous) = previous.filter(|previous| previous.cluster != cluster) {
         bail!(
             "{} holds a backup of cluster {}, but this is cluster {cluster}: choose a new directory",
@@ -60,14 +58,25 @@ pub(super) async fn run(
         );
     }
     // The node that the user named may lack a shard, or fail.
-    nodes.add(&peers)?;
+    nodes.add(&first.peers)?;
+    let begun = Timestamp(first.begun_ms);
+    let (tables, wire::BackupBeginResponse { metadata, shards, .. }) = match first.has_tables {
+        false => (None, first),
+        true => {
+            let rows = nodes.tables(&cluster).await.context("cannot back up the lease tables")?;
+            let file = writer.add(GroupId::TABLES, 0, CHECKPOINT, rows).await?;
+            let again = nodes.begin().await?;
+            ensure!(again.cluster == cluster, "the endpoints belong to different clusters");
+            (Some(file), again)
+        }
+    };
     let metadata = writer.add(GroupId::META, 0, CHECKPOINT, metadata).await?;
     let progress = Progress::new("shards", shards.len());
     let run = Run { cluster: &cluster, nodes, writer, progress };
     let copies = futures::stream::iter(shards).map(|shard| run.copy(shard, previous));
     let shards = copies.buffer_unordered(SHARDS_AT_ONCE).try_collect().await?;
-    let (run, begun) = (previous.map_or(0, |previous| previous.run) + 1, Timestamp(begun_ms));
-    Ok(Manifest { format: FORMAT, run, cluster: cluster.clone(), begun, metadata, shards })
+    let run = previous.map_or(0, |previous| previous.run) + 1;
+    Ok(Manifest { format: FORMAT, run, cluster: cluster.clone(), begun, metadata, tables, shards })
 }
 
 struct Run<'a> {
@@ -195,6 +204,22 @@ impl Nodes {
             self.all.push((address.clone(), client));
         }
         Ok(())
+    }
+
+    async fn begin(&self) -> anyhow::Result<wire::BackupBeginResponse> {
+        let begin = async |mut node: Client| Ok(node.begin(wire::BackupBeginRequest {}).await?);
+        let begun = self.retry(BEGIN_PATIENCE, || 0, begin).await;
+        let advice = "cannot begin the backup (check --endpoint and `tristream status`)";
+        Ok(begun.context(advice)?.into_inner())
+    }
+
+    async fn tables(&self, cluster: &str) -> anyhow::Result<Bytes> {
+        let copy = async |mut node: Client| {
+            let tables = node.tables(wire::BackupTablesRequest {}).await?.into_inner();
+            let foreign = Status::unavailable(format!("it belongs to cluster {}", tables.cluster));
+            if tables.cluster == cluster { Ok(tables.rows) } else { Err(foreign.into()) }
+        };
+        self.retry(COPY_PATIENCE, || 0, copy).await
     }
 
     /// Repeats `attempt` at one node after the other while it fails with a `Status`. Gives up once every node has

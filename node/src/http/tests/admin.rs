@@ -42,7 +42,7 @@ async fn the_cluster_view_keeps_its_form() {
         r#"{"group":9,"stream":"orders","shard":"shardId-000000000002","leader":null,"term":4,"#,
         r#""members":[1,2,3],"committed":17,"replicas":[{"node":2,"matched":16,"lag":1}]}],"#,
         r#""cluster_version":1,"durability":"quorum-fsync","dormant_groups":[],"moves":null,"#,
-        r#""move_bytes_per_second":null}"#,
+        r#""move_bytes_per_second":null,"tables":null}"#,
     );
     assert_eq!(String::from_utf8(got.body.to_vec()).unwrap(), expected);
 }

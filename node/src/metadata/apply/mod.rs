@@ -103,6 +103,7 @@ fn carry_out(view: &View, command: &Command) -> Applied {
         Command::AdmitNode { successor } => nodes::admit(view, successor),
         Command::FinishMoves { to, groups } => nodes::finish_moves(view, *to, groups),
         Command::SetMoveRate { bytes_per_second } => nodes::set_move_rate(view, *bytes_per_second),
+        Command::CreateTables { nodes } => Ok(nodes::create_tables(view, nodes)),
     }
 }
 

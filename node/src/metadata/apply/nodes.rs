@@ -1,4 +1,4 @@
-//! Admits the successors of lost nodes, and records the replicas that have moved to them.
+//! Admits the successors of lost nodes, records the replicas that have moved to them, and places the lease tables.
 //!
 //! Invariant: no shard ever has two replicas on replaced nodes, so an admission never takes a group's majority away.
 //! Must not know how a replica is moved.
@@ -10,7 +10,7 @@ use tristream_proto::domain::{GroupId, NodeId, Shard, ShardMap};
 
 use super::{Applied, invalid};
 use crate::members::{NODE_IDS_MAX, Successor, succession};
-use crate::metadata::view::{StreamStatus, View};
+use crate::metadata::view::{StreamStatus, Tables, View};
 
 /// At a lower rate, a single replication message would take a minute.
 const MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
@@ -31,7 +31,7 @@ pub(super) fn admit(view: &View, new: &Successor) -> Applied {
     let unfinished = view.moves().filter(|(_, to)| *to != new.replaces).count();
     if unfinished > 0 {
         return Err(invalid(format!(
-            "another zone's new node has yet to receive {unfinished} shards, which need the node in {} until then",
+            "another zone's new node has yet to receive {unfinished} groups, which need the node in {} until then",
             new.az
         )));
     }
@@ -48,6 +48,13 @@ pub(super) fn finish_moves(view: &View, to: NodeId, groups: &[GroupId]) -> Appli
         groups.contains(&shard.group) && shard.replicas.iter().copied().any(gives_way)
     };
     let mut after = None;
+    if let Some(mut tables) = view.tables.clone()
+        && groups.contains(&GroupId::TABLES)
+        && let Some(lost) = tables.replicas.iter_mut().find(|node| gives_way(**node))
+    {
+        *lost = to;
+        after = Some(View { tables: Some(tables), ..view.clone() });
+    }
     for stream in view.streams.values().filter(|stream| stream.status != StreamStatus::Creating) {
         if !stream.map.shards().iter().any(moves) {
             continue;
@@ -71,4 +78,10 @@ pub(super) fn set_move_rate(view: &View, bytes_per_second: Option<u64>) -> Appli
     }
     let changed = || View { move_bytes_per_second: bytes_per_second, ..view.clone() };
     Ok((bytes_per_second != view.move_bytes_per_second).then(changed))
+}
+
+pub(super) fn create_tables(view: &View, nodes: &[NodeId]) -> Option<View> {
+    let replicas: Vec<NodeId> = nodes.iter().map(|node| view.in_place_of(*node)).collect();
+    let tables = Some(Tables { founders: replicas.clone(), replicas });
+    view.tables.is_none().then(|| View { tables, ..view.clone() })
 }

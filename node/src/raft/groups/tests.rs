@@ -37,8 +37,8 @@ impl Machine for Counter {
         Ok(self.0)
     }
 
-    fn checkpoint(&self) -> Bytes {
-        Bytes::copy_from_slice(&self.0.to_le_bytes())
+    fn checkpoint(&self) -> Result<Bytes, MachineError> {
+        Ok(Bytes::copy_from_slice(&self.0.to_le_bytes()))
     }
 
     fn restore(&mut self, from: Bytes) -> Result<(), MachineError> {

@@ -24,8 +24,8 @@ impl Machine for Text {
         Ok(())
     }
 
-    fn checkpoint(&self) -> Bytes {
-        self.0.clone().into()
+    fn checkpoint(&self) -> Result<Bytes, MachineError> {
+        Ok(self.0.clone().into())
     }
 
     fn restore(&mut self, from: Bytes) -> Result<(), MachineError> {

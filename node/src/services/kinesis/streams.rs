@@ -11,6 +11,7 @@ use tristream_proto::domain::{
     HashKey, ReadFrom, Record, RecordPosition, SequenceNumber, Shard, ShardId, StreamName,
 };
 use tristream_proto::wire::ClusterStatusResponse;
+use tristream_tables::{Call, Response};
 
 use crate::metadata::{Change, Settings, Stream, StreamMode, View};
 use crate::router::{Error, Fresh, Held, NewStream, Portion, Router};
@@ -20,6 +21,12 @@ use crate::shard::Page;
 pub trait Streams: Send + Sync + 'static {
     /// See [`Router::fresh_view`].
     fn fresh_view(&self) -> BoxFuture<'_, Fresh>;
+    /// See [`Router::call_tables`].
+    fn call_tables<'a>(
+        &'a self,
+        call: Call,
+        id: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Response, Error>>;
     /// See [`Router::confirmed_view`].
     fn confirmed_view(&self) -> BoxFuture<'_, Result<Arc<View>, Error>>;
     /// See [`Router::stream`].
@@ -141,6 +148,14 @@ pub trait Streams: Send + Sync + 'static {
 }
 
 impl Streams for Router {
+    fn call_tables<'a>(
+        &'a self,
+        call: Call,
+        id: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Response, Error>> {
+        Box::pin(self.call_tables(call, id))
+    }
+
     fn fresh_view(&self) -> BoxFuture<'_, Fresh> {
         Box::pin(Router::fresh_view(self))
     }

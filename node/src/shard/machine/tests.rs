@@ -98,7 +98,7 @@ fn indexes_rise() {
 #[test]
 fn checkpoints_of_another_format_are_refused() {
     let mut machine = ShardMachine::new(&shard());
-    let mut newer = ShardMachine::new(&shard()).checkpoint().to_vec();
+    let mut newer = ShardMachine::new(&shard()).checkpoint().unwrap().to_vec();
     newer[0] += 1;
     for bad in
         [Bytes::new(), Bytes::from(newer), Bytes::from_static(&[2]), Bytes::from_static(&[1])]
@@ -225,7 +225,7 @@ fn a_checkpoint_of_format_1_is_an_open_shard_that_remembers_nothing() {
 fn a_checkpoint_of_format_2_is_not_trimmed() {
     let mut machine = parent(PARENT, 7);
     let rows = machine.window.encode().len();
-    let mut old = machine.checkpoint().to_vec();
+    let mut old = machine.checkpoint().unwrap().to_vec();
     assert_eq!(old[0], 3);
     old[0] = 2;
     let trimmed = old.len() - rows - 9..old.len() - rows;
@@ -271,7 +271,7 @@ fn a_large_window_makes_checkpoints_rare() {
     for call in 0..=255 {
         machine.apply(at(call.into()), &append_of(50, sent(call, &odd))).expect("applies");
     }
-    let checkpoint = machine.checkpoint().len() as u64;
+    let checkpoint = machine.checkpoint().unwrap().len() as u64;
     assert!(checkpoint > 2 << 20, "{checkpoint}");
     assert!(machine.checkpoint_every_bytes() >= 8 * (checkpoint - 256));
 }
@@ -312,10 +312,10 @@ proptest! {
         let mut now = 1_790_000_005_500;
         for (i, (happening, later)) in happenings.into_iter().enumerate() {
             if i == cut {
-                let from = restored.checkpoint();
+                let from = restored.checkpoint().unwrap();
                 restored = ShardMachine::new(&shard);
                 restored.restore(from.clone()).expect("its own checkpoint");
-                prop_assert_eq!(&restored.checkpoint(), &from);
+                prop_assert_eq!(&restored.checkpoint().unwrap(), &from);
             }
             now += later;
             let command = match happening {

@@ -34,7 +34,7 @@ impl Cluster {
     }
 
     fn moves(&self) -> Vec<(u64, u64)> {
-        self.0.moves().map(|(shard, to)| (shard.group.0, to.0)).collect()
+        self.0.moves().map(|(group, to)| (group.0, to.0)).collect()
     }
 
     fn a(&self) -> Stream {

@@ -27,9 +27,9 @@ impl Machine for Words {
         self.applied = Some(at.index);
     }
 
-    fn checkpoint(&self) -> Bytes {
+    fn checkpoint(&self) -> Result<Bytes, MachineError> {
         let (applied, padding) = (self.applied.unwrap_or(0), "\0".repeat(self.padding));
-        format!("{applied}|collected:{}|{padding}", self.words.join(",")).into()
+        Ok(format!("{applied}|collected:{}|{padding}", self.words.join(",")).into())
     }
 
     fn restore(&mut self, from: Bytes) -> Result<(), MachineError> {

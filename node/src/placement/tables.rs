@@ -1,0 +1,108 @@
+//! Opens the group of the lease tables once the view places it on this node, and again whenever it has stopped. Also
+//! starts its first election, and purges its log.
+//!
+//! The group is never destroyed, and has no preferred leader. Must not know what the tables hold.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+use tristream_proto::domain::{GroupId, NodeId};
+
+use super::first_leader::was_never_led;
+use super::restarts::Restarts;
+use crate::clock::Clock;
+use crate::metadata::{self, View};
+use crate::raft::{Groups, Seed};
+use crate::tables::{Handle, OpenStore};
+use crate::tasks::{Kind, Tasks};
+
+/// How often the open group is examined.
+const TICK: Duration = Duration::from_secs(1);
+/// How often the first founder campaigns. The other nodes may not have opened the group yet.
+const CAMPAIGN_PAUSE: Duration = Duration::from_millis(100);
+const PURGE_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Everything that the group needs.
+pub struct Tables {
+    /// The metadata group, open.
+    pub metadata: metadata::Handle,
+    /// The groups of this node.
+    pub groups: Groups,
+    /// Opens the store for the rows.
+    pub open_store: OpenStore,
+    /// Dates tables and expires items.
+    pub clock: Arc<dyn Clock>,
+    /// The node's tasks.
+    pub tasks: Tasks,
+}
+
+/// What becomes of an empty log on `me`, or `None` if the group does not belong here.
+fn seed(view: &View, me: NodeId) -> Option<Seed<'_>> {
+    let metadata::Tables { founders, replicas } = view.tables.as_ref()?;
+    if replicas.contains(&me) {
+        return Some(Seed::Founders(if founders.contains(&me) { founders } else { &[] }));
+    }
+    replicas.iter().any(|node| view.in_place_of(*node) == me).then_some(Seed::Incoming)
+}
+
+impl Tables {
+    /// Starts the loop. Returns this node's replica while it is open.
+    pub fn start(self) -> watch::Receiver<Option<Handle>> {
+        let (open, replica) = watch::channel(None);
+        self.tasks.clone().spawn(Kind::Reconciler, self.run(open));
+        replica
+    }
+
+    async fn run(self, open: watch::Sender<Option<Handle>>) {
+        let Tables { metadata, groups, open_store, clock, tasks } = &self;
+        let (mut views, me, mut restarts) = (metadata.watch(), groups.me(), Restarts::new());
+        loop {
+            let placed = views.wait_for(|view| seed(view, me).is_some()).await;
+            let Ok(view) = placed.map(|view| view.clone()) else { return };
+            let Some(seed) = seed(&view, me) else { continue };
+            let opened = Handle::open(groups, seed, open_store.clone(), clock.clone(), tasks).await;
+            let is_first = matches!(seed, Seed::Founders([first, ..]) if *first == me);
+            drop(view);
+            let reason = match opened {
+                Ok(replica) => {
+                    open.send_replace(Some(replica.clone()));
+                    restarts.opened(GroupId::TABLES, Instant::now());
+                    let reason = self.maintain(&replica, is_first).await;
+                    open.send_replace(None);
+                    groups.close_stopped(GroupId::TABLES).await;
+                    reason
+                }
+                Err(error) => format!("{error:#}"),
+            };
+            restarts.sound(Instant::now());
+            if restarts.stopped(GroupId::TABLES, &reason, Instant::now()) {
+                tracing::error!(
+                    reason,
+                    "the tables have stopped on this node: opening them again after a pause"
+                );
+            }
+            sleep_until(restarts.next(|_| false).unwrap_or_else(Instant::now)).await;
+        }
+    }
+
+    /// Returns why the replica has stopped.
+    async fn maintain(&self, replica: &Handle, is_first: bool) -> String {
+        loop {
+            if let Some(reason) = replica.stopped() {
+                return reason;
+            }
+            if is_first && self.groups.status(GroupId::TABLES).is_some_and(|it| was_never_led(&it))
+            {
+                self.groups.campaign(GroupId::TABLES);
+                sleep(CAMPAIGN_PAUSE).await;
+                continue;
+            }
+            if let Err(error) = replica.purge(PURGE_DEADLINE).await {
+                tracing::debug!(%error, "cannot purge the log of the tables; retrying");
+            }
+            self.tasks.tick(TICK).await;
+        }
+    }
+}
