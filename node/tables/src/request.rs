@@ -1,15 +1,82 @@
-//! A call as it arrives, its parsed form, and its response.
+//! A call as it arrives, and its parsed form.
 
-use std::io;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use tristream_aws::Exception;
 use tristream_proto::domain::Timestamp;
 
-use crate::Draft;
+use crate::error::{Result, unsupported};
+use crate::operations::{get, page, settings, tables, write};
+use crate::response::Json;
+use crate::{Draft, Response};
 
-/// The names of the operations that clients may call.
-pub const OPERATIONS: &[&str] = &[];
+/// Declares each operation once, for both [`OPERATIONS`] and the dispatch.
+macro_rules! operations {
+    (served { $($name:ident => $parse:path,)* } refused { $($feature:literal: $($other:ident)*,)* }) => {
+        /// The names of the operations that clients may call: those that are served, and those that are refused by name.
+        pub const OPERATIONS: &[&str] = &[$(stringify!($name),)* $($(stringify!($other),)*)*];
+
+        fn dispatch(call: &Call) -> Result<Request> {
+            let feature = match call.operation.as_str() {
+                $(stringify!($name) => return $parse(call),)*
+                "ListAllTables" if call.is_internal => return tables::list_all(call),
+                $($(stringify!($other))|* => $feature,)*
+                _ => return Err(Exception::unknown_operation().into()),
+            };
+            let message = unsupported(&format!("{feature} ({})", call.operation));
+            Err(Exception::unknown_operation().with_message(message).into())
+        }
+    };
+}
+
+operations! {
+    served {
+        BatchGetItem => get::batch,
+        BatchWriteItem => write::batch,
+        CreateTable => tables::create,
+        DeleteItem => write::delete,
+        DeleteTable => tables::delete,
+        DescribeContinuousBackups => settings::describe_backups,
+        DescribeLimits => settings::describe_limits,
+        DescribeTable => tables::describe,
+        DescribeTimeToLive => settings::describe_time_to_live,
+        GetItem => get::item,
+        ListTables => tables::list,
+        ListTagsOfResource => settings::list_tags,
+        PutItem => write::put,
+        Query => page::query,
+        Scan => page::scan,
+        TagResource => settings::tag,
+        TransactGetItems => get::transaction,
+        TransactWriteItems => write::transaction,
+        UntagResource => settings::untag,
+        UpdateContinuousBackups => settings::update_backups,
+        UpdateItem => write::update,
+        UpdateTable => tables::update,
+        UpdateTimeToLive => settings::update_time_to_live,
+    }
+    refused {
+        "PartiQL": BatchExecuteStatement ExecuteStatement ExecuteTransaction,
+        "backups of single tables": CreateBackup DeleteBackup DescribeBackup ListBackups
+            RestoreTableFromBackup RestoreTableToPointInTime,
+        "bulk operations": CancelBulkOperation DescribeBulkOperation ListBulkOperations
+            StartBulkPutItems,
+        "Contributor Insights": DescribeContributorInsights ListContributorInsights
+            UpdateContributorInsights,
+        "endpoint discovery": DescribeEndpoints,
+        "global tables": CreateGlobalTable DescribeGlobalTable DescribeGlobalTableSettings
+            DescribeTableReplicaAutoScaling ListGlobalTables UpdateGlobalTable
+            UpdateGlobalTableSettings UpdateTableReplicaAutoScaling,
+        "imports and exports": DescribeExport DescribeImport ExportTableToPointInTime ImportTable
+            ListExports ListImports,
+        "resource policies": DeleteResourcePolicy GetResourcePolicy PutResourcePolicy,
+        "table streams": DescribeKinesisStreamingDestination DisableKinesisStreamingDestination
+            EnableKinesisStreamingDestination UpdateKinesisStreamingDestination DescribeStream
+            GetRecords GetShardIterator ListStreams,
+        "vector indexes": SearchVectors,
+    }
+}
 
 /// A call of DynamoDB's API.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,62 +94,69 @@ pub struct Call {
     pub is_internal: bool,
 }
 
-/// A response of DynamoDB's API.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Response {
-    /// The HTTP status.
-    pub status: u16,
-    /// The output or the error in JSON.
-    pub body: Bytes,
-}
-
-impl Response {
-    /// `ok`, or the name of the exception.
-    pub fn code(&self) -> &'static str {
-        if self.status == 200 { "ok" } else { "InternalServerError" }
-    }
-}
-
-impl From<Exception> for Response {
-    fn from(exception: Exception) -> Response {
-        let body = serde_json::json!({"__type": exception.name, "message": exception.text()});
-        Response { status: exception.status.as_u16(), body: body.to_string().into() }
-    }
-}
+type Run = dyn Fn(&mut Draft<'_>, Timestamp) -> Result<Json> + Send + Sync;
 
 /// A call that has passed every check that needs no rows.
-#[derive(Debug)]
-pub struct Request {}
+pub struct Request {
+    run: Box<Run>,
+    is_write: bool,
+    token: Option<String>,
+}
 
 impl Request {
     /// Parses and validates a call.
-    pub fn parse(_call: &Call) -> Result<Request, Response> {
-        Err(Exception::unknown_operation().into())
+    pub fn parse(call: &Call) -> Result<Request, Response> {
+        // Parsing reads no rows, so it has no I/O errors.
+        let internal = |_| Exception::internal().into();
+        dispatch(call).map_err(|error| error.into_response().unwrap_or_else(internal))
     }
 
     /// Whether it may change rows.
     pub fn is_write(&self) -> bool {
-        false
+        self.is_write
     }
 
     /// The `ClientRequestToken` of a transaction.
     pub fn token(&self) -> Option<&str> {
-        None
+        self.token.as_deref()
     }
 
     /// Evaluates the request. If the response is an error, `rows` is unchanged.
     ///
     /// # Errors
     /// The rows cannot be read.
-    pub fn run(&self, _rows: &mut Draft<'_>, _now: Timestamp) -> io::Result<Response> {
-        Ok(Exception::unknown_operation().into())
+    pub fn run(&self, rows: &mut Draft<'_>, now: Timestamp) -> io::Result<Response> {
+        let mut draft = Draft::new(rows);
+        match (self.run)(&mut draft, now) {
+            Ok(output) => {
+                let changes = draft.into_changes();
+                rows.extend(changes);
+                Ok(output.into_response(200))
+            }
+            Err(error) => error.into_response(),
+        }
+    }
+
+    pub(crate) fn reading(
+        run: impl Fn(&Draft<'_>) -> Result<Json> + Send + Sync + 'static,
+    ) -> Request {
+        Request { is_write: false, ..Request::writing(move |rows, _| run(rows)) }
+    }
+
+    /// A request that may fail after it has changed the draft: the changes are then dropped.
+    pub(crate) fn writing(
+        run: impl Fn(&mut Draft<'_>, Timestamp) -> Result<Json> + Send + Sync + 'static,
+    ) -> Request {
+        Request { run: Box::new(run), is_write: true, token: None }
+    }
+
+    pub(crate) fn with_token(self, token: Option<String>) -> Request {
+        Request { token, ..self }
     }
 }
 
-/// Deletes up to `items_max` items whose time to live has ended. The work does not grow with the other items.
-///
-/// # Errors
-/// The rows cannot be read.
-pub fn expire(_rows: &mut Draft<'_>, _now: Timestamp, _items_max: usize) -> io::Result<()> {
-    Ok(())
+impl fmt::Debug for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Request").field("is_write", &self.is_write).finish_non_exhaustive()
+    }
 }
