@@ -1,6 +1,6 @@
 //! `tristream bench`: measures a running cluster under load, from outside.
 //!
-//! Each bench creates a stream of its own and deletes it (`ground.rs`). Must not know more of the cluster than its
+//! Each bench creates a stream (`ground.rs`) or a table of its own and deletes it. Must not know more of the cluster than its
 //! clients do.
 
 mod cost;
@@ -14,6 +14,7 @@ mod read;
 mod report;
 mod reshard;
 mod subscribe;
+mod tables;
 mod tally;
 
 use std::process::ExitCode;
@@ -43,6 +44,8 @@ enum Bench {
     Reshard(reshard::Args),
     /// Measure the time from the acknowledgment of a record to its delivery to subscribers.
     Subscribe(subscribe::Args),
+    /// Measure the rate and latency of conditional writes to the lease tables.
+    Tables(tables::Args),
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
@@ -53,5 +56,6 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Bench::Read(args) => read::run(args).await,
         Bench::Reshard(args) => reshard::run(args).await,
         Bench::Subscribe(args) => subscribe::run(args).await,
+        Bench::Tables(args) => tables::run(args).await,
     }
 }
