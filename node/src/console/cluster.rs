@@ -25,6 +25,8 @@ struct Cluster {
     zones: Vec<Zone>,
     figures: Point,
     metadata: Group,
+    /// The group of the lease tables, once they are in use.
+    tables: Option<Group>,
     streams: Vec<Stream>,
     lags: Vec<Lag>,
     missing: Vec<Missing>,
@@ -96,6 +98,7 @@ impl Console {
             zones: zones.collect(),
             figures: Point::of(now.0, reports.map(|report| report?.newest.as_ref())),
             metadata: group(GroupId::META),
+            tables: view.tables.as_ref().map(|_| group(GroupId::TABLES)),
             streams: streams.collect(),
             lags: reports.iter().flatten().flat_map(|report| &report.lags).copied().collect(),
             missing: reports.iter().flatten().flat_map(|it| &it.missing).copied().collect(),

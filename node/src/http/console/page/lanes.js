@@ -21,7 +21,7 @@ let frame = 0;
 
 /** The largest squares at which each stream is a block of columns. Too many streams make one block. */
 function arrange(width) {
-  const named = [{ name: 'meta', groups: cluster.groups.slice(0, 1) }, ...cluster.streams];
+  const named = [{ name: 'meta', groups: cluster.system }, ...cluster.streams];
   const blocks = named.length * 12 < width ? named : [{ name: several(cluster.streams.length, 'stream'), groups: cluster.groups }];
   const columns = (rows) => blocks.reduce((sum, { groups }) => sum + Math.ceil(groups.length / rows), 0);
   let [pitch, rows] = [22, 1];

@@ -30,7 +30,8 @@ export async function fetchCluster() {
     const awake = groups.filter(({ shard, leader }) => leader || !retired.has(shard));
     return { ...stream, groups: awake, shards: new Map(groups.map((one) => [one.shard, one])), rate: groups.reduce((sum, { rate }) => sum + rate, 0) };
   });
-  const groups = [group('metadata', told.metadata), ...streams.flatMap((stream) => stream.groups)];
+  const system = [group('metadata', told.metadata), ...(told.tables ? [group('lease tables', told.tables)] : [])];
+  const groups = [...system, ...streams.flatMap((stream) => stream.groups)];
   const byId = new Map(groups.map((one) => [one.id, one]));
   for (const [id, zone, lacks, isCopied] of told.lags) {
     if (!byId.has(id) || (lacks <= LAG_MAX && !isCopied)) continue;
@@ -39,7 +40,7 @@ export async function fetchCluster() {
     zones[zone].copies += isCopied;
   }
   for (const [id, zone] of told.missing) byId.get(id)?.missing.push(zone);
-  cluster = { ...told, me: zones[told.me], zones, streams, groups, byId };
+  cluster = { ...told, me: zones[told.me], zones, streams, system, groups, byId };
 }
 
 function zonesOf({ zones, moves }) {
