@@ -56,6 +56,7 @@
 //! | the state of the cluster, and waiting for one | `admin.rs` |
 //! | the AWS SDK and the AWS CLI for a node | `sdk.rs`, `aws_cli.rs` |
 //! | one HTTP request; one subscription over HTTP | `raw_http.rs`, `event_stream.rs` |
+//! | a table of leases | `leases.rs` |
 //! | the program `tristream` of this build | `binary.rs` |
 //! | a command with a time limit | `command.rs` |
 //! | whether the nodes take more and more | `growth.rs` |
@@ -78,6 +79,7 @@ pub mod growth;
 pub mod history;
 pub mod in_process;
 pub mod kill_all;
+pub mod leases;
 pub mod losses;
 pub mod overload;
 #[cfg(target_os = "linux")]

@@ -136,6 +136,7 @@ pub struct Metrics {
     groups: Gauge,
     led_groups: Gauge,
     dormant_groups: Gauge,
+    tables_bytes: Gauge,
     terms: Family<Group, Gauge>,
     elections: Counter,
     reshards: Counter,
@@ -220,6 +221,7 @@ impl Metrics {
             groups: Gauge::default(),
             led_groups: Gauge::default(),
             dormant_groups: Gauge::default(),
+            tables_bytes: Gauge::default(),
             terms: Family::default(),
             elections: Counter::default(),
             reshards: Counter::default(),
@@ -343,6 +345,11 @@ impl Metrics {
     /// The wall clock was set.
     pub fn observe_clock_step(&self) {
         self.clock_steps.inc();
+    }
+
+    /// The size of the rows of the lease tables.
+    pub fn set_tables_bytes(&self, bytes: u64) {
+        self.tables_bytes.set(bytes as i64);
     }
 
     /// Groups open and led here.

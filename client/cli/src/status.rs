@@ -337,6 +337,16 @@ mod tests {
     }
 
     #[test]
+    fn the_tables_have_a_row_and_count_as_a_group() {
+        let tables = wire::GroupStatus { group: GroupId::TABLES.0, ..Default::default() };
+        let status = wire::ClusterStatusResponse { tables: Some(tables), ..status("orders") };
+        let shown = show(&status, &Faults::new(), Colours::off());
+        assert!(shown[0].contains("2 of 4 groups without a leader"), "{shown:?}");
+        assert!(shown.iter().any(|line| line.starts_with("(tables)")), "{shown:?}");
+        assert_eq!(as_json(&status, &Faults::new())["tables"]["group"], "tables");
+    }
+
+    #[test]
     fn nodes_of_an_older_program_are_named() {
         let mut status = status("orders");
         assert_eq!(older_programs(&status), None, "a dead node says nothing of its program");

@@ -12,6 +12,7 @@ use tristream_client::{Client, Error, Options};
 use tristream_cluster_tests::in_process::load::{Fate, Load, put};
 use tristream_cluster_tests::in_process::reading::{judge, kinesis, read_whole};
 use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
+use tristream_cluster_tests::leases;
 
 const STREAM: &str = "orders";
 /// A stream of one shard, whose leader the test knows.
@@ -138,6 +139,8 @@ async fn below_the_reserve_puts_and_new_streams_are_refused_and_nothing_else() -
     let patient = cluster.client(&[0, 1, 2], Options::default())?;
     a_shard_is_split(&cluster, &patient).await?;
     a_stream_is_deleted(&patient).await?;
+    leases::create(cluster.kinesis(follower)).await?;
+    leases::call(cluster.kinesis(follower), "UpdateItem", leases::renewal("shard", 0, "a")).await?;
     for seat in 0..3 {
         let read = read_whole(cluster.kinesis(seat), STREAM).await?;
         ensure!(read.records.len() >= 50, "{} records can be read", read.records.len());

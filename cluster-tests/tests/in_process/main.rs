@@ -23,3 +23,4 @@ mod retention;
 mod rot;
 mod stale_directories;
 mod subscribers;
+mod tables;

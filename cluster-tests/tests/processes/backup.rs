@@ -3,6 +3,7 @@
 mod files;
 mod live;
 mod survivor;
+mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

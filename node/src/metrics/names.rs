@@ -98,6 +98,11 @@ impl Metrics {
             "Closed shards that are read without a Raft group",
             self.dormant_groups.clone(),
         );
+        r.register(
+            "tables_bytes",
+            "Size of the items and indexes of the lease tables, which is limited to 32 MiB",
+            self.tables_bytes.clone(),
+        );
         r.register("term", "Current term of a Raft group", self.terms.clone());
         r.register("elections", "Elections that this node won", self.elections.clone());
         r.register(

@@ -238,6 +238,7 @@ impl Boot {
             groups: groups.clone(),
             open_store: Arc::new(move || disk.open_rows(&rows_dir)),
             clock: self.world.clock.clone(),
+            metrics: self.metrics.clone(),
             tasks: self.tasks.clone(),
         };
         let (ages, without_ages) = self.ages(in_log).await;

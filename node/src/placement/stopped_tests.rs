@@ -38,8 +38,8 @@ impl Clock for StillClock {
 }
 
 pub(crate) struct Bench {
-    tasks: Tasks,
-    groups: Groups,
+    pub(super) tasks: Tasks,
+    pub(super) groups: Groups,
     shards: Shards,
     pub(crate) metadata: metadata::Handle,
 }

@@ -14,6 +14,7 @@ use super::first_leader::was_never_led;
 use super::restarts::Restarts;
 use crate::clock::Clock;
 use crate::metadata::{self, View};
+use crate::metrics::Metrics;
 use crate::raft::{Groups, Seed};
 use crate::tables::{Handle, OpenStore};
 use crate::tasks::{Kind, Tasks};
@@ -34,6 +35,8 @@ pub struct Tables {
     pub open_store: OpenStore,
     /// Dates tables and expires items.
     pub clock: Arc<dyn Clock>,
+    /// Gets the size of the rows.
+    pub metrics: Arc<Metrics>,
     /// The node's tasks.
     pub tasks: Tasks,
 }
@@ -56,7 +59,7 @@ impl Tables {
     }
 
     async fn run(self, open: watch::Sender<Option<Handle>>) {
-        let Tables { metadata, groups, open_store, clock, tasks } = &self;
+        let Tables { metadata, groups, open_store, clock, tasks, .. } = &self;
         let (mut views, me, mut restarts) = (metadata.watch(), groups.me(), Restarts::new());
         loop {
             let placed = views.wait_for(|view| seed(view, me).is_some()).await;
@@ -102,7 +105,94 @@ impl Tables {
             if let Err(error) = replica.purge(PURGE_DEADLINE).await {
                 tracing::debug!(%error, "cannot purge the log of the tables; retrying");
             }
+            self.metrics.set_tables_bytes(replica.bytes());
             self.tasks.tick(TICK).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::io;
+    use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+
+    use bytes::Bytes;
+    use tristream_tables::{Call, Direction, Request, Rows, Scan};
+
+    use super::super::stopped_tests::{StillClock, bench};
+    use super::*;
+    use crate::disk::RowStore;
+    use crate::metadata::{Command, cluster_version};
+    use crate::tables::CallId;
+
+    /// Fails its next read or its next write, if told to.
+    struct Fragile(BTreeMap<Bytes, Bytes>, Arc<[AtomicBool; 2]>);
+
+    fn check(fails: &AtomicBool) -> io::Result<()> {
+        if fails.swap(false, Relaxed) { Err(io::Error::other("broken")) } else { Ok(()) }
+    }
+
+    impl Rows for Fragile {
+        fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+            check(&self.1[0]).and_then(|()| Rows::get(&self.0, key))
+        }
+
+        fn scan(&self, from: &[u8], to: &[u8], direction: Direction) -> Scan<'_> {
+            self.0.scan(from, to, direction)
+        }
+    }
+
+    impl RowStore for Fragile {
+        fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> io::Result<Option<usize>> {
+            check(&self.1[1]).and_then(|()| self.0.set(key, value))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_fails_is_rebuilt_and_loses_nothing() {
+        let (bench, fails) = (bench().await, Arc::<[AtomicBool; 2]>::default());
+        let (stores, switches) = (Arc::new(AtomicU32::new(0)), fails.clone());
+        let opened = stores.clone();
+        let open_store: OpenStore = Arc::new(move || {
+            opened.fetch_add(1, Relaxed);
+            Ok(Box::new(Fragile(BTreeMap::new(), switches.clone())))
+        });
+        let (metadata, groups, tasks) = (bench.metadata, bench.groups, bench.tasks);
+        metadata.raise_cluster_version(cluster_version::TABLES, TICK).await.unwrap();
+        metadata.propose(&Command::CreateTables { nodes: vec![groups.me()] }, TICK).await.unwrap();
+        let (clock, metrics) = (Arc::new(StillClock), Arc::new(Metrics::new()));
+        let open = Tables { metadata, groups, open_store, clock, metrics, tasks }.start();
+
+        let create = async |table: &str, id: u8| {
+            let body = format!(
+                r#"{{"TableName": "{table}", "BillingMode": "PAY_PER_REQUEST",
+                    "KeySchema": [{{"AttributeName": "k", "KeyType": "HASH"}}],
+                    "AttributeDefinitions": [{{"AttributeName": "k", "AttributeType": "S"}}]}}"#
+            );
+            let call =
+                Call { operation: "CreateTable".into(), body: body.into(), ..Call::default() };
+            let request = Arc::new(Request::parse(&call).unwrap());
+            for _ in 0..600 {
+                let replica = open.borrow().clone();
+                if let Some(replica) = replica
+                    && let Ok(response) = replica.write(CallId([id; 16]), request.clone(), 1).await
+                {
+                    return response.code();
+                }
+                sleep(CAMPAIGN_PAUSE).await;
+            }
+            "no response"
+        };
+        assert_eq!(create("first", 0).await, "ok");
+        for (failure, table) in [(0, "read"), (1, "written")] {
+            let before = stores.load(Relaxed);
+            fails[failure].store(true, Relaxed);
+            assert_eq!(create(table, 1 + failure as u8).await, "ok", "{table}");
+            assert!(stores.load(Relaxed) > before, "{table}: the store is still in use");
+        }
+        for (id, table) in (10..).zip(["first", "read", "written"]) {
+            assert_eq!(create(table, id).await, "ResourceInUseException");
         }
     }
 }

@@ -96,7 +96,7 @@ impl Handle {
 
     /// The size of all keys and values.
     pub fn bytes(&self) -> u64 {
-        self.replica.group.inspect(Machine::bytes)
+        blocking(|| self.replica.group.inspect(Machine::bytes))
     }
 
     /// The index that a replica must have applied to show every acknowledged write. Leader only.
@@ -113,7 +113,11 @@ impl Handle {
 
     /// Purges the log up to its newest checkpoint.
     pub async fn purge(&self, deadline: Duration) -> io::Result<Option<u64>> {
-        self.replica.group.purge_trimmed(deadline).await
+        let group = &self.replica.group;
+        if group.checkpointed() <= group.purged() {
+            return Ok(None);
+        }
+        group.purge_trimmed(deadline).await
     }
 
     /// Takes the next step in moving a replica to a successor. Leader only.

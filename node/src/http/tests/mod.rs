@@ -11,6 +11,7 @@ mod connections;
 mod consumers;
 mod dispatch;
 mod distribution;
+mod dynamodb;
 mod errors;
 mod fuzz;
 mod reading;

@@ -89,3 +89,21 @@ fn the_rate_of_moves_has_a_minimum() {
     assert!(matches!(set(Some(1_000)), Outcome::Invalid { .. }));
     assert_eq!(cluster.0.move_bytes_per_second, Some(1 << 20));
 }
+
+#[test]
+fn the_tables_are_placed_once_and_moved_like_a_shard() {
+    let (mut cluster, tables) = (Cluster::new(), GroupId::TABLES.0);
+    let create = || Command::CreateTables { nodes: [1, 2, 3].map(NodeId).to_vec() };
+    assert!(cluster.admit(4, 3));
+    cluster.finish(4, &[1, 2]);
+    cluster.apply(create());
+    assert_eq!(cluster.moves(), [], "the proposer did not know of the successor");
+    assert!(cluster.admit(5, 2));
+    cluster.finish(5, &[1, 2]);
+    assert_eq!(cluster.moves(), [(tables, 5)]);
+    assert!(!cluster.admit(6, 1), "the tables need node 1");
+    cluster.finish(5, &[tables]);
+    cluster.apply(create());
+    let (founders, replicas) = ([1, 2, 4].map(NodeId).to_vec(), [1, 5, 4].map(NodeId).to_vec());
+    assert_eq!(cluster.0.tables, Some(crate::metadata::Tables { founders, replicas }));
+}
