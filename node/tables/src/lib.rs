@@ -28,6 +28,9 @@ mod schema;
 mod store;
 mod value;
 
+#[cfg(test)]
+mod tests;
+
 pub use request::{Call, OPERATIONS, Request};
 pub use response::Response;
 pub use rows::{Changes, Direction, Draft, Row, Rows, Scan};

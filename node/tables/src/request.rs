@@ -6,10 +6,13 @@ use bytes::Bytes;
 use tristream_aws::Exception;
 use tristream_proto::domain::Timestamp;
 
-use crate::error::{Result, unsupported};
+use crate::error::{Error, Result, unsupported};
 use crate::operations::{get, page, settings, tables, write};
 use crate::response::Json;
 use crate::{Draft, Response};
+
+/// The JSON of an item can be nine times its size, so only the items of a transaction can exceed this.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// Declares each operation once, for both [`OPERATIONS`] and the dispatch.
 macro_rules! operations {
@@ -129,9 +132,14 @@ impl Request {
         let mut draft = Draft::new(rows);
         match (self.run)(&mut draft, now) {
             Ok(output) => {
+                let response = output.into_response(200);
+                if response.body.len() > RESPONSE_BYTES_MAX {
+                    let message = "The response would exceed 16 MiB. Request fewer items.";
+                    return Error::invalid(message).into_response();
+                }
                 let changes = draft.into_changes();
                 rows.extend(changes);
-                Ok(output.into_response(200))
+                Ok(response)
             }
             Err(error) => error.into_response(),
         }

@@ -14,6 +14,8 @@ use crate::{Direction, Draft, Rows, Scan};
 
 /// As in DynamoDB, a time to live that ended more than five years ago is taken for a mistake and ignored.
 const EXPIRY_AGE_SECONDS_MAX: u64 = 5 * 365 * 24 * 3600;
+/// One call of [`expire`] ends once the keys of its deleted rows have this size, because they must fit a log entry.
+const EXPIRY_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn with_prefix<'a>(rows: &'a Draft<'_>, prefix: &[u8]) -> Scan<'a> {
     rows.scan(prefix, &layout::after_prefix(prefix), Direction::Forward)
@@ -141,12 +143,16 @@ pub(crate) fn set_expiry_rows(rows: &mut Draft<'_>, table: &Table, exist: bool) 
 pub fn expire(rows: &mut Draft<'_>, now: Timestamp, items_max: usize) -> io::Result<()> {
     let from = layout::expiry_key(now.seconds().saturating_sub(EXPIRY_AGE_SECONDS_MAX), &[]);
     let due = rows.scan(&from, &layout::expiry_key(now.seconds(), &[]), Direction::Forward);
+    let mut bytes = 0;
     for (expiry_key, _) in due.take(items_max).collect::<io::Result<Vec<_>>>()? {
         let (id, key) = layout::expiring_item(&expiry_key)?;
         let table_key = rows.get(&layout::table_by_id_key(id))?.ok_or_else(damaged)?;
         let table = table(rows, &table_key)?.ok_or_else(damaged)?;
         let old = item(rows, key)?.ok_or_else(damaged)?;
-        replace(rows, &table, key, Some(&old), None);
+        bytes += replace(rows, &table, key, Some(&old), None).bytes;
+        if bytes >= EXPIRY_BYTES_MAX {
+            break;
+        }
     }
     Ok(())
 }

@@ -87,7 +87,8 @@ impl Operand {
             Operand::Path(path) => return path.get(item).map(Cow::Borrowed),
             Operand::Value(value) => return Some(Cow::Borrowed(value)),
             Operand::Size(path) => match path.get(item)? {
-                Value::S(text) => text.chars().count(),
+                // DynamoDB counts as Java does.
+                Value::S(text) => text.encode_utf16().count(),
                 Value::B(bytes) => bytes.len(),
                 Value::Set(members) => members.len(),
                 Value::L(list) => list.len(),

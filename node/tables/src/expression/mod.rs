@@ -11,6 +11,9 @@ mod placeholders;
 mod reserved;
 mod update;
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
 pub(crate) use path::{Path, Projection, Step};

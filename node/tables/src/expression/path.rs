@@ -37,13 +37,6 @@ impl Path {
         self.steps.iter().try_fold(item.get(&*self.name)?, |value, step| step.get(value))
     }
 
-    /// Whether the item has a value that the last step could be taken from.
-    pub(super) fn has_parent(&self, item: &Item) -> bool {
-        let Some((_, steps)) = self.steps.split_last() else { return true };
-        let walk = |value| steps.iter().try_fold(value, |value, step| step.get(value));
-        item.get(&*self.name).and_then(walk).is_some()
-    }
-
     /// Refuses ascending paths of which one contains another, or which take one value for both a map and a list.
     pub(super) fn check_disjoint<'a>(
         paths: impl Iterator<Item = &'a Path> + Clone,

@@ -48,7 +48,7 @@ impl Update {
                     bytes += name.len();
                     map.insert(name.to_owned(), value);
                 }
-                Slot::List(list, index) if path.get(old).is_some() => list[index] = value,
+                Slot::List(list, index) if index < list.len() => list[index] = value,
                 Slot::List(list, _) => list.push(value),
             }
         }
@@ -81,15 +81,14 @@ fn slot<'a>(item: &'a mut Item, path: &'a Path) -> Result<Slot<'a>> {
             _ => None,
         }
     });
-    slot.ok_or_else(invalid_path)
+    slot.ok_or_else(|| {
+        Error::invalid("The document path provided in the update expression is invalid for update")
+    })
 }
 
 impl Action {
     /// The new value at `path`, or none if it is removed.
     fn result(&self, path: &Path, old: &Item) -> Result<Option<Value>> {
-        if !path.has_parent(old) {
-            return Err(invalid_path());
-        }
         Ok(match (self, path.get(old)) {
             (Action::Set(term), _) => Some(term.evaluate(old)?),
             (Action::Remove, _) | (Action::Delete(_), None) => None,
@@ -139,10 +138,6 @@ impl Term {
 fn add(left: &Value, right: &Value, subtract: bool) -> Result<Value> {
     let (Value::N(left), Value::N(right)) = (left, right) else { return Err(wrong_type()) };
     left.add(right, subtract).map(Value::N).map_err(Error::invalid)
-}
-
-fn invalid_path() -> Error {
-    Error::invalid("The document path provided in the update expression is invalid for update")
 }
 
 fn wrong_type() -> Error {

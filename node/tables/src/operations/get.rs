@@ -6,7 +6,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::members::{Batch, Members, Transaction};
-use super::{DUPLICATE_ITEMS, DUPLICATE_KEYS, PAGE_BYTES_MAX, TRANSACTION_ITEMS_MAX};
+use super::{
+    DUPLICATE_ITEMS, DUPLICATE_KEYS, PAGE_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_ITEMS_MAX,
+    TRANSACTION_TOO_LARGE,
+};
 use crate::capacity::Consumed;
 use crate::error::{Error, Result};
 use crate::expression::Projection;
@@ -16,7 +19,6 @@ use crate::value::{Item, item_size};
 use crate::{Call, Draft, Request, store};
 
 const BATCH_KEYS_MAX: usize = 100;
-const TRANSACTION_BYTES_MAX: usize = 4 << 20;
 
 /// How items are read from one table.
 struct Reader {
@@ -150,7 +152,7 @@ pub(crate) fn transaction(call: &Call) -> Result<Request> {
             }
             bytes += size;
             if bytes > TRANSACTION_BYTES_MAX {
-                return Err(Error::invalid("The items of a transaction cannot exceed 4 MB"));
+                return Err(Error::invalid(TRANSACTION_TOO_LARGE));
             }
             responses.push(ItemResponse { item });
         }

@@ -10,7 +10,10 @@ use tristream_aws::Exception;
 use tristream_aws::validate::Text;
 
 use super::members::{Batch, Members, Transaction};
-use super::{DUPLICATE_ITEMS, DUPLICATE_KEYS, PAGE_BYTES_MAX, TRANSACTION_ITEMS_MAX};
+use super::{
+    DUPLICATE_ITEMS, DUPLICATE_KEYS, PAGE_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_ITEMS_MAX,
+    TRANSACTION_TOO_LARGE,
+};
 use crate::capacity::Consumed;
 use crate::error::{Error, Result};
 use crate::expression::{Condition, Update, too_large};
@@ -57,13 +60,22 @@ enum Outcome {
 struct Progress {
     consumed: Consumed,
     rate: f64,
-    bytes: usize,
+    /// The bytes of the changed rows.
+    row_bytes: usize,
+    /// The sizes of the items, each before or after its write, whichever is larger.
+    item_bytes: usize,
     rows: BTreeSet<Vec<u8>>,
 }
 
 impl Progress {
     fn new(consumed: &Consumed, rate: f64) -> Progress {
-        Progress { consumed: consumed.clone(), rate, bytes: 0, rows: BTreeSet::new() }
+        Progress {
+            consumed: consumed.clone(),
+            rate,
+            row_bytes: 0,
+            item_bytes: 0,
+            rows: BTreeSet::new(),
+        }
     }
 
     /// Refuses a second write of one item with this message, and a request that has written too much.
@@ -71,7 +83,7 @@ impl Progress {
         if !self.rows.insert(row) {
             return Err(Error::invalid(duplicate));
         }
-        if self.bytes > CHANGES_BYTES_MAX {
+        if self.row_bytes > CHANGES_BYTES_MAX {
             return Err(Error::invalid(
                 "The request would write more than 16 MiB to tables and indexes. Split it.",
             ));
@@ -127,6 +139,8 @@ impl Write {
         progress: &mut Progress,
     ) -> Result<Outcome> {
         let old = store::item(rows, row)?;
+        let old_size = old.as_ref().map_or(0, item_size);
+        progress.item_bytes += old_size;
         if let Some(condition) = &self.condition
             && !condition.holds(old.as_ref().unwrap_or(&Item::new()))
         {
@@ -146,8 +160,9 @@ impl Write {
             table.check_index_keys(old.as_ref(), new)?;
         }
         let written = store::replace(rows, table, row, old.as_ref(), new.as_ref());
-        progress.bytes += written.bytes;
-        let size = old.iter().chain(&new).map(item_size).max().unwrap_or(0);
+        progress.row_bytes += written.bytes;
+        let size = new.as_ref().map_or(0, item_size).max(old_size);
+        progress.item_bytes += size - old_size;
         progress.consumed.write(&self.table.given, None, size, progress.rate);
         for (index, size) in written.index_rows {
             progress.consumed.write(&self.table.given, Some(index), size, 1.0);
@@ -306,7 +321,10 @@ pub(crate) fn transaction(call: &Call) -> Result<Request> {
                 Err(error) => return Err(error),
             };
             progress.finish_item(row, DUPLICATE_ITEMS)?;
-            // The caller keeps the response for repeated calls, so it cannot have a hundred large items.
+            if progress.item_bytes > TRANSACTION_BYTES_MAX {
+                return Err(Error::invalid(TRANSACTION_TOO_LARGE));
+            }
+            // The caller keeps the response for repeated calls, so its items are limited like a page.
             returned_bytes += item.as_ref().map_or(0, item_size);
             let item = item.filter(|_| returned_bytes <= PAGE_BYTES_MAX);
             codes.push(code);
