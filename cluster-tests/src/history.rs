@@ -14,6 +14,7 @@ mod hopes;
 mod kept;
 mod notes;
 mod replicas;
+pub mod tables;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -238,6 +239,8 @@ pub struct History {
     hopes: Vec<Hope>,
     /// What the simulation has seen inside the nodes.
     pub replicas: Replicas,
+    /// The calls to a lease table.
+    pub tables: tables::Calls,
     notes: notes::Notes,
     recorded: Option<Recorded>,
     /// Only where records expire and the time is known.
@@ -263,6 +266,7 @@ impl History {
             copies: copies::Copies::default(),
             hopes: Vec::new(),
             replicas: Replicas::default(),
+            tables: tables::Calls::default(),
             notes: notes::Notes::default(),
             recorded: None,
             kept: None,

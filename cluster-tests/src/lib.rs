@@ -17,6 +17,7 @@
 //! | the cluster recovers once faults are over | `promises/heals_when_calm.rs` |
 //! | every group returns to three complete voters | `promises/three_copies_again.rs` |
 //! | a node never reports less of its log than before | `promises/told_never_falls.rs` |
+//! | calls to a lease table are linearizable | `promises/tables_are_linearizable.rs` |
 //!
 //! | clusters | file |
 //! |---|---|

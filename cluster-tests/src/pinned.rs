@@ -11,7 +11,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 25] = planted![
+pub const PLANTED: [(&str, &str); 28] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -37,6 +37,9 @@ pub const PLANTED: [(&str, &str); 25] = planted![
     "learner-counts-in-a-quorum",
     "joiner-founds-a-group",
     "returned-replica-votes-empty",
+    "table-read-without-barrier",
+    "early-unlock",
+    "forgotten-call",
 ];
 
 /// The faults that take records at every lower level of durability, whoever leads and however the timing falls: each

@@ -68,6 +68,23 @@ pub async fn kinesis_over(
     parse(&exchange(connection, address, "POST", "/", &headers, &body).await?)
 }
 
+/// The same for one DynamoDB operation.
+pub async fn dynamodb_over(
+    connection: impl AsyncRead + AsyncWrite + Unpin,
+    address: &str,
+    operation: &str,
+    body: &Value,
+    invocation: &str,
+) -> anyhow::Result<Answer> {
+    let (target, body) = (format!("DynamoDB_20120810.{operation}"), serde_json::to_vec(body)?);
+    let headers = [
+        ("content-type", "application/x-amz-json-1.0"),
+        ("x-amz-target", &target),
+        ("amz-sdk-invocation-id", invocation),
+    ];
+    parse(&exchange(connection, address, "POST", "/", &headers, &body).await?)
+}
+
 fn target(operation: &str) -> String {
     format!("Kinesis_20131202.{operation}")
 }

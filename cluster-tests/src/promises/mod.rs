@@ -15,6 +15,7 @@ pub mod nothing_stored_twice;
 pub mod order_per_key;
 pub mod order_within_shard;
 pub mod ranges_tile;
+pub mod tables_are_linearizable;
 pub mod three_copies_again;
 pub mod tips_are_fresh;
 pub mod told_never_falls;
@@ -174,8 +175,8 @@ impl fmt::Display for Verdict {
 }
 
 /// The promises that every history can show. The simulation also judges [`tips_are_fresh`],
-/// [`iterators_begin_as_asked`], [`acks_are_durable`], [`heals_when_calm`], [`three_copies_again`] and
-/// [`told_never_falls`].
+/// [`iterators_begin_as_asked`], [`acks_are_durable`], [`heals_when_calm`], [`three_copies_again`],
+/// [`told_never_falls`], and the promises of tables and consumer groups.
 pub fn judge(history: &History) -> Vec<Verdict> {
     vec![
         acked_records_survive::check(history),

@@ -18,7 +18,7 @@ pub(super) struct Words {
 }
 
 /// In the order of the page.
-pub(super) const PROMISES: [Words; 12] = [
+pub(super) const PROMISES: [Words; 13] = [
     Words {
         promise: SURVIVE,
         name: "No acked record is lost",
@@ -90,6 +90,12 @@ pub(super) const PROMISES: [Words; 12] = [
         name: "No node forgets what it has synced",
         checked: "[comparison|comparisons] of a node's newest durable block with its previous report",
         broken: "[report|reports] showed a node that had lost synced data",
+    },
+    Words {
+        promise: "tables_are_linearizable",
+        name: "Lease tables are linearizable",
+        checked: "[response|responses] explained by one order of all calls to a table",
+        broken: "[response fits|responses fit] no order of the calls to a table",
     },
 ];
 

@@ -82,6 +82,8 @@ struct State {
     clocks_were_set: bool,
     operator_waits_for: String,
     resharder_waits_for: &'static str,
+    /// What the clients of tables must still achieve before the run ends, by client.
+    owed: BTreeMap<&'static str, String>,
 }
 
 impl Board {
@@ -99,6 +101,7 @@ impl Board {
             clocks_were_set: false,
             operator_waits_for: "nothing yet".to_owned(),
             resharder_waits_for: "nothing yet",
+            owed: BTreeMap::new(),
         };
         let shard_count = 1 + (seed % 4) as u32;
         let stream = STREAM.parse()?;
@@ -147,6 +150,21 @@ impl Board {
         }
         let waits = || format!("the operator waits for {}", state.operator_waits_for);
         (!state.calm_cycle).then(waits)
+    }
+
+    /// Notes what a client of the tables must achieve before the run ends.
+    pub(super) fn owe(&self, client: &'static str, what: String) {
+        self.state.lock().owed.insert(client, what);
+    }
+
+    /// Notes that it has.
+    pub(super) fn settle(&self, client: &'static str) {
+        self.state.lock().owed.remove(client);
+    }
+
+    /// One thing that a client of the tables has yet to achieve.
+    pub(super) fn owed(&self) -> Option<String> {
+        self.state.lock().owed.values().next().cloned()
     }
 
     pub(super) fn cycled_in_calm(&self) {

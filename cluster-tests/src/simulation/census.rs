@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use tristream_client::domain::{GroupId, NodeId, Shard};
+use tristream_client::domain::{GroupId, NodeId};
 use tristream_node::metadata::{StreamStatus, View};
 use tristream_node::node::Window;
 use tristream_node::raft::Status;
@@ -46,10 +46,11 @@ struct Move {
 /// An open replica: its zone, node and group.
 type Seen = (usize, NodeId, GroupId, Status);
 
-/// The shards that must have three replicas.
-fn shards(view: &View) -> impl Iterator<Item = &Shard> {
+/// The groups that must have three replicas, besides the metadata, with the replicas that the view lists.
+fn groups(view: &View) -> impl Iterator<Item = (GroupId, &Vec<NodeId>)> {
     let alive = view.streams.values().filter(|stream| stream.status != StreamStatus::Deleting);
-    alive.flat_map(|stream| stream.all_shards())
+    let shards = alive.flat_map(|stream| stream.all_shards()).map(|it| (it.group, &it.replicas));
+    shards.chain(view.tables.iter().map(|tables| (GroupId::TABLES, &tables.replicas)))
 }
 
 impl Cluster {
@@ -123,9 +124,9 @@ impl Cluster {
         }
         let memberships =
             replicas.iter().map(|(_, _, group, it)| ("a membership", *group, &it.members));
-        let listings = views.iter().flat_map(|view| shards(view));
+        let listings = views.iter().flat_map(|view| groups(view));
         for (by, group, voters) in
-            memberships.chain(listings.map(|it| (VIEW, it.group, &it.replicas)))
+            memberships.chain(listings.map(|(group, nodes)| (VIEW, group, nodes)))
         {
             for &node in voters {
                 let Some(Move { shard, committed, held, is_aware, called_by }) =
@@ -161,7 +162,7 @@ impl Cluster {
         let (view, seen) = (view.unwrap_or_default(), self.replicas());
         let current =
             (1..=AZS.len() as u64).map(|founder| view.in_place_of(NodeId(founder))).collect();
-        let groups = shards(&view).map(|shard| (shard.group, shard.replicas.clone()));
+        let groups = groups(&view).map(|(group, nodes)| (group, nodes.clone()));
         let census = |(group, listed)| {
             let running = seen.iter().filter(|(_, _, id, it)| *id == group && it.stopped.is_none());
             let replicas = running.map(|(_, node, _, status)| Replica {
@@ -174,6 +175,12 @@ impl Cluster {
             Census { group, listed, replicas: replicas.collect() }
         };
         groups.chain([(GroupId::META, current)]).map(census).collect()
+    }
+
+    /// How many replicas of the tables have purged their log.
+    pub(super) fn tables_purged(&self) -> u64 {
+        let is_purged = |(_, _, id, it): &&Seen| *id == GroupId::TABLES && it.purged.is_some();
+        self.replicas().iter().filter(is_purged).count() as u64
     }
 
     fn windows(&self) -> impl Iterator<Item = Window> {

@@ -27,6 +27,8 @@
 //! | a producer and a reader that speak Kinesis | `kinesis.rs` |
 //! | a reader that begins in the middle of a shard | `iterator_client.rs` |
 //! | a registered consumer that subscribes over HTTP | `fan_out.rs` |
+//! | clients that compete for the leases of a table | `table_clients.rs` |
+//! | their calls in DynamoDB's JSON, with repeats | `dynamodb.rs` |
 //! | one subscription to one node | `subscription.rs` |
 //! | creates and deletes streams | `operator.rs` |
 //! | splits and merges shards | `resharder.rs` |
@@ -41,6 +43,7 @@ mod census;
 mod clients;
 mod cluster;
 mod crowd;
+mod dynamodb;
 mod fan_out;
 mod fault;
 mod inject;
@@ -59,6 +62,7 @@ mod script;
 mod shrink;
 mod subscription;
 mod surveyor;
+mod table_clients;
 mod trace;
 mod traps;
 mod tuner;
@@ -68,6 +72,6 @@ mod world;
 pub use fault::{Event, Fault, Milestone, Step, Storm, Victim, schedule};
 pub use plant::Plant;
 pub use report::{EVERYWHERE, Report, Sum};
-pub use run::{Settings, older_nodes, retention_seconds, run};
-pub use script::Script;
+pub use run::{Settings, older_nodes, retention_seconds, run, workloads};
+pub use script::{Script, Workload};
 pub use shrink::{broken, shrink};

@@ -34,7 +34,7 @@ pub struct Report {
 }
 
 /// Events that a sweep must show, besides a fault of each kind.
-const MUST_HAPPEN: [&str; 33] = [
+const MUST_HAPPEN: [&str; 40] = [
     "acked_records",
     "terms",
     "elections",
@@ -68,6 +68,13 @@ const MUST_HAPPEN: [&str; 33] = [
     "nodes_replaced",
     "stale_directories_refused",
     "second_copies_refused",
+    "table_calls",
+    "table_calls_refused",
+    "table_calls_repeated",
+    "table_calls_unknown",
+    "table_conditions_failed",
+    "table_logs_purged",
+    "table_snapshots",
 ];
 
 /// The fault that hits all nodes at once.

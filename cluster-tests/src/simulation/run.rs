@@ -27,8 +27,11 @@ use super::onlooker::Onlooker;
 use super::place::AZS;
 use super::plant::Plant;
 use super::report::Report;
+use super::script::Workload;
 use super::trace::Trace;
-use super::{crowd, fan_out, iterator_client, kinesis, operator, resharder, surveyor, tuner};
+use super::{
+    crowd, fan_out, iterator_client, kinesis, operator, resharder, surveyor, table_clients, tuner,
+};
 use crate::history::{self, History, Hope, RecordId};
 use crate::losses::{self, Losses};
 use crate::promises::{self, About, Verdict, three_copies_again};
@@ -48,6 +51,9 @@ const AUDIT_MAX_MS: u64 = 60_000;
 /// A lost node is replaced within this time: ten seconds of silence, perhaps twice, and the moves.
 const REPLACED_MAX_MS: u64 = 40_000;
 const REPLACED: &str = "a lost node replaced";
+/// The clients of the tables have finished within this time of the audit.
+const SERVED_MAX_MS: u64 = 30_000;
+const SERVED: &str = "the tables served on every node";
 /// Every group has three complete voters within this time of the audit.
 const CENSUS_MAX_MS: u64 = 10_000;
 const PRODUCERS: u64 = 2;
@@ -71,6 +77,8 @@ pub struct Settings {
     pub retention_seconds: Option<u64>,
     /// The nodes that run an older program until they restart.
     pub older: Vec<usize>,
+    /// The clients that run besides those of streams.
+    pub workloads: Vec<Workload>,
     /// Hash every line of debugging too: slow, and the proof that two runs are the same.
     pub full: bool,
     /// Where the log goes.
@@ -98,6 +106,11 @@ pub fn older_nodes(seed: u64) -> Vec<usize> {
         true => (0..AZS.len()).filter(|_| random.random()).collect(),
         false => Vec::new(),
     }
+}
+
+/// The clients of a seed besides those of streams.
+pub fn workloads(_seed: u64) -> Vec<Workload> {
+    vec![Workload::Table]
 }
 
 /// Runs it. Once per process: see `simulation`.
@@ -132,7 +145,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     }
     let is_watched = settings.history.is_some() || settings.durability.is_some();
     cluster.onlooker = is_watched.then(Onlooker::default);
-    cluster.add_clients(all_clients(seed, settings.shards, &board));
+    cluster.add_clients(all_clients(settings, &board));
     let script = settings.script.clone();
     let script = script.unwrap_or_else(|| schedule(seed, settings.storm_ms, settings.storm));
     let (mut violations, mut fault_notes) = (Vec::new(), Vec::new());
@@ -162,6 +175,8 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     coverage.extend(losses.iter().map(|it| ("lost_records".to_owned(), it.lost as u64)));
     coverage.insert("older_programs".to_owned(), settings.older.len() as u64);
     coverage.insert("leader_moves".to_owned(), trace.leader_moves());
+    coverage.insert("table_logs_purged".to_owned(), cluster.tables_purged());
+    coverage.insert("table_snapshots".to_owned(), trace.table_snapshots());
     if let Some(Plant::Node(_)) = settings.plant {
         coverage.insert("planted_reached".to_owned(), tristream_node::planted::reached());
     }
@@ -175,12 +190,13 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     Ok(Report { seed, hash, log_lines, simulated_ms, violations, stories, coverage, losses })
 }
 
-fn all_clients(seed: u64, crowd: Option<u32>, board: &Arc<Board>) -> Vec<Client> {
+fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
+    let seed = settings.seed;
     let (mut founder, mut auditor) = (
         clients::founder(board.clone()).boxed_local(),
         clients::auditor(board.clone()).boxed_local(),
     );
-    if let Some(shards) = crowd {
+    if let Some(shards) = settings.shards {
         founder = crowd::create(shards).and_then(|()| founder).boxed_local();
         auditor = crowd::write_and_read(seed, board.clone()).and_then(|()| auditor).boxed_local();
     }
@@ -200,6 +216,9 @@ fn all_clients(seed: u64, crowd: Option<u32>, board: &Arc<Board>) -> Vec<Client>
     if board.expires() {
         all.extend((0..3).map(|node| surveyor::surveyor(node, board.clone()).boxed_local()));
     }
+    all.extend(settings.workloads.iter().map(|workload| match workload {
+        Workload::Table => table_clients::run(seed, board.clone()).boxed_local(),
+    }));
     all
 }
 
@@ -251,6 +270,10 @@ fn phases(
         board.enter(Phase::Audit);
         let unread = |_: &Cluster| (board.phase() != Phase::Done).then(|| board.waits_for());
         hope(cluster, board, WHOLE, AUDIT_MAX_MS, unread)?;
+        // A cluster has no tables while one of its nodes runs an older program.
+        if !settings.workloads.is_empty() && !cluster.places.iter().any(|place| place.is_older()) {
+            hope(cluster, board, SERVED, SERVED_MAX_MS, |_| board.owed())?;
+        }
     }
     let is_whole =
         |it: &Cluster| it.census().iter().all(|group| three_copies_again::flaw(group).is_none());
@@ -312,6 +335,7 @@ fn verdicts(history: &History) -> Vec<Verdict> {
     verdicts.push(promises::iterators_begin_as_asked::check(history));
     verdicts.push(three_copies_again::check(history));
     verdicts.push(promises::told_never_falls::check(history));
+    verdicts.push(promises::tables_are_linearizable::check(history));
     verdicts
 }
 
@@ -321,6 +345,8 @@ fn is_violation(verdict: &Verdict) -> bool {
         // Why there was no calm is reported elsewhere. Faults may keep every iterator from working in one seed, so only
         // a sweep must show some.
         "heals_when_calm" | "three_copies_again" | "iterators_begin_as_asked" => verdict.broken > 0,
+        // Not every run has tables. One that has must get responses in the calm.
+        "tables_are_linearizable" => verdict.broken > 0,
         // In one seed, faults and expiry may leave only vacuous checks. A promise without any check was not judged.
         _ => verdict.broken > 0 || verdict.checked + verdict.vacuous == 0,
     }

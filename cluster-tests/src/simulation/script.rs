@@ -43,8 +43,19 @@ pub struct Script {
     /// The nodes that run an older program until they restart.
     #[serde(default)]
     pub older: Vec<usize>,
+    /// The clients that run besides those of streams.
+    #[serde(default)]
+    pub workloads: Vec<Workload>,
     /// The faults, by rising time.
     pub events: Vec<Event>,
+}
+
+/// Clients that not every run has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Workload {
+    /// Clients of a lease table.
+    Table,
 }
 
 impl Script {
@@ -87,6 +98,9 @@ impl Script {
         if !self.older.is_empty() {
             let _ = writeln!(text, "  \"older\": {},", serde_json::to_string(&self.older)?);
         }
+        if !self.workloads.is_empty() {
+            let _ = writeln!(text, "  \"workloads\": {},", serde_json::to_string(&self.workloads)?);
+        }
         let events = self.events.iter().map(serde_json::to_string);
         let events = events.collect::<Result<Vec<_>, _>>()?;
         let _ = match events.is_empty() {
@@ -112,11 +126,12 @@ mod tests {
             seconds: Some(5),
             retention_seconds: Some(6),
             older: vec![0, 2],
+            workloads: vec![Workload::Table],
             events: schedule(3, 10_000, Storm::Mixed),
         };
         let text = script.print().unwrap();
         assert_eq!(Script::parse(&text).unwrap(), script);
-        assert_eq!(text.lines().count(), script.events.len() + 11, "{text}");
+        assert_eq!(text.lines().count(), script.events.len() + 12, "{text}");
         let empty = Script::default();
         assert_eq!(Script::parse(&empty.print().unwrap()).unwrap(), empty);
     }

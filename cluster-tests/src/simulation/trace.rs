@@ -20,6 +20,9 @@ const LEADER_MOVED: &str = "leadership transferred to the preferred leader";
 /// The log line of a leader that takes another node for one that runs on an older copy of its disk.
 const MEMORY_LOST: &str = "a node has lost data";
 
+/// The log line of a replica of the tables that was too far behind for the leader's log.
+const TABLES_SNAPSHOT: &str = "installed a snapshot from the leader group=1000000000000";
+
 /// Log of a run. Clones are the same log.
 #[derive(Clone)]
 pub(super) struct Trace {
@@ -32,6 +35,7 @@ struct State {
     lines: u64,
     leader_moves: u64,
     lost_memories: u64,
+    table_snapshots: u64,
     line: String,
     file: Option<BufWriter<File>>,
 }
@@ -41,9 +45,9 @@ impl Trace {
     pub(super) fn new(level: Level, file: Option<&Path>) -> io::Result<Trace> {
         let file = file.map(File::create).transpose()?.map(BufWriter::new);
         let hash = 0xcbf2_9ce4_8422_2325;
-        let (lines, leader_moves, lost_memories) = (0, 0, 0);
+        let (lines, leader_moves, lost_memories, table_snapshots) = (0, 0, 0, 0);
         let line = String::new();
-        let state = State { hash, lines, leader_moves, lost_memories, line, file };
+        let state = State { hash, lines, leader_moves, lost_memories, table_snapshots, line, file };
         Ok(Trace { level, state: Arc::new(Mutex::new(state)) })
     }
 
@@ -66,12 +70,18 @@ impl Trace {
     pub(super) fn lost_memories(&self) -> u64 {
         self.state.lock().lost_memories
     }
+
+    /// How many snapshots the replicas of the tables have installed.
+    pub(super) fn table_snapshots(&self) -> u64 {
+        self.state.lock().table_snapshots
+    }
 }
 
 impl State {
     fn end_line(&mut self) {
         self.leader_moves += u64::from(self.line.contains(LEADER_MOVED));
         self.lost_memories += u64::from(self.line.contains(MEMORY_LOST));
+        self.table_snapshots += u64::from(self.line.contains(TABLES_SNAPSHOT));
         self.line.push('\n');
         // FNV-1a over words: what matters is that it is the same everywhere, and quick.
         for piece in self.line.as_bytes().chunks(8) {

@@ -117,6 +117,10 @@ pinned! {
     learner_promoted_early "learner-promoted-early",
     joiner_founds_a_group "joiner-founds-a-group",
     returned_replica_votes_empty "returned-replica-votes-empty",
+    table_read_without_barrier "table-read-without-barrier",
+    // The next two need no faults: the clients race, and give up on responses.
+    early_unlock "early-unlock",
+    forgotten_call "forgotten-call",
 }
 
 /// Bugs that another test than their script's catches: its file in `tests`, and its name.

@@ -359,6 +359,11 @@ impl Log {
 }
 
 impl GroupLog {
+    /// The group.
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
     /// The current state of the group.
     pub fn state(&self) -> GroupState {
         let state = self.shared.state.lock();

@@ -263,7 +263,7 @@ impl<M: Machine> RaftStateMachine<Types> for StateMachine<M> {
         let at = convert::entry_id(&last);
         self.log.checkpoint(at, data).await?;
         self.log.purge(at).await?;
-        tracing::info!(?at, "installed a snapshot from the leader");
+        tracing::info!(group = %self.log.group(), ?at, "installed a snapshot from the leader");
         self.membership = membership;
         self.applied = Some(last);
         self.bytes_since_checkpoint = 0;

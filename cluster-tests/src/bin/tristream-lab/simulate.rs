@@ -102,6 +102,7 @@ pub(super) fn one_seed(arguments: &OneSeed) -> anyhow::Result<bool> {
         storm: arguments.run.faults.storm(),
         retention_seconds: arguments.run.retention_seconds(arguments.seed)?,
         older: arguments.run.older(arguments.seed)?,
+        workloads: arguments.run.workloads(arguments.seed)?,
         full: arguments.run.full,
         log: arguments.run.log.clone(),
         history: arguments.run.history.clone(),

@@ -11,7 +11,9 @@ use anyhow::Context;
 use clap::{Args, ValueEnum};
 use tristream_client::domain::Durability;
 use tristream_cluster_tests::pinned;
-use tristream_cluster_tests::simulation::{self, Event, Plant, Report, Script, Storm, broken};
+use tristream_cluster_tests::simulation::{
+    self, Event, Plant, Report, Script, Storm, Workload, broken,
+};
 
 #[derive(Args, Clone, Default)]
 pub(super) struct Run {
@@ -150,6 +152,11 @@ impl Run {
         }
         let script = self.script()?;
         Ok(script.map_or_else(|| simulation::older_nodes(seed), |script| script.older))
+    }
+
+    /// A script's, or the seed's where there is none.
+    pub(super) fn workloads(&self, seed: u64) -> anyhow::Result<Vec<Workload>> {
+        Ok(self.script()?.map_or_else(|| simulation::workloads(seed), |script| script.workloads))
     }
 
     pub(super) fn plant(&self) -> anyhow::Result<Option<Plant>> {

@@ -33,6 +33,7 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
             seconds: Some(run.seconds()?),
             retention_seconds: run.retention_seconds(report.seed)?,
             older: run.older(report.seed)?,
+            workloads: run.workloads(report.seed)?,
             events,
         };
         let how = if breaks == RUNS_DIFFER { " --twice" } else { "" };

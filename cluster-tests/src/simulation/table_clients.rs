@@ -1,0 +1,157 @@
+//! Clients that compete for a few leases in one table, each call at any node.
+//!
+//! They call in rounds, all at once and mostly on one key, so that few calls give many races. Invariant: a call is in the
+//! history before it is sent. Must not know faults.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use tokio::time::{Instant, sleep};
+
+use super::board::{Board, Phase};
+use super::dynamodb::{self, Failure};
+use super::place::AZS;
+use crate::history::tables::{KEYS, Lease, Outcome, Request, Response, Take};
+
+const ROUND_MS: u64 = 500;
+const ROUND: Duration = Duration::from_millis(ROUND_MS);
+/// One client in every second round writes about this much, so that the group takes checkpoints and purges its log.
+const PADDING_BYTES: usize = 40_000;
+/// The counters of two puts differ by more than a run's takes can add.
+const COUNTERS_APART: u64 = 10_000;
+
+/// Creates the table, and runs one client per zone. In the audit, each one writes and scans at its own node.
+pub(super) async fn run(seed: u64, board: Arc<Board>) -> turmoil::Result {
+    let mut random = SmallRng::seed_from_u64(seed ^ 0x7ab1);
+    board.owe("table", "the creation of a table".to_owned());
+    board.reached(Phase::Storm).await;
+    let answer = loop {
+        let node = random.random_range(0..AZS.len());
+        match dynamodb::call(node, dynamodb::create_table(), &mut random, &board).await {
+            Ok(answer) => break answer,
+            Err(_) => sleep(2 * ROUND).await,
+        }
+    };
+    dynamodb::body(&answer, &["ResourceInUseException"])?;
+    AZS.iter().for_each(|az| board.owe(az, format!("a write and a scan of the table at {az}")));
+    board.settle("table");
+    let (seen, begun) = (Cell::default(), Instant::now());
+    let client = |number| {
+        let random = SmallRng::from_rng(&mut random);
+        Client { number, random, seen: &seen, board: &board }.run(begun)
+    };
+    try_join_all((0..AZS.len()).map(client)).await?;
+    Ok(())
+}
+
+struct Client<'a> {
+    number: usize,
+    random: SmallRng,
+    /// The counters that any client has seen last.
+    seen: &'a Cell<[Option<u64>; KEYS]>,
+    board: &'a Board,
+}
+
+impl Client<'_> {
+    async fn run(mut self, begun: Instant) -> anyhow::Result<()> {
+        while self.board.phase() < Phase::Audit {
+            let round = begun.elapsed().as_millis() as u64 / ROUND_MS;
+            let is_hot = self.random.random_ratio(3, 4);
+            let key =
+                if is_hot { round as usize % KEYS } else { self.random.random_range(0..KEYS) };
+            for request in [self.draw_write(key), self.draw_read(key)] {
+                let node = self.random.random_range(0..AZS.len());
+                self.call(node, request).await?;
+            }
+            if round as usize % (2 * AZS.len()) == 2 * self.number {
+                let padding = dynamodb::pad(PADDING_BYTES + self.random.random_range(0..1_000));
+                let answer = dynamodb::call(self.number, padding, &mut self.random, self.board);
+                if let Ok(answer) = answer.await {
+                    dynamodb::body(&answer, &[])?;
+                }
+            }
+            let left = ROUND_MS - begun.elapsed().as_millis() as u64 % ROUND_MS;
+            sleep(Duration::from_millis(left + self.random.random_range(0..20))).await;
+        }
+        while !(self.call(self.number, self.put(self.number % KEYS)).await?
+            && self.call(self.number, Request::Scan).await?)
+        {
+            sleep(ROUND).await;
+        }
+        self.board.settle(AZS[self.number]);
+        Ok(())
+    }
+
+    fn draw_write(&mut self, key: usize) -> Request {
+        let owner = self.random.random_ratio(3, 4).then_some(self.number);
+        let take = |key: usize| Take { key, seen: self.seen.get()[key], owner };
+        match self.random.random_range(0..10) {
+            0 => Request::Delete(key),
+            1 | 2 => self.put(key),
+            3 | 4 => Request::Transact([take(key), take((key + 1) % KEYS)]),
+            _ => Request::Update(take(key)),
+        }
+    }
+
+    /// A put of a counter that no item has had.
+    fn put(&self, key: usize) -> Request {
+        let calls = self.board.with_history(|history| history.tables.calls.len() as u64);
+        Request::Put(key, Lease { counter: (calls + 1) * COUNTERS_APART, owner: Some(self.number) })
+    }
+
+    fn draw_read(&mut self, key: usize) -> Request {
+        match self.random.random_range(0..4) {
+            0 => Request::Query(self.number),
+            1 => Request::Scan,
+            _ => Request::Get(key),
+        }
+    }
+
+    /// Returns whether the call got a response.
+    async fn call(&mut self, node: usize, request: Request) -> anyhow::Result<bool> {
+        let board = self.board;
+        let number = board.change_history(|history| history.tables.invoke(request));
+        tracing::info!(number, node, ?request, "a call to the table begins");
+        let answer = dynamodb::call(node, dynamodb::encode(request), &mut self.random, board).await;
+        let (outcome, counted) = match answer {
+            Ok(answer) => (Outcome::Ok(dynamodb::decode(request, &answer)?), "table_calls"),
+            Err(Failure::Refused) => (Outcome::Refused, "table_calls_refused"),
+            Err(Failure::Unknown) => (Outcome::Unknown, "table_calls_unknown"),
+        };
+        tracing::info!(number, ?outcome, "a call to the table ends");
+        board.count(counted, 1);
+        if let Outcome::Ok(response) = &outcome {
+            self.learn(request, response);
+        }
+        let is_ok = matches!(outcome, Outcome::Ok(_));
+        board.change_history(|history| history.tables.end(number, outcome));
+        Ok(is_ok)
+    }
+
+    fn learn(&self, request: Request, response: &Response) {
+        let mut seen = self.seen.get();
+        match (request, response) {
+            (Request::Put(key, lease), _) => seen[key] = Some(lease.counter),
+            (Request::Delete(key), _) => seen[key] = None,
+            (Request::Transact(takes), Response::Items(_)) => {
+                takes.iter().for_each(|it| seen[it.key] = Some(it.seen.unwrap_or(0) + 1));
+            }
+            (_, Response::Items(items) | Response::Failed(items)) => {
+                match request {
+                    Request::Get(key) | Request::Update(Take { key, .. }) => seen[key] = None,
+                    Request::Scan => seen = [None; KEYS],
+                    _ => {}
+                }
+                items.iter().for_each(|(key, lease)| seen[*key] = Some(lease.counter));
+            }
+            (_, Response::Keys(_)) => {}
+        }
+        self.seen.set(seen);
+        let is_failure = matches!(response, Response::Failed(_));
+        self.board.count("table_conditions_failed", u64::from(is_failure));
+    }
+}
