@@ -8,6 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "v1/raft.proto",
         "v1/operator.proto",
         "v1/backup.proto",
+        "v1/groups.proto",
     ];
     for file in files {
         println!("cargo:rerun-if-changed={file}");

@@ -201,11 +201,19 @@ impl UnpackedEvent {
     /// The user records, in order. An ordinary record and an [invalid aggregate](InvalidAggregate) are returned whole.
     /// An aggregate that does not [belong to the shard](Aggregate::belongs_to) is skipped.
     pub fn user_records(&self) -> impl Iterator<Item = UserRecord> {
-        self.event.records.iter().flat_map(|record| {
-            let aggregate = Aggregate::parse(record).ok().flatten();
-            let whole = aggregate.is_none().then(|| UserRecord::from(record));
-            let kept = aggregate.filter(|aggregate| aggregate.belongs_to(self.range));
-            whole.into_iter().chain(kept.into_iter().flat_map(|kept| kept.user_records()))
-        })
+        unpack(&self.event.records, self.range)
     }
+}
+
+/// The user records in the records of a shard with this range.
+pub(crate) fn unpack(
+    records: &[StoredRecord],
+    range: HashKeyRange,
+) -> impl Iterator<Item = UserRecord> {
+    records.iter().flat_map(move |record| {
+        let aggregate = Aggregate::parse(record).ok().flatten();
+        let whole = aggregate.is_none().then(|| UserRecord::from(record));
+        let kept = aggregate.filter(|aggregate| aggregate.belongs_to(range));
+        whole.into_iter().chain(kept.into_iter().flat_map(|kept| kept.user_records()))
+    })
 }

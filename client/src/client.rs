@@ -270,6 +270,11 @@ impl Client {
         self.inner.random.lock().random()
     }
 
+    /// A random number for an id.
+    pub(crate) fn draw_id(&self) -> u64 {
+        self.inner.random.lock().random()
+    }
+
     /// A new, unique call id.
     pub(crate) fn mint_call(&self) -> CallId {
         let mut random = self.inner.random.lock();
@@ -396,7 +401,7 @@ impl Client {
     }
 
     /// The same for a call of any service.
-    async fn ask_over<T, F, Fut>(&self, policy: Policy, question: F) -> Result<T, Error>
+    pub(crate) async fn ask_over<T, F, Fut>(&self, policy: Policy, question: F) -> Result<T, Error>
     where
         F: Fn(Route) -> Fut,
         Fut: Future<Output = Result<T, Error>>,

@@ -11,7 +11,8 @@
 //!  map_cache connections retry        the shard map | one channel per node | when to try again
 //! ```
 //!
-//! `aggregate` unpacks the aggregated records of the Kinesis Producer Library for both kinds of reader.
+//! `group` reads the shards that the cluster assigns to a member of a consumer group, each through a subscription.
+//! `aggregate` unpacks the aggregated records of the Kinesis Producer Library for all kinds of reader.
 //!
 //! Invariant: after an unknown outcome the client repeats a put only with the same origins, by which the shard
 //! recognises the records (and never without `Options::retry_unknown`). Must not know Raft, logs, or more of a node
@@ -24,6 +25,7 @@ mod connections;
 mod connector;
 mod consumer;
 mod error;
+mod group;
 mod lanes;
 mod map_cache;
 mod onlooker;
@@ -43,6 +45,7 @@ pub use client::{Client, StreamSummary};
 pub use connector::{Connection, Connector};
 pub use consumer::Consumer;
 pub use error::Error;
+pub use group::{Batch, BatchId, Commit, GroupOptions, Member};
 pub use map_cache::{StreamDescription, StreamStatus};
 pub use onlooker::{Look, Onlooker};
 pub use options::Options;

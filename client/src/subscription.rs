@@ -149,6 +149,14 @@ impl Subscription {
         self.open = None;
     }
 
+    /// Closes the connection and keeps the position. The next call asks another node.
+    pub(crate) fn switch_node(&mut self) {
+        if let Some((node, _)) = self.open.take() {
+            self.client.learn_leader(&self.shard, node, &Error::Unavailable(String::new()));
+            self.attempt += 1;
+        }
+    }
+
     /// One event from the connection, which is opened first if there is none.
     async fn attempt(&mut self) -> Result<wire::SubscribeEvent, Error> {
         if self.open.is_none() {

@@ -6,7 +6,7 @@
 //! ```text
 //!  layer 7  main  cli  node  config  telemetry         may import every layer
 //!  layer 6  http   rpc                                 bytes <-> domain types; no decisions
-//!  layer 5  services  reshard  moves  retention  restore  upgrade  durability  console    one directory per AWS service | splits, merges, autoscaling | replicas move to a new node | expiry of records | a new cluster from a backup | the cluster version rises | the nodes agree on a level | what the console shows and does
+//!  layer 5  services  reshard  moves  retention  restore  upgrade  durability  consumer_groups  console    one directory per AWS service | splits, merges, autoscaling | replicas move to a new node | expiry of records | a new cluster from a backup | the cluster version rises | the nodes agree on a level | members share shards | what the console shows and does
 //!  layer 4  router   placement                         finds and calls the leader of a key's shard | opens and balances the groups of this node
 //!  layer 3  metadata   shard   tables                  the three kinds of Raft group
 //!  layer 2  raft                                       consensus; the only layer that uses `openraft`
@@ -32,6 +32,7 @@ pub mod rpc;
 
 #[cfg(not(planted))]
 pub mod console;
+pub mod consumer_groups;
 pub mod durability;
 pub mod moves;
 pub mod reshard;

@@ -10,6 +10,16 @@ pub fn line(text: impl AsRef<[u8]>) -> io::Result<()> {
     out.flush()
 }
 
+/// Writes lines to standard output, each with one write, so that processes that share a file do not mix their lines.
+pub(super) fn whole_lines(lines: Vec<Vec<u8>>) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    for mut line in lines {
+        line.push(b'\n');
+        out.write_all(&line)?;
+    }
+    out.flush()
+}
+
 /// Writes a line to standard error. Ignores a failure, because there is nowhere to report it.
 pub fn say(text: impl AsRef<str>) {
     let _ = writeln!(io::stderr().lock(), "{}", text.as_ref());

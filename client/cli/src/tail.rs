@@ -1,5 +1,6 @@
 //! `tristream tail`: prints the records of all shards of a stream as they arrive, through splits and merges.
 
+mod group;
 mod show;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,10 +30,15 @@ line, with its subsequence number after the shard (`-` if the record is not aggr
 KCL, the command skips an aggregated record that has a key of another shard, because the KPL puts
 those user records again.
 
+With --group, all commands with the same group name share the shards, and the cluster remembers what
+they have printed. A command prints a batch of records and then commits it. If it is killed in
+between, the group prints that batch again; with --json, the field `batch` identifies the repeat.
+
 Examples:
   tristream tail orders
   tristream tail orders --from 5m --json
   tristream tail orders --unpack
+  tristream tail orders --group mail --json
   tristream tail orders --from trim-horizon --no-follow --raw > orders.txt";
 
 #[derive(Debug, clap::Args)]
@@ -53,6 +59,9 @@ pub struct Args {
     /// was split or merged; without --shard the command continues with the children.
     #[arg(long, value_name = "SHARD", value_parser = shard_id)]
     shard: Vec<ShardId>,
+    /// Join this consumer group, and continue at its checkpoints. --from applies only if the group is new.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["shard", "no_follow", "history"])]
+    group: Option<String>,
     /// Print a JSON object per record. Data that is not UTF-8 is in `data_base64`.
     #[arg(long, conflicts_with = "raw")]
     json: bool,
@@ -101,6 +110,9 @@ fn shard_id(text: &str) -> Result<ShardId, String> {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let client = args.endpoints.client()?;
+    if let Some(name) = &args.group {
+        return Box::pin(group::run(&client, &args, name)).await;
+    }
     let explain = |error| explain(error, &args.endpoints);
     if matches!(args.from, StartArg(Start::At(_) | Start::After(_))) && args.shard.len() != 1 {
         bail!("a sequence number belongs to one shard: specify the shard with --shard");

@@ -25,8 +25,9 @@ pub async fn list(router: &Router) -> Result<BTreeSet<Key>, Error> {
         return Ok(keys);
     }
     let all = run(router, items::call("", "", "ListAllTables", &json!({}))).await?;
-    let tables = all.iter().filter_map(|all| all["Tables"].as_array()).flatten();
-    for table in tables.filter(|table| table["TableName"] == TABLE) {
+    let mut tables = all.and_then(|all| all["Tables"].as_array().cloned()).unwrap_or_default();
+    tables.retain(|table| table["TableName"] == TABLE);
+    for table in &tables {
         let [account, region] = ["Account", "Region"].map(|it| table[it].as_str().unwrap_or(""));
         let scan = items::bind(json!({"ProjectionExpression": "#group"}), &Value::Null);
         let add =
@@ -84,9 +85,7 @@ async fn read(
 
 /// The output of a call, or `None` if a condition does not hold, or the table is missing or exists already.
 pub(super) async fn run(router: &Router, call: Call) -> Result<Option<Value>, Error> {
-    // With an id, the router may repeat the call after an unknown outcome.
-    let id = router.entropy().uuid();
-    let response = Box::pin(router.call_tables(call, Some(&id))).await?;
+    let response = Box::pin(router.call_tables(call, None)).await?;
     let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let message = body["message"].as_str().or(body["Message"].as_str()).unwrap_or_default();
     match response.code() {

@@ -14,6 +14,7 @@ use super::readiness;
 use crate::ages::Ages;
 use crate::clock::steps;
 use crate::config::Config;
+use crate::consumer_groups::ConsumerGroups;
 use crate::disk::{Disk, Reserve};
 use crate::durability;
 use crate::founding::{self, Arrival, SelfPortrait, standing};
@@ -257,6 +258,10 @@ impl Boot {
         let (set, metrics) = (self.config.durability, self.metrics.clone());
         durability::start(set, router.clone(), groups.clone(), metrics, &self.tasks);
         self.rpc.router.send_replace(Some(router.clone()));
+        let home = (self.config.account.clone(), self.config.region.clone());
+        let consumer_groups =
+            ConsumerGroups::start(router.clone(), self.world.entropy.clone(), home, &self.tasks);
+        self.rpc.groups.send_replace(Some(consumer_groups));
         self.metrics.register_collector(ShardMetrics::of(&router));
         self.metrics.register_collector(MoveMetrics::of(&router));
         moves::start(

@@ -6,6 +6,7 @@
 mod backup_service;
 pub mod client_service;
 mod gate;
+mod group_service;
 mod misdirected;
 mod operator_service;
 pub mod peer_service;
@@ -28,9 +29,11 @@ use tower::layer::layer_fn;
 use tower::util::option_layer;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
 use tristream_proto::wire::backup_server::BackupServer;
+use tristream_proto::wire::consumer_groups_server::ConsumerGroupsServer;
 use tristream_proto::wire::operator_server::OperatorServer;
 use tristream_proto::wire::raft_server::RaftServer;
 
+use crate::consumer_groups::ConsumerGroups;
 use crate::faults::Faults;
 use crate::founding::SelfPortrait;
 use crate::memory::Responses;
@@ -44,6 +47,7 @@ use crate::world::World;
 
 use backup_service::BackupService;
 use client_service::budget::Budgeted;
+use group_service::GroupService;
 use misdirected::{Screen, is_host_name};
 use operator_service::OperatorService;
 
@@ -71,6 +75,8 @@ pub struct Slots {
     pub inbound: watch::Sender<Option<Inbound>>,
     /// For the services of peers and clients.
     pub router: watch::Sender<Option<Router>>,
+    /// For the service of consumer groups.
+    pub groups: watch::Sender<Option<ConsumerGroups>>,
 }
 
 /// The services of the port.
@@ -79,6 +85,7 @@ pub struct Services {
     peer: PeerService,
     client: ClientService,
     operator: OperatorService,
+    groups: GroupService,
     backup: Budgeted<BackupServer<BackupService>>,
 }
 
@@ -100,6 +107,7 @@ pub fn services(
 ) -> (Services, Slots) {
     let (inbound, inbound_rx) = watch::channel(None);
     let (router, router_rx) = watch::channel(None);
+    let (groups, groups_rx) = watch::channel(None);
     let client = ClientService::new(
         router_rx.clone(),
         tasks.clone(),
@@ -110,11 +118,12 @@ pub fn services(
     let services = Services {
         raft: RaftService::new(inbound_rx),
         operator: OperatorService(router_rx.clone()),
+        groups: GroupService { groups: groups_rx, tasks: tasks.clone() },
         backup: Budgeted { inner: BackupServer::new(BackupService(router_rx.clone())), budget },
         peer: PeerService::new(portrait, router_rx, client.clone()),
         client,
     };
-    (services, Slots { inbound, router })
+    (services, Slots { inbound, router, groups })
 }
 
 /// Serves until the node stops. `others` are the `host:port` of the other nodes. With `faults`, requests of a peer that
@@ -130,7 +139,9 @@ pub fn serve(
         others.iter().filter(|other| is_host_name(other)).cloned().collect();
     let signpost = door.signpost();
     let screen = move |inner| Screen { inner, signpost: signpost.clone(), others: others.clone() };
-    let Services { raft, peer, client, operator, backup } = services;
+    let Services { raft, peer, client, operator, groups, backup } = services;
+    let groups = ConsumerGroupsServer::new(groups)
+        .max_decoding_message_size(group_service::REQUEST_BYTES_MAX);
     let raft = RaftServer::new(raft)
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
@@ -150,6 +161,7 @@ pub fn serve(
         .add_service(peer.into_server())
         .add_service(client.into_server())
         .add_service(backup)
+        .add_service(groups)
         .add_service(OperatorServer::new(operator));
     let checks = futures::stream::unfold(door, |door| async move {
         let ((stream, from), signpost) = (door.next().await, door.signpost());

@@ -7,7 +7,7 @@ use std::io;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::json;
-use tristream_client::{Aggregate, UserRecord};
+use tristream_client::{Aggregate, BatchId, UserRecord};
 use tristream_proto::domain::{HashKeyRange, StoredRecord};
 
 use super::Args;
@@ -26,6 +26,8 @@ pub(super) struct Show {
     unpack: bool,
     /// Whether the user was told about `--unpack`.
     has_hinted: bool,
+    /// The batch to which the records belong, in a consumer group.
+    pub(super) batch: Option<BatchId>,
 }
 
 enum Style {
@@ -41,7 +43,7 @@ impl Show {
             (false, true) => Style::Raw,
             (false, false) => Style::Text(Colours::of_stdout()),
         };
-        Show { style, unpack: args.unpack, has_hinted: false }
+        Show { style, unpack: args.unpack, has_hinted: false, batch: None }
     }
 
     /// Passes the output for a record to `emit`. `range` is the hash key range of its shard.
@@ -95,6 +97,9 @@ impl Show {
                     "arrival_ms": record.arrival.0,
                     "partition_key": key,
                 });
+                if let Some(batch) = self.batch {
+                    line["batch"] = batch.to_string().into();
+                }
                 if self.unpack {
                     line["aggregated"] = record.aggregated.into();
                     line["subsequence_number"] = record.subsequence_number.into();
@@ -142,7 +147,7 @@ mod tests {
     }
 
     fn line(style: Style, data: &[u8]) -> Vec<u8> {
-        Show { style, unpack: false, has_hinted: false }.line(&(&record(data)).into())
+        Show { style, unpack: false, has_hinted: false, batch: None }.line(&(&record(data)).into())
     }
 
     #[test]

@@ -1,0 +1,89 @@
+//! `tristream tail --group`: prints the batches of a member of a consumer group.
+//!
+//! Invariant: a batch is committed only after all its lines are written and flushed. Must not know how a line looks.
+
+use std::io;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{anyhow, bail};
+use tokio::time::timeout;
+use tristream_client::{Batch, Client, Error, GroupOptions, Start};
+use tristream_proto::domain::Retry;
+
+use super::show::{Output, Show};
+use super::{Args, Warned};
+use crate::endpoints::explain;
+use crate::screen;
+use crate::stop_signals::StopSignals;
+
+/// How long the current batch may still take after Ctrl-C. Its output may be blocked, or the cluster down.
+const STOP_TIME: Duration = Duration::from_secs(3);
+
+pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Result<ExitCode> {
+    if matches!(args.from.0, Start::At(_) | Start::After(_)) {
+        bail!("--group reads all shards, so --from must be latest, trim-horizon or a time");
+    }
+    let explain = |error| match error {
+        Error::LimitExceeded(_) => anyhow!("{error} (see `tristream group list`)"),
+        error => explain(error, &args.endpoints),
+    };
+    let mut options = GroupOptions::default();
+    options.start = args.from.0;
+    options.member_name = format!("tail-{}", std::process::id());
+    let mut member = client.group_with(&args.stream, name, options).await.map_err(explain)?;
+    let mut signals = StopSignals::listen()?;
+    let (mut show, mut warned) = (Show::of(args), Warned::default());
+    loop {
+        let batch = tokio::select! {
+            biased;
+            () = signals.next() => return Ok(ExitCode::SUCCESS),
+            batch = member.next() => batch,
+        };
+        let batch = match batch {
+            Ok(batch) => batch,
+            Err(error) if error.retry() == Retry::Never => return Err(explain(error)),
+            Err(error) => {
+                warned.trouble(&error);
+                continue;
+            }
+        };
+        warned.trouble = false;
+        let mut done = Box::pin(print_and_commit(batch, &mut show, &mut warned));
+        tokio::select! {
+            biased;
+            done = &mut done => done?,
+            () = signals.next() => {
+                timeout(STOP_TIME, done).await.unwrap_or(Ok(()))?;
+                return Ok(ExitCode::SUCCESS);
+            }
+        }
+    }
+}
+
+async fn print_and_commit(batch: Batch, show: &mut Show, warned: &mut Warned) -> io::Result<()> {
+    if batch.expired > 0 {
+        let (count, shard) = (batch.expired, batch.shard);
+        screen::say(format!(
+            "tristream: {count} records of a repeated batch of {shard} have expired"
+        ));
+    }
+    show.batch = Some(batch.id);
+    let mut lines = Vec::with_capacity(batch.records.len());
+    for record in &batch.records {
+        show.record(record, batch.range, |output| {
+            match output {
+                Output::Line(line) => lines.push(line),
+                Output::Note(note) => screen::say(format!("tristream: {note}")),
+            }
+            Ok(())
+        })?;
+    }
+    // On another thread, so that a blocked pipe does not block the signals.
+    tokio::task::spawn_blocking(move || screen::whole_lines(lines)).await??;
+    // A fenced commit needs no message: the next holder of the shard goes on.
+    if let Err(error) = batch.commit().await {
+        warned.trouble(&error);
+    }
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! The background task of a member: starts, recalls and stops the holders of shards as the assignments say.
+//!
+//! Invariant: a lease gets one holder, at its first appearance. Only then are the bounds in an assignment certain to be
+//! current, because no one else changes them in that epoch. Must not know batches.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::JoinSet;
+use tristream_proto::domain::{Shard, ShardId};
+use tristream_proto::wire;
+
+use super::holder::{Holder, Shared, Wish};
+use super::session::Session;
+use super::{Batch, GroupOptions};
+use crate::error::Error;
+
+/// What a member knows of its membership.
+pub(super) enum Standing {
+    Joining,
+    Holds(Vec<ShardId>),
+    Failed(Error),
+}
+
+/// The ways to `Member::next`.
+#[derive(Clone)]
+pub(super) struct Outlets {
+    pub(super) batches: mpsc::Sender<Batch>,
+    pub(super) troubles: mpsc::Sender<Error>,
+}
+
+impl Outlets {
+    /// Reports an error that is not final, unless an earlier one is still unread.
+    pub(super) fn report(&self, error: Error) {
+        let _ = self.troubles.try_send(error);
+    }
+}
+
+struct Driver {
+    shared: Arc<Shared>,
+    /// The newest epoch in which the member has held each shard, and the way to that holder while it is assigned.
+    leases: BTreeMap<ShardId, (u64, Option<watch::Sender<Wish>>)>,
+    holders: JoinSet<()>,
+    failures: mpsc::Sender<Error>,
+}
+
+/// Runs a member until an error is final.
+pub(super) async fn run(
+    session: Session,
+    options: GroupOptions,
+    outlets: Outlets,
+    standing: watch::Sender<Standing>,
+) {
+    let turns = session.client.options().subscriptions_max.clamp(1, Semaphore::MAX_PERMITS);
+    let shared = Arc::new(Shared {
+        client: session.client.clone(),
+        join: session.join.clone(),
+        options,
+        outlets: outlets.clone(),
+        turns: Arc::new(Semaphore::new(turns)),
+        is_crowded: AtomicBool::new(false),
+    });
+    let (failures, mut failed) = mpsc::channel(1);
+    let mut driver = Driver { shared, leases: BTreeMap::new(), holders: JoinSet::new(), failures };
+    let assign = |assignment: wire::Assignment| {
+        driver.shared.is_crowded.store(assignment.leases.len() > turns, Ordering::Relaxed);
+        standing.send_replace(Standing::Holds(driver.assign(&assignment)?));
+        Ok(())
+    };
+    let error = tokio::select! {
+        biased;
+        error = session.run(&outlets, assign) => error,
+        Some(error) = failed.recv() => error,
+    };
+    standing.send_replace(Standing::Failed(error));
+}
+
+impl Driver {
+    /// Returns the assigned shards.
+    fn assign(&mut self, assignment: &wire::Assignment) -> Result<Vec<ShardId>, Error> {
+        while self.holders.try_join_next().is_some() {}
+        let mut shards = Vec::with_capacity(assignment.leases.len());
+        for lease in &assignment.leases {
+            let shard = Shard::try_from(&lease.shard.clone().unwrap_or_default());
+            let shard = shard.map_err(|error| Error::Protocol(error.to_string()))?;
+            shards.push(shard.id);
+            let wish = if lease.is_recalled { Wish::Release } else { Wish::Hold };
+            match self.leases.get(&shard.id) {
+                Some((epoch, Some(holder))) if *epoch == lease.epoch => {
+                    _ = holder.send_replace(wish)
+                }
+                Some((epoch, _)) if *epoch >= lease.epoch => {}
+                _ => {
+                    let (sender, wishes) = watch::channel(wish);
+                    let holder =
+                        Holder::new(self.shared.clone(), assignment, lease, &shard, wishes)?;
+                    let failures = self.failures.clone();
+                    self.holders.spawn(async move {
+                        if let Err(error) = Box::pin(holder.run()).await {
+                            let _ = failures.try_send(error);
+                        }
+                    });
+                    self.leases.insert(shard.id, (lease.epoch, Some(sender)));
+                }
+            }
+        }
+        shards.sort_unstable();
+        // A holder stops when its sender is dropped.
+        let lost = self.leases.iter_mut().filter(|(id, _)| shards.binary_search(id).is_err());
+        lost.for_each(|(_, (_, holder))| *holder = None);
+        Ok(shards)
+    }
+}

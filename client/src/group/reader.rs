@@ -1,0 +1,107 @@
+//! Fills the buffer of a shard from a subscription.
+//!
+//! Invariants: dropping a future loses no record. A member has at most `Options::subscriptions_max` subscriptions open;
+//! if it holds more shards, they take turns. Must not know the bounds of batches.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep_until};
+
+use super::buffer::Buffer;
+use super::holder::Shared;
+use super::is_final;
+use crate::error::Error;
+use crate::subscription::Subscription;
+
+/// How long a shard is read before another one takes its turn, if there are more than `Options::subscriptions_max`.
+const TURN: Duration = Duration::from_secs(1);
+/// The pause after a node has refused the shard, or has had no leader for it.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Nodes refuse an expired shard until its lease is removed. Only so many refusals in a row are reported.
+const REFUSALS_MAX: u32 = 100;
+
+pub(super) struct Reader {
+    subscription: Subscription,
+    pub(super) buffer: Buffer,
+    turn: Option<OwnedSemaphorePermit>,
+    /// Set by the first event of a turn.
+    turn_end: Option<Instant>,
+    paused_until: Option<Instant>,
+    refusals: u32,
+}
+
+impl Reader {
+    pub(super) fn new(subscription: Subscription) -> Reader {
+        let (buffer, turn, turn_end, paused_until, refusals) = Default::default();
+        Reader { subscription, buffer, turn, turn_end, paused_until, refusals }
+    }
+
+    /// Reads until the next batch is full.
+    pub(super) async fn fill(&mut self, shared: &Shared) -> Result<(), Error> {
+        while !self.buffer.is_full(&shared.options) {
+            self.read(shared).await?;
+        }
+        if shared.is_crowded.load(Ordering::Relaxed) {
+            self.end_turn();
+        }
+        Ok(())
+    }
+
+    /// Reads at most one event. An error is final for the member.
+    pub(super) async fn read(&mut self, shared: &Shared) -> Result<(), Error> {
+        if let Some(time) = self.paused_until {
+            sleep_until(time).await;
+            self.paused_until = None;
+        }
+        if self.turn.is_none() {
+            self.turn = shared.turns.clone().acquire_owned().await.ok();
+        }
+        let turn_end = self.turn_end.filter(|_| shared.is_crowded.load(Ordering::Relaxed));
+        let event = tokio::select! {
+            biased;
+            () = at(turn_end) => Ok(None),
+            event = self.subscription.next() => event,
+        };
+        let now = Instant::now();
+        match event {
+            Ok(Some(event)) => {
+                self.refusals = 0;
+                self.turn_end.get_or_insert(now + TURN);
+                if event.stale && event.records.is_empty() {
+                    // No other member may read this shard, so this one must not stay with a node that is cut off.
+                    self.subscription.switch_node();
+                    self.paused_until = Some(now + PAUSE);
+                }
+                self.buffer.add(event, now);
+                return Ok(());
+            }
+            Ok(None) => {}
+            Err(Error::Invalid(why)) => {
+                self.refusals += 1;
+                self.paused_until = Some(now + PAUSE);
+                if self.refusals.is_multiple_of(REFUSALS_MAX) {
+                    shared.outlets.report(Error::Unavailable(why));
+                }
+            }
+            Err(error) if is_final(&error) => return Err(error),
+            Err(error) => shared.outlets.report(error),
+        }
+        self.end_turn();
+        Ok(())
+    }
+
+    pub(super) fn end_turn(&mut self) {
+        self.subscription.park();
+        (self.turn, self.turn_end) = (None, None);
+    }
+}
+
+/// Waits until this time, or forever.
+pub(super) async fn at(time: Option<Instant>) {
+    match time {
+        Some(time) => sleep_until(time).await,
+        None => std::future::pending().await,
+    }
+}

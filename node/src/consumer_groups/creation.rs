@@ -1,0 +1,67 @@
+//! Creates a group, and resolves where it begins.
+//!
+//! Invariant: the positions of all shards are stored before the group exists, so no member ever resolves "latest" or a
+//! time again. Later shards are read from their beginning. An interrupted creation starts over. Must not know members.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tristream_proto::domain::{ReadFrom, Shard};
+
+use super::items::{Group, Key, Target};
+use super::sessions::Term;
+use super::{steps, store};
+use crate::metadata::Stream;
+use crate::router::{Error, Router};
+
+/// Groups in one account and region.
+const GROUPS_MAX: usize = 1_000;
+/// Shards whose positions are resolved at a time.
+const SEEKS_MAX: usize = 32;
+
+/// Replaces the `remains` of a deleted or incomplete group. Returns `false` if another node interfered.
+pub(super) async fn create(
+    term: &Term,
+    key: &Key,
+    remains: &Group,
+    stream: &Stream,
+    start: ReadFrom,
+) -> Result<bool, Error> {
+    let router = &term.router;
+    // A deposed leader must not delete what its successor has completed meanwhile.
+    let mut clear: Vec<_> =
+        remains.instance.map(|it| steps::abandon(key, it)).into_iter().collect();
+    clear.extend(key.remove(None, remains.item_names()));
+    if !store::write(router, clear).await? {
+        return Ok(false);
+    }
+    let instance = term.entropy.u64();
+    {
+        let _alone = term.creating.lock().await;
+        store::run(router, steps::create_table(key)).await?;
+        if store::count(router, key).await? >= GROUPS_MAX {
+            return Err(Error::ChangeLimit(format!(
+                "the account has {GROUPS_MAX} consumer groups in this region, the limit"
+            )));
+        }
+        if !store::write(router, vec![steps::begin(key, instance)]).await? {
+            return Ok(false);
+        }
+    }
+    let shards = if start == ReadFrom::TrimHorizon { &[] } else { stream.map.shards() };
+    let seeks: Vec<_> = shards.iter().map(|shard| resolve(router, shard, start)).collect();
+    let targets: Vec<_> = stream::iter(seeks).buffered(SEEKS_MAX).try_collect().await?;
+    let mut calls = key.seek(instance, &targets);
+    calls.push(steps::complete(key, instance));
+    store::write(router, calls).await
+}
+
+async fn resolve<'a>(
+    router: &Router,
+    shard: &'a Shard,
+    start: ReadFrom,
+) -> Result<(&'a Shard, Target), Error> {
+    let is_past = shard.closed_second.is_some_and(|closed| match start {
+        ReadFrom::Time(time) => closed < time.seconds(),
+        _ => true,
+    });
+    Ok((shard, if is_past { Target::Ended } else { Target::At(router.seek(shard, start).await?) }))
+}
