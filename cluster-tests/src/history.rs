@@ -10,6 +10,7 @@
 
 mod copies;
 mod doubt;
+pub mod group;
 mod hopes;
 mod kept;
 mod notes;
@@ -241,6 +242,8 @@ pub struct History {
     pub replicas: Replicas,
     /// The calls to a lease table.
     pub tables: tables::Calls,
+    /// The batches and positions of a consumer group.
+    pub group: group::Group,
     notes: notes::Notes,
     recorded: Option<Recorded>,
     /// Only where records expire and the time is known.
@@ -267,6 +270,7 @@ impl History {
             hopes: Vec::new(),
             replicas: Replicas::default(),
             tables: tables::Calls::default(),
+            group: group::Group::default(),
             notes: notes::Notes::default(),
             recorded: None,
             kept: None,

@@ -18,6 +18,9 @@
 //! | every group returns to three complete voters | `promises/three_copies_again.rs` |
 //! | a node never reports less of its log than before | `promises/told_never_falls.rs` |
 //! | calls to a lease table are linearizable | `promises/tables_are_linearizable.rs` |
+//! | a consumer group gets every record, parents first | `promises/groups_deliver_in_order.rs` |
+//! | its batches are repeated whole, and never overlap | `promises/batches_repeat_whole.rs` |
+//! | its deposed members cannot commit, and its positions never fall | `promises/old_epochs_are_fenced.rs` |
 //!
 //! | clusters | file |
 //! |---|---|

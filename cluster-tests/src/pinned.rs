@@ -11,7 +11,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 28] = planted![
+pub const PLANTED: [(&str, &str); 29] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -40,6 +40,7 @@ pub const PLANTED: [(&str, &str); 28] = planted![
     "table-read-without-barrier",
     "early-unlock",
     "forgotten-call",
+    "old-epoch-accepted",
 ];
 
 /// The faults that take records at every lower level of durability, whoever leads and however the timing falls: each

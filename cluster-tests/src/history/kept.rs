@@ -78,7 +78,7 @@ impl History {
     }
 
     /// The latest that the time can be, in ms.
-    pub(super) fn latest_now(&self) -> u64 {
+    pub fn latest_now(&self) -> u64 {
         self.kept.as_ref().map_or(0, |kept| kept.now.1)
     }
 

@@ -6,12 +6,15 @@
 
 pub mod acked_records_survive;
 pub mod acks_are_durable;
+pub mod batches_repeat_whole;
 mod expired;
+pub mod groups_deliver_in_order;
 pub mod heals_when_calm;
 pub mod iterators_begin_as_asked;
 mod lineage;
 pub mod no_phantom_records;
 pub mod nothing_stored_twice;
+pub mod old_epochs_are_fenced;
 pub mod order_per_key;
 pub mod order_within_shard;
 pub mod ranges_tile;
@@ -230,6 +233,26 @@ mod liars {
 
         pub(super) fn ack_in(&mut self, id: RecordId, shard: &str, number: u64) {
             self.0.push(Event::Acked(id, at(shard, number)));
+        }
+
+        /// Puts one record for each number, whose data are that number.
+        pub(super) fn put_numbers(&mut self, shard: &str, numbers: RangeInclusive<u64>) {
+            for number in numbers {
+                let id = self.0.intend(None, number.to_string());
+                self.0.push(Event::Sent(id));
+                self.ack_in(id, shard, number);
+            }
+        }
+
+        /// The holder of a shard in this epoch gets a batch of such records.
+        pub(super) fn hand_out(&mut self, shard: &str, epoch: u64, id: u128, numbers: &[u64]) {
+            let record = |number: &u64| Stored {
+                position: at(shard, *number),
+                key: String::new(),
+                data: number.to_string().into(),
+            };
+            let (member, records) = (format!("m{epoch}"), numbers.iter().map(record).collect());
+            self.0.note_batch(&member, id, (shard.to_owned(), epoch), records);
         }
 
         pub(super) fn tell(&mut self, event: Event) {

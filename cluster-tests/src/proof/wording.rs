@@ -18,7 +18,7 @@ pub(super) struct Words {
 }
 
 /// In the order of the page.
-pub(super) const PROMISES: [Words; 13] = [
+pub(super) const PROMISES: [Words; 16] = [
     Words {
         promise: SURVIVE,
         name: "No acked record is lost",
@@ -96,6 +96,24 @@ pub(super) const PROMISES: [Words; 13] = [
         name: "Lease tables are linearizable",
         checked: "[response|responses] explained by one order of all calls to a table",
         broken: "[response fits|responses fit] no order of the calls to a table",
+    },
+    Words {
+        promise: "groups_deliver_in_order",
+        name: "A consumer group gets every record in order",
+        checked: "[check|checks] that a record was delivered before those that follow it",
+        broken: "[check|checks] found a record skipped or delivered late",
+    },
+    Words {
+        promise: "batches_repeat_whole",
+        name: "A batch is repeated whole",
+        checked: "[comparison|comparisons] of a batch with its repeat or with the next batch",
+        broken: "[batch has|batches have] changed or overlapped another",
+    },
+    Words {
+        promise: "old_epochs_are_fenced",
+        name: "A deposed member cannot commit",
+        checked: "[check|checks] of late commits, of changes of holder and of stored positions",
+        broken: "[check|checks] found a late commit accepted or a group set back",
     },
 ];
 

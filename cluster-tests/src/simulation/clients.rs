@@ -19,6 +19,7 @@ use tristream_client::{
 use tristream_node::net::Net;
 
 use super::board::{Board, Outcome, Phase, explicit_hash};
+use super::link::Link;
 use super::place::{AZS, peer_address};
 use super::subscription::Subscription;
 use super::world::SimulatedNet;
@@ -37,9 +38,20 @@ const SETTLED_AFTER: Duration = Duration::from_secs(8);
 const LIVE: &str = "live";
 
 pub(super) fn native_client() -> Result<Client, Error> {
-    let connect = |address: String| async move {
-        let stream = SimulatedNet.connect(&address).await?;
-        Ok::<_, io::Error>(Box::new(stream) as Connection)
+    client_over(|connection| connection)
+}
+
+/// A client whose connections are on this link.
+pub(super) fn linked_client(link: Link) -> Result<Client, Error> {
+    client_over(move |connection| link.carry(connection))
+}
+
+fn client_over(
+    wrap: impl Fn(Connection) -> Connection + Clone + Send + Sync + 'static,
+) -> Result<Client, Error> {
+    let connect = move |address: String| {
+        let wrap = wrap.clone();
+        async move { Ok::<_, io::Error>(wrap(Box::new(SimulatedNet.connect(&address).await?))) }
     };
     let options = Options {
         deadline: DEADLINE,

@@ -29,6 +29,8 @@
 //! | a registered consumer that subscribes over HTTP | `fan_out.rs` |
 //! | clients that compete for the leases of a table | `table_clients.rs` |
 //! | their calls in DynamoDB's JSON, with repeats | `dynamodb.rs` |
+//! | the members of a consumer group | `members.rs` |
+//! | connections of one client that can be held up | `link.rs` |
 //! | one subscription to one node | `subscription.rs` |
 //! | creates and deletes streams | `operator.rs` |
 //! | splits and merges shards | `resharder.rs` |
@@ -49,6 +51,8 @@ mod fault;
 mod inject;
 mod iterator_client;
 mod kinesis;
+mod link;
+mod members;
 mod onlooker;
 mod operator;
 mod place;

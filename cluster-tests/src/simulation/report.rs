@@ -34,7 +34,7 @@ pub struct Report {
 }
 
 /// Events that a sweep must show, besides a fault of each kind.
-const MUST_HAPPEN: [&str; 40] = [
+const MUST_HAPPEN: [&str; 42] = [
     "acked_records",
     "terms",
     "elections",
@@ -75,6 +75,8 @@ const MUST_HAPPEN: [&str; 40] = [
     "table_conditions_failed",
     "table_logs_purged",
     "table_snapshots",
+    "group_commits",
+    "group_commits_when_deposed",
 ];
 
 /// The fault that hits all nodes at once.

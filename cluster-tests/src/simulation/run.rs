@@ -30,7 +30,8 @@ use super::report::Report;
 use super::script::Workload;
 use super::trace::Trace;
 use super::{
-    crowd, fan_out, iterator_client, kinesis, operator, resharder, surveyor, table_clients, tuner,
+    crowd, fan_out, iterator_client, kinesis, members, operator, resharder, surveyor,
+    table_clients, tuner,
 };
 use crate::history::{self, History, Hope, RecordId};
 use crate::losses::{self, Losses};
@@ -53,7 +54,7 @@ const REPLACED_MAX_MS: u64 = 40_000;
 const REPLACED: &str = "a lost node replaced";
 /// The clients of the tables have finished within this time of the audit.
 const SERVED_MAX_MS: u64 = 30_000;
-const SERVED: &str = "the tables served on every node";
+const SERVED: &str = "the tables and consumer groups served";
 /// Every group has three complete voters within this time of the audit.
 const CENSUS_MAX_MS: u64 = 10_000;
 const PRODUCERS: u64 = 2;
@@ -108,9 +109,10 @@ pub fn older_nodes(seed: u64) -> Vec<usize> {
     }
 }
 
-/// The clients of a seed besides those of streams.
-pub fn workloads(_seed: u64) -> Vec<Workload> {
-    vec![Workload::Table]
+/// The clients of a seed besides those of streams: a table in every seed, and a consumer group in one of two.
+pub fn workloads(seed: u64) -> Vec<Workload> {
+    let has_group = SmallRng::seed_from_u64(seed ^ 0x6209).random();
+    [Workload::Table].into_iter().chain(Some(Workload::Group).filter(|_| has_group)).collect()
 }
 
 /// Runs it. Once per process: see `simulation`.
@@ -218,6 +220,7 @@ fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
     }
     all.extend(settings.workloads.iter().map(|workload| match workload {
         Workload::Table => table_clients::run(seed, board.clone()).boxed_local(),
+        Workload::Group => members::run(seed, board.clone()).boxed_local(),
     }));
     all
 }
@@ -336,6 +339,9 @@ fn verdicts(history: &History) -> Vec<Verdict> {
     verdicts.push(three_copies_again::check(history));
     verdicts.push(promises::told_never_falls::check(history));
     verdicts.push(promises::tables_are_linearizable::check(history));
+    verdicts.push(promises::groups_deliver_in_order::check(history));
+    verdicts.push(promises::batches_repeat_whole::check(history));
+    verdicts.push(promises::old_epochs_are_fenced::check(history));
     verdicts
 }
 
@@ -345,8 +351,11 @@ fn is_violation(verdict: &Verdict) -> bool {
         // Why there was no calm is reported elsewhere. Faults may keep every iterator from working in one seed, so only
         // a sweep must show some.
         "heals_when_calm" | "three_copies_again" | "iterators_begin_as_asked" => verdict.broken > 0,
-        // Not every run has tables. One that has must get responses in the calm.
-        "tables_are_linearizable" => verdict.broken > 0,
+        // Not every run has these clients. Where it has, `heals_when_calm` requires that they are served.
+        "tables_are_linearizable"
+        | "groups_deliver_in_order"
+        | "batches_repeat_whole"
+        | "old_epochs_are_fenced" => verdict.broken > 0,
         // In one seed, faults and expiry may leave only vacuous checks. A promise without any check was not judged.
         _ => verdict.broken > 0 || verdict.checked + verdict.vacuous == 0,
     }

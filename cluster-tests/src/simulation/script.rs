@@ -56,6 +56,8 @@ pub struct Script {
 pub enum Workload {
     /// Clients of a lease table.
     Table,
+    /// Members of a native consumer group.
+    Group,
 }
 
 impl Script {
@@ -126,7 +128,7 @@ mod tests {
             seconds: Some(5),
             retention_seconds: Some(6),
             older: vec![0, 2],
-            workloads: vec![Workload::Table],
+            workloads: vec![Workload::Table, Workload::Group],
             events: schedule(3, 10_000, Storm::Mixed),
         };
         let text = script.print().unwrap();

@@ -156,7 +156,12 @@ impl Run {
 
     /// A script's, or the seed's where there is none.
     pub(super) fn workloads(&self, seed: u64) -> anyhow::Result<Vec<Workload>> {
-        Ok(self.script()?.map_or_else(|| simulation::workloads(seed), |script| script.workloads))
+        let mut workloads =
+            self.script()?.map_or_else(|| simulation::workloads(seed), |script| script.workloads);
+        // A group cannot be handed a record that its shard has lost. The tables are durable at every level.
+        let loses_records = self.durability.is_some_and(|level| !level.is_full());
+        workloads.retain(|workload| !(loses_records && *workload == Workload::Group));
+        Ok(workloads)
     }
 
     pub(super) fn plant(&self) -> anyhow::Result<Option<Plant>> {

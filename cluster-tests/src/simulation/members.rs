@@ -1,0 +1,160 @@
+//! The members of a native consumer group, and a client that reads the group's stored positions.
+//!
+//! While faults come, a member sometimes drops a batch, stalls, leaves, or is cut off until it is deposed and commits
+//! anyway. Invariant: a batch is in the history before anything is done with it. Must not know the faults of nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use futures::future::{join, try_join_all};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use serde_json::json;
+use tokio::time::sleep;
+use tristream_client::domain::Retry;
+use tristream_client::{Batch, Commit, GroupOptions, Member, Start};
+
+use super::board::{Board, Phase};
+use super::clients::{linked_client, stored};
+use super::dynamodb;
+use super::link::Link;
+use super::place::AZS;
+use crate::history::SequenceNumber;
+use crate::promises::groups_deliver_in_order::undelivered;
+
+const GROUP: &str = "group";
+const MEMBERS: usize = 2;
+/// Every batch costs a write to the tables, so records wait this long for theirs.
+const WINDOW: Duration = Duration::from_millis(600);
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Runs the members until the audit has begun and they have been handed every record.
+pub(super) async fn run(seed: u64, board: Arc<Board>) -> turmoil::Result {
+    let mut random = SmallRng::seed_from_u64(seed ^ 0x6e0b);
+    board.owe(GROUP, "the delivery of all records to a consumer group".to_owned());
+    board.reached(Phase::Storm).await;
+    let member = |_| {
+        let random = SmallRng::from_rng(&mut random);
+        Box::pin(Worker { random, link: Link::default(), board: &board }.run())
+    };
+    let members = try_join_all((0..MEMBERS).map(member));
+    tokio::select! {
+        biased;
+        failed = members => drop(failed?),
+        watched = watch(&mut random, &board) => watched?,
+    }
+    board.settle(GROUP);
+    Ok(())
+}
+
+/// Reads the items of the shards, until no record is left to deliver.
+async fn watch(random: &mut SmallRng, board: &Board) -> anyhow::Result<()> {
+    loop {
+        sleep(PAUSE).await;
+        let scan = ("Scan", json!({"TableName": "tristream.groups", "ConsistentRead": true}));
+        if let Ok(answer) =
+            dynamodb::call(random.random_range(0..AZS.len()), scan, random, board).await
+        {
+            let body = dynamodb::body(&answer, &["ResourceNotFoundException"])?;
+            for item in body["Items"].as_array().into_iter().flatten() {
+                let Some(position) = item["position"]["S"].as_str() else { continue };
+                let parts = || {
+                    let epoch = item["epoch"]["N"].as_str()?.parse().ok()?;
+                    Some((item["item"]["S"].as_str()?, epoch, SequenceNumber::parse(position)?))
+                };
+                let (shard, epoch, position) =
+                    parts().with_context(|| format!("bad item {item}"))?;
+                board.change_history(|history| history.group.note_item(shard, epoch, position));
+            }
+        }
+        if board.phase() >= Phase::Audit {
+            match board.with_history(|history| undelivered(history).cloned()) {
+                Some(record) => board.owe(GROUP, format!("the delivery of {record} to a group")),
+                None => return Ok(()),
+            }
+        }
+    }
+}
+
+/// A process that is one member after the other.
+struct Worker<'a> {
+    random: SmallRng,
+    link: Link,
+    board: &'a Board,
+}
+
+impl Worker<'_> {
+    /// Ends only with an error.
+    async fn run(mut self) -> anyhow::Result<()> {
+        let client = linked_client(self.link.clone())?;
+        loop {
+            let mut options = GroupOptions::default();
+            (options.start, options.batch_window) = (Start::TrimHorizon, WINDOW);
+            // Members cut batches differently, so a repeat is the same only if its bounds were stored.
+            options.batch_records_max = self.random.random_range(40..400);
+            match client.group_with(&self.board.stream, GROUP, options).await {
+                Ok(member) => self.work(member).await?,
+                Err(error) if error.retry() == Retry::Never => bail!("cannot join: {error}"),
+                Err(error) => {
+                    tracing::info!(%error, "not a member yet");
+                    sleep(PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Takes batches until the member leaves.
+    async fn work(&mut self, mut member: Member) -> anyhow::Result<()> {
+        loop {
+            let batch = match member.next().await {
+                Ok(batch) => batch,
+                Err(error) if error.retry() == Retry::Never => bail!("a member stopped: {error}"),
+                Err(_) => continue,
+            };
+            let number = self.note(member.id(), &batch)?;
+            let mischief =
+                (self.board.phase() == Phase::Storm).then(|| self.random.random_range(0..20));
+            match mischief {
+                Some(0) => return Ok(()),
+                Some(1) => drop(batch),
+                Some(2) => {
+                    sleep(Duration::from_millis(self.random.random_range(0..1_500))).await;
+                    self.commit(number, batch).await;
+                }
+                Some(3 | 4) => self.commit_cut_off(number, batch).await,
+                _ => self.commit(number, batch).await,
+            }
+        }
+    }
+
+    fn note(&self, member: &str, batch: &Batch) -> anyhow::Result<usize> {
+        let Batch { id, shard, epoch, records, .. } = batch;
+        tracing::info!(member, %id, %shard, epoch, records = records.len(), "a batch is handed out");
+        let records = records.iter().cloned().map(stored).collect::<Result<_, _>>();
+        let (records, lease) = (records.map_err(|why| anyhow!(why))?, (shard.to_string(), *epoch));
+        Ok(self.board.change_history(|it| it.note_batch(member, (*id).into(), lease, records)))
+    }
+
+    /// Cuts the member off, mostly for long enough to lose its shards. It commits just before it can hear of that.
+    async fn commit_cut_off(&mut self, number: usize, batch: Batch) {
+        tracing::info!(number, "a member is cut off");
+        self.link.cut();
+        sleep(Duration::from_millis(self.random.random_range(800..2_500))).await;
+        let heal = async {
+            sleep(Duration::from_millis(10)).await;
+            self.link.heal();
+        };
+        join(self.commit(number, batch), heal).await;
+    }
+
+    async fn commit(&self, number: usize, batch: Batch) {
+        let is_deposed = self.board.change_history(|history| history.group.note_commit(number));
+        let (id, outcome) = (batch.id, batch.commit().await);
+        tracing::info!(%id, is_deposed, ?outcome, "a commit ends");
+        let is_done = matches!(outcome, Ok(Commit::Done));
+        self.board.change_history(|history| history.group.batches[number].is_done = is_done);
+        self.board.count("group_commits", u64::from(is_done));
+        self.board.count("group_commits_when_deposed", u64::from(is_deposed));
+    }
+}
