@@ -26,6 +26,9 @@ pub struct View {
     /// Closed shards that need no leader.
     #[serde(default)]
     pub dormant_groups: Vec<Group>,
+    /// The group of the lease tables; none before their first use.
+    #[serde(default)]
+    pub tables: Option<Group>,
     /// The cluster version; older programs know none.
     #[serde(default)]
     pub cluster_version: Option<u32>,

@@ -8,13 +8,13 @@
 //! |---|---|
 //! | the clients, what each needs and how it is installed and run | `client_walks/catalog.rs` |
 //! | installing them below `target/clients` | `client_walks/kit.rs` |
-//! | DynamoDB for the leases of the KCL | `client_walks/lease_table.rs` |
+//! | the scenarios of the KCL workers, each on a cluster of its own | `client_walks/kcl.rs` |
 //! | one walk as a process | `client_walks/process.rs` |
 //! | the walk of the AWS SDK for Rust | `client_walks/rust_sdk.rs` |
 
 pub mod catalog;
+pub mod kcl;
 mod kit;
-mod lease_table;
 mod process;
 pub mod rust_sdk;
 
@@ -26,8 +26,7 @@ use serde::Serialize;
 use crate::admin;
 use crate::processes::{Cluster, Options, ZONES};
 use catalog::Client;
-use lease_table::LeaseTable;
-use process::Servers;
+use process::{Servers, Walked};
 
 /// For a killed node to come back on a busy machine.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(120);
@@ -37,7 +36,7 @@ const RECOVERY_LIMIT: Duration = Duration::from_secs(120);
 pub struct Settings {
     /// Only these clients; all if empty.
     pub clients: Vec<String>,
-    /// Each client walks once, through the nodes in turn.
+    /// Each client walks once, through the nodes in turn. Slow clients run only if they are named.
     pub quick: bool,
 }
 
@@ -109,7 +108,7 @@ fn ways(number: usize, quick: bool) -> Vec<Way> {
 /// Installs the clients, starts a cluster, and lets every client walk. An error means that it could not be tried, or that
 /// a node did not come back.
 pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result<Report> {
-    let clients = chosen(&settings.clients)?;
+    let clients = chosen(settings)?;
     let mut rows = Vec::new();
     let mut ready = Vec::new();
     for (number, client) in clients.into_iter().enumerate() {
@@ -121,31 +120,36 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
             Err(error) => rows.push(not_tried(client, Outcome::Failed, format!("{error:#}"))),
         }
     }
-    let mut cluster = Cluster::start(Options::default()).await?;
-    let leases = match ready.iter().any(|(client, _)| client.leases) {
-        true => Some(LeaseTable::start().await?),
-        false => None,
+    let mut report = |row: Row| {
+        let why = row.why.lines().next().unwrap_or_default();
+        progress(&format!("{} through {}: {:?} {why}", row.client, row.node, row.outcome));
+        rows.push(row);
     };
-    let leases = leases.as_ref().map(|table| table.address.as_str());
-    for (client, ways) in ready {
+    let mut cluster = Cluster::start(Options::default()).await?;
+    for (client, ways) in ready.iter().filter(|(client, _)| client.kcl.is_none()) {
         for way in ways {
-            let row = walk(&mut cluster, leases, client, way).await?;
-            let why = row.why.lines().next().unwrap_or_default();
-            progress(&format!("{} through {}: {:?} {why}", row.client, row.node, row.outcome));
-            rows.push(row);
+            report(walk(&mut cluster, client, *way).await?);
         }
     }
     cluster.stop().await?;
+    for (client, scenario) in ready.iter().filter_map(|(client, _)| Some((client, client.kcl?))) {
+        let (walked, node) = kcl::run(client, scenario).await?;
+        report(row(client, node, walked));
+    }
     Ok(Report { rows })
 }
 
-fn chosen(names: &[String]) -> anyhow::Result<Vec<&'static Client>> {
+fn chosen(settings: &Settings) -> anyhow::Result<Vec<&'static Client>> {
+    let names = &settings.clients;
     if let Some(unknown) = names.iter().find(|name| catalog::find(name).is_none()) {
         let known: Vec<&str> = catalog::CLIENTS.iter().map(|client| client.name).collect();
         bail!("no client is called {unknown}; there are {}", known.join(", "));
     }
-    let all = catalog::CLIENTS.iter();
-    Ok(all.filter(|client| names.is_empty() || names.iter().any(|n| n == client.name)).collect())
+    let wanted = |client: &&Client| match names.is_empty() {
+        true => client.quick || !settings.quick,
+        false => names.iter().any(|name| name == client.name),
+    };
+    Ok(catalog::CLIENTS.iter().filter(wanted).collect())
 }
 
 fn not_tried(client: &Client, outcome: Outcome, why: String) -> Row {
@@ -153,19 +157,13 @@ fn not_tried(client: &Client, outcome: Outcome, why: String) -> Row {
     Row { client: client.name, version, node, outcome, why, seconds: 0 }
 }
 
-async fn walk(
-    cluster: &mut Cluster,
-    leases: Option<&str>,
-    client: &'static Client,
-    way: Way,
-) -> anyhow::Result<Row> {
+async fn walk(cluster: &mut Cluster, client: &'static Client, way: Way) -> anyhow::Result<Row> {
     let address = cluster.kinesis(way.zone)?;
     let tls = cluster.tls(way.zone)?;
     if client.tls && tls.is_none() {
         return Ok(not_tried(client, Outcome::Skipped, "the nodes have no TLS port".to_owned()));
     }
-    let servers =
-        Servers { node: &address, leases: leases.unwrap_or(&address), tls: tls.as_deref() };
+    let servers = Servers { node: &address, tls: tls.as_deref() };
     let stream = format!("{}-{}-{}", client.name, way.zone, if way.kill { "kill" } else { "calm" });
     let mut killed = None;
     // The client goes on at once, while the other nodes take over.
@@ -186,14 +184,18 @@ async fn walk(
         cluster.wait_ready(zone).await?;
         admin::wait_caught_up(&address, zone, RECOVERY_LIMIT).await?;
     }
-    Ok(Row {
+    Ok(row(client, node, walked))
+}
+
+fn row(client: &Client, node: String, walked: Walked) -> Row {
+    Row {
         client: client.name,
         version: walked.version,
         node,
         outcome: if walked.failure.is_none() { Outcome::Passed } else { Outcome::Failed },
         why: walked.failure.unwrap_or_else(|| walked.skipped.join("; ")),
         seconds: walked.took.as_secs(),
-    })
+    }
 }
 
 /// A zone that leads a shard of the stream and is not `own`, through which the client talks.
@@ -225,7 +227,19 @@ mod tests {
 
     #[test]
     fn an_unknown_client_is_refused_by_name() {
-        assert!(chosen(&["boto4".to_owned()]).unwrap_err().to_string().contains("boto4"));
-        assert_eq!(chosen(&["boto3".to_owned()]).unwrap().len(), 1);
+        let only = |name: &str| chosen(&Settings { clients: vec![name.to_owned()], quick: false });
+        assert!(only("boto4").unwrap_err().to_string().contains("boto4"));
+        assert_eq!(only("boto3").unwrap().len(), 1);
+    }
+
+    #[test]
+    fn a_quick_run_includes_a_slow_client_only_if_it_is_named() {
+        let includes = |clients: Vec<String>, quick| {
+            let chosen = chosen(&Settings { clients, quick }).unwrap();
+            chosen.iter().any(|client| client.name == "kcl-1")
+        };
+        assert!(!includes(Vec::new(), true));
+        assert!(includes(Vec::new(), false));
+        assert!(includes(vec!["kcl-1".to_owned()], true));
     }
 }

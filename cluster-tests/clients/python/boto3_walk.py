@@ -1,10 +1,13 @@
-"""Walks boto3 through the life of a stream. See ../README.md for what all walks share."""
+"""Walks boto3 through the life of a stream and a table. See ../README.md for what walks share."""
 
 import os
 import sys
 import time
+from collections.abc import Callable
+from typing import Any
 
 import boto3
+from botocore.exceptions import ClientError
 
 STREAM = sys.argv[1]
 KEYS = [f"key-{number}" for number in range(8)]
@@ -71,6 +74,76 @@ def subscribe_all(consumer):
     return read
 
 
+def refusal(name: str, call: Callable[..., object], **parameters: object) -> Any:
+    """Returns the response of a call that must fail with this error."""
+    try:
+        call(**parameters)
+    except ClientError as error:
+        assert error.response["Error"]["Code"] == name, error.response
+        return error.response
+    raise AssertionError(f"no {name}")
+
+
+def use_table() -> None:
+    """boto3 verifies the x-amz-crc32 of a DynamoDB response, but only if the header is present."""
+    tables = boto3.client("dynamodb", endpoint_url=os.environ["AWS_ENDPOINT_URL"])
+    table = {"TableName": STREAM}
+    schema = {
+        "KeySchema": [
+            {"AttributeName": "app", "KeyType": "HASH"},
+            {"AttributeName": "lease", "KeyType": "RANGE"},
+        ],
+        "AttributeDefinitions": [
+            {"AttributeName": name, "AttributeType": "S"} for name in ("app", "lease")
+        ],
+        "BillingMode": "PAY_PER_REQUEST",
+    }
+    refusal("ResourceNotFoundException", tables.describe_table, **table)
+    created = tables.create_table(**table, **schema)
+    assert "x-amz-crc32" in created["ResponseMetadata"]["HTTPHeaders"], created
+    tables.get_waiter("table_exists").wait(**table, WaiterConfig={"Delay": 1})
+    refusal("ResourceInUseException", tables.create_table, **table, **schema)
+
+    first, second = ({"app": {"S": "walk"}, "lease": {"S": name}} for name in ("s-1", "s-2"))
+    tables.put_item(**table, Item={**first, "renewals": {"N": "0"}})
+
+    def renewal(seen: int) -> dict[str, object]:
+        return {
+            **table,
+            "Key": first,
+            "ConditionExpression": "renewals = :seen",
+            "UpdateExpression": "SET renewals = renewals + :one",
+            "ExpressionAttributeValues": {":seen": {"N": str(seen)}, ":one": {"N": "1"}},
+        }
+
+    renewed = tables.update_item(**renewal(0), ReturnValues="UPDATED_NEW")
+    assert renewed["Attributes"] == {"renewals": {"N": "1"}}, renewed
+    refusal("ConditionalCheckFailedException", tables.update_item, **renewal(0))
+    refusal("ValidationException", tables.update_item, **table, Key=first, UpdateExpression="SET")
+
+    add = {"Put": {**table, "Item": second}}
+    stale = [add, {"Update": renewal(0)}]
+    canceled = refusal(
+        "TransactionCanceledException", tables.transact_write_items, TransactItems=stale
+    )
+    reasons = [reason["Code"] for reason in canceled["CancellationReasons"]]
+    assert reasons == ["None", "ConditionalCheckFailed"], canceled
+    assert "Item" not in tables.get_item(**table, Key=second)
+    tables.transact_write_items(TransactItems=[add, {"Update": renewal(1)}])
+
+    pages = tables.get_paginator("query").paginate(
+        **table,
+        KeyConditionExpression="app = :app AND begins_with(lease, :prefix)",
+        ExpressionAttributeValues={":app": {"S": "walk"}, ":prefix": {"S": "s-"}},
+        PaginationConfig={"PageSize": 1},
+    )
+    items = [item for page in pages for item in page["Items"]]
+    assert items == [{**first, "renewals": {"N": "2"}}, second], items
+
+    tables.delete_table(**table)
+    tables.get_waiter("table_not_exists").wait(**table, WaiterConfig={"Delay": 1})
+
+
 say(f"version {boto3.__version__}")
 
 say("step create a stream")
@@ -128,6 +201,9 @@ assert [c["ConsumerARN"] for page in consumers for c in page["Consumers"]] == [c
 
 say("step subscribe")
 assert subscribe_all(consumer) == sent
+
+say("step use a table")
+use_table()
 
 say("step delete the stream")
 kinesis.delete_stream(StreamName=STREAM, EnforceConsumerDeletion=True)

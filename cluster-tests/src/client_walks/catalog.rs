@@ -1,7 +1,9 @@
 //! The clients: what each needs, how it is installed and how its walk is started.
 //!
 //! Must not know about clusters. Commands run in the client's folder below `target/clients`; the walk gets the stream's
-//! name as its last argument.
+//! name as its last argument, unless it is a KCL worker.
+
+use super::kcl::Scenario;
 
 /// What several clients of one language share: a folder of `cluster-tests/clients`, copied to `target/clients`.
 #[derive(Debug)]
@@ -23,8 +25,10 @@ pub struct Client {
     pub kit: Option<&'static Kit>,
     /// The command of its walk; arguments of the lab itself if there is no kit.
     pub walk: &'static [&'static str],
-    /// Whether it keeps its leases in DynamoDB.
-    pub leases: bool,
+    /// For a KCL worker, the scenario that it runs instead of a walk.
+    pub kcl: Option<Scenario>,
+    /// Whether a quick run includes it without being asked to.
+    pub quick: bool,
     /// Whether it speaks TLS only.
     pub tls: bool,
 }
@@ -53,6 +57,29 @@ const JAVA: Kit = Kit {
     install: &[&["mvn", "--batch-mode", "--quiet", "compile", "dependency:copy-dependencies"]],
 };
 
+const KCL_1: Kit = Kit { folder: "kcl-1", ..JAVA };
+const KCL_2: Kit = Kit { folder: "kcl-2", ..JAVA };
+/// Its folder is a link to `docs/examples/kcl`.
+const KCL_EXAMPLE: Kit = Kit { folder: "kcl-example", ..JAVA };
+
+/// Installing `amazon_kclpy` would download its jars without regard to Maven's settings, so it is only unpacked.
+const KCL_PYTHON: Kit = Kit {
+    folder: "kcl-python",
+    needs: &["java", "mvn", "python3", "tar"],
+    install: &[
+        &["python3", "-m", "venv", "venv"],
+        &["venv/bin/pip", "download", "--quiet", "--no-deps", "amazon-kclpy==3.1.3"],
+        &[
+            "tar",
+            "-xzf",
+            "amazon_kclpy-3.1.3.tar.gz",
+            "--strip-components=1",
+            "amazon_kclpy-3.1.3/amazon_kclpy",
+        ],
+        &["mvn", "--batch-mode", "--quiet", "dependency:copy-dependencies"],
+    ],
+};
+
 /// The provider takes 1.3 GB once it is unpacked. Its package is laid out as a filesystem mirror.
 const OPENTOFU: Kit = Kit {
     folder: "opentofu",
@@ -71,12 +98,20 @@ const OPENTOFU: Kit = Kit {
 };
 
 const CLASSES: &str = "target/classes:target/dependency/*";
+const POLLING: &[&str] = &["java", "-cp", CLASSES, "Worker", "polling"];
+const FAN_OUT: &[&str] = &["java", "-cp", CLASSES, "Worker", "fan-out"];
+const DAEMON: &str = "software.amazon.kinesis.multilang.MultiLangDaemon";
 
-/// The server that holds the leases of clients which want DynamoDB.
-pub const LEASE_TABLE: Kit = PYTHON;
+pub(super) const fn client(
+    name: &'static str,
+    kit: &'static Kit,
+    walk: &'static [&'static str],
+) -> Client {
+    Client { name, kit: Some(kit), walk, kcl: None, quick: true, tls: false }
+}
 
-const fn client(name: &'static str, kit: &'static Kit, walk: &'static [&'static str]) -> Client {
-    Client { name, kit: Some(kit), walk, leases: false, tls: false }
+const fn worker(name: &'static str, kit: &'static Kit, walk: &'static [&'static str]) -> Client {
+    Client { kcl: Some(Scenario::Failover), quick: false, ..client(name, kit, walk) }
 }
 
 /// All clients.
@@ -88,14 +123,16 @@ pub const CLIENTS: &[Client] = &[
     client("aiobotocore", &PYTHON, &["venv/bin/python", "aiobotocore_walk.py"]),
     client("java", &JAVA, &["java", "-cp", CLASSES, "Walk", "blocking"]),
     client("java-async", &JAVA, &["java", "-cp", CLASSES, "Walk", "async"]),
-    Client { name: "rust", kit: None, walk: &["walk-rust"], leases: false, tls: false },
+    Client { name: "rust", kit: None, walk: &["walk-rust"], kcl: None, quick: true, tls: false },
     Client { tls: true, ..client("kpl", &JAVA, &["java", "-cp", CLASSES, "Producer"]) },
-    Client { leases: true, ..client("kcl", &JAVA, &["java", "-cp", CLASSES, "Worker", "polling"]) },
-    Client {
-        leases: true,
-        ..client("kcl-fan-out", &JAVA, &["java", "-cp", CLASSES, "Worker", "fan-out"])
-    },
     client("opentofu", &OPENTOFU, &["bash", "walk.sh"]),
+    Client { quick: true, ..worker("kcl", &JAVA, POLLING) },
+    Client { quick: true, ..worker("kcl-fan-out", &JAVA, FAN_OUT) },
+    worker("kcl-2", &KCL_2, FAN_OUT),
+    worker("kcl-1", &KCL_1, &["java", "-cp", CLASSES, "Reader"]),
+    worker("kcl-python", &KCL_PYTHON, &["java", "-cp", CLASSES, DAEMON, "worker.properties"]),
+    worker("kcl-example", &KCL_EXAMPLE, &["java", "-cp", CLASSES, "Reader", "orders", "billing"]),
+    Client { kcl: Some(Scenario::Restore), ..worker("kcl-restore", &JAVA, POLLING) },
 ];
 
 /// The client of this name.

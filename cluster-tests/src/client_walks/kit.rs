@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Context;
 use tokio::process::Command;
 
-use super::catalog::{Client, Kit, LEASE_TABLE};
+use super::catalog::{Client, Kit};
 use crate::{binary, command};
 
 /// For one command: packages come over the network and are compiled.
@@ -25,16 +25,7 @@ pub(super) fn folder(kit: &Kit) -> PathBuf {
 
 /// Installs what a client needs, or says which program is missing on this machine.
 pub(super) async fn install_for(client: &Client) -> anyhow::Result<Option<String>> {
-    let leases = client.leases.then_some(&LEASE_TABLE);
-    for kit in client.kit.into_iter().chain(leases) {
-        if let Some(missing) = install(kit).await? {
-            return Ok(Some(missing));
-        }
-    }
-    Ok(None)
-}
-
-async fn install(kit: &Kit) -> anyhow::Result<Option<String>> {
+    let Some(kit) = client.kit else { return Ok(None) };
     if let Some(missing) = kit.needs.iter().find(|program| !command::is_installed(program)) {
         return Ok(Some(format!("no {missing} on this machine")));
     }
@@ -74,6 +65,10 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<bool> {
     let mut changed = false;
     for entry in fs::read_dir(from).with_context(|| from.display().to_string())? {
         let entry = entry?;
+        // Whoever builds the example in place leaves Maven's output beside its sources.
+        if entry.file_name() == "target" {
+            continue;
+        }
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             changed |= copy(&entry.path(), &target)?;

@@ -1,7 +1,7 @@
 //! One walk as a process: its environment, what it says, and its end.
 //!
 //! Invariant: a client reaches nothing but its [`Servers`], whatever it is set to on this machine. Its environment is built
-//! from nothing, names them as the endpoints of every service, and leads to no file of settings.
+//! from nothing, names the node as the endpoint of every service, and leads to no file of settings.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -21,15 +21,17 @@ const WALK_LIMIT: Duration = Duration::from_secs(300);
 /// Bytes of a client's errors that are kept.
 const ERRORS_MAX: u64 = 1 << 20;
 /// Lines of them that the report shows.
-const ERROR_LINES: usize = 12;
+pub(super) const ERROR_LINES: usize = 12;
+/// These programs are too short to profit from the optimizing compiler or a parallel garbage collector. The empty hosts
+/// file keeps a client that ignores its endpoint from resolving the name of an AWS service.
+const JAVA_OPTIONS: &str =
+    "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Djdk.net.hosts.file=/dev/null";
 
 /// What a client may reach, as host:port.
 #[derive(Debug)]
 pub(super) struct Servers<'a> {
     /// The node.
     pub(super) node: &'a str,
-    /// DynamoDB; the node if the client needs none.
-    pub(super) leases: &'a str,
     /// The node's TLS port, if it has one.
     pub(super) tls: Option<&'a str>,
 }
@@ -124,7 +126,11 @@ async fn listen(
 }
 
 /// The command of the walk, but for the stream's name.
-fn command(client: &Client, servers: &Servers<'_>, home: &Path) -> anyhow::Result<Command> {
+pub(super) fn command(
+    client: &Client,
+    servers: &Servers<'_>,
+    home: &Path,
+) -> anyhow::Result<Command> {
     let mut command = match client.kit {
         None => {
             let mut command = Command::new(std::env::current_exe()?);
@@ -147,7 +153,6 @@ fn command(client: &Client, servers: &Servers<'_>, home: &Path) -> anyhow::Resul
 
 fn environment(servers: &Servers<'_>, home: &Path) -> Vec<(&'static str, String)> {
     let home = home.display();
-    let node = format!("http://{}", servers.node);
     vec![
         ("HOME", home.to_string()),
         ("LANG", "C.UTF-8".to_owned()),
@@ -158,11 +163,8 @@ fn environment(servers: &Servers<'_>, home: &Path) -> Vec<(&'static str, String)
         ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
         ("AWS_CONFIG_FILE", format!("{home}/no-config")),
         ("AWS_SHARED_CREDENTIALS_FILE", format!("{home}/no-credentials")),
-        ("AWS_ENDPOINT_URL", node.clone()),
-        ("AWS_ENDPOINT_URL_KINESIS", node.clone()),
-        ("AWS_ENDPOINT_URL_CLOUDWATCH", node.clone()),
-        ("AWS_ENDPOINT_URL_DYNAMODB", format!("http://{}", servers.leases)),
-        ("AWS_ENDPOINT_URL_STS", node),
+        ("AWS_ENDPOINT_URL", format!("http://{}", servers.node)),
+        ("JAVA_TOOL_OPTIONS", JAVA_OPTIONS.to_owned()),
         ("WALK_TLS_URL", format!("https://{}", servers.tls.unwrap_or(servers.node))),
     ]
 }
@@ -170,16 +172,15 @@ fn environment(servers: &Servers<'_>, home: &Path) -> Vec<(&'static str, String)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client_walks::catalog::Kit;
+    use crate::client_walks::catalog::{self, Kit};
 
     const KIT: Kit = Kit { folder: "unit-tests", needs: &[], install: &[] };
 
     async fn walked(script: &'static str) -> Walked {
         let words: &'static [&'static str] = Vec::leak(vec!["bash", "-c", script]);
-        let client =
-            Client { name: "bash", kit: Some(&KIT), walk: words, leases: false, tls: false };
+        let client = catalog::client("bash", &KIT, words);
         std::fs::create_dir_all(kit::folder(&KIT)).unwrap();
-        let servers = Servers { node: "127.0.0.1:9", leases: "127.0.0.1:9", tls: None };
+        let servers = Servers { node: "127.0.0.1:9", tls: None };
         walk(&client, &servers, "s", async || Ok(())).await
     }
 

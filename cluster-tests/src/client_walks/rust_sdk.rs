@@ -21,24 +21,24 @@ const ATTEMPTS: u32 = 3;
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);
 
 /// The data of each key, in its order.
-type Records = BTreeMap<String, Vec<String>>;
+pub(super) type Records = BTreeMap<String, Vec<String>>;
 
-struct Walk<'a> {
-    kinesis: Client,
+/// A stream, and what was put into it.
+pub(super) struct Walk<'a> {
+    pub(super) kinesis: Client,
     stream: &'a str,
-    sent: Records,
+    pub(super) sent: Records,
 }
 
 /// The whole walk. Says its steps on standard output, and reads a line from standard input halfway.
 pub async fn walk(stream: &str) -> anyhow::Result<()> {
     let endpoint = std::env::var("AWS_ENDPOINT_URL").context("AWS_ENDPOINT_URL")?;
     let address = endpoint.strip_prefix("http://").context("no http:// endpoint")?;
-    let kinesis = sdk::client(address, ATTEMPTS);
-    let mut walk = Walk { kinesis: kinesis.clone(), stream, sent: Records::new() };
     say(&format!("version {}", aws_sdk_kinesis::meta::PKG_VERSION))?;
 
     say("step create a stream")?;
-    sdk::create_stream(&kinesis, stream, 3).await?;
+    let mut walk = Walk::create(address, stream).await?;
+    let kinesis = walk.kinesis.clone();
 
     say("step put records")?;
     walk.put("first").await?;
@@ -86,9 +86,16 @@ pub async fn walk(stream: &str) -> anyhow::Result<()> {
     sdk::delete_stream(&kinesis, stream).await
 }
 
-impl Walk<'_> {
+impl<'a> Walk<'a> {
+    /// Creates a stream of three shards through the node at `address` (host:port).
+    pub(super) async fn create(address: &str, stream: &'a str) -> anyhow::Result<Walk<'a>> {
+        let kinesis = sdk::client(address, ATTEMPTS);
+        sdk::create_stream(&kinesis, stream, 3).await?;
+        Ok(Walk { kinesis, stream, sent: Records::new() })
+    }
+
     /// Puts one record of each key with a call of its own, then one more of each in a batch.
-    async fn put(&mut self, data: &str) -> anyhow::Result<()> {
+    pub(super) async fn put(&mut self, data: &str) -> anyhow::Result<()> {
         let (single, batched) = (format!("{data}, single"), format!("{data}, batched"));
         let mut records = Vec::new();
         for key in KEYS {
@@ -132,7 +139,8 @@ impl Walk<'_> {
         Ok(read)
     }
 
-    async fn split(&self) -> anyhow::Result<()> {
+    /// Splits the first shard.
+    pub(super) async fn split(&self) -> anyhow::Result<()> {
         let listed = self.kinesis.list_shards().stream_name(self.stream).send().await?;
         let shard = listed.shards().first().context("no shard")?;
         let range = shard.hash_key_range().context("no range")?;

@@ -12,8 +12,10 @@ Installs the clients into target/clients, at locked versions, and starts a clust
 three processes on free ports of the loopback. Each client creates a stream, puts and reads \
 records, splits a shard, reads on, tags the stream, changes its retention, subscribes and deletes \
 the stream: through each of the three nodes, and once more while the leader of a shard is killed. \
-OpenTofu instead creates, changes and destroys a stream with tags and a consumer. A client whose \
-runtime is missing on this machine is skipped. The exit status is 0 if no walk failed.";
+OpenTofu instead creates, changes and destroys a stream with tags and a consumer. Each KCL worker \
+gets a cluster of its own, and must keep its leases through a split while the leader of the tables \
+is killed; kcl-restore continues from its checkpoints after a restore. A client whose runtime is \
+missing on this machine is skipped. The exit status is 0 if no walk failed.";
 
 #[derive(Args)]
 #[command(after_help = HELP)]
@@ -21,7 +23,7 @@ pub(super) struct Arguments {
     /// Only this client; may be repeated.
     #[arg(long, value_name = "NAME")]
     client: Vec<String>,
-    /// Let each client walk once, through the nodes in turn.
+    /// Let each client walk once, through the nodes in turn, and omit the slower KCL runs unless they are named.
     #[arg(long)]
     quick: bool,
     /// Print one JSON report instead of a table; progress goes to standard error.

@@ -1,7 +1,5 @@
-import java.net.URI;
-import java.util.List;
-import java.util.Map;
-import java.util.concurrent.TimeUnit;
+import java.nio.charset.StandardCharsets;
+import java.util.UUID;
 import software.amazon.awssdk.services.cloudwatch.CloudWatchAsyncClient;
 import software.amazon.awssdk.services.dynamodb.DynamoDbAsyncClient;
 import software.amazon.awssdk.services.kinesis.KinesisAsyncClient;
@@ -10,8 +8,6 @@ import software.amazon.kinesis.common.InitialPositionInStream;
 import software.amazon.kinesis.common.InitialPositionInStreamExtended;
 import software.amazon.kinesis.common.KinesisClientUtil;
 import software.amazon.kinesis.coordinator.Scheduler;
-import software.amazon.kinesis.exceptions.InvalidStateException;
-import software.amazon.kinesis.exceptions.ShutdownException;
 import software.amazon.kinesis.lifecycle.events.*;
 import software.amazon.kinesis.metrics.MetricsLevel;
 import software.amazon.kinesis.processor.RecordProcessorCheckpointer;
@@ -21,119 +17,70 @@ import software.amazon.kinesis.retrieval.KinesisClientRecord;
 import software.amazon.kinesis.retrieval.polling.PollingConfig;
 
 /**
- * Lets the Kinesis Client Library 3 read a stream while records are put and a shard is split, by polling or with
- * enhanced fan-out, as the first argument says. Its leases are in the DynamoDB at AWS_ENDPOINT_URL_DYNAMODB.
+ * A worker of KCL 2 or 3 that polls or uses enhanced fan-out, as its argument says. It sets no endpoint, and keeps the
+ * default lease duration. See ../../../../README.md for what all workers print.
  */
-public final class Worker {
-    static final URI LEASES = URI.create(System.getenv("AWS_ENDPOINT_URL_DYNAMODB"));
+public final class Worker implements ShardRecordProcessor {
+    static final String STREAM = "orders";
 
-    public static void main(String[] arguments) throws Exception {
-        String stream = arguments[1];
-        Walk.say("version " + Walk.versionOf("amazon-kinesis-client"));
-        KinesisAsyncClient kinesis = KinesisClientUtil.createKinesisAsyncClient(
-                KinesisAsyncClient.builder().endpointOverride(Walk.ENDPOINT));
-        Walk walk = new Walk(Walk.blocking(kinesis), stream);
-        Map<String, List<String>> read = Walk.empty();
+    private String shard;
 
-        Walk.say("step create a stream");
-        walk.create();
-        walk.put("first");
-
-        Walk.say("step start a worker");
-        Scheduler worker = scheduler(stream, kinesis, arguments[0].equals("polling"), read);
-        Thread thread = new Thread(worker);
-        thread.setDaemon(true);
-        thread.start();
-        await(read, walk.sent);
-
-        Walk.say("step read what is put");
-        Walk.say("halfway");
-        System.in.read();
-        walk.put("second");
-        await(read, walk.sent);
-
-        Walk.say("step read through a split");
-        walk.split();
-        walk.put("third");
-        await(read, walk.sent);
-
-        Walk.say("step stop the worker");
-        worker.startGracefulShutdown().get(60, TimeUnit.SECONDS);
-        walk.delete();
-        System.exit(0);
-    }
-
-    static Scheduler scheduler(
-            String stream, KinesisAsyncClient kinesis, boolean polling, Map<String, List<String>> read) {
+    public static void main(String[] arguments) {
+        var kinesis = KinesisClientUtil.createKinesisAsyncClient(KinesisAsyncClient.builder());
         var oldest = InitialPositionInStreamExtended.newInitialPosition(InitialPositionInStream.TRIM_HORIZON);
-        ConfigsBuilder configs = new ConfigsBuilder(
-                new SingleStreamTracker(stream, oldest), stream, kinesis,
-                DynamoDbAsyncClient.builder().endpointOverride(LEASES).build(),
-                CloudWatchAsyncClient.builder().endpointOverride(Walk.ENDPOINT).build(),
-                "worker", () -> new Processor(read));
-        var leases = configs.leaseManagementConfig().failoverTimeMillis(2000)
-                .shardSyncIntervalMillis(100);
-        // Otherwise the library asks the metadata service of EC2 where it runs, whatever the environment says.
-        leases.workerUtilizationAwareAssignmentConfig().disableWorkerMetrics(true);
+        var configs = new ConfigsBuilder(
+                new SingleStreamTracker(STREAM, oldest), "billing", kinesis, DynamoDbAsyncClient.create(),
+                CloudWatchAsyncClient.create(), UUID.randomUUID().toString(), Worker::new);
+        var leases = configs.leaseManagementConfig().shardSyncIntervalMillis(100);
+        Release.configure(leases);
         var retrieval = configs.retrievalConfig();
-        if (polling) {
-            retrieval.retrievalSpecificConfig(new PollingConfig(stream, kinesis));
+        if (arguments[0].equals("polling")) {
+            retrieval.retrievalSpecificConfig(new PollingConfig(STREAM, kinesis).idleTimeBetweenReadsInMillis(250));
         }
-        return new Scheduler(
+        var scheduler = new Scheduler(
                 configs.checkpointConfig(), configs.coordinatorConfig().parentShardPollIntervalMillis(1000), leases,
                 configs.lifecycleConfig(), configs.metricsConfig().metricsLevel(MetricsLevel.DETAILED),
                 configs.processorConfig(), retrieval);
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> Release.stop(scheduler)));
+        scheduler.run();
     }
 
-    /** Waits until the worker has read all that was sent, and no more. */
-    static void await(Map<String, List<String>> read, Map<String, List<String>> sent) throws InterruptedException {
-        for (int looks = 0; looks < 240; looks++) {
-            synchronized (read) {
-                if (read.equals(sent)) {
-                    return;
-                }
-            }
-            Thread.sleep(500);
-        }
-        synchronized (read) {
-            Walk.check(read, sent);
-        }
+    @Override
+    public void initialize(InitializationInput input) {
+        shard = input.shardId();
+        System.out.println("took " + shard);
     }
 
-    /** Takes the records of one shard. */
-    record Processor(Map<String, List<String>> read) implements ShardRecordProcessor {
-        @Override
-        public void initialize(InitializationInput input) {}
-
-        @Override
-        public void processRecords(ProcessRecordsInput input) {
-            synchronized (read) {
-                for (KinesisClientRecord record : input.records()) {
-                    read.get(record.partitionKey()).add(Walk.text(record.data()));
-                }
-            }
-            checkpoint(input.checkpointer());
+    @Override
+    public void processRecords(ProcessRecordsInput input) {
+        for (KinesisClientRecord record : input.records()) {
+            var data = StandardCharsets.UTF_8.decode(record.data());
+            System.out.println("record " + shard + " " + record.partitionKey() + " " + data);
         }
+        checkpoint(input.checkpointer());
+    }
 
-        @Override
-        public void leaseLost(LeaseLostInput input) {}
+    @Override
+    public void leaseLost(LeaseLostInput input) {
+        System.out.println("lost " + shard);
+    }
 
-        @Override
-        public void shardEnded(ShardEndedInput input) {
-            checkpoint(input.checkpointer());
-        }
+    @Override
+    public void shardEnded(ShardEndedInput input) {
+        checkpoint(input.checkpointer());
+    }
 
-        @Override
-        public void shutdownRequested(ShutdownRequestedInput input) {
-            checkpoint(input.checkpointer());
-        }
+    @Override
+    public void shutdownRequested(ShutdownRequestedInput input) {
+        checkpoint(input.checkpointer());
+    }
 
-        private static void checkpoint(RecordProcessorCheckpointer checkpointer) {
-            try {
-                checkpointer.checkpoint();
-            } catch (InvalidStateException | ShutdownException error) {
-                throw new IllegalStateException(error);
-            }
+    private void checkpoint(RecordProcessorCheckpointer checkpointer) {
+        try {
+            checkpointer.checkpoint();
+            System.out.println("checkpointed " + shard);
+        } catch (Exception error) {
+            System.out.println("failed " + shard + " " + error);
         }
     }
 }

@@ -1,0 +1,163 @@
+//! Runs a worker of the Kinesis Client Library (KCL) on a cluster of its own, through a failover or across a restore.
+//!
+//! The lab puts the records and the worker only reads. Invariant: a run passes only if every record was delivered once,
+//! each key in order, and checkpointed, and no running worker lost a lease.
+
+mod progress;
+mod worker;
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::catalog::Client;
+use super::process::Walked;
+use super::rust_sdk::Walk;
+use crate::processes::{Cluster, Options, PROCESS_LIMIT, ZONES};
+use crate::{admin, command, sdk};
+use worker::Worker;
+
+/// The stream that every worker reads.
+const STREAM: &str = "orders";
+/// The node that the workers and the puts use. The first leader of the tables is usually in the first zone.
+const WORKER_ZONE: &str = ZONES[1];
+/// The KCL's default lease duration, which all workers keep, plus the time that they need to notice an expired lease.
+const LEASE_EXPIRY: Duration = Duration::from_secs(12);
+/// Between two rounds of puts. Each round causes a checkpoint on every shard.
+const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// Rounds that precede the kill, so that it interrupts a steady flow of checkpoints.
+const ROUNDS_BEFORE_KILL: usize = 4;
+
+/// What happens to the cluster while the application reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scenario {
+    /// The tables' leader is killed, and a shard is split.
+    Failover,
+    /// The worker and the cluster are lost, and a new worker continues on a cluster that is restored from a backup.
+    Restore,
+}
+
+/// Runs the scenario. Also returns what the report says about the nodes.
+pub(super) async fn run(client: &Client, scenario: Scenario) -> anyhow::Result<(Walked, String)> {
+    let begun = Instant::now();
+    let cluster = Cluster::start(Options::default()).await?;
+    let mut run = Run { client, cluster, step: "start", nodes: WORKER_ZONE.to_owned() };
+    let ended = match scenario {
+        Scenario::Failover => Box::pin(run.failover()).await,
+        Scenario::Restore => Box::pin(run.restore()).await,
+    };
+    run.cluster.kill_all().await?;
+    let walked = Walked {
+        version: worker::version(client).unwrap_or_default(),
+        skipped: Vec::new(),
+        failure: ended.err().map(|error| format!("{}: {error:#}", run.step)),
+        took: begun.elapsed(),
+    };
+    Ok((walked, run.nodes))
+}
+
+struct Run<'a> {
+    client: &'a Client,
+    cluster: Cluster,
+    /// The current step, which a failure names.
+    step: &'static str,
+    nodes: String,
+}
+
+impl Run<'_> {
+    async fn failover(&mut self) -> anyhow::Result<()> {
+        let node = self.cluster.kinesis(WORKER_ZONE)?;
+
+        self.step = "read the first records";
+        let mut stream = Walk::create(&node, STREAM).await?;
+        stream.put("first").await?;
+        let mut worker = Worker::start(self.client, &node, "worker")?;
+        worker.wait_checkpointed(&stream.sent).await?;
+
+        self.step = "read while the tables' leader is killed";
+        for round in 0..ROUNDS_BEFORE_KILL {
+            tokio::time::sleep(ROUND_PAUSE).await;
+            stream.put(&format!("before the kill {round}")).await?;
+        }
+        let leader = self.leader_elsewhere().await?;
+        self.cluster.strike(leader)?;
+        let killed = Instant::now();
+        self.nodes = format!("{WORKER_ZONE}, tables' leader in {leader} killed");
+        stream.put("during the election").await?;
+
+        self.step = "read through a split";
+        stream.split().await?;
+        for round in (0..).take_while(|_| killed.elapsed() < LEASE_EXPIRY) {
+            stream.put(&format!("after the split {round}")).await?;
+            tokio::time::sleep(ROUND_PAUSE).await;
+        }
+        stream.put("last").await?;
+        worker.wait_checkpointed(&stream.sent).await?;
+        worker.wait_took(&sdk::shards(&stream.kinesis, STREAM).await?).await?;
+
+        self.step = "stop the worker";
+        worker.stop(&stream.sent).await
+    }
+
+    async fn restore(&mut self) -> anyhow::Result<()> {
+        let node = self.cluster.kinesis(WORKER_ZONE)?;
+
+        self.step = "read before the backup";
+        let mut stream = Walk::create(&node, STREAM).await?;
+        stream.put("first").await?;
+        stream.split().await?;
+        stream.put("second").await?;
+        let mut worker = Worker::start(self.client, &node, "worker")?;
+        worker.wait_checkpointed(&stream.sent).await?;
+        // As in a backup of a running application, the leases and the leader's lock still have an owner.
+        worker.kill().await?;
+        stream.sent.clear();
+
+        self.step = "back up and restore";
+        stream.put("not read before the backup").await?;
+        let backup = tempfile::Builder::new().prefix("tristream-backup-").tempdir()?;
+        command::stdout(self.cluster.tristream("backup").arg(backup.path()), PROCESS_LIMIT).await?;
+        self.cluster.kill_all().await?;
+        let data = self.cluster.data_dir();
+        std::fs::remove_dir_all(&data)?;
+        let mut restore = self.cluster.tristream("restore");
+        command::stdout(restore.arg(backup.path()).arg("--data-dir").arg(data), PROCESS_LIMIT)
+            .await?;
+        self.cluster.up().await?;
+        self.nodes = format!("{WORKER_ZONE}, restored from a backup");
+
+        self.step = "continue from the checkpoints";
+        stream.put("after the restore").await?;
+        let mut worker = Worker::start(self.client, &node, "successor")?;
+        worker.wait_checkpointed(&stream.sent).await?;
+        stream.put("last").await?;
+        worker.wait_checkpointed(&stream.sent).await?;
+
+        self.step = "stop the worker";
+        worker.stop(&stream.sent).await
+    }
+
+    /// The zone that leads the tables. If that is the worker's node, it is paused until another has taken over, because
+    /// a worker cannot survive the loss of its only endpoint.
+    async fn leader_elsewhere(&self) -> anyhow::Result<&'static str> {
+        let observer = self.cluster.kinesis(ZONES[0])?;
+        let leader = tables_leader(&observer, None).await?;
+        if leader != WORKER_ZONE {
+            return Ok(leader);
+        }
+        self.cluster.pause(WORKER_ZONE)?;
+        let successor = tables_leader(&observer, Some(WORKER_ZONE)).await;
+        self.cluster.resume(WORKER_ZONE)?;
+        successor
+    }
+}
+
+/// Waits until a zone other than `not` leads the tables, and returns it.
+async fn tables_leader(node: &str, not: Option<&str>) -> anyhow::Result<&'static str> {
+    admin::wait(&format!("a leader of the tables that is not {not:?}"), PROCESS_LIMIT, async || {
+        let view = admin::view(node).await?;
+        let leader = view.tables.as_ref().and_then(|tables| view.az(tables.leader?));
+        Ok(ZONES.into_iter().find(|zone| Some(*zone) == leader && leader != not))
+    })
+    .await
+}
