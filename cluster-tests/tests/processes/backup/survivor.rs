@@ -2,8 +2,10 @@
 
 use std::fs;
 
+use serde_json::json;
 use tristream_client::domain::ShardId;
 use tristream_cluster_tests::in_process::load::put;
+use tristream_cluster_tests::in_process::reading::kinesis;
 
 use super::*;
 
@@ -46,7 +48,23 @@ async fn a_split_whose_children_were_opened_is_finished() -> anyhow::Result<()> 
     let (new, report) = start_from(&old.data_dir(0), 0).await?;
     let children = [1, 2].map(|index| ShardId::from(index).to_string());
     ensure!(shards_with(&report, "continues_in") == children.into(), "{report}");
-    continues(&new, &attempts).await
+    continues(&new, &attempts).await?;
+
+    // The KCL never finishes a shard whose only child does not name two parents.
+    let [split, closed] = [0, 1].map(|index| ShardId::from(index).to_string());
+    ensure!(parents_of_children(&new, &split).await? == [json!([split]), json!([split])]);
+    ensure!(parents_of_children(&new, &closed).await? == [json!([closed, closed])]);
+    Ok(())
+}
+
+/// `ParentShards` of each child that GetRecords names at the end of a closed shard.
+async fn parents_of_children(cluster: &Cluster, shard: &str) -> anyhow::Result<Vec<Value>> {
+    let node = cluster.kinesis(0);
+    let end = json!({"StreamName": STREAM, "ShardId": shard, "ShardIteratorType": "LATEST"});
+    let iterator = kinesis(node, "GetShardIterator", &end, PATIENCE).await?.body;
+    let page = kinesis(node, "GetRecords", &iterator, PATIENCE).await?.body;
+    let children = page["ChildShards"].as_array().with_context(|| page.to_string())?;
+    Ok(children.iter().map(|child| child["ParentShards"].clone()).collect())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -80,7 +80,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
 fn children(stream: &Stream, shard: &Shard) -> Vec<Value> {
     match shard.is_open() {
         true => vec![],
-        false => stream.children_of(shard.id).map(|child| shapes::child(child).into()).collect(),
+        false => shapes::children(stream.children_of(shard.id)),
     }
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: a member without a value is absent, never null. Must not know where the values are
 //! from.
 
-use tristream_proto::domain::{HashKeyRange, Shard};
+use tristream_proto::domain::{HashKeyRange, Shard, ShardId};
 
 use super::validate::Checks;
 use super::{Api, Error, Members, Stream, Value, monitoring};
@@ -164,9 +164,19 @@ pub(super) fn shard(shard: &Shard) -> Members {
         .with("SequenceNumberRange", numbers)
 }
 
+/// `ChildShards` of one shard. The KCL takes an only child for the result of a merge, and never finishes the shard unless
+/// that child names two parents. So the only child that a restore creates names its parent twice.
+pub(super) fn children<'a>(children: impl IntoIterator<Item = &'a Shard>) -> Vec<Value> {
+    let children: Vec<&Shard> = children.into_iter().collect();
+    match children[..] {
+        [only] if only.parents.len() == 1 => vec![child(only, &only.parents.repeat(2)).into()],
+        _ => children.iter().map(|shard| child(shard, &shard.parents).into()).collect(),
+    }
+}
+
 /// `ChildShard`.
-pub(super) fn child(shard: &Shard) -> Members {
-    let parents = shard.parents.iter().map(|parent| Value::Text(parent.to_string()));
+fn child(shard: &Shard, parents: &[ShardId]) -> Members {
+    let parents = parents.iter().map(|parent| Value::Text(parent.to_string()));
     Members::new()
         .with("ShardId", shard.id.to_string())
         .with("ParentShards", parents.collect::<Vec<_>>())

@@ -18,7 +18,7 @@ use tristream_proto::domain::{RecordPosition, SequenceNumber, Shard, StoredRecor
 
 use self::pace::Pace;
 use super::get_records::{millis_behind, millis_since, shown};
-use super::{Api, Error, Members, Stream, Value, shapes};
+use super::{Api, Error, Members, Stream, shapes};
 use crate::metadata::{Consumer, StreamStatus, View};
 use crate::router::{self, Held, Portion};
 
@@ -195,12 +195,10 @@ impl Subscription {
             return self.event(records, behind);
         }
         self.progress = Progress::Over;
-        let children: Vec<Value> =
-            children.iter().map(|child| shapes::child(child).into()).collect();
         Members::new()
             .with("Records", shown(&self.subscriber.stream, records))
             .with("MillisBehindLatest", behind)
-            .with("ChildShards", children)
+            .with("ChildShards", shapes::children(&children))
     }
 
     fn event(&self, records: Vec<StoredRecord>, behind: u64) -> Members {
