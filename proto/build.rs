@@ -6,6 +6,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "v1/client.proto",
         "v1/peer.proto",
         "v1/raft.proto",
+        "v1/group_admin.proto",
         "v1/operator.proto",
         "v1/backup.proto",
         "v1/groups.proto",
@@ -16,7 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, ["."])?;
     let mut builder = tonic_prost_build::configure().bytes(".");
     // These are shown as JSON with the names of their fields.
-    for message in ["RecordReceipt", "Ack", "ZoneCopy", "MoveStatus"] {
+    for message in ["RecordReceipt", "Ack", "ZoneCopy", "MoveStatus", "GroupLag", "ShardLag"] {
         let path = format!(".tristream.v1.{message}");
         builder = builder.message_attribute(path, "#[derive(serde::Serialize)]");
     }

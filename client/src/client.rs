@@ -4,6 +4,7 @@
 //! to ask, which is the shard's leader if known. Must not know how records are gathered.
 
 mod control;
+mod group_admin;
 mod operator;
 mod receipt;
 

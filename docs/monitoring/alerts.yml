@@ -129,6 +129,13 @@ groups:
         annotations:
           summary: "Puts are throttled"
           description: "A shard receives more than its nodes can write, or exceeds its quota. Split it, or use faster disks."
+      - alert: TristreamConsumerNearsRetention
+        expr: max by (job, consumer, kind, stream) (tristream_consumer_lag_retention_ratio) > 0.75
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Records of {{ $labels.stream }} will expire before {{ $labels.consumer }} has processed them"
+          description: "Its lag exceeds 75% of the retention period. Extend the retention, and see `tristream group show`."
       - alert: TristreamConnectionsRefused
         expr: rate(tristream_refused_connections_total[5m]) > 0
         labels: { severity: warning }

@@ -39,6 +39,11 @@ impl Endpoints {
         self.connect(Options { deadline: self.quick_deadline(), ..Options::default() })
     }
 
+    /// A client for calls that take a node up to `time`.
+    pub(super) fn patient_client(&self, time: Duration) -> anyhow::Result<Client> {
+        self.connect(Options { deadline: time, ..Options::default() })
+    }
+
     fn quick_deadline(&self) -> Duration {
         let is_name = |endpoint: &String| endpoint.parse::<SocketAddr>().is_err();
         if self.endpoints.iter().any(is_name) { PICTURE_WITH_LOOKUP_MAX } else { PICTURE_MAX }

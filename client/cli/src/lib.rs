@@ -11,6 +11,7 @@ mod bench;
 mod drain;
 mod endpoints;
 mod fault;
+mod group;
 pub mod http;
 mod moves;
 pub mod pid_file;
@@ -44,6 +45,8 @@ pub enum Command {
     Put(put::Args),
     /// Read records as they arrive.
     Tail(tail::Args),
+    /// Show the lag of KCL applications and consumer groups, and move or delete their checkpoints.
+    Group(group::Args),
     /// Show nodes, leaders and lag.
     Status(status::Args),
     /// Move all leaders off a node, so that it can be stopped safely.
@@ -65,6 +68,7 @@ impl Command {
             Command::Stream(args) => stream::run(args).await,
             Command::Put(args) => put::run(args).await,
             Command::Tail(args) => tail::run(args).await,
+            Command::Group(args) => group::run(args).await,
             Command::Status(args) => status::run(args).await,
             Command::Drain(args) => drain::run(args).await,
             Command::Moves(args) => moves::run(args).await,

@@ -342,7 +342,7 @@ fn word(status: StreamStatus) -> &'static str {
     }
 }
 
-fn print(table: &Table, colours: Colours) -> anyhow::Result<()> {
+pub(super) fn print(table: &Table, colours: Colours) -> anyhow::Result<()> {
     for (at, line) in table.lines(WIDTH).iter().enumerate() {
         screen::line(if at == 0 { colours.bold(line) } else { line.clone() })?;
     }

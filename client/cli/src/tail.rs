@@ -78,7 +78,7 @@ pub struct Args {
 
 /// The value of --from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct StartArg(Start);
+pub(super) struct StartArg(pub(super) Start);
 
 impl FromStr for StartArg {
     type Err = String;
@@ -104,7 +104,7 @@ impl FromStr for StartArg {
     }
 }
 
-fn shard_id(text: &str) -> Result<ShardId, String> {
+pub(super) fn shard_id(text: &str) -> Result<ShardId, String> {
     ShardId::parse_lenient(text).ok_or_else(|| "expected a shard such as 3".to_owned())
 }
 

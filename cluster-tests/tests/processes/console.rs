@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::json;
-use tristream_cluster_tests::command;
 use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
+use tristream_cluster_tests::{command, leases};
 
 use browser::Browser;
 
@@ -56,6 +56,7 @@ async fn walk(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
     wipe(cluster, page).await?;
     visit(page, "cluster").await?;
     page.sees("#condition", "All 5 groups have a leader").await?;
+    consumers(cluster, page).await?;
     ensure!(page.errors.is_empty(), "the browser's log: {:#?}", page.errors);
     Ok(())
 }
@@ -100,6 +101,26 @@ async fn records(page: &mut Browser) -> anyhow::Result<()> {
         page.sees("#rows", DATA).await?;
         page.sees("#rows", &KEY.replace('\u{202e}', r"\u202e")).await?;
     }
+    let made = page.value("document.querySelectorAll('main :is(img, script)').length").await?;
+    ensure!(made == 0, "a user's text became elements");
+    Ok(())
+}
+
+async fn consumers(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
+    visit(page, "consumers").await?;
+    page.sees("#lag-words", "no consumer groups yet").await?;
+    let address = cluster.kinesis(ZONES[0])?;
+    leases::create(&address).await?;
+    crate::lag::put_lease(&address, "shardId-000000000001", "TRIM_HORIZON", DATA).await?;
+    page.sees("#lag-words", "leases is ").await?;
+    page.sees("#lag-shards", DATA).await?;
+    page.sees("#lag-command", "tristream group show leases --stream orders").await?;
+    let other = "000000000000:zoo:1:shardId-000000000000";
+    crate::lag::put_lease(&address, other, KEY, "second").await?;
+    page.sees("#lag-words", "2 consumer groups").await?;
+    page.sees("#lag-note", "no leases of an existing stream").await?;
+    page.click("#lag-groups tr:last-child td:nth-child(3)").await?;
+    page.sees("#lag-note", "orders keeps records for 24").await?;
     let made = page.value("document.querySelectorAll('main :is(img, script)').length").await?;
     ensure!(made == 0, "a user's text became elements");
     Ok(())

@@ -12,6 +12,7 @@ mod durability;
 mod failover;
 mod faults;
 mod kill_all;
+mod lag;
 mod memory;
 mod monitoring;
 mod operations;

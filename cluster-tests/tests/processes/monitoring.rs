@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use tristream_cluster_tests::processes::{Cluster, Options};
-use tristream_cluster_tests::{admin, ports, raw_http};
+use tristream_cluster_tests::{admin, command, leases, ports, raw_http};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const ALERTS: &str = include_str!("../../../docs/monitoring/alerts.yml");
@@ -22,6 +22,10 @@ async fn the_dashboard_and_the_alerts_ask_for_what_nodes_tell() -> anyhow::Resul
     let queries = queries()?;
     ensure!(queries.len() > 40, "only {} queries were found", queries.len());
     let cluster = start_with_tls().await?;
+    command::stdout(&mut cluster.tristream("stream create orders --wait"), LIMIT).await?;
+    let address = &cluster.addresses()[0];
+    leases::create(address).await?;
+    crate::lag::put_lease(address, "shardId-000000000000", "LATEST", "worker").await?;
     // Some metrics are renewed once a second.
     let told = admin::wait("all metrics", LIMIT, async || {
         let mut told = String::new();

@@ -29,6 +29,8 @@
 mod coordinator;
 mod creation;
 pub mod items;
+#[cfg(not(planted))]
+pub mod lag;
 mod plan;
 mod sessions;
 mod steps;

@@ -287,6 +287,8 @@ impl Boot {
             },
             &self.tasks,
         );
+        #[cfg(not(planted))]
+        self.start_lag(router.clone(), retention_day);
         steps::watch(self.world.clock.clone(), self.metrics.clone(), &self.tasks);
         upgrade::start(router.clone(), metadata.clone(), &self.tasks);
         retention::start(
@@ -321,6 +323,15 @@ impl Boot {
             .run(&self.ready, &self.tasks)
             .await;
         Ok(())
+    }
+
+    #[cfg(not(planted))]
+    fn start_lag(&self, router: Router, day: Option<Duration>) {
+        use crate::consumer_groups::lag::{Lag, Parts};
+        let (clock, entropy) = (self.world.clock.clone(), self.world.entropy.clone());
+        let home = (self.config.account.clone(), self.config.region.clone());
+        let parts = Parts { router, clock, entropy, home, day };
+        self.rpc.lag.send_replace(Some(Lag::start(parts, &self.metrics, &self.tasks)));
     }
 
     fn watch_free_space(&self, groups: &Groups) {

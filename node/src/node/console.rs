@@ -19,7 +19,8 @@ pub(super) fn attach(
 ) -> Server {
     let (config, slot) = (&boot.config, Arc::new(OnceLock::new()));
     // The settings were validated. If they were not, only local pages pass.
-    let server = server.with_console(slot.clone(), config.origins().unwrap_or_default());
+    let origins = config.origins().unwrap_or_default();
+    let server = server.with_console(slot.clone(), boot.rpc.lag.subscribe(), origins);
     let (mut routers, floors) = (boot.rpc.router.subscribe(), boot.floors.clone());
     let (metrics, clock) = (boot.metrics.clone(), boot.world.clock.clone());
     let tasks = boot.tasks.clone();

@@ -6,6 +6,8 @@
 mod backup_service;
 pub mod client_service;
 mod gate;
+#[cfg(not(planted))]
+mod group_admin_service;
 mod group_service;
 mod misdirected;
 mod operator_service;
@@ -30,10 +32,14 @@ use tower::util::option_layer;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
 use tristream_proto::wire::backup_server::BackupServer;
 use tristream_proto::wire::consumer_groups_server::ConsumerGroupsServer;
+#[cfg(not(planted))]
+use tristream_proto::wire::group_admin_server::GroupAdminServer;
 use tristream_proto::wire::operator_server::OperatorServer;
 use tristream_proto::wire::raft_server::RaftServer;
 
 use crate::consumer_groups::ConsumerGroups;
+#[cfg(not(planted))]
+use crate::consumer_groups::lag::Lag;
 use crate::faults::Faults;
 use crate::founding::SelfPortrait;
 use crate::memory::Responses;
@@ -73,6 +79,9 @@ const CALLS_MAX: u32 = 4_096;
 pub struct Slots {
     /// For the service of Raft.
     pub inbound: watch::Sender<Option<Inbound>>,
+    /// For the service that inspects consumer groups.
+    #[cfg(not(planted))]
+    pub lag: watch::Sender<Option<Arc<Lag>>>,
     /// For the services of peers and clients.
     pub router: watch::Sender<Option<Router>>,
     /// For the service of consumer groups.
@@ -82,6 +91,8 @@ pub struct Slots {
 /// The services of the port.
 pub struct Services {
     raft: RaftService,
+    #[cfg(not(planted))]
+    lag: watch::Receiver<Option<Arc<Lag>>>,
     peer: PeerService,
     client: ClientService,
     operator: OperatorService,
@@ -106,6 +117,8 @@ pub fn services(
     tasks: &Tasks,
 ) -> (Services, Slots) {
     let (inbound, inbound_rx) = watch::channel(None);
+    #[cfg(not(planted))]
+    let (lag, lag_rx) = watch::channel(None);
     let (router, router_rx) = watch::channel(None);
     let (groups, groups_rx) = watch::channel(None);
     let client = ClientService::new(
@@ -117,13 +130,22 @@ pub fn services(
     );
     let services = Services {
         raft: RaftService::new(inbound_rx),
+        #[cfg(not(planted))]
+        lag: lag_rx,
         operator: OperatorService(router_rx.clone()),
         groups: GroupService { groups: groups_rx, tasks: tasks.clone() },
         backup: Budgeted { inner: BackupServer::new(BackupService(router_rx.clone())), budget },
         peer: PeerService::new(portrait, router_rx, client.clone()),
         client,
     };
-    (services, Slots { inbound, router, groups })
+    let slots = Slots {
+        inbound,
+        #[cfg(not(planted))]
+        lag,
+        router,
+        groups,
+    };
+    (services, slots)
 }
 
 /// Serves until the node stops. `others` are the `host:port` of the other nodes. With `faults`, requests of a peer that
@@ -139,7 +161,7 @@ pub fn serve(
         others.iter().filter(|other| is_host_name(other)).cloned().collect();
     let signpost = door.signpost();
     let screen = move |inner| Screen { inner, signpost: signpost.clone(), others: others.clone() };
-    let Services { raft, peer, client, operator, groups, backup } = services;
+    let Services { raft, peer, client, operator, groups, backup, .. } = services;
     let groups = ConsumerGroupsServer::new(groups)
         .max_decoding_message_size(group_service::REQUEST_BYTES_MAX);
     let raft = RaftServer::new(raft)
@@ -163,6 +185,9 @@ pub fn serve(
         .add_service(backup)
         .add_service(groups)
         .add_service(OperatorServer::new(operator));
+    #[cfg(not(planted))]
+    let server = server
+        .add_service(GroupAdminServer::new(group_admin_service::GroupAdminService(services.lag)));
     let checks = futures::stream::unfold(door, |door| async move {
         let ((stream, from), signpost) = (door.next().await, door.signpost());
         Some((async move { signpost.check(stream, Protocol::Grpc, from).await }, door))

@@ -141,6 +141,27 @@ pub(super) async fn oldest(
     first_append(log, extent, extent.kept_from, extent.end()).await
 }
 
+/// The stamp of the first record at or after `from` that was not trimmed; `None` when there is none. It decodes no
+/// records.
+pub(super) async fn arrival_from(
+    log: &impl Entries,
+    extent: &Extent,
+    from: RecordPosition,
+) -> Result<Option<Timestamp>, ReadError> {
+    let (mut index, end) = (from.index.max(extent.kept_from), extent.end());
+    if index == from.index && from.position > 0 && index < end {
+        let entry = &read_from(log, index, 1).await?[0];
+        if extent.stored(entry)?.is_some()
+            && let Ok(Outline::Append { arrival, count }) = command::outline(&entry.payload)
+            && from.position < count
+        {
+            return Ok(Some(arrival));
+        }
+        index += 1;
+    }
+    Ok(first_append(log, extent, index, end).await?.map(|(_, arrival)| arrival))
+}
+
 /// Index and arrival of the first append in `from..end`.
 async fn first_append(
     log: &impl Entries,

@@ -16,8 +16,8 @@ use tristream_client::Options;
 use tristream_client::domain::Durability;
 use tristream_cluster_tests::in_process::load::{Load, put};
 use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
-use tristream_cluster_tests::processes::ZONES;
-use tristream_cluster_tests::{admin, binary, raw_http};
+use tristream_cluster_tests::processes::{self, ZONES};
+use tristream_cluster_tests::{admin, binary, command, leases, raw_http};
 use tristream_node::Config;
 use tristream_node::quotas::{Figures, Quotas};
 
@@ -358,6 +358,37 @@ async fn a_hot_key_and_a_clock_that_is_set() -> anyhow::Result<()> {
     prometheus.scrape().await?;
     prometheus.scrape().await?;
     prometheus.evaluate(&[Fires("TristreamClockWasSet", &instance(1))]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_that_stands_still_for_most_of_the_retention_period() -> anyhow::Result<()> {
+    if !has_promtool() {
+        return Ok(());
+    }
+    // Nodes within this process do not measure lag.
+    let up_arguments = ["--retention-override", "5s"].map(str::to_owned).to_vec();
+    let options = processes::Options { up_arguments, ..processes::Options::default() };
+    let cluster = processes::Cluster::start(options).await?;
+    let run = async |line: &str| command::stdout(&mut cluster.tristream(line), PATIENCE).await;
+    run("stream create orders --shards 1 --wait").await?;
+    run("stream settings orders --retention 365d").await?;
+    let (addresses, address) = (cluster.addresses(), cluster.kinesis(ZONES[0])?);
+    let put = async || put_records(&address, STREAM, 1).await.map(drop);
+    put().await?;
+    leases::create(&address).await?;
+    crate::lag::put_lease(&address, "shardId-000000000000", "TRIM_HORIZON", "worker").await?;
+    let is_exported_once = async || {
+        let pages = futures::future::join_all(addresses.iter().map(|it| page(it))).await;
+        let pages: String = pages.into_iter().flatten().collect();
+        pages.matches("tristream_consumer_lag_seconds{").count() == 1
+    };
+    wait_until("a node exports the lag", is_exported_once).await?;
+    let mut prometheus = Prometheus::new(addresses.clone());
+    prometheus.wait(&[Silent("TristreamConsumerNearsRetention")]).await?;
+    run("stream settings orders --retention 1d").await?;
+    let labels = r#"consumer="leases",kind="kcl",stream="orders""#;
+    prometheus.during(put, &[Fires("TristreamConsumerNearsRetention", labels)]).await?;
+    wait_until("only one node exports the lag", is_exported_once).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,6 +35,7 @@ const FILES: &[(&str, &str)] = files![
     "search.js",
     "receipt.js",
     "records.js",
+    "consumers.js",
     "links.js",
     "faults.js",
 ];

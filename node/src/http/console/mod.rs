@@ -18,12 +18,13 @@ use http::{HeaderValue, Method, StatusCode};
 use hyper::body::Body;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use super::faults::{OFF, error, no_body, told};
 use super::reply::{Answer, answer as reply};
 use super::{Origins, Server, body};
 use crate::console::{Console, Error};
+use crate::consumer_groups::lag::Lag;
 use crate::router;
 use guard::Guard;
 
@@ -48,15 +49,21 @@ const HEADERS: [(&str, &str); 4] = [
 pub(super) struct Site {
     /// Empty until the node has joined its cluster.
     console: Arc<OnceLock<Arc<Console>>>,
+    lag: watch::Receiver<Option<Arc<Lag>>>,
     guard: Guard,
     requests: Semaphore,
 }
 
 impl Server {
     /// Serves the console, and refuses the requests of all web pages but those of `origins`.
-    pub fn with_console(self, console: Arc<OnceLock<Arc<Console>>>, origins: Origins) -> Server {
+    pub fn with_console(
+        self,
+        console: Arc<OnceLock<Arc<Console>>>,
+        lag: watch::Receiver<Option<Arc<Lag>>>,
+        origins: Origins,
+    ) -> Server {
         let guard = Guard::new(self.entropy.uuid(), origins);
-        let site = Site { console, guard, requests: Semaphore::new(REQUESTS_MAX) };
+        let site = Site { console, lag, guard, requests: Semaphore::new(REQUESTS_MAX) };
         Server { console: Some(site), ..self }
     }
 }
@@ -125,7 +132,8 @@ impl Site {
             };
         }
         let query = parts.uri.query().unwrap_or_default();
-        self.work(|console| questions::answer(console, question, query)).await
+        let lag = self.lag.borrow().clone();
+        self.work(|console| questions::answer(console, lag, question, query)).await
     }
 
     fn refusal(

@@ -10,11 +10,14 @@ use http::StatusCode;
 use tristream_proto::domain::{ShardId, Timestamp};
 
 use crate::console::{Console, Error, Search};
+use crate::consumer_groups::lag::Lag;
 use crate::http::faults::told;
 use crate::http::reply::Answer;
+use crate::router;
 
 pub(super) async fn answer(
     console: &Arc<Console>,
+    lag: Option<Arc<Lag>>,
     question: &str,
     query: &str,
 ) -> Result<Answer, Error> {
@@ -31,6 +34,12 @@ pub(super) async fn answer(
         }
         "records" => told(ok, &console.records(&stream()?, query.search()?).await?),
         "receipt" => told(ok, &console.receipt(&stream()?, query.required("number")?).await?),
+        "consumers" => {
+            let lag =
+                lag.ok_or_else(|| router::Error::Unavailable("the node is starting".into()))?;
+            let selected: String = query.optional("selected")?.unwrap_or_default();
+            told(ok, &Box::pin(lag.overview(&selected)).await?)
+        }
         _ => super::not_found(),
     })
 }

@@ -8,7 +8,10 @@ const FOREIGN: &str = "https://other.example";
 async fn server(allowed: &[&str]) -> TestServer {
     let allowed: Vec<String> = allowed.iter().map(|entry| (*entry).to_owned()).collect();
     let origins = Origins::new(&allowed, []).unwrap();
-    let server = TestServer::prepared(|server| server.with_console(Arc::default(), origins)).await;
+    let server = TestServer::prepared(|server| {
+        server.with_console(Arc::default(), tokio::sync::watch::channel(None).1, origins)
+    })
+    .await;
     server.create("s", 1).await;
     server
 }

@@ -12,7 +12,7 @@ use futures::poll;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tristream_proto::domain::limits::{GET_RECORDS_BYTES_MAX, GET_RECORDS_COUNT_MAX};
-use tristream_proto::domain::{PartitionKey, RecordPosition, StoredRecord};
+use tristream_proto::domain::{PartitionKey, RecordPosition, StoredRecord, Timestamp};
 
 use super::Handle;
 use crate::shard::machine::ShardMachine;
@@ -81,6 +81,13 @@ impl Handle {
     pub fn has_records_from(&self, from: RecordPosition) -> bool {
         let last = self.last_sequence_number().map(|last| last.position());
         last.is_some_and(|last| last >= from && last.index >= self.kept_from())
+    }
+
+    /// When the first record that a read from `from` would find arrived. It usually reads two entries at most.
+    pub async fn arrival_from(&self, from: RecordPosition) -> Result<Option<Timestamp>, ReadError> {
+        let group = &self.inner.group;
+        let look = |extent: Extent| async move { reader::arrival_from(group, &extent, from).await };
+        self.within_horizon(look).await
     }
 
     /// The first entry that has not expired.

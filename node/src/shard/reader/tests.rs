@@ -105,6 +105,19 @@ async fn read(log: &Script, applied: u64, from: RecordPosition, count: usize) ->
 }
 
 #[tokio::test]
+async fn the_arrival_from_a_position_is_that_of_the_first_record_of_its_page() {
+    let log = sample();
+    for kept_from in [0, 2, 5, 6] {
+        let extent = Extent { kept_from, ..upto(Some(6)) };
+        for from in (0..8).flat_map(|index| (0..4).map(move |position| at(index, position))) {
+            let page = page(&log, &extent, from, 1, 1).await.unwrap();
+            let expected = page.records.first().map(|record| record.arrival);
+            assert_eq!(arrival_from(&log, &extent, from).await, Ok(expected), "{from:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_page_holds_all_there_is_and_ends_at_the_tip() {
     let page = read(&sample(), 6, at(0, 0), 100).await;
     assert_eq!(keys(&page), ["a", "b", "c", "d", "e"]);

@@ -2,6 +2,7 @@
 
 import * as clusterView from './cluster.js';
 import { durability, troubles } from './condition.js';
+import * as consumers from './consumers.js';
 import { $, all, fill, link, offer } from './dom.js';
 import * as empty from './empty.js';
 import * as faults from './faults.js';
@@ -10,7 +11,7 @@ import * as records from './records.js';
 import * as stream from './stream.js';
 import { SECOND, clock } from './words.js';
 
-const VIEWS = { cluster: clusterView, stream, records, faults };
+const VIEWS = { cluster: clusterView, stream, records, consumers, faults };
 /** A larger cluster is asked less often than once a second, so that looking costs it no more. */
 const GROUPS_PER_SECOND = 2_500;
 

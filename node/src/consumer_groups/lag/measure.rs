@@ -1,0 +1,139 @@
+//! Measures the lag of each shard: the age of the first record after its checkpoint.
+//!
+//! Invariant: it reads only this node's replicas, without a barrier, and reads nothing for a shard that is caught up or
+//! whose checkpoint has not moved. Must not know where a group is stored.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+use tristream_proto::domain::{GroupId, RecordPosition, Shard, ShardId, Timestamp};
+use tristream_proto::wire::{GroupLag, ShardLag};
+
+use super::Lag;
+use super::progress::{Checkpoint, Group, Lease, State};
+
+/// A read that takes longer, for example because it waits for a repair, must not use the time of all other shards.
+const READ_TIME_MAX: Duration = Duration::from_secs(1);
+const CANDIDATES_MAX: usize = 16;
+/// Entries in each of the two generations of [`Arrivals`].
+const ARRIVALS_MAX: usize = 32_768;
+
+/// Caches when the first record at or after a position arrived, which never changes.
+#[derive(Default)]
+pub(super) struct Arrivals {
+    new: HashMap<(GroupId, RecordPosition), Timestamp>,
+    old: HashMap<(GroupId, RecordPosition), Timestamp>,
+}
+
+impl Arrivals {
+    fn get(&self, key: (GroupId, RecordPosition)) -> Option<Timestamp> {
+        self.new.get(&key).or_else(|| self.old.get(&key)).copied()
+    }
+
+    fn insert(&mut self, key: (GroupId, RecordPosition), arrival: Timestamp) {
+        if self.new.len() >= ARRIVALS_MAX {
+            self.old = std::mem::take(&mut self.new);
+        }
+        self.new.insert(key, arrival);
+    }
+}
+
+impl Lag {
+    /// The group with every shard of its stream, or with its leases if the stream is not known.
+    pub(super) async fn measure(&self, group: &Group, until: Instant) -> GroupLag {
+        let mut lag = GroupLag::default();
+        if let Some(stream) = group.stream() {
+            lag.stream = stream.name.to_string();
+            lag.retention_ms = stream.kept(self.parts.day).as_millis() as u64;
+            let states = group.states(&stream.map).into_values();
+            for (shard, state) in stream.map.shards().iter().zip(states) {
+                let lease = group.leases.get(&shard.id);
+                let lag_ms = match state {
+                    State::Finished => Some(0),
+                    _ => self.lag_ms(shard, lease.map(|it| &it.checkpoint), until).await,
+                };
+                lag.shards.push(row(shard.id, lease, state, lag_ms));
+                tokio::task::coop::consume_budget().await;
+            }
+        } else {
+            let names = group.streams.iter().map(|stream| stream.name.to_string());
+            lag.candidates = names.take(CANDIDATES_MAX).collect();
+            for (id, lease) in &group.leases {
+                let is_finished = lease.checkpoint == Checkpoint::ShardEnd;
+                let state = if is_finished { State::Finished } else { State::Readable };
+                lag.shards.push(row(*id, Some(lease), state, is_finished.then_some(0)));
+            }
+        }
+        let unfinished = || lag.shards.iter().filter(|shard| shard.state != "finished");
+        let owners = unfinished().map(|shard| &shard.owner).filter(|owner| !owner.is_empty());
+        GroupLag {
+            name: group.name.clone(),
+            kind: group.kind().to_owned(),
+            owners: owners.collect::<BTreeSet<_>>().len() as u32,
+            unfinished_shards: unfinished().count() as u32,
+            unknown_shards: unfinished().filter(|shard| shard.lag_ms.is_none()).count() as u32,
+            lag_ms: unfinished().filter_map(|shard| shard.lag_ms).max(),
+            ..lag
+        }
+    }
+
+    async fn lag_ms(
+        &self,
+        shard: &Shard,
+        checkpoint: Option<&Checkpoint>,
+        until: Instant,
+    ) -> Option<u64> {
+        let from = match checkpoint {
+            None | Some(Checkpoint::TrimHorizon) => RecordPosition::default(),
+            Some(Checkpoint::After(number)) => number.position_after(),
+            Some(Checkpoint::Latest | Checkpoint::ShardEnd) => return Some(0),
+            Some(Checkpoint::Unknown(_)) => return None,
+        };
+        let Some(arrival) = self.arrival(shard, from, until).await? else { return Some(0) };
+        // 0 means that no record waits, also if the clock of the shard's leader is ahead.
+        Some((self.parts.clock.now().since(arrival).as_millis() as u64).max(1))
+    }
+
+    /// When the first record at or after `from` arrived, if there is one. `None` if this node cannot tell in time.
+    pub(super) async fn arrival(
+        &self,
+        shard: &Shard,
+        from: RecordPosition,
+        until: Instant,
+    ) -> Option<Option<Timestamp>> {
+        let replica = self.parts.router.local_shard(shard.group).filter(|it| !it.is_learner())?;
+        if !replica.has_records_from(from) {
+            return Some(None);
+        }
+        let from = from.max(RecordPosition { index: replica.kept_from(), position: 0 });
+        let (known, now) = (self.arrivals.lock().get((shard.group, from)), Instant::now());
+        if known.is_some() || now >= until {
+            return known.map(Some);
+        }
+        let read = timeout_at(until.min(now + READ_TIME_MAX), Box::pin(replica.arrival_from(from)));
+        let arrival = read.await.ok()?.ok()?;
+        if let Some(arrival) = arrival {
+            self.arrivals.lock().insert((shard.group, from), arrival);
+        }
+        Some(arrival)
+    }
+}
+
+fn row(id: ShardId, lease: Option<&Lease>, state: State, lag_ms: Option<u64>) -> ShardLag {
+    let owner = lease.and_then(|lease| lease.owner.clone());
+    let state = match state {
+        State::Finished => "finished",
+        State::Waiting => "waiting",
+        State::Readable if owner.is_some() => "owned",
+        State::Readable => "unowned",
+    };
+    ShardLag {
+        shard_index: id.index(),
+        owner: owner.unwrap_or_default(),
+        checkpoint: lease.map(|lease| lease.checkpoint.to_string()).unwrap_or_default(),
+        sub_sequence_number: lease.map_or(0, |lease| lease.sub_sequence_number),
+        state: state.to_owned(),
+        lag_ms,
+    }
+}

@@ -1,0 +1,84 @@
+// The view of consumers: KCL applications and native groups by their lag, and the shards of the selected one.
+
+import { ask } from './api.js';
+import { flag, showCommand, tristream } from './command.js';
+import { $, bar, fill, link, make, theirs } from './dom.js';
+import { address } from './model.js';
+import { SECOND, count, lasting, listed, millis, percent, several } from './words.js';
+
+/** The share of the retention period above which a lag is highlighted, as in alerts.yml. */
+const SHARE_MAX = 0.75;
+
+/** The groups that lag most, and the selected one with its shards. `null` before the first response. */
+let survey = null;
+
+const keyOf = ({ kind, name, stream }) => `${kind} ${name} ${stream}`;
+const share = ({ lag_ms }, { retention_ms }) => (retention_ms ? Math.min(1, lag_ms / retention_ms) : 0);
+const span = (time) => (time === null ? '?' : time === 0 ? '0' : time < SECOND ? millis(time) : lasting(time));
+const highest = ({ lag_ms, unknown_shards }) => `${lag_ms !== null && unknown_shards ? '≥\u00a0' : ''}${span(lag_ms)}`;
+const tone = (one, group) => (share(one, group) > SHARE_MAX ? '.trouble' : '');
+const titled = (title, node) => Object.assign(node, { title });
+
+export async function load() {
+  survey = await ask('consumers', { selected: new URLSearchParams(location.hash.split('?')[1]).get('group') });
+}
+
+function headline({ groups, group_count }) {
+  if (!group_count) return ['There are no consumer groups yet.'];
+  const worst = groups.reduce((one, other) => (share(other, other) > share(one, one) ? other : one));
+  const total = `There ${group_count === 1 ? 'is' : 'are'} ${several(group_count, 'consumer group')}. `;
+  if (!worst.lag_ms) return [total, groups.every((one) => one.lag_ms === 0 && !one.unknown_shards) ? 'Nothing is waiting to be processed.' : ''];
+  const near = tone(worst, worst) && `, ${percent(100 * share(worst, worst))} of the retention period`;
+  return [total, make(`span${tone(worst, worst)}`, theirs(worst.name), ` is ${span(worst.lag_ms)} behind${near}.`)];
+}
+
+function groupRow(group) {
+  return make(
+    keyOf(group) === keyOf(survey.selected) ? 'tr.chosen' : 'tr',
+    make('td', titled(group.name, link(address('consumers', { group: keyOf(group) }), theirs(group.name)))),
+    make('td.wide', group.kind === 'kcl' ? 'KCL' : 'native'),
+    titled(group.stream, make(group.stream ? 'td' : 'td.soft', group.stream || 'unknown')),
+    make('td.wide.figure', count(group.owners)),
+    make(`td.figure${tone(group, group)}`, highest(group)),
+    make(`td.wide${tone(group, group)}`, make('div', bar(share(group, group)))),
+  );
+}
+
+function shardRow(shard) {
+  const { shard_index, owner, state, checkpoint, sub_sequence_number: sub } = shard;
+  const short = checkpoint.length > 12 ? `…${checkpoint.slice(-11)}` : checkpoint;
+  return make(
+    'tr',
+    make('td', String(shard_index)),
+    state === 'owned' ? titled(owner, make('td', theirs(owner))) : make('td.soft', state),
+    titled(sub ? `${checkpoint}/${sub}` : checkpoint, checkpoint ? make('td.mono', theirs(short)) : make('td.soft', 'no lease')),
+    make(`td.figure${tone(shard, survey.selected)}`, span(shard.lag_ms)),
+  );
+}
+
+function note({ stream, candidates, unfinished_shards, owners, retention_ms }) {
+  if (candidates.length) return `Its leases fit several streams (${listed(candidates)}), so its lag is unknown. Add --stream to this command.`;
+  if (!stream) return 'It has no leases of an existing stream, so its lag is unknown.';
+  return `It has ${several(unfinished_shards, 'unfinished shard')} and ${several(owners, 'owner')}. ${stream} keeps records for ${lasting(retention_ms)}.`;
+}
+
+const rest = (total, shown, noun) => (total > shown.length ? `These are the ${count(shown.length)} of ${several(total, noun)} that lag most.` : '');
+
+export function draw() {
+  const selected = survey?.selected;
+  $('lags').hidden = !selected;
+  $('no-groups').hidden = survey?.group_count !== 0;
+  fill('lag-words', ...(survey ? headline(survey) : []));
+  if (!selected) return;
+  fill('lag-groups', ...survey.groups.map(groupRow));
+  fill('more-groups', rest(survey.group_count, survey.groups, 'group'));
+  fill('lag-title', theirs(selected.name));
+  fill('lag-note', note(selected));
+  showCommand($('lag-command'), tristream('group show', [selected.name], ...(selected.stream ? [flag('stream', selected.stream)] : [])));
+  fill('lag-shards', ...selected.shards.map(shardRow));
+  fill('more-shards', rest(survey.shard_count, selected.shards, 'shard'));
+}
+
+$('lag-groups').onclick = ({ target }) => {
+  if (!target.closest('a')) target.closest('tr')?.querySelector('a').click();
+};
