@@ -73,6 +73,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if incomplete > 0 {
         screen::say(format!("WARNING: {incomplete} of them are marked INCOMPLETE above."));
     }
+    if let Some(why) = report.tables_incomplete {
+        screen::say(format!("WARNING: the lease tables are INCOMPLETE: {why}."));
+    }
     screen::say(format!("The data begins a new cluster. {next}."));
     Ok(ExitCode::SUCCESS)
 }

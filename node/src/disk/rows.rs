@@ -1,8 +1,9 @@
 //! Ordered rows that need not outlive the process: in sled on a real disk, and in memory on a simulated one.
 //!
 //! Invariant: a store begins empty, so it needs no flush and no recovery. Every failure of sled, including a panic at a
-//! damaged file, is an `io::Error`. Must not know what a row means.
+//! damaged file, is an `io::Error`, and so is every later call: a change that was made in part is never read. Must not know what a row means.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,6 +17,9 @@ use super::{Disk, RealDisk};
 
 /// The memory for sled's page cache.
 const CACHE_BYTES: u64 = 16 << 20;
+/// Larger values stay in memory. sled writes a page above 128 KiB to a file of its own, and deletes such files so rarely
+/// that updates of one large row would fill the disk.
+const VALUE_BYTES_MAX: usize = 4 << 10;
 
 /// Rows that can be changed.
 pub trait RowStore: Rows + Send {
@@ -35,7 +39,13 @@ impl RowStore for BTreeMap<Bytes, Bytes> {
 }
 
 /// Rows in sled. Its files are deleted when it is dropped.
-pub(super) struct Sled(sled::Db);
+pub(super) struct Sled {
+    /// `None` only while the store is dropped.
+    db: Option<sled::Db>,
+    /// The values above [`VALUE_BYTES_MAX`]. sled has their keys, with empty values.
+    large: BTreeMap<Bytes, Bytes>,
+    has_failed: Cell<bool>,
+}
 
 impl Sled {
     /// Deletes everything in `dir`, and opens an empty store there.
@@ -46,37 +56,63 @@ impl Sled {
         let name = format!("{}-{}", std::process::id(), OPENED.fetch_add(1, Ordering::Relaxed));
         RealDisk.create_dir_all(dir)?;
         let config = sled::Config::new().path(dir.join(name)).create_new(true).temporary(true);
-        guarded(|| config.flush_every_ms(None).cache_capacity(CACHE_BYTES).open()).map(Sled)
+        let db = caught(|| config.flush_every_ms(None).cache_capacity(CACHE_BYTES).open())?;
+        Ok(Sled { db: Some(db), large: BTreeMap::new(), has_failed: Cell::new(false) })
+    }
+
+    /// Calls sled, unless it has failed before. It may hang after a failure.
+    fn guarded<T>(&self, call: impl FnOnce(&sled::Db) -> sled::Result<T>) -> io::Result<T> {
+        let db = self.db.as_ref().filter(|_| !self.has_failed.get());
+        let db = db.ok_or_else(|| io::Error::other("sled has failed before"))?;
+        caught(|| call(db)).inspect_err(|_| self.has_failed.set(true))
+    }
+
+    fn value(&self, key: &[u8], stored: sled::IVec) -> Bytes {
+        self.large.get(key).cloned().unwrap_or_else(|| Bytes::from_owner(stored))
     }
 }
 
-fn guarded<T>(call: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
+fn caught<T>(call: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
     let result = catch_unwind(AssertUnwindSafe(call));
     Ok(result.map_err(|_| io::Error::other("sled panicked"))??)
 }
 
+impl Drop for Sled {
+    /// Dropping sled flushes it, which never returns after some failures.
+    fn drop(&mut self) {
+        if self.has_failed.get()
+            && let Some(db) = self.db.take()
+        {
+            std::thread::spawn(move || drop(db));
+        }
+    }
+}
+
 impl Rows for Sled {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        Ok(guarded(|| self.0.get(key))?.map(Bytes::from_owner))
+        Ok(self.guarded(|db| db.get(key))?.map(|stored| self.value(key, stored)))
     }
 
     fn scan(&self, from: &[u8], to: &[u8], direction: Direction) -> Scan<'_> {
-        if from >= to {
+        let Some(db) = self.db.as_ref().filter(|_| from < to) else {
             return Box::new(std::iter::empty());
-        }
-        let mut rows = direction.order(self.0.range(from..to));
-        let rows = std::iter::from_fn(move || guarded(|| rows.next().transpose()).transpose());
-        Box::new(rows.map(|row| row.map(|(k, v)| (Bytes::from_owner(k), Bytes::from_owner(v)))))
+        };
+        let mut rows = direction.order(db.range(from..to));
+        Box::new(std::iter::from_fn(move || {
+            let row = self.guarded(|_| rows.next().transpose()).transpose()?;
+            Some(row.map(|(key, stored)| (Bytes::copy_from_slice(&key), self.value(&key, stored))))
+        }))
     }
 }
 
 impl RowStore for Sled {
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> io::Result<Option<usize>> {
-        let former = guarded(|| match value {
-            Some(value) => self.0.insert(key, value),
-            None => self.0.remove(key),
-        });
-        Ok(former?.map(|value| value.len()))
+        let large = value.filter(|value| value.len() > VALUE_BYTES_MAX);
+        let former = self.guarded(|db| match value {
+            Some(value) => db.insert(key, if large.is_some() { &[][..] } else { value }),
+            None => db.remove(key),
+        })?;
+        Ok(self.large.set(key, large)?.or(former.map(|value| value.len())))
     }
 }
 
@@ -99,7 +135,7 @@ mod tests {
         };
         for step in 0..4_000_u32 {
             let (from, to) = (key(&mut random), key(&mut random));
-            let value = vec![step as u8; random.random_range(0..900)];
+            let value = vec![step as u8; random.random_range(0..VALUE_BYTES_MAX * 5 / 4)];
             let value = random.random_bool(if step < 2_000 { 0.9 } else { 0.2 }).then_some(&*value);
             assert_eq!(sled.set(&from, value).unwrap(), map.set(&from, value).unwrap());
             assert_eq!(Rows::get(&sled, &to).unwrap(), Rows::get(&map, &to).unwrap());
@@ -114,11 +150,31 @@ mod tests {
     }
 
     #[test]
+    fn updates_of_a_large_row_do_not_fill_the_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = Sled::open(dir.path()).unwrap();
+        for round in 0..100 {
+            store.set(b"key", Some(&vec![round; 200_000])).unwrap();
+        }
+        assert!(store.guarded(|db| db.size_on_disk()).unwrap() < 2 << 20);
+    }
+
+    #[test]
+    fn nothing_is_read_after_a_failure() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = Sled::open(dir.path()).unwrap();
+        store.set(b"key", Some(b"value")).unwrap();
+        assert!(store.guarded::<()>(|_| panic!("a damaged page")).is_err());
+        assert!(Rows::get(&store, b"key").is_err() && store.set(b"key", None).is_err());
+        assert!(store.scan(b"a", b"z", Direction::Forward).next().unwrap().is_err());
+    }
+
+    #[test]
     fn a_store_begins_empty_and_outlives_the_former_one() {
         let dir = tempfile::tempdir().unwrap();
         let mut former = Sled::open(dir.path()).unwrap();
         former.set(b"key", Some(b"value")).unwrap();
-        former.0.flush().unwrap();
+        former.guarded(|db| db.flush()).unwrap();
         let store = Sled::open(dir.path()).unwrap();
         drop(former);
         assert_eq!(Rows::get(&store, b"key").unwrap(), None);

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
 use tristream_cli::backup::Progress;
@@ -50,6 +51,8 @@ pub struct Report {
     pub may_be_lost: String,
     /// The shards of the lost cluster.
     pub shards: Vec<RestoredShard>,
+    /// Why the lease tables may lack checkpoints.
+    pub tables_incomplete: Option<&'static str>,
 }
 
 /// One shard of the lost cluster.
@@ -102,6 +105,8 @@ async fn write_directory(
     tasks: &Tasks,
 ) -> anyhow::Result<Report> {
     let old = source.view().await?;
+    let (rows, tables_incomplete) =
+        source.tables(&old).await.context("cannot read the lease tables")?;
     let (voters, disk) = (plan::voters(&old), Arc::new(RealDisk));
     check_unused(dir)?;
     let (folder, _) = Folder::open(disk.clone(), &OsEntropy, dir, az).await?;
@@ -127,14 +132,14 @@ async fn write_directory(
     let streams: Vec<&Stream> = streams.map(|stream| &**stream).collect();
     let progress = Progress::new("shards", streams.iter().flat_map(|it| it.all_shards()).count());
     let restore = Restore { source, log, ages, voters, now, progress };
-    let shards = restore.cluster(&old, &streams).await;
+    let shards = restore.cluster(&old, &streams, rows).await;
     let closed = restore.log.close().await.with_context(unwritable);
     let shards = shards.and_then(|shards| closed.map(|()| shards));
     let shards = shards.inspect_err(|_| drop(std::fs::remove_dir_all(&draft)))?;
     restore.ages.begin().await.context("cannot write the ages of records")?;
     disk.rename(&draft, &dir.join(LOG)).with_context(unwritable)?;
     disk.sync_dir(dir).await.with_context(unwritable)?;
-    Ok(Report { may_be_lost: source.may_be_lost(), shards })
+    Ok(Report { may_be_lost: source.may_be_lost(), shards, tables_incomplete })
 }
 
 /// Opens a log that does no work in the background.
@@ -157,7 +162,12 @@ struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    async fn cluster(&self, old: &View, streams: &[&Stream]) -> anyhow::Result<Vec<RestoredShard>> {
+    async fn cluster(
+        &self,
+        old: &View,
+        streams: &[&Stream],
+        rows: Option<Bytes>,
+    ) -> anyhow::Result<Vec<RestoredShard>> {
         let mut view =
             View { streams: BTreeMap::new(), successors: Vec::new(), tables: None, ..old.clone() };
         let mut shards = Vec::new();
@@ -165,7 +175,7 @@ impl Restore<'_> {
             let restored = self.stream(stream, &mut view).await;
             shards.extend(restored.with_context(|| format!("stream {}", stream.name))?);
         }
-        if let Some(rows) = self.source.tables(old).await.context("cannot read the lease tables")? {
+        if let Some(rows) = rows {
             tables::offline::from_backup(rows, self.log.group(GroupId::TABLES), self.voters)
                 .await?;
             view.tables = Some(Tables { founders: Vec::new(), replicas: self.voters.to_vec() });

@@ -83,15 +83,19 @@ impl Source {
         offline::decode(backup.metadata()?).context(unreadable)
     }
 
-    /// The rows of the lease tables, if the source has any.
-    pub(super) async fn tables(&self, view: &View) -> anyhow::Result<Option<Bytes>> {
-        match self {
-            Source::Backup(backup) => backup.tables(),
-            Source::Directory(_) if view.tables.is_none() => Ok(None),
-            Source::Directory(_) => {
-                Ok(Some(tables::offline::replay(self.pieces(GroupId::TABLES)).await?))
-            }
-        }
+    /// The rows of the lease tables, if the source has any, and why they may be older than its records.
+    pub(super) async fn tables(
+        &self,
+        view: &View,
+    ) -> anyhow::Result<(Option<Bytes>, Option<&'static str>)> {
+        let (directory, placed) = match (self, &view.tables) {
+            (Source::Backup(backup), _) => return Ok((backup.tables()?, None)),
+            (Source::Directory(_), None) => return Ok((None, None)),
+            (Source::Directory(directory), Some(placed)) => (directory, placed),
+        };
+        let (rows, doubt) = tables::offline::replay(self.pieces(GroupId::TABLES)).await?;
+        let learner = directory.identity.node().filter(|node| !placed.replicas.contains(node));
+        Ok((Some(rows), learner.map(|_| "they were still being moved to this node").or(doubt)))
     }
 
     /// The log of a group, which is empty if the source lacks it.

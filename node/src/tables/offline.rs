@@ -10,10 +10,14 @@ use super::machine::Machine;
 use crate::log::GroupLog;
 use crate::raft::{Machine as _, Pieces, Rebuild};
 
-/// The rows after all entries of an old log, committed or not, in the form that a backup has. A damaged entry makes all
-/// later ones void, so the rows are then those of an earlier time.
-pub async fn replay(old: Pieces<'_>) -> io::Result<Bytes> {
-    Rebuild::replay(Machine::in_memory()?, old, None).await?.machine.export()
+/// The rows after all entries of an old log, committed or not, in the form that a backup has; and why they are those of
+/// an earlier time, if the log shows it. A damaged entry makes all later ones void.
+pub async fn replay(old: Pieces<'_>) -> io::Result<(Bytes, Option<&'static str>)> {
+    let Rebuild { machine, last, damaged, .. } =
+        Rebuild::replay(Machine::in_memory()?, old, None).await?;
+    let empty = last.is_none().then_some("this node had not received them");
+    let damage = (damaged > 0).then_some("their log is damaged, so later changes were left out");
+    Ok((machine.export()?, empty.or(damage)))
 }
 
 /// Writes a log that consists of a checkpoint of the rows that a backup has.

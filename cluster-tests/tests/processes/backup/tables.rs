@@ -40,6 +40,7 @@ async fn no_checkpoint_in_a_backup_lies_beyond_its_records() -> anyhow::Result<(
 
     for (source, idle) in [(dir.path(), (1, "kept")), (&old.data_dir(0), (2, "later"))] {
         let (mut new, report) = start_from(source, 1).await?;
+        ensure!(report["tables_incomplete"].is_null(), "{report}");
         let last = report["shards"][0]["last_sequence_number"].as_str().context("no record")?;
         let (_, checkpoint) = read(new.kinesis(0), "busy").await?.context("no lease")?;
         // Sequence numbers of one shard have the same length.
@@ -51,5 +52,25 @@ async fn no_checkpoint_in_a_backup_lies_beyond_its_records() -> anyhow::Result<(
         ensure!(read(new.kinesis(2), "idle").await? == Some((idle.0, idle.1.to_owned())));
         call(new.kinesis(0), "UpdateItem", renewal("idle", idle.0, "restored")).await?;
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_that_was_still_receiving_the_tables_says_so() -> anyhow::Result<()> {
+    let mut old = Cluster::start(Storage::Real).await?;
+    leases::create(old.kinesis(0)).await?;
+    old.wipe(2).await?;
+    old.stops().arm("move.learner_added");
+    old.run(2).await?;
+    // The metadata group moves first, and then the tables.
+    old.stops().held().await?;
+    old.stops().arm("move.learner_added");
+    old.stops().held().await?;
+    old.wait_ready(&[2]).await?;
+    ensure!(read(old.kinesis(2), "shard").await?.is_none(), "a learner forwards reads");
+    old.crash(2).await?;
+    let new = tempfile::tempdir()?;
+    let report = succeeds(restore(&old.data_dir(2), new.path(), 2)).await?;
+    ensure!(report["tables_incomplete"] == "they were still being moved to this node", "{report}");
     Ok(())
 }

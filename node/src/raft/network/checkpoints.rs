@@ -35,19 +35,23 @@ impl Connection {
         deadline: Duration,
     ) -> Result<SnapshotResponse<Types>, RpcError> {
         let (arrears, peer) = (&self.link()?.arrears, self.transport.neighbours.get(self.to));
+        let bytes = snapshot.snapshot.len();
+        let more_pieces = (bytes.saturating_sub(1) / PIECE_BYTES) as u32;
         let place = arrears.free_place();
         if let Some(peer) = peer
             && !self.group.is_meta()
             && (place.is_none() || !peer.signs().answers)
         {
             drop((snapshot, place));
+            let mut returns = peer.returns();
             arrears.pause(Instant::now(), peer).await;
+            if more_pieces > 0 && !peer.signs().answers {
+                let _ = timeout(PAUSE_PER_PIECE * more_pieces, returns.changed()).await;
+            }
             return Err(unreachable(
                 "the peer is not responding, or other groups are ahead in the queue",
             ));
         }
-        let bytes = snapshot.snapshot.len();
-        let more_pieces = (bytes.saturating_sub(1) / PIECE_BYTES) as u32;
         let message = wire::GroupSnapshot {
             group: self.group.0,
             vote: Some(convert::to_wire_vote(&vote)),

@@ -57,5 +57,5 @@ async fn call(request: Request<'_>) -> Result<Response, Exception> {
 }
 
 fn unavailable(why: String) -> Exception {
-    Exception::unavailable().with_message(format!("The request had no effect ({why}). Try again."))
+    Exception::unavailable().with_message(format!("This attempt had no effect ({why}). Try again."))
 }
