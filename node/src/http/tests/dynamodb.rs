@@ -5,13 +5,13 @@ use super::*;
 #[tokio::test]
 async fn bad_input_is_refused_without_a_quorum_and_every_response_has_its_checksum() {
     let server = TestServer::new().await;
-    let oversized = " ".repeat((16 << 20) + 1);
+    let oversized = " ".repeat((4 << 20) + 1);
     for (operation, body, status, name) in [
         ("ListTables", "{}", 503, "ServiceUnavailableException"),
         ("GetItem", "{}", 400, "ValidationException"),
         ("GetItem", "{", 400, "SerializationException"),
         ("ListAllTables", "{}", 400, "UnknownOperationException"),
-        ("PutItem", &oversized, 413, "RequestEntityTooLargeException"),
+        ("PutItem", &oversized, 400, "ValidationException"),
     ] {
         let mut request = post("", body.to_owned());
         let target = format!("DynamoDB_20120810.{operation}");

@@ -9,9 +9,6 @@ use tristream_tables::{Call, OPERATIONS, Response};
 use super::{Done, Handler, NO_OPERATION, Request, Service};
 use crate::router;
 
-/// DynamoDB's own limit.
-const BODY_BYTES_MAX: usize = 16 << 20;
-
 /// DynamoDB.
 pub static SERVICE: Service = Service {
     model: Model::new("DynamoDB", "dynamodb", &[Protocol::Json10])
@@ -35,9 +32,6 @@ async fn serve(request: Request<'_>) -> Done {
 
 async fn call(request: Request<'_>) -> Result<Response, Exception> {
     let Request { context, caller, operation, body, .. } = request;
-    if body.len() > BODY_BYTES_MAX {
-        return Err(Exception::too_large().with_message("The request is larger than 16 MB."));
-    }
     let call = Call {
         account: caller.account.to_owned(),
         region: caller.region.to_owned(),
