@@ -40,6 +40,8 @@ impl Outlets {
 
 struct Driver {
     shared: Arc<Shared>,
+    /// The cluster of the first assignment.
+    cluster: Option<String>,
     /// The newest epoch in which the member has held each shard, and the way to that holder while it is assigned.
     leases: BTreeMap<ShardId, (u64, Option<watch::Sender<Wish>>)>,
     holders: JoinSet<()>,
@@ -63,7 +65,13 @@ pub(super) async fn run(
         is_crowded: AtomicBool::new(false),
     });
     let (failures, mut failed) = mpsc::channel(1);
-    let mut driver = Driver { shared, leases: BTreeMap::new(), holders: JoinSet::new(), failures };
+    let mut driver = Driver {
+        shared,
+        cluster: None,
+        leases: BTreeMap::new(),
+        holders: JoinSet::new(),
+        failures,
+    };
     let assign = |assignment: wire::Assignment| {
         driver.shared.is_crowded.store(assignment.leases.len() > turns, Ordering::Relaxed);
         standing.send_replace(Standing::Holds(driver.assign(&assignment)?));
@@ -80,6 +88,10 @@ pub(super) async fn run(
 impl Driver {
     /// Returns the assigned shards.
     fn assign(&mut self, assignment: &wire::Assignment) -> Result<Vec<ShardId>, Error> {
+        if *self.cluster.get_or_insert_with(|| assignment.cluster.clone()) != assignment.cluster {
+            let why = "the cluster was restored from a backup: join the group again";
+            return Err(Error::Invalid(why.to_owned()));
+        }
         while self.holders.try_join_next().is_some() {}
         let mut shards = Vec::with_capacity(assignment.leases.len());
         for lease in &assignment.leases {
@@ -89,7 +101,8 @@ impl Driver {
             let wish = if lease.is_recalled { Wish::Release } else { Wish::Hold };
             match self.leases.get(&shard.id) {
                 Some((epoch, Some(holder))) if *epoch == lease.epoch => {
-                    _ = holder.send_replace(wish)
+                    // Any signal interrupts the holder's read.
+                    holder.send_if_modified(|it| std::mem::replace(it, wish) != wish);
                 }
                 Some((epoch, _)) if *epoch >= lease.epoch => {}
                 _ => {

@@ -59,7 +59,11 @@ pub(super) async fn run(term: Arc<Term>, key: Key, wake: Arc<Notify>) {
             Err(error) => {
                 if failures.is_power_of_two() {
                     let (stream, group) = (&key.stream, &key.name);
-                    tracing::info!(%stream, group, failures, %error, "cannot coordinate a consumer group; retrying");
+                    if matches!(error, Error::StorageFull(_)) {
+                        tracing::warn!(%stream, group, %error, "a consumer group cannot add members or shards");
+                    } else {
+                        tracing::info!(%stream, group, failures, %error, "cannot coordinate a consumer group; retrying");
+                    }
                 }
                 if !matches!(error, Error::Unavailable(_) | Error::Unknown(_)) {
                     let seats = term.seats(&key).into_values();
@@ -103,12 +107,15 @@ async fn round(term: &Term, key: &Key, is_grace: bool) -> Result<Outcome, Error>
     let calls = match (key.stream_in(&view), instance, seats.values().next()) {
         (Some(stream), Some(instance), _) => {
             let plan = plan(stream);
-            push(&seats, &group, stream, instance, &plan);
+            push(&router.members().cluster, &seats, &group, stream, instance, &plan);
             writes(key, instance, &group, &stream.map, &plan)
         }
         (Some(stream), None, Some(first)) => {
             let created = creation::create(term, key, &group, stream, first.start);
             return Ok(outcome(Box::pin(created).await?));
+        }
+        (Some(_), None, None) if group != Group::default() => {
+            return Ok(outcome(creation::clear(router, key, &group).await?));
         }
         _ => {
             let gone = Error::StreamNotFound(key.stream.clone());
@@ -131,6 +138,7 @@ fn outcome(is_accepted: bool) -> Outcome {
 
 /// Sends each member that has an item its shards.
 fn push(
+    cluster: &str,
     seats: &BTreeMap<String, Seat>,
     group: &Group,
     stream: &Stream,
@@ -146,7 +154,8 @@ fn push(
     }
     for (member, seat) in seats.iter().filter(|(member, _)| group.members.contains(*member)) {
         let shards = held.remove(member.as_str()).unwrap_or_default();
-        seat.tell(Ok(Assignment { stream: stream.name.clone(), instance, shards }));
+        let (cluster, stream) = (cluster.to_owned(), stream.name.clone());
+        seat.tell(Ok(Assignment { cluster, stream, instance, shards }));
     }
 }
 

@@ -26,11 +26,7 @@ pub(super) async fn create(
     start: ReadFrom,
 ) -> Result<bool, Error> {
     let router = &term.router;
-    // A deposed leader must not delete what its successor has completed meanwhile.
-    let mut clear: Vec<_> =
-        remains.instance.map(|it| steps::abandon(key, it)).into_iter().collect();
-    clear.extend(key.remove(None, remains.item_names()));
-    if !store::write(router, clear).await? {
+    if !clear(router, key, remains).await? {
         return Ok(false);
     }
     let instance = term.entropy.u64();
@@ -51,6 +47,14 @@ pub(super) async fn create(
     let targets: Vec<_> = stream::iter(seeks).buffered(SEEKS_MAX).try_collect().await?;
     let mut calls = key.seek(instance, &targets);
     calls.push(steps::complete(key, instance));
+    store::write(router, calls).await
+}
+
+/// Deletes the `remains` of a deleted or incomplete group. Returns `false` if another node interfered: a deposed leader
+/// must not delete what its successor has completed meanwhile.
+pub(super) async fn clear(router: &Router, key: &Key, remains: &Group) -> Result<bool, Error> {
+    let mut calls = Vec::from_iter(remains.instance.map(|it| steps::abandon(key, it)));
+    calls.extend(key.remove(None, remains.item_names()));
     store::write(router, calls).await
 }
 

@@ -42,8 +42,10 @@ impl Plan {
                 .collect(),
             ..Plan::default()
         };
-        plan.share(group, map, connected);
-        if !plan.joined.is_empty() || !plan.removed.is_empty() {
+        // A member that cannot get an item, because the tables are full, must not hold up the others.
+        let admitted = connected.iter().copied().filter(|it| group.members.contains(*it));
+        plan.share(group, map, &admitted.collect());
+        if !plan.removed.is_empty() {
             // A take depends on these writes.
             plan.taken.clear();
         }
@@ -162,6 +164,16 @@ mod tests {
         settle(&mut group, &map, &["a", "b"].into());
         assert_eq!(Plan::new(&group, &map, &["a"].into(), true), Plan::default());
         assert_eq!(Plan::new(&group, &map, &["a"].into(), false).removed, [member_item("b")]);
+    }
+
+    #[test]
+    fn a_member_without_an_item_does_not_hold_up_a_takeover() {
+        let (map, mut group) = (map(4), Group::default());
+        settle(&mut group, &map, &["a", "b"].into());
+        group.members.remove("b");
+        let Plan { joined, taken, .. } = Plan::new(&group, &map, &["a", "c"].into(), false);
+        assert_eq!(joined, ["c"]);
+        assert_eq!(taken.iter().map(|(_, taker)| taker).collect::<Vec<_>>(), ["a", "a"]);
     }
 
     #[test]

@@ -26,6 +26,8 @@ const SESSIONS_MAX: usize = 4_096;
 /// The shards that a member holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
+    /// The name of the cluster.
+    pub cluster: String,
     /// The stream, as the metadata name it.
     pub stream: StreamName,
     /// Distinguishes the group from earlier ones of its name.

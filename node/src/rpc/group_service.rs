@@ -146,7 +146,7 @@ fn bounds(bounds: &wire::BatchBounds) -> Result<Bounds, Error> {
     Ok(Bounds { position: number(&bounds.position)?, upto })
 }
 
-fn assignment(Assignment { stream, instance, shards }: Assignment) -> wire::Assignment {
+fn assignment(Assignment { cluster, stream, instance, shards }: Assignment) -> wire::Assignment {
     let lease = |Held { shard, lease, is_recalled }| {
         let (upto, count) = lease.upto.map(|(upto, n)| (upto.to_string(), n)).unwrap_or_default();
         wire::ShardLease {
@@ -158,6 +158,7 @@ fn assignment(Assignment { stream, instance, shards }: Assignment) -> wire::Assi
         }
     };
     wire::Assignment {
+        cluster,
         stream: stream.into(),
         instance,
         leases: shards.into_iter().map(lease).collect(),

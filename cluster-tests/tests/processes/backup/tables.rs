@@ -1,6 +1,9 @@
 //! The lease tables in backups and in surviving directories.
 
 use bytes::Bytes;
+use tokio::time::timeout;
+use tristream_client::domain::Retry;
+use tristream_client::{Batch, Commit, Error, Member};
 use tristream_cluster_tests::in_process::load::put;
 use tristream_cluster_tests::leases::{self, call, read, renewal};
 
@@ -72,5 +75,61 @@ async fn a_directory_that_was_still_receiving_the_tables_says_so() -> anyhow::Re
     let new = tempfile::tempdir()?;
     let report = succeeds(restore(&old.data_dir(2), new.path(), 2)).await?;
     ensure!(report["tables_incomplete"] == "they were still being moved to this node", "{report}");
+    Ok(())
+}
+
+async fn next(member: &mut Member) -> anyhow::Result<Result<Batch, Error>> {
+    let batch = async {
+        loop {
+            match member.next().await {
+                Err(error) if error.retry() != Retry::Never => {}
+                outcome => return outcome,
+            }
+        }
+    };
+    timeout(PATIENCE, batch).await.context("neither a batch nor a final error")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_continues_after_a_restore_and_its_old_member_is_told() -> anyhow::Result<()> {
+    let (mut cluster, dir) = (Cluster::start(Storage::Real).await?, tempfile::tempdir()?);
+    cluster.create_stream(STREAM, 1).await?;
+    let client = patient(&cluster)?;
+    let mut old = client.group(&stream(), "mail").await?;
+    put(&client, STREAM, "key", "done".into()).await?;
+    while next(&mut old).await??.commit().await? != Commit::Done {}
+    put(&client, STREAM, "key", "begun".into()).await?;
+    let begun = next(&mut old).await??;
+    succeeds(backup(&cluster, 0, dir.path())).await?;
+
+    for seat in 0..3 {
+        cluster.wipe(seat).await?;
+    }
+    succeeds(restore(dir.path(), &cluster.data_dir(0), 0)).await?;
+    for seat in 0..3 {
+        cluster.run(seat).await?;
+    }
+    cluster.wait_ready(&[0, 1, 2]).await?;
+    let told = loop {
+        if let Err(error) = next(&mut old).await? {
+            break error.to_string();
+        }
+    };
+    ensure!(told.contains("restored from a backup"), "{told}");
+    drop(old);
+
+    let client = patient(&cluster)?;
+    put(&client, STREAM, "key", "later".into()).await?;
+    let mut new = client.group(&stream(), "mail").await?;
+    for data in ["begun", "later"] {
+        loop {
+            let batch = next(&mut new).await??;
+            ensure!(batch.records.iter().map(|it| &it.data).eq([data]), "{:?}", batch.records);
+            ensure!((batch.id == begun.id) == (data == "begun"));
+            if batch.commit().await? == Commit::Done {
+                break;
+            }
+        }
+    }
     Ok(())
 }

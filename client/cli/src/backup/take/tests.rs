@@ -30,6 +30,13 @@ impl backup_server::Backup for Overtaking {
         Ok(Response::new(wire::BackupBeginResponse { shards, ..Default::default() }))
     }
 
+    async fn tables(
+        &self,
+        _: Request<wire::BackupTablesRequest>,
+    ) -> Result<Response<wire::BackupTablesResponse>, Status> {
+        Err(Status::failed_precondition("this cluster has no tables"))
+    }
+
     async fn cut(
         &self,
         request: Request<wire::BackupCutRequest>,
