@@ -182,6 +182,18 @@ fn imports_only_go_down_the_layers() {
 }
 
 #[test]
+fn the_image_is_built_from_every_package() {
+    let read = |name: &str| fs::read_to_string(workspace_root().join(name)).unwrap();
+    let (manifest, image) = (read("Cargo.toml"), read("Dockerfile"));
+    let members = manifest.split_once("members = [").unwrap().1.split_once(']').unwrap().0;
+    for member in members.split('"').skip(1).step_by(2) {
+        for path in [format!("COPY {member}/Cargo.toml"), format!(" {member}/src/")] {
+            assert!(image.contains(&path), "the Dockerfile lacks `{path}`");
+        }
+    }
+}
+
+#[test]
 fn only_raft_says_openraft() {
     let mut wrong = Vec::new();
     for file in sources("rs").iter().filter(|file| file.path != "cluster-tests/tests/house.rs") {
