@@ -181,10 +181,15 @@ fn cargo(arguments: &[&str]) -> Result<(), String> {
     }
 }
 
-/// The folders of the workspace's packages, but for those within another.
+/// The directories of the workspace's packages.
 fn packages() -> Vec<PathBuf> {
-    let entries = fs::read_dir(workspace_root()).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).filter(|path| path.join("Cargo.toml").is_file()).collect()
+    let within = |directory: &Path| -> Vec<PathBuf> {
+        let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
+        paths.filter(|path| path.join("Cargo.toml").is_file()).collect()
+    };
+    let outer = within(&workspace_root());
+    let inner: Vec<PathBuf> = outer.iter().flat_map(|package| within(package)).collect();
+    [outer, inner].concat()
 }
 
 /// Whether a package or a program is called so in some `Cargo.toml`.
