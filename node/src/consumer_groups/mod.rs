@@ -40,10 +40,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tristream_proto::domain::{GroupId, Incarnation, NodeId, ReadFrom, ShardId, StreamName};
 
 use crate::entropy::Entropy;
+use crate::raft::Leadership;
 use crate::router::{Error, Router};
 use crate::tasks::{Kind, Tasks};
 
@@ -58,6 +60,10 @@ pub const SILENCE_MAX: Duration = Duration::from_secs(1);
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 /// How often a node looks for its replica of the tables while that is not open.
 const OPEN_PAUSE: Duration = Duration::from_millis(100);
+/// How often a follower checks whether that replica is still the one that it watches.
+const REOPEN_PERIOD: Duration = Duration::from_secs(5);
+/// How often the leader checks that a majority still follows it.
+const MAJORITY_PERIOD: Duration = Duration::from_millis(250);
 
 /// The consumer groups, as one node serves them. Clones are handles.
 #[derive(Clone)]
@@ -171,26 +177,33 @@ impl ConsumerGroups {
         if router.watch_view().wait_for(|view| view.tables.is_some()).await.is_err() {
             return;
         }
+        // A leader that is cut off does not learn of its successor, and must send its members there.
+        let has_majority = || router.led_by(GroupId::TABLES) == Some(router.members().me);
         loop {
-            if let Some(mut leader) = router.local_tables().map(|tables| tables.watch_leader()) {
-                while let Ok(number) = leader.wait_for(|it| it.ready_here).await.map(|it| it.term) {
-                    let term = Term::begin(router.clone(), entropy.clone(), tasks.clone());
-                    *current.lock() = Some(term.clone());
-                    tokio::select! {
-                        biased;
-                        _ = leader.wait_for(|it| !it.ready_here || it.term != number) => {}
-                        () = sweep(router, &term) => {}
-                    }
-                    *current.lock() = None;
-                    term.end();
-                    if leader.has_changed().is_err() {
-                        break;
-                    }
+            if let Some(mut leader) = router.local_tables().map(|tables| tables.watch_leader())
+                && let Some(number) = elected(&mut leader).await
+                && has_majority()
+            {
+                let term = Term::begin(router.clone(), entropy.clone(), tasks.clone());
+                *current.lock() = Some(term.clone());
+                tokio::select! {
+                    biased;
+                    _ = leader.wait_for(|it| !it.ready_here || it.term != number) => {}
+                    () = async { while has_majority() { tasks.tick(MAJORITY_PERIOD).await } } => {}
+                    () = sweep(router, &term) => {}
                 }
+                *current.lock() = None;
+                term.end();
             }
             sleep(OPEN_PAUSE).await;
         }
     }
+}
+
+/// The term, once this node leads. Gives up after a while, because the replica may have been opened anew.
+async fn elected(leader: &mut watch::Receiver<Leadership>) -> Option<u64> {
+    let leads = timeout(REOPEN_PERIOD, leader.wait_for(|it| it.ready_here)).await;
+    Some(leads.ok()?.ok()?.term)
 }
 
 /// Starts a coordinator for each group, which ends as soon as the group has no members and needs no cleaning.

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tristream_client::{Batch, Client, Error, GroupOptions, Start};
 use tristream_proto::domain::Retry;
@@ -17,7 +18,7 @@ use crate::endpoints::explain;
 use crate::screen;
 use crate::stop_signals::StopSignals;
 
-/// How long the current batch may still take after Ctrl-C. Its output may be blocked, or the cluster down.
+/// How long printing and committing may each still take after Ctrl-C. The output may be blocked, or the cluster down.
 const STOP_TIME: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Result<ExitCode> {
@@ -34,10 +35,20 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
     let mut member = client.group_with(&args.stream, name, options).await.map_err(explain)?;
     let mut signals = StopSignals::listen()?;
     let (mut show, mut warned) = (Show::of(args), Warned::default());
-    loop {
+    // At most one per shard. They overlap, so that no shard waits for the commits of the others.
+    let mut commits = JoinSet::new();
+    let outcome = loop {
         let batch = tokio::select! {
             biased;
-            () = signals.next() => return Ok(ExitCode::SUCCESS),
+            () = signals.next() => break Ok(()),
+            // A fenced commit needs no message: the next holder of the shard goes on.
+            Some(commit) = commits.join_next() => {
+                match commit? {
+                    Ok(_) => warned.trouble = false,
+                    Err(error) => warned.trouble(&error),
+                }
+                continue;
+            }
             batch = member.next() => batch,
         };
         let batch = match batch {
@@ -48,20 +59,30 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
                 continue;
             }
         };
-        warned.trouble = false;
-        let mut done = Box::pin(print_and_commit(batch, &mut show, &mut warned));
-        tokio::select! {
+        let mut printing = Box::pin(print(batch, &mut show));
+        let (printed, is_stopped) = tokio::select! {
             biased;
-            done = &mut done => done?,
-            () = signals.next() => {
-                timeout(STOP_TIME, done).await.unwrap_or(Ok(()))?;
-                return Ok(ExitCode::SUCCESS);
-            }
+            printed = &mut printing => (printed, false),
+            () = signals.next() => match timeout(STOP_TIME, printing).await {
+                Ok(printed) => (printed, true),
+                Err(_) => break Ok(()),
+            },
+        };
+        match printed {
+            Ok(batch) => _ = commits.spawn(batch.commit()),
+            Err(error) => break Err(error),
         }
-    }
+        if is_stopped {
+            break Ok(());
+        }
+    };
+    let _ = timeout(STOP_TIME, async { while commits.join_next().await.is_some() {} }).await;
+    outcome?;
+    Ok(ExitCode::SUCCESS)
 }
 
-async fn print_and_commit(batch: Batch, show: &mut Show, warned: &mut Warned) -> io::Result<()> {
+/// Returns the batch once its lines are flushed.
+async fn print(batch: Batch, show: &mut Show) -> io::Result<Batch> {
     if batch.expired > 0 {
         let (count, shard) = (batch.expired, batch.shard);
         screen::say(format!(
@@ -81,9 +102,5 @@ async fn print_and_commit(batch: Batch, show: &mut Show, warned: &mut Warned) ->
     }
     // On another thread, so that a blocked pipe does not block the signals.
     tokio::task::spawn_blocking(move || screen::whole_lines(lines)).await??;
-    // A fenced commit needs no message: the next holder of the shard goes on.
-    if let Err(error) = batch.commit().await {
-        warned.trouble(&error);
-    }
-    Ok(())
+    Ok(batch)
 }
