@@ -38,6 +38,7 @@
 //! | many splits and merges, and what nodes keep of them | `churn.rs` |
 //! | unmodified Kinesis clients use the cluster | `client_walks.rs` |
 //! | a thousand subscriptions stand while nodes are killed | `subscribers.rs` |
+//! | members of a consumer group are killed, with nodes | `group_members.rs` |
 //! | slow readers of large pages, and the nodes' peak memory | `slow_readers.rs` |
 //! | shards are offered more than their limit per second | `overload.rs` |
 //! | nodes get a newer program, one after the other | `upgrade.rs` |
@@ -79,6 +80,7 @@ pub mod containers;
 pub mod event_stream;
 pub mod expiry;
 pub mod generations;
+pub mod group_members;
 pub mod growth;
 pub mod history;
 pub mod in_process;

@@ -4,6 +4,7 @@
 mod accounts;
 mod addresses;
 mod clocks;
+mod consumer_groups;
 mod deletion;
 mod dormancy;
 mod durability;

@@ -11,6 +11,7 @@ mod cut_answers;
 mod durability;
 mod failover;
 mod faults;
+mod group_members;
 mod kill_all;
 mod lag;
 mod memory;

@@ -4,6 +4,7 @@ mod calm;
 mod chaos;
 mod clients;
 mod expiry;
+mod group_members;
 mod kill_all;
 mod overload;
 mod replace;
@@ -63,6 +64,8 @@ enum Command {
     Overload(overload::Arguments),
     /// Push records to a thousand subscriptions while nodes are killed, and look at the nodes' memory.
     Subscribers(subscribers::Arguments),
+    /// Kill nodes and the members of a consumer group while its stream is resharded, and measure the take-over.
+    GroupMembers(group_members::Arguments),
     /// Serve hundreds of slow readers of large pages beside a full write load, within a memory limit.
     SlowReaders(slow_readers::Arguments),
     /// Upgrade a cluster of an older program node by node, under load.
@@ -112,6 +115,7 @@ fn main() -> ExitCode {
         Command::Clients(arguments) => clients::run(&arguments),
         Command::Overload(arguments) => overload::run(&arguments),
         Command::Subscribers(arguments) => subscribers::run(&arguments),
+        Command::GroupMembers(arguments) => group_members::run(&arguments),
         Command::SlowReaders(arguments) => slow_readers::run(&arguments),
         Command::WalkRust(arguments) => clients::walk_rust(&arguments),
         Command::Upgrade(arguments) => upgrade::run(&arguments),
