@@ -172,7 +172,9 @@ async fn lag_and_seeks(operator: &Operator) -> anyhow::Result<()> {
 
 async fn across_a_split(operator: &Operator) -> anyhow::Result<()> {
     let address = &operator.address;
-    // The seeks left no owner, but a running worker takes the lease again.
+    // A seek leaves no owner, but a running worker takes the lease again.
+    put_lease(address, &shard(0), "TRIM_HORIZON", "dead").await?;
+    operator.run("group seek leases --stream orders --to latest").await?;
     let returns = async {
         sleep(Duration::from_secs(1)).await;
         operator.work(0).await
@@ -216,6 +218,10 @@ async fn several_streams_and_deletion(operator: &Operator) -> anyhow::Result<()>
     operator.run("group delete leases --stream twin --force").await?;
     ensure!(leases::read(address, &key).await?.is_none());
     ensure!(leases::read(address, &shard(0)).await?.is_some());
+    put_lease(address, &key, "LATEST", "").await?;
+    operator.run("group delete leases --stream orders --force").await?;
+    ensure!(leases::read(address, &key).await?.is_some(), "another stream's lease is gone");
+    ensure!(leases::read(address, &shard(0)).await?.is_none());
 
     // The second table has the name of the KCL's, but not its key.
     for (name, key) in [("leases-WorkerMetricStats", "wid"), ("leases-CoordinatorState", "id")] {

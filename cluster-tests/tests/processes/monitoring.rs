@@ -25,7 +25,7 @@ async fn the_dashboard_and_the_alerts_ask_for_what_nodes_tell() -> anyhow::Resul
     command::stdout(&mut cluster.tristream("stream create orders --wait"), LIMIT).await?;
     let address = &cluster.addresses()[0];
     leases::create(address).await?;
-    crate::lag::put_lease(address, "shardId-000000000000", "LATEST", "worker").await?;
+    crate::lag::put_lease(address, "shardId-000000000000", "TRIM_HORIZON", "worker").await?;
     // Some metrics are renewed once a second.
     let told = admin::wait("all metrics", LIMIT, async || {
         let mut told = String::new();

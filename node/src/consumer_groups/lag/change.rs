@@ -12,6 +12,7 @@ use tristream_proto::domain::{ReadFrom, SequenceNumber, Shard, ShardId, Timestam
 use tristream_proto::wire::{GroupLag, GroupSelector};
 use tristream_tables::Call;
 
+use super::find::prefer;
 use super::kcl::{self, Table};
 use super::plan::{self, Place, Plan};
 use super::progress::{Checkpoint, Group, Lease, Source};
@@ -51,7 +52,10 @@ impl Lag {
         to: Destination,
     ) -> Result<GroupLag, Error> {
         let _turn = self.changes.acquire().await;
-        let groups = self.select(selector).await?;
+        self.parts.router.confirmed_view().await?;
+        let mut groups = self.select(selector).await?;
+        // A multi-stream application may keep the leases of a deleted stream of the same name.
+        prefer(&mut groups, |group| !group.streams.is_empty());
         let group = only(&groups)?;
         let stream = group.stream().ok_or_else(|| no_stream(group))?;
         let Plan { moves, crossed } = self.plan(group, stream, shard, to).await?;
@@ -109,13 +113,19 @@ impl Lag {
         for Group { source, leases, .. } in &groups {
             match source {
                 Source::Native { key, items } => calls.extend(key.delete(items)),
-                Source::Kcl { table, stream_id: Some(id) } if !selector.stream.is_empty() => {
-                    calls.extend(table.delete(id, leases));
+                Source::Kcl { table, stream_id } => {
+                    if selector.stream.is_empty() || !self.is_multi_stream(table).await? {
+                        return self.delete_tables(table).await;
+                    }
+                    calls.extend(table.delete(stream_id.as_deref(), leases));
                 }
-                Source::Kcl { table, .. } => return self.delete_tables(table).await,
             }
         }
         self.write(calls).await.map(|()| Vec::new())
+    }
+
+    async fn is_multi_stream(&self, table: &Table) -> Result<bool, Error> {
+        Ok(self.kcl_leases(table).await?.unwrap_or_default().keys().any(Option::is_some))
     }
 
     /// The lease table goes first, so that its deletion protection also covers the others.

@@ -22,6 +22,8 @@ use crate::router::Error;
 const PAGE_ITEMS: usize = 500;
 /// Checkpoints that are looked up in each stream, if the leases fit several.
 const PROBES_MAX: usize = 4;
+/// The ids under which one table may name a stream, by account and creation time. Each costs a row for every shard.
+const IDS_PER_STREAM_MAX: usize = 8;
 
 /// Which groups to find. The default is all.
 #[derive(Default)]
@@ -179,9 +181,15 @@ impl Lag {
             streams.entry(None).or_default();
         }
         let (view, mut groups) = (self.parts.router.view(), Vec::new());
+        let mut ids = BTreeMap::<String, usize>::new();
         for (stream_id, leases) in streams {
             // The leases of a deleted stream can still be selected by its name.
             let named = stream_id.as_deref().map(|id| kcl::named_stream(id).1);
+            let count = ids.entry(named.unwrap_or_default().to_owned()).or_default();
+            *count += 1;
+            if *count > IDS_PER_STREAM_MAX {
+                continue;
+            }
             let is_wanted = filter.stream.as_ref().is_none_or(|it| named == Some(it.as_str()));
             let source = Source::Kcl { table: table.clone(), stream_id };
             let name = self.scoped(table, &table.name);
@@ -257,12 +265,14 @@ pub(super) fn candidates(
     if !has_numbers && named.is_none() && filter.stream.is_none() {
         streams.retain(|stream| is_in_scope(stream) || !stream.settings.regional);
     }
+    // Any older stream fits whose shards of these indexes have expired.
+    prefer(&mut streams, |stream| group.leases.keys().any(|id| stream.map.get(*id).is_some()));
     prefer(&mut streams, is_in_scope);
     streams
 }
 
 /// Keeps only the preferred ones, if there are any.
-fn prefer<T>(all: &mut Vec<T>, is_preferred: impl Fn(&T) -> bool) {
+pub(super) fn prefer<T>(all: &mut Vec<T>, is_preferred: impl Fn(&T) -> bool) {
     if all.iter().any(&is_preferred) {
         all.retain(is_preferred);
     }

@@ -136,9 +136,9 @@ impl Table {
     }
 
     /// The transactions that delete the leases of one stream.
-    pub(super) fn delete(&self, stream_id: &str, leases: &Leases) -> Vec<Call> {
+    pub(super) fn delete(&self, stream_id: Option<&str>, leases: &Leases) -> Vec<Call> {
         let delete =
-            |id| json!({ "Delete": { "TableName": self.name, "Key": key(Some(stream_id), id) } });
+            |id| json!({ "Delete": { "TableName": self.name, "Key": key(stream_id, id) } });
         self.transactions(&leases.keys().copied().map(delete).collect::<Vec<_>>())
     }
 

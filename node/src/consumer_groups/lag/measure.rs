@@ -87,7 +87,12 @@ impl Lag {
         let from = match checkpoint {
             None | Some(Checkpoint::TrimHorizon) => RecordPosition::default(),
             Some(Checkpoint::After(number)) => number.position_after(),
-            Some(Checkpoint::Latest | Checkpoint::ShardEnd) => return Some(0),
+            Some(Checkpoint::ShardEnd) => return Some(0),
+            // Only the worker knows where it began.
+            Some(Checkpoint::Latest) => {
+                let first = self.arrival(shard, RecordPosition::default(), until).await?;
+                return first.is_none().then_some(0);
+            }
             Some(Checkpoint::Unknown(_)) => return None,
         };
         let Some(arrival) = self.arrival(shard, from, until).await? else { return Some(0) };

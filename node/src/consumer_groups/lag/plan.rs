@@ -84,7 +84,8 @@ fn complete<'a>(group: &Group, map: &'a ShardMap, targets: &BTreeMap<ShardId, Ta
         if was_finished != is_ended {
             crossed.get_or_insert(shard.id);
         }
-        let is_untouched = !was_finished && !group.leases.contains_key(&shard.id);
+        // A member may begin a child before the seek is written, so a native group resets even those without an item.
+        let is_untouched = group.is_kcl() && !was_finished && !group.leases.contains_key(&shard.id);
         let waits = waits(shard, targets);
         if !((was_finished && is_ended) || (is_untouched && waits)) {
             moves.insert(shard.id, target);

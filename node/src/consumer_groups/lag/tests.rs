@@ -137,6 +137,17 @@ fn a_stream_is_matched_by_creation_second_range_and_account() {
 }
 
 #[test]
+fn a_stream_that_has_a_leased_shard_is_preferred_to_one_whose_shards_have_expired() {
+    let (mut view, mut old) = (View::default(), stream("old", CREATED - 9));
+    old.map = ShardMap::new(MapVersion(1), old.map.shards()[3..].to_vec()).unwrap();
+    for stream in [old, stream("new", CREATED)] {
+        view.streams.insert(stream.name.clone(), Arc::new(stream));
+    }
+    let found = candidates(&application(&[(0, &number(0))]), &view, &Filter::default(), HOME);
+    assert_eq!(Vec::from_iter(found.iter().map(|stream| stream.name.as_str())), ["new"]);
+}
+
+#[test]
 fn a_shard_without_a_lease_is_finished_only_before_a_shard_that_has_one() {
     use State::{Finished, Readable, Waiting};
     let states = |leases| Vec::from_iter(application(leases).states(&map(CREATED)).into_values());
