@@ -201,7 +201,7 @@ async fn a_slow_move_is_shown_serves_reads_and_keeps_other_zones_from_being_repl
     let (own, empty) = (cluster.data_dir(1), cluster.folder().join("empty"));
     (cluster.config_mut(1).data_dir, cluster.config_mut(1).join) = (empty, true);
     cluster.run(1).await?;
-    waits_for(&cluster, 1, "has yet to receive 1 shards").await?;
+    waits_for(&cluster, 1, "has yet to receive 1 groups").await?;
     cluster.stop(1).await?;
     cluster.config_mut(1).data_dir = own;
     cluster.run(1).await?;
