@@ -76,7 +76,11 @@ fn line_with(output: impl Read, text: &str) -> String {
 
 /// The first of so many free ports in a row. `from` is below the ports that the system gives to outgoing connections.
 fn free_ports(from: u16, count: u16) -> u16 {
-    let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    // A child that another test is starting inherits the socket for a moment, so it must not listen.
+    let free = |port: u16| {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.set_reuseaddr(true).and_then(|()| socket.bind(([127, 0, 0, 1], port).into())).is_ok()
+    };
     let mut rows = (from..).step_by(count.into());
     rows.find(|&first| (first..first + count).all(free)).expect("free ports")
 }

@@ -45,7 +45,7 @@ pub enum Command {
     Put(put::Args),
     /// Read records as they arrive.
     Tail(tail::Args),
-    /// Show the lag of KCL applications and consumer groups, and move or delete their checkpoints.
+    /// Show the lag of KCL applications and consumer groups, and move their checkpoints.
     Group(group::Args),
     /// Show nodes, leaders and lag.
     Status(status::Args),
