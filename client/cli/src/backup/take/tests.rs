@@ -14,6 +14,9 @@ use crate::backup::{Backup, Part};
 #[derive(Default)]
 struct Overtaking {
     is_purged: AtomicBool,
+    /// Whether the metadata was read since the tables were. Their checkpoints must not be newer than it.
+    has_begun_anew: AtomicBool,
+    has_sent_tables: AtomicBool,
 }
 
 fn id(index: u64) -> Option<wire::LogId> {
@@ -27,20 +30,28 @@ impl backup_server::Backup for Overtaking {
         _: Request<wire::BackupBeginRequest>,
     ) -> Result<Response<wire::BackupBeginResponse>, Status> {
         let shards = [1, 2].map(|group| wire::BackupShard { group, name: String::new() }).into();
-        Ok(Response::new(wire::BackupBeginResponse { shards, ..Default::default() }))
+        self.has_begun_anew.store(self.has_sent_tables.load(Ordering::Relaxed), Ordering::Relaxed);
+        let has_tables = true;
+        Ok(Response::new(wire::BackupBeginResponse { shards, has_tables, ..Default::default() }))
     }
 
     async fn tables(
         &self,
         _: Request<wire::BackupTablesRequest>,
     ) -> Result<Response<wire::BackupTablesResponse>, Status> {
-        Err(Status::failed_precondition("this cluster has no tables"))
+        if self.has_sent_tables.swap(true, Ordering::Relaxed) {
+            return Err(Status::failed_precondition("the tables were copied again"));
+        }
+        Ok(Response::new(wire::BackupTablesResponse::default()))
     }
 
     async fn cut(
         &self,
         request: Request<wire::BackupCutRequest>,
     ) -> Result<Response<wire::BackupCutResponse>, Status> {
+        if !self.has_begun_anew.load(Ordering::Relaxed) {
+            return Err(Status::failed_precondition("the tables must precede the metadata"));
+        }
         let is_purged = self.is_purged.load(Ordering::Relaxed);
         Ok(Response::new(wire::BackupCutResponse {
             is_gone: request.get_ref().group == 2,
