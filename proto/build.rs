@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "v1/operator.proto",
         "v1/backup.proto",
         "v1/groups.proto",
+        "v1/security.proto",
     ];
     for file in files {
         println!("cargo:rerun-if-changed={file}");

@@ -167,7 +167,7 @@ impl From<wire::Refusal> for Error {
             Kind::StorageFull => Error::StorageFull(message),
             Kind::Unavailable => Error::Unavailable(message),
             Kind::Unknown => Error::Unknown(message),
-            Kind::Invalid => Error::Invalid(message),
+            Kind::Invalid | Kind::Denied | Kind::KeyRefused => Error::Invalid(message),
             Kind::AlreadyExists => Error::AlreadyExists(message),
             Kind::NotActive => Error::NotActive(message),
             Kind::LimitExceeded => Error::LimitExceeded(message),

@@ -11,8 +11,8 @@
 //!  layer 3  metadata   shard   tables                  the three kinds of Raft group
 //!  layer 2  raft                                       consensus; the only layer that uses `openraft`
 //!  layer 1  log   founding   ages                      the shared segmented log | founding and joining | how old entries are
-//!  layer 0  world disk net clock entropy tasks memory metrics members identity witness failpoint faults quotas warnings planted     the outside world, replaceable in simulation
-//!  crates   tristream_proto::domain  tristream_aws  tristream_tables     types without I/O | the AWS wire protocols | DynamoDB's operations
+//!  layer 0  world disk net clock entropy tasks memory metrics members identity witness trust failpoint faults quotas warnings planted     the outside world, replaceable in simulation
+//!  crates   tristream_proto::domain  tristream_aws  tristream_tables  tristream_security     types without I/O | the AWS wire protocols | DynamoDB's operations | secrets and policies
 //! ```
 
 // First, so that its macro is known everywhere.
@@ -67,6 +67,7 @@ pub mod metrics;
 pub mod net;
 pub mod quotas;
 pub mod tasks;
+pub mod trust;
 pub mod warnings;
 pub mod witness;
 pub mod world;

@@ -28,6 +28,7 @@ use crate::metrics::Metrics;
 use crate::net::{Admission, Door, Listener, Net, Port, Ports};
 use crate::rpc;
 use crate::tasks::{Kind, Tasks};
+use crate::trust::Trust;
 use crate::world::World;
 
 pub use inspector::Window;
@@ -134,6 +135,7 @@ impl Node {
             tasks: tasks.clone(),
             metrics: metrics.clone(),
             budgets,
+            trust: Trust::default(),
             rpc: slots,
             api: api_tx,
             ready: ready_tx,

@@ -11,5 +11,6 @@ pub mod convert;
 pub mod domain;
 pub mod load;
 pub mod recording;
+pub mod sigv4;
 pub mod status;
 pub mod wire;

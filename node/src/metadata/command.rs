@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tristream_proto::domain::{
     GroupId, HashKey, Incarnation, MapVersion, NodeId, ShardId, StreamName, Timestamp,
 };
+use tristream_security::{Lineage, directory};
 
 use super::change::Change;
 use super::cluster_version;
@@ -200,6 +201,20 @@ pub enum Command {
         /// The nodes that get a replica, one per AZ.
         nodes: Vec<NodeId>,
     },
+    /// Makes a secret that all nodes have the current one. The first one begins the trial.
+    AdoptSecret {
+        /// The ID of the current secret so far.
+        replaces: Option<String>,
+        /// The new secret and its predecessors.
+        lineage: Lineage,
+    },
+    /// Ends the trial. Every node must connect over TLS by now.
+    Enforce,
+    /// Changes users, keys or policies.
+    ChangeAccess {
+        /// The change.
+        change: directory::Change,
+    },
 }
 
 impl Command {
@@ -227,6 +242,9 @@ impl Command {
             | Command::FinishMoves { .. }
             | Command::SetMoveRate { .. } => cluster_version::JOINS,
             Command::CreateTables { .. } => cluster_version::TABLES,
+            Command::AdoptSecret { .. } | Command::Enforce | Command::ChangeAccess { .. } => {
+                cluster_version::SECURITY
+            }
             Command::ChangeStream { .. } | Command::SetCommitment { .. } => {
                 cluster_version::SETTINGS
             }

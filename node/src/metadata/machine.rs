@@ -15,6 +15,7 @@ use tristream_proto::domain::{NodeId, ShardMap};
 use super::apply::apply;
 use super::cluster_version;
 use super::command::{Command, Outcome};
+use super::security::Security;
 use super::settings::Commitment;
 use super::view::{Stream, Tables, View};
 use crate::log::EntryId;
@@ -53,6 +54,8 @@ struct Checkpoint {
     move_bytes_per_second: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tables: Option<Tables>,
+    #[serde(default, skip_serializing_if = "Security::is_default")]
+    security: Arc<Security>,
     streams: Vec<Arc<Stream>>,
 }
 
@@ -157,6 +160,7 @@ impl raft::Machine for Machine {
             successors: view.successors.clone(),
             move_bytes_per_second: view.move_bytes_per_second,
             tables: view.tables.clone(),
+            security: view.security.clone(),
             streams: view.streams.values().cloned().collect(),
         };
         let bytes = serde_json::to_vec(&checkpoint).map_err(|it| MachineError(it.to_string()))?;
@@ -190,6 +194,7 @@ impl raft::Machine for Machine {
             successors: from.successors,
             move_bytes_per_second: from.move_bytes_per_second,
             tables: from.tables,
+            security: from.security,
         }));
         Ok(())
     }

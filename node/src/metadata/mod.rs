@@ -16,6 +16,7 @@ pub mod offline;
 pub mod plan;
 #[cfg(test)]
 mod rebuild_tests;
+mod security;
 mod settings;
 mod size;
 #[cfg(test)]
@@ -40,6 +41,7 @@ use machine::Machine;
 pub(crate) use apply::apply;
 pub use change::Change;
 pub use command::{Command, Outcome};
+pub use security::Security;
 pub use settings::{Commitment, Consumer, Distribution, Settings, ShardMetric};
 pub use size::is_full;
 pub use view::{Goal, Reshard, Stream, StreamMode, StreamStatus, Tables, View};

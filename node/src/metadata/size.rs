@@ -119,6 +119,10 @@ fn may_grow(command: &Command) -> bool {
         | Command::FinishMoves { .. }
         | Command::SetMoveRate { .. }
         | Command::CreateTables { .. }
+        | Command::AdoptSecret { .. }
+        | Command::Enforce
+        // The directory has limits of its own.
+        | Command::ChangeAccess { .. }
         | Command::RaiseClusterVersion { .. } => false,
     }
 }

@@ -14,6 +14,7 @@ use tristream_proto::domain::{
 };
 
 use super::cluster_version;
+use super::security::Security;
 use super::settings::{Commitment, Settings};
 use crate::members::{Successor, succession};
 
@@ -40,6 +41,8 @@ pub struct View {
     pub move_bytes_per_second: Option<u64>,
     /// The group of the lease tables, which is created at its first use.
     pub tables: Option<Tables>,
+    /// The secret, the stage and the users.
+    pub security: Arc<Security>,
 }
 
 /// Where the group of the lease tables is.
@@ -65,6 +68,7 @@ impl Default for View {
             successors: Vec::new(),
             move_bytes_per_second: None,
             tables: None,
+            security: Arc::default(),
         }
     }
 }

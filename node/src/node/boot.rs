@@ -36,6 +36,7 @@ use crate::rpc;
 use crate::services::kinesis::Api;
 use crate::shard::Shards;
 use crate::tasks::{Kind, Tasks};
+use crate::trust::Trust;
 use crate::upgrade;
 use crate::witness::Witness;
 use crate::world::World;
@@ -60,6 +61,7 @@ pub(super) struct Boot {
     pub(super) tasks: Tasks,
     pub(super) metrics: Arc<Metrics>,
     pub(super) budgets: Budgets,
+    pub(super) trust: Trust,
     pub(super) rpc: rpc::Slots,
     pub(super) api: watch::Sender<Option<Arc<Api>>>,
     pub(super) ready: watch::Sender<Result<(), String>>,

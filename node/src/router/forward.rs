@@ -273,6 +273,17 @@ impl Forward {
         repeatable(self.zone(node), client.probe(bounded(request, left)), left).await
     }
 
+    /// Asks a node for its part in securing the cluster.
+    pub(super) async fn posture(
+        &self,
+        node: NodeId,
+        request: wire::GetPostureRequest,
+        left: Duration,
+    ) -> Result<wire::Posture, AttemptError> {
+        let mut client = self.peer(node)?;
+        repeatable(self.zone(node), client.get_posture(bounded(request, left)), left).await
+    }
+
     /// Asks a node for its picture of the cluster.
     pub(super) async fn cluster_status(
         &self,
@@ -467,7 +478,7 @@ fn refused(refusal: Option<wire::Refusal>) -> Result<(), AttemptError> {
         Kind::Unavailable => AttemptError::retry(why),
         Kind::Throttled => AttemptError::Final(Error::Throttled(why)),
         Kind::StorageFull => AttemptError::Final(Error::StorageFull(why)),
-        Kind::Invalid => AttemptError::Final(Error::Invalid(why)),
+        Kind::Invalid | Kind::Denied | Kind::KeyRefused => AttemptError::Final(Error::Invalid(why)),
         // Except for `Unknown`, no forwarded call gets these answers; what this node does not expect it does not
         // repeat.
         Kind::Unknown

@@ -21,6 +21,7 @@ mod records;
 mod remote_reads;
 mod reshard;
 mod route;
+mod security;
 mod shard_metrics;
 mod status;
 mod streams;

@@ -175,6 +175,13 @@ impl Peer for PeerService {
         Ok(Response::new(self.portrait.respond(request.into_inner()).await))
     }
 
+    async fn get_posture(
+        &self,
+        _: Request<wire::GetPostureRequest>,
+    ) -> Result<Response<wire::Posture>, Status> {
+        Err(Status::unavailable(NOT_YET))
+    }
+
     async fn join(
         &self,
         request: Request<wire::JoinRequest>,

@@ -8,6 +8,7 @@ mod modes;
 mod nodes;
 mod rescale;
 mod reshards;
+mod security;
 mod settings;
 mod streams;
 
@@ -104,6 +105,11 @@ fn carry_out(view: &View, command: &Command) -> Applied {
         Command::FinishMoves { to, groups } => nodes::finish_moves(view, *to, groups),
         Command::SetMoveRate { bytes_per_second } => nodes::set_move_rate(view, *bytes_per_second),
         Command::CreateTables { nodes } => Ok(nodes::create_tables(view, nodes)),
+        Command::AdoptSecret { replaces, lineage } => {
+            security::adopt_secret(view, replaces.as_deref(), lineage)
+        }
+        Command::Enforce => security::enforce(view),
+        Command::ChangeAccess { change } => security::change_access(view, change),
     }
 }
 

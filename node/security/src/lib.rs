@@ -1,0 +1,28 @@
+//! The pure parts of security. This crate does no I/O, and its callers supply the time and all randomness.
+//!
+//! ```text
+//!  secret     the cluster secret, and the keys that derive from it
+//!  keyring    encrypts small values for the metadata, through any number of rotations
+//!  authority  the certificates of the peer port
+//!  token      bearer tokens for monitors and the console
+//!  directory  users, their keys and their policies
+//!  policy     IAM's policy language
+//! ```
+
+pub mod authority;
+pub mod directory;
+pub mod policy;
+pub mod token;
+
+mod keyring;
+mod secret;
+
+pub use keyring::{Keyring, Lineage, MissingKey, NONCE_BYTES, Wrapped};
+pub use secret::{SECRET_BYTES, Secret, Secrets};
+
+/// The configuration of property tests, which generate the same cases in every run.
+#[cfg(test)]
+fn seeded() -> proptest::test_runner::Config {
+    let rng_seed = proptest::test_runner::RngSeed::Fixed(1);
+    proptest::test_runner::Config { rng_seed, ..Default::default() }
+}
