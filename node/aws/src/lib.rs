@@ -5,6 +5,7 @@
 //!
 //! ```text
 //!  request   what the head of a request says: target, content type, credential, compression
+//!  signature verifies Signature Version 4
 //!  rest      routes by method and path
 //!  protocol  body -> Members, Members -> body        json | cbor | query, xml
 //!  model     whole responses and errors              exception
@@ -19,6 +20,7 @@ pub mod partition;
 pub mod query;
 pub mod request;
 pub mod rest;
+pub mod signature;
 pub mod validate;
 
 mod cbor;

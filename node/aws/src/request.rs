@@ -1,7 +1,8 @@
 //! What the head of a request says, in any protocol: the operation, the content type, who signed it, and which call it
 //! is an attempt of. Also decompresses the body.
 //!
-//! Invariant: this is the only parser of credentials. It does not verify signatures.
+//! Invariant: [`Credential`] is lenient and verifies nothing. [`crate::signature`] accepts a request only if both find
+//! the same access key, region and service in it.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -65,10 +66,8 @@ impl<'a> Credential<'a> {
         signed.or_else(|| Credential::parse(in_query(parts, "X-Amz-Credential=").next()?))
     }
 
-    /// `AWS4-HMAC-SHA256 Credential=..., SignedHeaders=..., Signature=...`
     fn in_header(text: &'a str) -> Option<Credential<'a>> {
-        let (algorithm, parameters) = text.trim().split_once(' ')?;
-        let mut parameters = parameters.split(',').map(str::trim_start);
+        let (algorithm, mut parameters) = authorization(text);
         let credential = parameters.find_map(|text| text.strip_prefix("Credential="))?;
         Credential::parse(credential).filter(|_| algorithm.starts_with("AWS4-"))
     }
@@ -80,6 +79,12 @@ impl<'a> Credential<'a> {
         let mut scope = text.split(if text.contains("%2F") { "%2F" } else { "/" }).skip(2);
         Some(Credential { access_key, region: scope.next(), service: scope.next() })
     }
+}
+
+/// Splits `AWS4-HMAC-SHA256 Credential=..., SignedHeaders=..., Signature=...` into the algorithm and the parameters.
+pub(crate) fn authorization(text: &str) -> (&str, impl Iterator<Item = &str>) {
+    let (algorithm, parameters) = text.trim().split_once(' ').unwrap_or((text, ""));
+    (algorithm, parameters.split(',').map(str::trim_start))
 }
 
 /// The body without its `Content-Encoding`, if it then has at most `bytes_max` bytes. SDKs compress large requests to
