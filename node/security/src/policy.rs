@@ -1,9 +1,29 @@
 //! IAM's policy language: parsing, and the decision on a request.
+//!
+//! ```text
+//!  json       JSON that keeps duplicate keys, so that they can be refused
+//!  statement  the grammar of a policy, and whether a statement applies to a request
+//!  condition  the Condition element
+//!  pattern    wildcards in strings and ARNs
+//!  evaluate   combines statements into a decision, and explains it
+//!  templates  ready-made policies
+//! ```
+
+mod condition;
+mod evaluate;
+mod json;
+mod pattern;
+mod statement;
+mod templates;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use tristream_proto::domain::Timestamp;
+
+pub use evaluate::{decide, explain};
+use statement::Statement;
+pub use templates::{administrator, consumer, observer, producer};
 
 /// Where a policy is attached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +36,9 @@ pub enum Kind {
 
 /// A parsed policy.
 #[derive(Clone, Debug)]
-pub struct Policy {}
+pub struct Policy {
+    statements: Result<Vec<Statement>, Error>,
+}
 
 /// Why a text is not a policy that can be evaluated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,13 +47,13 @@ pub struct Error(String);
 
 impl Policy {
     /// Parses a policy, and refuses everything that the evaluator does not know.
-    pub fn parse(_text: &str, _kind: Kind) -> Result<Policy, Error> {
-        Ok(Policy {})
+    pub fn parse(text: &str, kind: Kind) -> Result<Policy, Error> {
+        Ok(Policy { statements: Ok(statement::parse_policy(text, kind).map_err(Error)?) })
     }
 
     /// Parses a stored policy. One that cannot be parsed explicitly denies every request.
-    pub fn parse_or_deny(_text: &str, _kind: Kind) -> Policy {
-        Policy {}
+    pub fn parse_or_deny(text: &str, kind: Kind) -> Policy {
+        Policy { statements: statement::parse_policy(text, kind).map_err(Error) }
     }
 }
 
@@ -75,46 +97,36 @@ pub enum Decision {
 
 impl Decision {
     /// The message of AWS's `AccessDeniedException`, or `None` if the request is allowed.
-    pub fn message(self, _request: &Request<'_>) -> Option<String> {
-        Some(String::new())
+    pub fn message(self, request: &Request<'_>) -> Option<String> {
+        let Request { principal_arn, action, resource, .. } = request;
+        let cause = match self {
+            Decision::Allow => return None,
+            Decision::ExplicitDeny(Kind::Identity) => {
+                "with an explicit deny in an identity-based policy".to_owned()
+            }
+            Decision::ExplicitDeny(Kind::Resource) => {
+                "with an explicit deny in a resource-based policy".to_owned()
+            }
+            Decision::ImplicitDeny(Kind::Identity) => {
+                format!("because no identity-based policy allows the {action} action")
+            }
+            Decision::ImplicitDeny(Kind::Resource) => {
+                format!("because no resource-based policy allows the {action} action")
+            }
+        };
+        Some(format!(
+            "User: {principal_arn} is not authorized to perform: {action} on resource: {resource} {cause}"
+        ))
     }
 }
 
-/// Decides a request by the named policies of its principal and the policy of its resource.
-pub fn decide(
-    _request: &Request<'_>,
-    _identity: &[(&str, &Policy)],
-    _resource: Option<&Policy>,
-) -> Decision {
-    Decision::ImplicitDeny(Kind::Identity)
-}
+impl Request<'_> {
+    /// The principal's ARN after the account: `root`, `user/NAME` or `role/NAME`.
+    fn principal_name(&self) -> &str {
+        self.principal_arn.splitn(6, ':').nth(5).unwrap_or_default()
+    }
 
-/// Explains [`decide`] to a person, a sentence each.
-pub fn explain(
-    _request: &Request<'_>,
-    _identity: &[(&str, &Policy)],
-    _resource: Option<&Policy>,
-) -> Vec<String> {
-    Vec::new()
-}
-
-/// A policy that allows everything.
-pub fn administrator() -> String {
-    String::new()
-}
-
-/// A policy that allows `tristream:Observe`.
-pub fn observer() -> String {
-    String::new()
-}
-
-/// The least that a producer needs, with any SDK, the KPL or the native client. `stream_arn` may have wildcards.
-pub fn producer(_stream_arn: &str) -> String {
-    String::new()
-}
-
-/// The least that a consumer needs. With an `application`, it may also keep the checkpoints of that KCL application or
-/// native consumer group.
-pub fn consumer(_stream_arn: &str, _application: Option<&str>) -> String {
-    String::new()
+    fn is_from_root(&self) -> bool {
+        self.principal_name() == "root"
+    }
 }

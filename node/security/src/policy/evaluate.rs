@@ -1,0 +1,143 @@
+//! Combines the statements of all policies into a decision. An explanation is a transcript of the same evaluation.
+
+use super::statement::{Match, Statement};
+use super::{Decision, Error, Kind, Policy, Request};
+
+/// How a statement compares with the request, or why a policy has no statements.
+type Finding<'a> = Result<(&'a Statement, Match<'a>), &'a Error>;
+
+/// Decides a request by the named policies of its principal and the policy of its resource.
+pub fn decide(
+    request: &Request<'_>,
+    identity: &[(&str, &Policy)],
+    resource: Option<&Policy>,
+) -> Decision {
+    evaluate(request, identity, resource, |_, _| {})
+}
+
+/// Explains [`decide`] to a person, a sentence each. The first sentence states the decision.
+pub fn explain(
+    request: &Request<'_>,
+    identity: &[(&str, &Policy)],
+    resource: Option<&Policy>,
+) -> Vec<String> {
+    let mut sentences = Vec::new();
+    let decision = evaluate(request, identity, resource, |name, finding| {
+        sentences.extend(describe(request, name, finding));
+    });
+    let Request { action, resource, .. } = request;
+    let verdict = match decision {
+        Decision::Allow => "allowed".to_owned(),
+        Decision::ExplicitDeny(_) => "denied explicitly, which overrides any Allow".to_owned(),
+        Decision::ImplicitDeny(Kind::Identity) => {
+            format!("denied because no identity policy allows {action} on {resource}")
+        }
+        Decision::ImplicitDeny(Kind::Resource) => {
+            format!("denied because no resource policy allows {action} on {resource}")
+        }
+    };
+    sentences.insert(0, format!("The request is {verdict}."));
+    if request.is_from_root() {
+        sentences
+            .push("The principal is its account's root, which needs no identity policy.".into());
+    }
+    if request.principal_account != request.resource_account {
+        let rule = "so both the principal's account and the resource policy must allow the request";
+        sentences.push(format!("The resource belongs to another account, {rule}."));
+    }
+    sentences
+}
+
+/// Reports each finding to `observe`, with the name of its policy if that is an identity policy.
+fn evaluate(
+    request: &Request<'_>,
+    identity: &[(&str, &Policy)],
+    resource: Option<&Policy>,
+    mut observe: impl FnMut(Option<&str>, Finding<'_>),
+) -> Decision {
+    let mut of_identity = Effects { allows: request.is_from_root(), ..Effects::default() };
+    for (name, policy) in identity {
+        of_identity.add(policy, request, |finding| observe(Some(name), finding));
+    }
+    let mut of_resource = Effects::default();
+    if let Some(policy) = resource {
+        of_resource.add(policy, request, |finding| observe(None, finding));
+    }
+    let is_same_account = request.principal_account == request.resource_account;
+    if of_identity.denies {
+        Decision::ExplicitDeny(Kind::Identity)
+    } else if of_resource.denies {
+        Decision::ExplicitDeny(Kind::Resource)
+    } else if is_same_account && (of_identity.allows || of_resource.allows) {
+        Decision::Allow
+    } else if !of_identity.allows {
+        Decision::ImplicitDeny(Kind::Identity)
+    } else if of_resource.allows || of_resource.allows_account {
+        Decision::Allow
+    } else {
+        Decision::ImplicitDeny(Kind::Resource)
+    }
+}
+
+/// The effects of the statements that apply, in the policies of one kind.
+#[derive(Default)]
+struct Effects {
+    denies: bool,
+    allows: bool,
+    allows_account: bool,
+}
+
+impl Effects {
+    fn add(
+        &mut self,
+        policy: &Policy,
+        request: &Request<'_>,
+        mut observe: impl FnMut(Finding<'_>),
+    ) {
+        let statements = match &policy.statements {
+            Ok(statements) => statements,
+            Err(error) => {
+                self.denies = true;
+                return observe(Err(error));
+            }
+        };
+        for statement in statements {
+            let found = statement.compare(request);
+            match found {
+                Match::Applies | Match::AppliesToAccount if statement.denies => self.denies = true,
+                Match::Applies => self.allows = true,
+                Match::AppliesToAccount => self.allows_account = true,
+                _ => {}
+            }
+            observe(Ok((statement, found)));
+        }
+    }
+}
+
+/// The sentence about a finding. A statement about other actions gets none.
+fn describe(request: &Request<'_>, name: Option<&str>, finding: Finding<'_>) -> Option<String> {
+    let policy = name.map_or("resource policy".to_owned(), |name| format!("policy {name}"));
+    let (statement, found) = match finding {
+        Ok(finding) => finding,
+        Err(error) => {
+            return Some(format!(
+                "The {policy} denies every request because it cannot be parsed: {error}."
+            ));
+        }
+    };
+    let effect = if statement.denies { "denies" } else { "allows" };
+    let Request { action, principal_arn, principal_account, resource, .. } = request;
+    let outcome = match found {
+        Match::OtherAction => return None,
+        Match::AppliesToAccount if !statement.denies => format!(
+            "allows the account {principal_account}, which leaves the grant to its identity policies"
+        ),
+        Match::Applies | Match::AppliesToAccount => format!("{effect} the request"),
+        Match::OtherPrincipal => format!("{effect} {action}, but not for {principal_arn}"),
+        Match::OtherResource => format!("{effect} {action}, but not on the resource {resource}"),
+        Match::Unmet(condition) => {
+            format!("{effect} {action}, but its condition {} is not met", condition.label)
+        }
+    };
+    Some(format!("In the {policy}, {} {outcome}.", statement.label))
+}
