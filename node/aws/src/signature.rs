@@ -5,6 +5,8 @@
 
 mod errors;
 mod fields;
+#[cfg(test)]
+mod tests;
 
 use std::borrow::Cow;
 use std::time::Duration;
