@@ -7,6 +7,7 @@ mod control;
 mod group_admin;
 mod operator;
 mod receipt;
+mod security;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use tristream_proto::domain::{
 };
 use tristream_proto::wire;
 
+use crate::access::Access;
 use crate::asked::Asked;
 use crate::connections::{Connections, Route, Stub, stub};
 use crate::consumer::Consumer;
@@ -69,8 +71,26 @@ impl Client {
         addresses: impl IntoIterator<Item = A>,
         options: Options,
     ) -> Result<Client, Error> {
-        let addresses = addresses.into_iter().map(Into::into).collect();
-        let connections = Connections::new(addresses, &options)?;
+        Client::new(addresses.into_iter().map(Into::into).collect(), options, None)
+    }
+
+    /// Like [`connect`](Self::connect), for a secured cluster. Every connection uses TLS, also one that
+    /// `Options::connector` opens, and every call is signed.
+    pub fn connect_secure<A: Into<String>>(
+        addresses: impl IntoIterator<Item = A>,
+        options: Options,
+        access: Access,
+    ) -> Result<Client, Error> {
+        Client::new(addresses.into_iter().map(Into::into).collect(), options, Some(access))
+    }
+
+    /// What [`connect_secure`](Self::connect_secure) was given.
+    pub fn access(&self) -> Option<&Access> {
+        self.inner.connections.access.as_ref()
+    }
+
+    fn new(given: Vec<String>, options: Options, access: Option<Access>) -> Result<Client, Error> {
+        let connections = Connections::new(given, &options, access)?;
         let random = Mutex::new(SmallRng::from_os_rng());
         let (maps, small_puts, looks) = Default::default();
         let inner = Inner { options, connections, maps, random, small_puts, looks };

@@ -19,6 +19,7 @@ use tristream_proto::wire::tristream_client::TristreamClient;
 use self::directory::{Directory, Node};
 use self::link::Link;
 pub(crate) use self::link::Route;
+use crate::access::Access;
 use crate::connector::Connector;
 use crate::error::Error;
 use crate::options::Options;
@@ -42,13 +43,18 @@ pub(crate) type Stub = TristreamClient<Route>;
 pub(crate) struct Connections {
     connect_timeout: Duration,
     connector: Connector,
+    pub(crate) access: Option<Access>,
     directory: Arc<Mutex<Directory>>,
     links: Mutex<HashMap<String, Arc<Link>>>,
 }
 
 impl Connections {
     /// Checks the addresses (`host:port`, or a URL with `http://`). Opens no connection.
-    pub(crate) fn new(given: Vec<String>, options: &Options) -> Result<Self, Error> {
+    pub(crate) fn new(
+        given: Vec<String>,
+        options: &Options,
+        access: Option<Access>,
+    ) -> Result<Self, Error> {
         let given: Vec<String> = given
             .into_iter()
             .map(|address| address.trim().trim_start_matches("http://").to_owned())
@@ -59,7 +65,7 @@ impl Connections {
         for address in &given {
             if address.starts_with("https://") {
                 return Err(Error::Invalid(format!(
-                    "{address:?}: the peer port has no TLS; give its host:port (by default 5567)"
+                    "{address:?}: give the host:port of a peer port (by default 5567), without https://"
                 )));
             }
             let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
@@ -70,6 +76,7 @@ impl Connections {
         Ok(Connections {
             connect_timeout: options.connect_timeout,
             connector: options.connector.clone().unwrap_or_else(Connector::tcp),
+            access,
             directory: Arc::new(Mutex::new(Directory::new(given))),
             links: Mutex::default(),
         })
@@ -155,6 +162,7 @@ impl Connections {
                     address: address.to_owned(),
                     endpoint: endpoint(address)?,
                     connector: self.connector.clone(),
+                    access: self.access.clone(),
                     connect_timeout: self.connect_timeout,
                     directory: self.directory.clone(),
                     opening: Mutex::default(),
@@ -192,14 +200,14 @@ mod tests {
     use super::*;
 
     fn connections(given: &[&str]) -> Result<Connections, Error> {
-        Connections::new(given.iter().map(|s| s.to_string()).collect(), &Options::default())
+        Connections::new(given.iter().map(|s| s.to_string()).collect(), &Options::default(), None)
     }
 
     #[test]
     fn addresses_are_checked() {
         assert!(connections(&["127.0.0.1:5567", "http://localhost:1", "[::1]:7"]).is_ok());
         let secure = connections(&["https://localhost:6567"]).err();
-        assert!(secure.is_some_and(|error| error.to_string().contains("has no TLS")));
+        assert!(secure.is_some_and(|error| error.to_string().contains("peer port")));
         for bad in [&[][..], &["localhost"], &["host:port"], &["a b:1"], &["host:70000"]] {
             assert!(matches!(connections(bad), Err(Error::Invalid(_))), "{bad:?}");
         }

@@ -176,7 +176,7 @@ impl Consumer {
                 Some(Err(error))
             }
             Err(error) => match &mut self.walk {
-                Some(walk) if matches!(error, Error::Invalid(_)) => {
+                Some(walk) if matches!(error, Error::Invalid(_)) && !error.is_denied() => {
                     walk.refused.push((subscription, error));
                     None
                 }

@@ -9,6 +9,8 @@ use tristream_proto::wire::{self, refusal::Kind};
 
 /// How the reason of `Error::Unavailable` begins if no connection could be opened.
 const UNREACHABLE: &str = "no node answers: ";
+/// How the reason of `Error::Invalid` begins if the caller's key is refused or lacks a permission.
+const DENIED: &str = "access denied: ";
 
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,8 +27,8 @@ pub enum Error {
     /// A quota would be exceeded.
     #[error("limit exceeded: {0}")]
     LimitExceeded(String),
-    /// The request breaks a rule, so a repetition fails as well.
-    #[error("invalid: {0}")]
+    /// The request breaks a rule or [is denied](Error::is_denied), so a repetition fails as well.
+    #[error("{kind}{0}", kind = if .0.starts_with(DENIED) { "" } else { "invalid: " })]
     Invalid(String),
     /// The shard's queue is full.
     #[error("throttled: {0}")]
@@ -82,8 +84,8 @@ impl Error {
         }
     }
 
-    /// The error for a failed gRPC call. Only a connection that never opened proves that the node did not get the
-    /// request.
+    /// The error for a failed gRPC call. Only a denial or a connection that never opened proves that the request had no
+    /// effect.
     pub(crate) fn from_status(status: &Status) -> Error {
         let mut cause = status.source();
         while let Some(error) = cause {
@@ -96,6 +98,11 @@ impl Error {
             tonic::Code::Unimplemented => {
                 Error::Protocol(format!("the node does not support the call: {}", status.message()))
             }
+            tonic::Code::Unauthenticated => Error::denied(
+                status.message(),
+                "connect with the cluster's certificate authority and a valid access key",
+            ),
+            tonic::Code::PermissionDenied => Error::forbidden(status.message()),
             code => {
                 Error::Unknown(format!("the call was interrupted ({code:?}): {}", status.message()))
             }
@@ -126,6 +133,20 @@ impl Error {
     /// Whether no node could be reached at all: the request had no effect, and perhaps no cluster runs there.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Error::Unavailable(why) if why.starts_with(UNREACHABLE))
+    }
+
+    /// Whether a secured cluster refused the caller's key, or its policies do not allow the call. The request had no
+    /// effect, and is not retried.
+    pub fn is_denied(&self) -> bool {
+        matches!(self, Error::Invalid(why) if why.starts_with(DENIED))
+    }
+
+    fn denied(why: &str, advice: &str) -> Error {
+        Error::Invalid(format!("{DENIED}{}; {advice}", why.trim_end_matches('.')))
+    }
+
+    fn forbidden(why: &str) -> Error {
+        Error::denied(why, "use a key whose policies allow the call")
     }
 
     /// What happened, without the kind of the error. Nodes may have put the kind into their message, too.
@@ -167,7 +188,8 @@ impl From<wire::Refusal> for Error {
             Kind::StorageFull => Error::StorageFull(message),
             Kind::Unavailable => Error::Unavailable(message),
             Kind::Unknown => Error::Unknown(message),
-            Kind::Invalid | Kind::Denied | Kind::KeyRefused => Error::Invalid(message),
+            Kind::Invalid | Kind::KeyRefused => Error::Invalid(message),
+            Kind::Denied => Error::forbidden(&message),
             Kind::AlreadyExists => Error::AlreadyExists(message),
             Kind::NotActive => Error::NotActive(message),
             Kind::LimitExceeded => Error::LimitExceeded(message),

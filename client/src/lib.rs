@@ -12,12 +12,14 @@
 //! ```
 //!
 //! `group` reads the shards that the cluster assigns to a member of a consumer group, each through a subscription.
+//! `access` encrypts the connections to a secured cluster, and signs the calls.
 //! `aggregate` unpacks the aggregated records of the Kinesis Producer Library for all kinds of reader.
 //!
 //! Invariant: after an unknown outcome the client repeats a put only with the same origins, by which the shard
 //! recognises the records (and never without `Options::retry_unknown`). Must not know Raft, logs, or more of a node
 //! than its addresses.
 
+mod access;
 mod aggregate;
 mod asked;
 mod client;
@@ -40,6 +42,7 @@ mod successor;
 mod tests;
 mod walker;
 
+pub use access::{Access, NodeChannel};
 pub use aggregate::{Aggregate, InvalidAggregate, UnpackedEvent, UserRecord};
 pub use client::{Client, StreamSummary};
 pub use connector::{Connection, Connector};
@@ -51,4 +54,5 @@ pub use onlooker::{Look, Onlooker};
 pub use options::Options;
 pub use producer::{Producer, Receipt};
 pub use subscription::{End, Event, Start, Subscription};
+pub use tristream_proto::sigv4::Credentials;
 pub use tristream_proto::{domain, recording, status, wire};

@@ -16,7 +16,7 @@ use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::{DescribeStreamRequest, DescribeStreamResponse, NodeAddress};
 
 use crate::connections::{Connections, Stub};
-use crate::{Error, Options, StreamDescription};
+use crate::{Access, Error, Options, StreamDescription};
 
 /// Between a node's answer and the next question. Each shard adds a millisecond, since it makes the answer longer.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -54,7 +54,16 @@ pub struct Look {
 impl Onlooker {
     /// Learns the nodes from the first of `addresses` that knows the stream, and waits until one does.
     pub async fn connect(addresses: Vec<String>, stream: &StreamName) -> Result<Onlooker, Error> {
-        let connections = Connections::new(addresses, &Options::default())?;
+        Onlooker::connect_with(addresses, stream, None).await
+    }
+
+    /// The same, for a secured cluster if there is an `access`.
+    pub async fn connect_with(
+        addresses: Vec<String>,
+        stream: &StreamName,
+        access: Option<Access>,
+    ) -> Result<Onlooker, Error> {
+        let connections = Connections::new(addresses, &Options::default(), access)?;
         let nodes = 'found: loop {
             let ask = |address: &String| ask(connections.stub(address).ok(), stream.clone());
             let mut asked: FuturesUnordered<_> = connections.addresses().iter().map(ask).collect();

@@ -2,8 +2,8 @@
 //!
 //! Invariants: no call is sent to a node that the `Directory` rejects; that connection is dropped,
 //! and the next call resolves the name again. Opening continues in the background when a call stops
-//! waiting, so a slow lookup ends eventually. Every failure here is a `ConnectError`, since nothing
-//! was sent. Must not know what the calls are.
+//! waiting, so a slow lookup ends eventually. Every failure here but a denied probe is a `ConnectError`,
+//! since nothing was sent. Must not know what the calls are.
 
 use std::error::Error as _;
 use std::io;
@@ -22,26 +22,36 @@ use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::codegen::StdError;
 use tonic::codegen::http::{Request, Response};
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, ConnectError};
-use tower::{Service, ServiceExt};
+use tonic::transport::Endpoint;
+use tonic::{Code, ConnectError, Status};
+use tower::Service;
 use tristream_proto::wire;
 use tristream_proto::wire::peer_client::PeerClient;
 
 use super::directory::{Directory, Identity};
+use crate::access::{Access, NodeChannel};
 use crate::connector::{Connection, Connector};
-use crate::error::root_cause;
+use crate::error::{Error, root_cause};
 
-/// A node must identify itself within this time.
+/// A node must complete the TLS handshake within this time, and then identify itself within the same.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-type Opening = Shared<BoxFuture<'static, Result<Arc<Session>, String>>>;
+type Opening = Shared<BoxFuture<'static, Result<Arc<Session>, Failure>>>;
+
+/// Why a connection cannot be used.
+#[derive(Clone)]
+pub(super) enum Failure {
+    Unreachable(String),
+    /// The node refused the probe because of the client's key.
+    Denied(Status),
+}
 
 /// The way to one `host:port`.
 pub(super) struct Link {
     pub(super) address: String,
     pub(super) endpoint: Endpoint,
     pub(super) connector: Connector,
+    pub(super) access: Option<Access>,
     pub(super) connect_timeout: Duration,
     pub(super) directory: Arc<Mutex<Directory>>,
     /// The newest attempt to connect, or its result.
@@ -50,7 +60,7 @@ pub(super) struct Link {
 
 /// One connection.
 pub(super) struct Session {
-    channel: Channel,
+    channel: NodeChannel,
     /// `None` behind a proxy that does not pass the probe on.
     identity: Option<Identity>,
     is_closed: Arc<AtomicBool>,
@@ -72,19 +82,23 @@ impl Service<Request<Body>> for Route {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let link = self.0.clone();
         Box::pin(async move {
-            let channel = link.channel().await;
-            Ok(channel.map_err(|why| ConnectError(why.into()))?.oneshot(request).await?)
+            match link.channel().await {
+                Ok(mut channel) => channel.call(request).await,
+                Err(Failure::Unreachable(why)) => Err(ConnectError(why.into()).into()),
+                Err(Failure::Denied(status)) => Err(status.into()),
+            }
         })
     }
 }
 
 impl Link {
-    async fn channel(self: &Arc<Self>) -> Result<Channel, String> {
+    async fn channel(self: &Arc<Self>) -> Result<NodeChannel, Failure> {
         let opening = self.current();
         let session = match opening.peek() {
             Some(opened) => opened.clone(),
-            None => (timeout(self.connect_timeout, opening.clone()).await)
-                .unwrap_or_else(|_| Err("timed out while resolving or connecting".to_owned())),
+            None => (timeout(self.connect_timeout, opening.clone()).await).unwrap_or_else(|_| {
+                Err(Failure::Unreachable("timed out while resolving or connecting".to_owned()))
+            }),
         }?;
         let Some(identity) = &session.identity else { return Ok(session.channel.clone()) };
         let verdict = self.directory.lock().check(&self.address, identity);
@@ -92,7 +106,7 @@ impl Link {
         if verdict.is_err() || identity.cluster.is_empty() {
             self.opening.lock().take_if(|current| current.ptr_eq(&opening));
         }
-        verdict.map(|()| session.channel.clone())
+        verdict.map(|()| session.channel.clone()).map_err(Failure::Unreachable)
     }
 
     /// The connection that is open or opening. Begins a new one if there is none.
@@ -119,9 +133,15 @@ impl Link {
         current.get_or_insert_with(open).clone()
     }
 
-    async fn open(&self) -> Result<Session, String> {
+    async fn open(&self) -> Result<Session, Failure> {
         let connection = self.connector.connect(&self.address, self.connect_timeout).await;
-        let inner = connection.map_err(|error| root_cause(&error))?;
+        let mut inner = connection.map_err(|error| Failure::Unreachable(root_cause(&error)))?;
+        let limit = PROBE_TIMEOUT.max(self.connect_timeout);
+        let timed_out = || Failure::Unreachable("timed out".to_owned());
+        if let Some(access) = &self.access {
+            let encrypted = timeout(limit, access.encrypt(inner)).await.map_err(|_| timed_out())?;
+            inner = encrypted.map_err(|error| Failure::Unreachable(error.to_string()))?;
+        }
         let is_closed = Arc::new(AtomicBool::new(false));
         let mut unused = Some(TokioIo::new(Watched { inner, is_closed: is_closed.clone() }));
         let closed = is_closed.clone();
@@ -130,21 +150,27 @@ impl Link {
             closed.fetch_or(unused.is_none(), Ordering::Relaxed);
             ready(unused.take().ok_or(io::Error::from(io::ErrorKind::ConnectionReset)))
         });
-        let channel = self.endpoint.connect_with_connector_lazy(once);
+        let channel = NodeChannel {
+            channel: self.endpoint.connect_with_connector_lazy(once),
+            origin: self.endpoint.uri().clone(),
+            access: self.access.clone(),
+        };
         let mut node = PeerClient::new(channel.clone());
         let probe = node.probe(wire::ProbeRequest::default());
-        let identity = match timeout(PROBE_TIMEOUT.max(self.connect_timeout), probe).await {
+        let identity = match timeout(limit, probe).await {
             Ok(Ok(response)) => {
                 let wire::ProbeResponse { cluster, az, .. } = response.into_inner();
                 Some(Identity { cluster, zone: az })
             }
             Ok(Err(status)) if status.code() == Code::Unimplemented => None,
-            Ok(Err(status)) => {
-                return Err(status
-                    .source()
-                    .map_or_else(|| status.message().to_owned(), root_cause));
+            Ok(Err(status)) if Error::from_status(&status).is_denied() => {
+                return Err(Failure::Denied(status));
             }
-            Err(_) => return Err("timed out".to_owned()),
+            Ok(Err(status)) => {
+                let why = status.source().map_or_else(|| status.message().to_owned(), root_cause);
+                return Err(Failure::Unreachable(why));
+            }
+            Err(_) => return Err(timed_out()),
         };
         Ok(Session { channel, identity, is_closed })
     }

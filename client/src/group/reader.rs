@@ -78,6 +78,7 @@ impl Reader {
                 return Ok(());
             }
             Ok(None) => {}
+            Err(error) if error.is_denied() => return Err(error),
             Err(Error::Invalid(why)) => {
                 self.refusals += 1;
                 self.paused_until = Some(now + PAUSE);

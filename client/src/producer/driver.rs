@@ -136,7 +136,7 @@ impl Driver {
                 }
             }
             // One record may have been the reason: the others must not share its fate.
-            Ended::Refused(Error::Invalid(_)) if items.len() > 1 => {
+            Ended::Refused(error @ Error::Invalid(_)) if items.len() > 1 && !error.is_denied() => {
                 let half = items.len() / 2;
                 items.iter_mut().for_each(|item| item.company_max = half);
                 self.lanes.put_back(shard, items, false);

@@ -1,0 +1,216 @@
+//! `Access`: the certificate authority and the access key with which a client calls a secured cluster.
+//!
+//! Invariant: with an `Access`, every connection uses TLS and every call is signed. Must not know what the calls are.
+
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures::future::BoxFuture;
+use hyper_util::rt::TokioIo;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio_rustls::TlsConnector;
+use tonic::body::Body;
+use tonic::codegen::StdError;
+use tonic::codegen::http::{Request, Response, Uri};
+use tonic::transport::{Channel, Endpoint};
+use tower::{Service, ServiceExt};
+use tristream_proto::domain::Timestamp;
+use tristream_proto::sigv4::{
+    self, Credentials, NATIVE_PAYLOAD, NATIVE_SERVER_NAME, NATIVE_SERVICE,
+};
+
+use crate::connector::{Connection, Connector};
+use crate::error::Error;
+
+/// Nodes accept any region in the signature of a native call.
+const REGION: &str = "native";
+
+/// What a client needs to call a secured cluster. See [`Client::connect_secure`](crate::Client::connect_secure).
+#[derive(Clone)]
+pub struct Access {
+    tls: TlsConnector,
+    credentials: Arc<Credentials>,
+}
+
+impl Access {
+    /// Trusts only the certificates in `authority`, which is the text of the cluster's `ca.pem`.
+    pub fn new(authority: &str, credentials: Credentials) -> Result<Access, Error> {
+        let pem = authority.trim_start_matches('\u{feff}').as_bytes();
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).flatten());
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider());
+        let verifier = verifier.build().map_err(|_| {
+            Error::Invalid("the authority has no PEM certificate: use the cluster's ca.pem".into())
+        })?;
+        Access::verified_by(verifier, credentials)
+    }
+
+    /// Trusts any certificate. This is only for giving a node its first secret.
+    #[doc(hidden)]
+    pub fn unverified(credentials: Credentials) -> Result<Access, Error> {
+        Access::verified_by(Arc::new(AnyCertificate), credentials)
+    }
+
+    /// The key that signs the calls.
+    pub fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+
+    fn verified_by(
+        verifier: Arc<dyn ServerCertVerifier>,
+        credentials: Credentials,
+    ) -> Result<Access, Error> {
+        let id = &credentials.access_key_id;
+        if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+            return Err(Error::Invalid("an access key ID consists of letters and digits".into()));
+        }
+        let mut config = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map_err(|error| Error::Invalid(error.to_string()))?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_no_client_auth();
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Ok(Access { tls: Arc::new(config).into(), credentials: Arc::new(credentials) })
+    }
+
+    /// Performs the TLS handshake.
+    pub(crate) async fn encrypt(&self, connection: Connection) -> io::Result<Connection> {
+        let name = ServerName::try_from(NATIVE_SERVER_NAME).map_err(io::Error::other)?;
+        let error = match self.tls.connect(name, connection).await {
+            Ok(encrypted) => return Ok(Box::new(encrypted)),
+            Err(error) => error,
+        };
+        Err(io::Error::other(match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(_)) => {
+                "the node's certificate is not from this authority: it belongs to another cluster, \
+                 its cluster is not secured, or ca.pem is out of date"
+                    .to_owned()
+            }
+            Some(rustls::Error::InvalidMessage(_)) => {
+                "the port does not accept TLS: it is not a peer port, or the node must be upgraded"
+                    .to_owned()
+            }
+            _ => format!("the TLS handshake failed: {error}"),
+        }))
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "a node compares the signature with real time")]
+    fn sign(&self, origin: &Uri, request: Request<Body>) -> Result<Request<Body>, StdError> {
+        let (mut parts, body) = request.into_parts();
+        // The channel adds the authority only later, and the signature must cover it.
+        let mut uri = origin.clone().into_parts();
+        uri.path_and_query = parts.uri.path_and_query().cloned();
+        parts.uri = Uri::from_parts(uri)?;
+        let now = Timestamp(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?);
+        sigv4::sign(&mut parts, NATIVE_PAYLOAD, &self.credentials, (REGION, NATIVE_SERVICE), now)?;
+        Ok(Request::from_parts(parts, body))
+    }
+}
+
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Access({})", self.credentials.access_key_id)
+    }
+}
+
+/// A channel to one node, which signs its calls if it has an [`Access`].
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct NodeChannel {
+    pub(crate) channel: Channel,
+    pub(crate) origin: Uri,
+    pub(crate) access: Option<Access>,
+}
+
+impl NodeChannel {
+    /// A channel over TCP that connects at its first use, and reconnects by itself.
+    pub fn lazy(endpoint: &Endpoint, access: Option<Access>) -> NodeChannel {
+        let channel = match access.clone() {
+            None => endpoint.connect_lazy(),
+            Some(access) => {
+                endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
+                    let access = access.clone();
+                    async move {
+                        let address = uri.authority().map_or("", |authority| authority.as_str());
+                        // The endpoint has its own time limit.
+                        let plain = Connector::tcp().connect(address, Duration::MAX).await?;
+                        access.encrypt(plain).await.map(TokioIo::new)
+                    }
+                }))
+            }
+        };
+        NodeChannel { channel, origin: endpoint.uri().clone(), access }
+    }
+}
+
+impl Service<Request<Body>> for NodeChannel {
+    type Response = Response<Body>;
+    type Error = StdError;
+    type Future = BoxFuture<'static, Result<Response<Body>, StdError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), StdError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let request = match &self.access {
+            Some(access) => access.sign(&self.origin, request),
+            None => Ok(request),
+        };
+        let channel = self.channel.clone();
+        Box::pin(async move { Ok(channel.oneshot(request?).await?) })
+    }
+}
+
+#[derive(Debug)]
+struct AnyCertificate;
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Err(rustls::PeerIncompatible::Tls12NotOffered.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = provider().signature_verification_algorithms;
+        verify_tls13_signature(message, certificate, signature, &algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        provider().signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[allow(deprecated, reason = "it warns that `ring` has no post-quantum algorithms")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}

@@ -1,0 +1,79 @@
+//! Calls that secure a cluster, and manage its users, keys and policies.
+//!
+//! A node of an older release supports none of them, which gives `Error::Protocol`.
+
+use std::time::Duration;
+
+use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
+use tristream_proto::wire;
+use tristream_proto::wire::change_access_request::Change;
+use tristream_proto::wire::issue_token_request::Purpose;
+use tristream_proto::wire::security_client::SecurityClient;
+
+use super::{Client, answer};
+use crate::error::{Error, accepted};
+use crate::retry::Policy;
+
+/// Calls a method of the service, and turns the refusal in its response into an error.
+macro_rules! call {
+    ($client:expr, $policy:expr, $method:ident, $request:expr) => {{
+        let request = &$request;
+        let call = |route| async move {
+            let node = SecurityClient::new(route);
+            let mut node = node.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX);
+            let mut response = answer(node.$method(Clone::clone(request)).await)?;
+            accepted(response.refusal.take()).map(|()| response)
+        };
+        $client.ask_over($policy, call).await
+    }};
+}
+
+impl Client {
+    /// How far the cluster and each of its nodes are secured.
+    pub async fn describe_security(&self) -> Result<wire::DescribeSecurityResponse, Error> {
+        call!(self, Policy::Always, describe_security, wire::DescribeSecurityRequest {})
+    }
+
+    /// Replaces the secrets of the node that responds with those in the text of a secret file. To choose the node, use a
+    /// new client that has only its address. A client without TLS refuses to send them.
+    pub async fn set_secrets(&self, secrets: String) -> Result<(), Error> {
+        if self.access().is_none() {
+            return Err(Error::Invalid("secrets are only sent over TLS".to_owned()));
+        }
+        call!(self, Policy::Always, set_secrets, wire::SetSecretsRequest { secrets }).map(drop)
+    }
+
+    /// Ends the trial, so that the nodes refuse what they have only audited so far. This cannot be undone.
+    pub async fn enforce(&self) -> Result<(), Error> {
+        call!(self, Policy::Always, enforce, wire::EnforceRequest {}).map(drop)
+    }
+
+    /// Changes a user, a key or a policy.
+    pub async fn change_access(&self, change: Change) -> Result<wire::ChangeAccessResponse, Error> {
+        let request = wire::ChangeAccessRequest { change: Some(change) };
+        call!(self, Policy::OnlyWithoutEffect, change_access, request)
+    }
+
+    /// All users, the IDs of their keys, and all policies.
+    pub async fn list_access(&self) -> Result<wire::ListAccessResponse, Error> {
+        call!(self, Policy::Always, list_access, wire::ListAccessRequest {})
+    }
+
+    /// Decides a user's request without carrying it out.
+    pub async fn check_access(
+        &self,
+        request: wire::CheckAccessRequest,
+    ) -> Result<wire::CheckAccessResponse, Error> {
+        call!(self, Policy::Always, check_access, request)
+    }
+
+    /// A bearer token that is bound to this client's key. `valid` applies only to a token for observing.
+    pub async fn issue_token(
+        &self,
+        purpose: Purpose,
+        valid: Duration,
+    ) -> Result<wire::IssueTokenResponse, Error> {
+        let request = wire::IssueTokenRequest { purpose: purpose.into(), seconds: valid.as_secs() };
+        call!(self, Policy::Always, issue_token, request)
+    }
+}
