@@ -17,7 +17,7 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::json;
 
@@ -60,8 +60,15 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (manifest, added_bytes) = if args.verify {
         (verify(&args.dir)?, None)
     } else {
+        let (endpoints, access) = (&args.endpoints, args.endpoints.access()?);
         let (writer, previous) = Writer::open(&args.dir)?;
-        let manifest = take::run(&args.endpoints.endpoints, &writer, previous.as_ref()).await?;
+        let taken = take::run(&endpoints.endpoints, access, &writer, previous.as_ref()).await;
+        let manifest = taken.map_err(|error| match error.downcast_ref() {
+            Some(take::Denied(why)) => {
+                anyhow!("access denied: {why} ({})", endpoints.access_advice())
+            }
+            None => error,
+        })?;
         writer.commit(&manifest)?;
         let added_bytes = manifest.bytes_beyond(previous.as_ref());
         (manifest, Some(added_bytes))

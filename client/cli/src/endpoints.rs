@@ -1,10 +1,12 @@
 //! `--endpoint`, which all client commands share, and the advice that they add to errors.
 
+mod access;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use tristream_client::{Client, Error, Options};
+use tristream_client::{Access, Client, Error, Options};
 
 use tristream_proto::domain::Effect;
 
@@ -13,8 +15,8 @@ const PICTURE_MAX: Duration = Duration::from_secs(4);
 /// The same if an endpoint is a host name, whose lookup may take seconds.
 const PICTURE_WITH_LOOKUP_MAX: Duration = Duration::from_secs(10);
 
-/// Addresses of the cluster.
-#[derive(Debug, clap::Args)]
+/// Addresses of the cluster, and the access to it.
+#[derive(Clone, Debug, clap::Args)]
 pub(super) struct Endpoints {
     /// Address (host:port) of a node's peer port. Repeat the flag, or separate addresses with
     /// commas; one running node is enough.
@@ -26,6 +28,8 @@ pub(super) struct Endpoints {
         global = true
     )]
     pub(super) endpoints: Vec<String>,
+    #[command(flatten)]
+    flags: access::Flags,
 }
 
 impl Endpoints {
@@ -50,14 +54,27 @@ impl Endpoints {
     }
 
     fn connect(&self, options: Options) -> anyhow::Result<Client> {
-        let client = Client::connect(self.endpoints.iter().cloned(), options);
-        client.map_err(|error| explain(error, self))
+        connect(&self.endpoints, options, self.access()?).map_err(|error| explain(error, self))
+    }
+}
+
+/// A client that uses TLS if there is an `access`.
+pub(super) fn connect(
+    addresses: &[String],
+    options: Options,
+    access: Option<Access>,
+) -> Result<Client, Error> {
+    match access {
+        Some(access) => Client::connect_secure(addresses, options, access),
+        None => Client::connect(addresses, options),
     }
 }
 
 /// Adds advice to an error: what the user can do next.
 pub(super) fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
     let advice = match &error {
+        error if error.is_denied() => endpoints.access_advice(),
+        Error::Unavailable(why) if why.contains("certificate") => endpoints.access_advice(),
         error if error.is_unreachable() => format!(
             "is a cluster running at {}? Start one with `tristream up`, or specify yours with \
              --endpoint",
@@ -102,8 +119,10 @@ mod tests {
 
     #[test]
     fn a_quick_command_outlasts_a_slow_lookup_but_waits_for_none_without_a_name() {
-        let deadline =
-            |endpoint: &str| Endpoints { endpoints: vec![endpoint.to_owned()] }.quick_deadline();
+        let deadline = |endpoint: &str| {
+            Endpoints { endpoints: vec![endpoint.to_owned()], flags: Default::default() }
+                .quick_deadline()
+        };
         let lookup = Duration::from_secs(5);
         assert!(deadline("node-a.example:5567") > lookup && deadline("[::1]:5567") < lookup);
     }

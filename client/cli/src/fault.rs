@@ -46,7 +46,7 @@ Examples:
 pub struct Args {
     #[command(flatten)]
     endpoints: Endpoints,
-    /// The `fault_token` of the nodes. Not needed on the machine that runs them.
+    /// The `fault_token` of the nodes. Not needed on the machine that runs an open cluster.
     #[arg(
         long,
         env = "TRISTREAM_FAULT_TOKEN",

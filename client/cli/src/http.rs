@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
-use http::header::{CONNECTION, CONTENT_TYPE, HOST};
-use http::request::Builder;
+use http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
+use http::request::{Builder, Parts};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -18,6 +18,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tristream_client::{Access, Client};
+use tristream_proto::domain::Timestamp;
+use tristream_proto::sigv4::{self, Credentials, NATIVE_SERVICE};
+
+use crate::when;
+
+/// Stands for the cluster's own region in a signature. It is not a valid name, so a node uses its default.
+const OWN_REGION: &str = "own_region";
+const TARGET: &str = "x-amz-target";
 
 /// The limits of one request.
 #[derive(Clone, Copy, Debug)]
@@ -70,26 +79,83 @@ pub async fn request_over<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     limits.in_time(exchange).await
 }
 
+/// Signs a request for one of a node's own pages at `address`. The same address and body must be sent with it.
+pub fn sign(
+    request: Builder,
+    address: &str,
+    body: &[u8],
+    credentials: &Credentials,
+    now: Timestamp,
+) -> anyhow::Result<Builder> {
+    let mut parts = addressed(request, address)?;
+    let payload = sigv4::payload_hash(body);
+    sigv4::sign(&mut parts, &payload, credentials, (OWN_REGION, NATIVE_SERVICE), now)?;
+    let head = Request::builder().method(parts.method).uri(parts.uri);
+    Ok(parts.headers.iter().fold(head, |head, (name, value)| head.header(name, value)))
+}
+
+fn addressed(head: Builder, address: &str) -> anyhow::Result<Parts> {
+    let (mut parts, ()) = head.body(())?.into_parts();
+    parts.headers.insert(HOST, address.parse()?);
+    Ok(parts)
+}
+
+/// The Kinesis port of a node, and the key that signs the requests to it.
+#[derive(Clone, Debug)]
+pub(crate) struct Port {
+    pub(crate) address: String,
+    pub(crate) key: Option<Credentials>,
+}
+
+impl Port {
+    /// The port at `address` (`host:port`), with the key of `client`.
+    pub(crate) fn of(client: &Client, address: String) -> Port {
+        Port { address, key: client.access().map(Access::credentials).cloned() }
+    }
+
+    /// Like [`request`], for one of the node's own pages. A request with a bearer token is not signed.
+    pub(crate) async fn request(
+        &self,
+        mut head: Builder,
+        body: Bytes,
+        limits: Limits,
+    ) -> anyhow::Result<(StatusCode, Bytes)> {
+        let has_token = head.headers_ref().is_some_and(|all| all.contains_key(AUTHORIZATION));
+        if let Some(key) = self.key.as_ref().filter(|_| !has_token) {
+            head = sign(head, &self.address, &body, key, when::now())?;
+        }
+        request(&self.address, head, body, limits).await
+    }
+}
+
+/// An extension of a request for an operation, which selects the region in its signature.
+#[derive(Clone)]
+pub(crate) struct Region(pub(crate) String);
+
 /// The head of a request for an operation of the Kinesis API, whose body is JSON.
 pub(crate) fn kinesis(operation: &str) -> Builder {
     Request::post("/")
         .header(CONTENT_TYPE, "application/x-amz-json-1.1")
-        .header("x-amz-target", format!("Kinesis_20131202.{operation}"))
+        .header(TARGET, format!("Kinesis_20131202.{operation}"))
 }
 
 /// An open connection, for one request at a time.
 pub(crate) struct Connection {
     address: String,
+    /// Signs the requests, which must be for operations of Kinesis or DynamoDB.
+    key: Option<Credentials>,
     sender: SendRequest<Full<Bytes>>,
     /// Reads and writes until the connection is dropped.
     _driver: JoinSet<()>,
 }
 
 impl Connection {
-    /// Connects to `host:port`.
-    pub(crate) async fn open(address: &str, limits: Limits) -> anyhow::Result<Connection> {
+    /// Connects to a port.
+    pub(crate) async fn open(port: &Port, limits: Limits) -> anyhow::Result<Connection> {
+        let Port { address, key } = port;
         let opened = limits.in_time(async { Self::over(connect(address).await?, address).await });
-        opened.await.with_context(|| format!("cannot reach {address}"))
+        let opened = opened.await.with_context(|| format!("cannot reach {address}"))?;
+        Ok(Connection { key: key.clone(), ..opened })
     }
 
     async fn over(
@@ -102,7 +168,7 @@ impl Connection {
             // The request that an error interrupts reports it.
             let _ = connection.await;
         });
-        Ok(Connection { address: address.to_owned(), sender, _driver: driver })
+        Ok(Connection { address: address.to_owned(), key: None, sender, _driver: driver })
     }
 
     /// Sends a request and reads the whole response.
@@ -130,7 +196,16 @@ impl Connection {
     }
 
     async fn response(&mut self, head: Builder, body: Bytes) -> anyhow::Result<Response<Incoming>> {
-        let request = head.header(HOST, &self.address).body(Full::new(body))?;
+        let mut parts = addressed(head, &self.address)?;
+        if let Some(key) = &self.key {
+            let region = parts.extensions.remove::<Region>();
+            let region = region.as_ref().map_or(OWN_REGION, |region| &region.0);
+            let target = parts.headers.get(TARGET).map_or(&[][..], |target| target.as_bytes());
+            let service = if target.starts_with(b"DynamoDB") { "dynamodb" } else { "kinesis" };
+            let payload = sigv4::payload_hash(&body);
+            sigv4::sign(&mut parts, &payload, key, (region, service), when::now())?;
+        }
+        let request = Request::from_parts(parts, Full::new(body));
         self.sender.ready().await?;
         Ok(self.sender.send_request(request).await?)
     }
@@ -173,6 +248,19 @@ mod tests {
             outcome = client => outcome.map(|(status, body)| (status.as_u16(), body)).map_err(|error| error.to_string()),
             () = server => panic!("the client is still waiting"),
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_signed_request_is_sent_as_it_was_signed() {
+        let key = Credentials { access_key_id: "A".into(), secret_access_key: "a".into() };
+        let head = sign(Request::get("/metrics?a=b"), "a:1", b"", &key, Timestamp(0)).unwrap();
+        let signature = head.headers_ref().unwrap()[AUTHORIZATION].to_str().unwrap().to_owned();
+        assert!(signature.contains("/tristream/aws4_request, SignedHeaders=host;x-amz-date,"));
+        let ((near, mut far), mut sent) = (duplex(1 << 16), String::new());
+        let request = request_over(async { Ok(near) }, "a:1", head, Bytes::new(), Limits::KINESIS);
+        let _ = tokio::join!(request, far.read_to_string(&mut sent));
+        assert!(sent.starts_with("GET /metrics?a=b ") && sent.contains(&signature), "{sent}");
+        assert_eq!(sent.matches("host: a:1").count(), 1, "{sent}");
     }
 
     #[tokio::test(start_paused = true)]

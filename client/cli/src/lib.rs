@@ -8,6 +8,7 @@
 
 pub mod backup;
 mod bench;
+mod credentials;
 mod drain;
 mod endpoints;
 mod fault;
@@ -18,11 +19,13 @@ pub mod pid_file;
 mod put;
 mod recording;
 pub mod screen;
+pub mod secrets;
 mod status;
 pub mod stop_signals;
 mod stream;
 mod table;
 mod tail;
+mod text_file;
 mod waiting;
 pub mod when;
 

@@ -1,6 +1,6 @@
 //! `tristream put`: stores one record, or each line or row of a file as a record.
 
-mod encoding;
+pub(crate) mod encoding;
 mod format;
 mod input;
 mod ledger;

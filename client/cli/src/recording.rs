@@ -60,9 +60,9 @@ impl Recording {
         let writer = recording.writer.clone();
         let (kind, version) = (what.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
         writer.note(Note::Run(Run { kind, version, command: command_line(), ..Run::default() }))?;
-        let (addresses, stream) = (endpoints.endpoints.clone(), stream.clone());
+        let (endpoints, stream) = (endpoints.clone(), stream.clone());
         let (first_look, looked) = oneshot::channel();
-        let watch = async move { watch::run(&writer, addresses, &stream, first_look).await };
+        let watch = async move { watch::run(&writer, &endpoints, &stream, first_look).await };
         recording.watch.spawn(watch);
         let _ = tokio::time::timeout(FIRST_LOOK_MAX, looked).await;
         Ok(Some(recording))

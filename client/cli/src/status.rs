@@ -8,12 +8,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde_json::json;
 use tokio::time::timeout;
+use tristream_client::Client;
 use tristream_proto::domain::{Durability, GroupId};
 use tristream_proto::status::Cluster;
 use tristream_proto::{load, wire};
 
 use super::endpoints::{Endpoints, explain};
 use super::fault::{self, Node};
+use super::http::Port;
 use super::screen::{self, CLEAR, Colours};
 use super::table::{Align, Table, WIDTH};
 use super::{moves, when};
@@ -52,14 +54,14 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     loop {
         let text = match client.cluster_status().await {
             Ok(status) => {
-                let faults = faults(&status).await;
+                let faults = faults(&client, &status).await;
                 match args.json {
                     true => as_json(&status, &faults).to_string(),
                     false => show(&status, &faults, Colours::of_stdout()).join("\n"),
                 }
             }
             // With --watch the command waits until the cluster is back.
-            Err(error) if args.watch => {
+            Err(error) if args.watch && !error.is_denied() => {
                 screen::say(format!("tristream: {error}"));
                 tokio::time::sleep(WATCH_STEP).await;
                 continue;
@@ -78,9 +80,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// report through another.
 type Faults = BTreeMap<String, Vec<String>>;
 
-async fn faults(status: &wire::ClusterStatusResponse) -> Faults {
-    let nodes =
-        status.nodes.iter().map(|node| Node { az: node.az.clone(), kinesis: node.kinesis.clone() });
+async fn faults(client: &Client, status: &wire::ClusterStatusResponse) -> Faults {
+    let nodes = status
+        .nodes
+        .iter()
+        .map(|node| Node { az: node.az.clone(), kinesis: Port::of(client, node.kinesis.clone()) });
     let asked = nodes.map(|node| async move {
         let words = timeout(FAULTS_MAX, fault::active(&node)).await.unwrap_or_default();
         (node.az, words)

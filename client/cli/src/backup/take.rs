@@ -14,8 +14,9 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
 use tokio::time::{Instant, sleep};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 use tonic::{Code, Status};
+use tristream_client::{Access, NodeChannel};
 use tristream_proto::domain::{GroupId, Timestamp};
 use tristream_proto::wire;
 
@@ -38,15 +39,21 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const BEGIN_PATIENCE: Duration = Duration::from_secs(5);
 const COPY_PATIENCE: Duration = Duration::from_secs(30);
 
-type Client = wire::backup_client::BackupClient<Channel>;
+type Client = wire::backup_client::BackupClient<NodeChannel>;
+
+/// A node refused the caller's key, or its policies do not allow a backup.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Denied(pub(super) String);
 
 /// Returns the manifest of the new backup, all of whose files are written.
 pub(super) async fn run(
     endpoints: &[String],
+    access: Option<Access>,
     writer: &Writer,
     previous: Option<&Manifest>,
 ) -> anyhow::Result<Manifest> {
-    let mut nodes = Nodes::default();
+    let mut nodes = Nodes { access, ..Nodes::default() };
     nodes.add(endpoints)?;
     let first = nodes.begin().await?;
     let cluster = first.cluster.clone();
@@ -183,6 +190,7 @@ impl Run<'_> {
 struct Nodes {
     all: Vec<(String, Client)>,
     current: AtomicUsize,
+    access: Option<Access>,
 }
 
 impl Nodes {
@@ -192,14 +200,14 @@ impl Nodes {
                 continue;
             }
             let endpoint = Endpoint::from_shared(format!("http://{address}"));
-            let channel = (endpoint.with_context(|| format!("{address:?} is not a host:port"))?)
+            let endpoint = (endpoint.with_context(|| format!("{address:?} is not a host:port"))?)
                 .connect_timeout(CONNECT_TIME)
                 .timeout(CALL_TIME)
                 .http2_keep_alive_interval(SILENCE_MAX)
                 .keep_alive_timeout(SILENCE_MAX)
                 .initial_stream_window_size(WINDOW_BYTES)
-                .initial_connection_window_size(WINDOW_BYTES * SHARDS_AT_ONCE as u32)
-                .connect_lazy();
+                .initial_connection_window_size(WINDOW_BYTES * SHARDS_AT_ONCE as u32);
+            let channel = NodeChannel::lazy(&endpoint, self.access.clone());
             let client = Client::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
             self.all.push((address.clone(), client));
         }
@@ -243,6 +251,9 @@ impl Nodes {
             };
             let reason = match status.code() {
                 Code::FailedPrecondition => bail!("{}", status.message()),
+                Code::Unauthenticated | Code::PermissionDenied => {
+                    bail!(Denied(status.message().to_owned()))
+                }
                 Code::Unimplemented => "its version cannot be backed up, so upgrade it",
                 _ => status.message(),
             };

@@ -9,7 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 use tristream_client::Client;
 
-use crate::http::{Limits, request};
+use crate::http::{Limits, Port};
 
 const METRIC: &str = "tristream_process_cpu_seconds_total ";
 /// With shard-level metrics, the page has several lines for each of up to 10,000 shards.
@@ -25,8 +25,8 @@ pub(super) struct Used {
 
 impl Used {
     /// Up to now. `kinesis` has the addresses of the nodes.
-    pub(super) async fn now(kinesis: &[String]) -> Used {
-        let nodes = join_all(kinesis.iter().map(|address| of_node(address)));
+    pub(super) async fn now(kinesis: &[Port]) -> Used {
+        let nodes = join_all(kinesis.iter().map(of_node));
         Used { nodes: nodes.await, own: processor_seconds() }
     }
 
@@ -63,13 +63,13 @@ impl Cost {
 }
 
 /// The addresses of all nodes' Kinesis ports.
-pub(super) async fn addresses(client: &Client) -> Result<Vec<String>, tristream_client::Error> {
+pub(super) async fn addresses(client: &Client) -> Result<Vec<Port>, tristream_client::Error> {
     let status = client.cluster_status().await?;
-    Ok(status.nodes.into_iter().map(|node| node.kinesis).collect())
+    Ok(status.nodes.into_iter().map(|node| Port::of(client, node.kinesis)).collect())
 }
 
-async fn of_node(address: &str) -> Option<f64> {
-    let (_, page) = request(address, Request::get("/metrics"), Bytes::new(), PAGE).await.ok()?;
+async fn of_node(port: &Port) -> Option<f64> {
+    let (_, page) = port.request(Request::get("/metrics"), Bytes::new(), PAGE).await.ok()?;
     reported_cpu_seconds(std::str::from_utf8(&page).ok()?)
 }
 

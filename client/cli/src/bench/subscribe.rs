@@ -21,7 +21,7 @@ use tristream_proto::domain::{PartitionKey, Record, ShardId};
 use super::ground::Ground;
 use super::latency::Latency;
 use crate::endpoints::{Endpoints, explain};
-use crate::http::{self, Connection, Limits};
+use crate::http::{self, Connection, Limits, Port};
 use crate::screen;
 use crate::table::{Align, Table, WIDTH};
 
@@ -111,8 +111,9 @@ async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Vec<Reader>
         anyhow::Ok(())
     });
     for node in nodes {
-        let consumer = register(&node.kinesis, ground, &node.az).await?;
-        let answer = subscribe(&node.kinesis, &consumer).await?;
+        let port = Port::of(&native, node.kinesis);
+        let consumer = register(&port, ground, &node.az).await?;
+        let answer = subscribe(&port, &consumer).await?;
         let note = seat(format!("SubscribeToShard, {}", node.az));
         reading.spawn(async move { follow(answer, note).await });
     }
@@ -170,8 +171,8 @@ async fn put_all(
 }
 
 /// Registers a consumer, and gives its ARN.
-async fn register(address: &str, ground: &Ground<'_>, name: &str) -> anyhow::Result<String> {
-    let mut connection = Connection::open(address, Limits::KINESIS).await?;
+async fn register(port: &Port, ground: &Ground<'_>, name: &str) -> anyhow::Result<String> {
+    let mut connection = Connection::open(port, Limits::KINESIS).await?;
     let mut ask = async |operation: &str, input: Value| {
         let (head, body) = (http::kinesis(operation), input.to_string().into());
         let (status, answer) = connection.send(head, body, Limits::KINESIS).await?;
@@ -188,8 +189,8 @@ async fn register(address: &str, ground: &Ground<'_>, name: &str) -> anyhow::Res
 }
 
 /// A subscription that has begun. The connection lasts as long as it.
-async fn subscribe(address: &str, consumer: &str) -> anyhow::Result<(Connection, Incoming)> {
-    let mut connection = Connection::open(address, Limits::KINESIS).await?;
+async fn subscribe(port: &Port, consumer: &str) -> anyhow::Result<(Connection, Incoming)> {
+    let mut connection = Connection::open(port, Limits::KINESIS).await?;
     let input = json!({
         "ConsumerARN": consumer,
         "ShardId": ShardId::from(0).to_string(),

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::cost::{Used, addresses};
 use super::latency::Latency;
 use crate::endpoints::{Endpoints, explain};
-use crate::http::{Connection, Limits};
+use crate::http::{Connection, Limits, Port};
 use crate::screen;
 use crate::stop_signals::StopSignals;
 
@@ -96,7 +96,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 /// Creates a lease and renews it until the time is over. A failed condition ends the benchmark.
 async fn renew(
-    node: &str,
+    node: &Port,
     table: &str,
     id: u16,
     until: Instant,

@@ -10,7 +10,7 @@ use http::{Method, Request};
 use serde_json::Value;
 
 use crate::endpoints::{Endpoints, explain};
-use crate::http::{Limits, request};
+use crate::http::{Limits, Port};
 
 const PATH: &str = "/admin/v1/faults";
 /// The longest response, with the most faults that a node accepts, has some ten thousand bytes.
@@ -20,7 +20,7 @@ const LIMITS: Limits = Limits::new(Duration::from_secs(3), 256 << 10);
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) az: String,
-    pub(crate) kinesis: String,
+    pub(crate) kinesis: Port,
 }
 
 /// The client.
@@ -46,8 +46,10 @@ impl Admin<'_> {
         let client = self.endpoints.quick_client()?;
         let status = client.cluster_status().await;
         let status = status.map_err(|error| explain(error, self.endpoints))?;
-        let node =
-            |node: tristream_proto::wire::NodeStatus| Node { az: node.az, kinesis: node.kinesis };
+        let node = |node: tristream_proto::wire::NodeStatus| Node {
+            az: node.az,
+            kinesis: Port::of(&client, node.kinesis),
+        };
         Ok(status.nodes.into_iter().map(node).collect())
     }
 
@@ -78,13 +80,17 @@ impl Admin<'_> {
         let Node { az, kinesis } = node;
         let answer = ask(kinesis, method, self.token.as_deref(), &body).await;
         let answer = answer.with_context(|| {
-            format!("node {az} ({kinesis}) does not respond (is it paused or down?)")
+            format!("node {az} ({}) does not respond (is it paused or down?)", kinesis.address)
         })?;
         if answer.status < 300 {
             return Ok(answer.body);
         }
         let why = answer.body["error"].as_str().unwrap_or("no reason given");
-        Err(anyhow!("node {az} refused the request ({}): {why}", answer.status))
+        let advice = match answer.status {
+            401 => format!(" ({})", self.endpoints.access_advice()),
+            _ => String::new(),
+        };
+        Err(anyhow!("node {az} refused the request ({}): {why}{advice}", answer.status))
     }
 }
 
@@ -99,14 +105,15 @@ pub(crate) async fn active(node: &Node) -> Vec<String> {
     faults.iter().filter_map(words).collect()
 }
 
-/// The active faults of the node at `address`, as it lists them; `None` if it allows no faults.
-pub(crate) async fn listed(address: &str) -> anyhow::Result<Option<Vec<Value>>> {
-    let Answer { status, body } = ask(address, Method::GET, None, "").await?;
-    Ok((status != 403).then(|| body["faults"].as_array().cloned().unwrap_or_default()))
+/// The active faults of the node at `port`, as it lists them; `None` if it allows the caller no faults.
+pub(crate) async fn listed(port: &Port) -> anyhow::Result<Option<Vec<Value>>> {
+    let Answer { status, body } = ask(port, Method::GET, None, "").await?;
+    Ok((!matches!(status, 401 | 403))
+        .then(|| body["faults"].as_array().cloned().unwrap_or_default()))
 }
 
 async fn ask(
-    address: &str,
+    port: &Port,
     method: Method,
     token: Option<&str>,
     body: &str,
@@ -116,7 +123,7 @@ async fn ask(
         head = head.header(AUTHORIZATION, format!("Bearer {token}"));
     }
     let head = head.header(CONTENT_TYPE, "application/json");
-    let (status, body) = request(address, head, body.to_owned().into(), LIMITS).await?;
+    let (status, body) = port.request(head, body.to_owned().into(), LIMITS).await?;
     let body = serde_json::from_slice(&body).ok();
     let body = body.context("the response is not from a Tristream node")?;
     Ok(Answer { status: status.as_u16(), body })

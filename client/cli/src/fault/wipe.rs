@@ -14,6 +14,7 @@ use anyhow::{Context, ensure};
 use super::process::{self, Folder};
 use super::{Done, listed};
 use crate::endpoints::Endpoints;
+use crate::http::Port;
 use crate::pid_file;
 use crate::waiting::{Waiting, first_shortfall};
 
@@ -66,7 +67,7 @@ async fn check(endpoints: &Endpoints, folder: &Folder, node: &str) -> anyhow::Re
         folder.dir.display()
     );
     ensure!(
-        listed(&node.kinesis).await?.is_some(),
+        listed(&Port::of(&waiting.client, node.kinesis)).await?.is_some(),
         "faults are disabled on {zone}: restart `tristream up` with --enable-faults"
     );
     let whole = waiting.until(|earlier, now| Ok(first_shortfall(earlier, now, Some(&zone))));

@@ -12,7 +12,7 @@ use tristream_proto::domain::StreamName;
 use Remedy::{Command, Nothing, Words};
 
 /// How the bytes of an input become those of its lines.
-pub(super) enum Encoding {
+pub(crate) enum Encoding {
     /// They are the same.
     Same,
     Utf16(Utf16),
@@ -21,7 +21,7 @@ pub(super) enum Encoding {
 /// Why an input is not split into lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it {what}")]
-pub(super) struct NotLines {
+pub(crate) struct NotLines {
     /// Follows the name of the input.
     what: &'static str,
     remedy: Remedy,
@@ -59,7 +59,7 @@ const OFFICE: [&[u8]; 6] =
 
 /// The encoding of an input that begins with `head`, and the length of its byte-order mark. `head` ends after the first
 /// line end, if there is one near.
-pub(super) fn detect(head: &[u8]) -> Result<(Encoding, usize), NotLines> {
+pub(crate) fn detect(head: &[u8]) -> Result<(Encoding, usize), NotLines> {
     if head.starts_with(b"PK\x03\x04")
         && head.get(30..).is_some_and(|name| OFFICE.iter().any(|known| name.starts_with(known)))
     {
@@ -139,7 +139,7 @@ fn quoted(path: &str) -> String {
 }
 
 /// Decodes UTF-16 that comes in pieces.
-pub(super) struct Utf16 {
+pub(crate) struct Utf16 {
     unit: fn([u8; 2]) -> u16,
     /// The beginning of a character whose end has not come yet.
     rest: Vec<u8>,
@@ -153,7 +153,7 @@ impl Utf16 {
     }
 
     /// Appends the text of the next piece to `text`, in UTF-8.
-    pub(super) fn decode(&mut self, piece: &[u8], text: &mut impl BufMut) -> io::Result<()> {
+    pub(crate) fn decode(&mut self, piece: &[u8], text: &mut impl BufMut) -> io::Result<()> {
         self.rest.extend_from_slice(piece);
         let mut units: Vec<u16> =
             self.rest.chunks_exact(2).map(|pair| (self.unit)([pair[0], pair[1]])).collect();
@@ -169,7 +169,7 @@ impl Utf16 {
     }
 
     /// Fails if the input ends within a character.
-    pub(super) fn end(&self) -> io::Result<()> {
+    pub(crate) fn end(&self) -> io::Result<()> {
         if self.rest.is_empty() { Ok(()) } else { Err(self.damaged()) }
     }
 

@@ -9,13 +9,15 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use serde_json::Value;
 use tokio::sync::oneshot;
-use tristream_client::{Client, Look, Onlooker, Options};
+use tristream_client::{Client, Look, Onlooker};
 use tristream_proto::domain::{Durability, StreamName};
 use tristream_proto::recording::{FaultKind, Note};
 use tristream_proto::wire::NodeAddress;
 
 use super::Writer;
+use crate::endpoints::Endpoints;
 use crate::fault;
+use crate::http::Port;
 
 /// Between two questions for a node's faults.
 const FAULTS_PAUSE: Duration = Duration::from_millis(150);
@@ -23,22 +25,23 @@ const FAULTS_PAUSE: Duration = Duration::from_millis(150);
 /// Watches until it is dropped. Drops `first_look` once every node has been asked.
 pub(super) async fn run(
     writer: &Writer,
-    addresses: Vec<String>,
+    endpoints: &Endpoints,
     stream: &StreamName,
     first_look: oneshot::Sender<()>,
 ) -> anyhow::Result<()> {
-    let level = durability(writer, addresses.clone());
-    let onlooker = Onlooker::connect(addresses, stream).await?;
+    let (client, addresses) = (endpoints.client()?, endpoints.endpoints.clone());
+    let level = durability(writer, &client);
+    let onlooker = Onlooker::connect_with(addresses, stream, client.access().cloned()).await?;
     writer.note(onlooker.watching())?;
     let nodes = onlooker.nodes().to_vec();
-    let faults = try_join_all(nodes.iter().map(|node| faults(writer, node)));
+    let faults = try_join_all(nodes.iter().map(|node| faults(writer, &client, node)));
     tokio::try_join!(leaders(writer, onlooker, first_look), faults, level)?;
     Ok(())
 }
 
 /// Notes the durability that the cluster has at the beginning, if it answers before the command ends.
-async fn durability(writer: &Writer, addresses: Vec<String>) -> anyhow::Result<()> {
-    if let Ok(status) = Client::connect(addresses, Options::default())?.cluster_status().await {
+async fn durability(writer: &Writer, client: &Client) -> anyhow::Result<()> {
+    if let Ok(status) = client.cluster_status().await {
         let durability = Durability::from_wire(&status.durability).to_string();
         writer.note(Note::Durability { durability })?;
     }
@@ -69,10 +72,10 @@ async fn leaders(
 }
 
 /// Follows the faults that are imposed at a node. Ends if the node allows none.
-async fn faults(writer: &Writer, node: &NodeAddress) -> anyhow::Result<()> {
-    let mut noted = BTreeSet::new();
+async fn faults(writer: &Writer, client: &Client, node: &NodeAddress) -> anyhow::Result<()> {
+    let (port, mut noted) = (Port::of(client, node.kinesis.clone()), BTreeSet::new());
     loop {
-        let listed = match fault::listed(&node.kinesis).await {
+        let listed = match fault::listed(&port).await {
             Ok(Some(listed)) => listed,
             Ok(None) => return Ok(()),
             // The node's silence is noted in the place of its faults.

@@ -7,14 +7,17 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use http::StatusCode;
 use http::header::AUTHORIZATION;
+use http::request::Builder;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use tristream_client::Client;
 use tristream_proto::domain::StreamName;
 
 use super::{WAIT_MAX, WAIT_STEP};
-use crate::http::{Connection, Limits, kinesis};
+use crate::http::{Connection, Limits, Port, Region, kinesis};
 
+/// The account that a signed request is meant for.
+const ACCOUNT_HEADER: &str = "x-amz-tristream-account";
 const CONNECT: Limits = Limits::new(Duration::from_secs(5), 0);
 /// How long a call is repeated while the nodes refuse it because of a rate limit or a missing quorum.
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -23,9 +26,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The Kinesis ports of a cluster, as one account and region sees them.
 #[derive(Clone)]
 pub(super) struct Api {
-    addresses: Vec<String>,
-    /// Selects the account and region; `None` for the cluster's own.
-    authorization: Option<String>,
+    ports: Vec<Port>,
+    /// The account and region; `None` for the cluster's own.
+    scope: Option<(String, String)>,
 }
 
 /// An error response.
@@ -63,6 +66,10 @@ impl Refusal {
             "ResourceInUseException" if mentions("Stream") && mentions("already exists") => {
                 " (choose another name, or add --if-missing)"
             }
+            "AccessDeniedException" => " (an administrator can run `tristream policy check`)",
+            "InvalidSignatureException" | "UnrecognizedClientException" => {
+                " (check the access key and this machine's clock)"
+            }
             "ServiceUnavailableException" => " (see `tristream status`)",
             "InternalFailure" => " (check whether it took effect before you repeat it)",
             _ => "",
@@ -71,27 +78,33 @@ impl Refusal {
 }
 
 impl Api {
-    /// The API at one address.
-    pub(super) fn at(address: String) -> Api {
-        Api { addresses: vec![address], authorization: None }
+    /// The API of one node.
+    pub(super) fn at(port: Port) -> Api {
+        Api { ports: vec![port], scope: None }
     }
 
     /// The API of the nodes that are alive.
     pub(super) async fn of(client: &Client) -> anyhow::Result<Api> {
         let nodes = client.cluster_status().await?.nodes.into_iter();
-        let addresses = nodes.filter(|node| node.alive).map(|node| node.kinesis).collect();
-        Ok(Api { addresses, authorization: None })
+        let ports = nodes.filter(|node| node.alive).map(|node| Port::of(client, node.kinesis));
+        Ok(Api { ports: ports.collect(), scope: None })
     }
 
-    /// The API as another account and region sees it. Nodes read both from the signature's scope.
+    /// The API as another account and region sees it.
     pub(super) fn within(self, scope: Option<(&str, &str)>) -> Api {
-        let authorization = scope.map(|(account, region)| {
-            format!(
-                "AWS4-HMAC-SHA256 Credential={account}/19700101/{region}/kinesis/aws4_request, \
-                 SignedHeaders=host, Signature=0"
-            )
-        });
-        Api { authorization, ..self }
+        Api { scope: scope.map(|(account, region)| (account.into(), region.into())), ..self }
+    }
+
+    /// An open cluster reads the account and region from a placeholder signature. With a key, the connection replaces
+    /// that by a real one, which cannot name an account.
+    fn head(&self, operation: &str) -> Builder {
+        let Some((account, region)) = &self.scope else { return kinesis(operation) };
+        let placeholder = format!(
+            "AWS4-HMAC-SHA256 Credential={account}/19700101/{region}/kinesis/aws4_request, \
+             SignedHeaders=host, Signature=0"
+        );
+        let head = kinesis(operation).header(AUTHORIZATION, placeholder);
+        head.header(ACCOUNT_HEADER, account).extension(Region(region.clone()))
     }
 
     /// Calls an operation. An error response becomes a [`Refusal`].
@@ -99,10 +112,7 @@ impl Api {
         let until = Instant::now() + RETRY_MAX;
         let mut first = 0;
         loop {
-            let mut head = kinesis(operation);
-            if let Some(authorization) = &self.authorization {
-                head = head.header(AUTHORIZATION, authorization);
-            }
+            let head = self.head(operation);
             let mut connection = self.connect(first).await?;
             let response = connection.send(head, input.to_string().into(), Limits::KINESIS).await;
             let (status, body) = response.with_context(|| {
@@ -130,8 +140,8 @@ impl Api {
     /// Connects to the first node that accepts, starting at the index `first`.
     async fn connect(&self, first: usize) -> anyhow::Result<Connection> {
         let mut failure = anyhow!("no node is alive");
-        for address in self.addresses.iter().cycle().skip(first).take(self.addresses.len()) {
-            match Connection::open(address, CONNECT).await {
+        for port in self.ports.iter().cycle().skip(first).take(self.ports.len()) {
+            match Connection::open(port, CONNECT).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => failure = error,
             }
@@ -165,7 +175,13 @@ impl Stream {
     pub(super) async fn summary(&self) -> anyhow::Result<Value> {
         let input = json!({ "StreamName": self.name.plain() });
         let output = self.api.call("DescribeStreamSummary", input).await?;
-        Ok(output["StreamDescriptionSummary"].clone())
+        let summary = &output["StreamDescriptionSummary"];
+        let arn = text(&summary["StreamARN"]);
+        if let Some((account, _)) = self.name.scope() {
+            let is_meant = arn.split(':').nth(4) == Some(account);
+            ensure!(is_meant, "this key finds {arn} instead: use a key of the account {account}");
+        }
+        Ok(summary.clone())
     }
 
     /// The `StreamStatus`; `None` if the stream does not exist.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
-use tristream_client::{Client, StreamStatus};
+use tristream_client::{Client, Credentials, StreamStatus};
 use tristream_proto::domain::StreamName;
 use tristream_proto::domain::limits::{ACCOUNT_SHARDS_MAX, SHARDS_DEFAULT};
 
@@ -17,6 +17,7 @@ use super::api::{Api, Refusal, Stream};
 use super::change::Mode;
 use super::settings::Settings;
 use super::{WAIT_MAX, WAIT_STEP, tags};
+use crate::http::Port;
 use crate::screen;
 
 /// The statuses in which a stream accepts records.
@@ -163,10 +164,16 @@ impl InitialStreams {
     }
 
     /// Creates the missing streams through the Kinesis port at `address`, and waits until all accept records. Fails only
-    /// if the cluster refuses a stream for good; `retrying` receives every other error.
-    pub async fn create(&self, address: &str, retrying: impl Fn(String)) -> anyhow::Result<()> {
+    /// if the cluster refuses a stream for good; `retrying` receives every other error. `credentials` sign the calls.
+    pub async fn create(
+        &self,
+        address: &str,
+        credentials: Option<&Credentials>,
+        retrying: impl Fn(String),
+    ) -> anyhow::Result<()> {
         for (name, shards) in &self.0 {
-            let stream = Stream::new(Api::at(address.to_owned()), name.clone());
+            let port = Port { address: address.to_owned(), key: credentials.cloned() };
+            let stream = Stream::new(Api::at(port), name.clone());
             loop {
                 let attempt = async {
                     create(&stream, *shards, Map::new(), true).await?;

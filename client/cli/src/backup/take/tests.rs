@@ -86,7 +86,7 @@ async fn a_purge_or_a_deletion_that_overtakes_the_copy_does_not_fail_the_backup(
     let (writer, _) = Writer::open(dir.path()).unwrap();
     let manifest = tokio::select! {
         ended = Server::builder().add_service(service).serve_with_incoming(incoming) => panic!("{ended:?}"),
-        manifest = run(&endpoints, &writer, None) => manifest.unwrap(),
+        manifest = run(&endpoints, None, &writer, None) => manifest.unwrap(),
     };
     writer.commit(&manifest).unwrap();
     assert!(Backup::open(dir.path()).unwrap_err().to_string().contains("is locked"));

@@ -1,0 +1,136 @@
+//! Finds the certificate authority and the access key with which a command calls a secured cluster.
+//!
+//! Invariants: an AWS key is used only with `--ca`, and the secret of `tristream up` only for the nodes of that cluster.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use tristream_client::Access;
+use tristream_proto::sigv4::Credentials;
+use tristream_security::Secrets;
+
+use super::Endpoints;
+use crate::{credentials, secrets, text_file};
+
+/// How a user provides access.
+const HOW: &str = "specify the cluster's secrets directory with --secrets DIR, or its ca.pem with \
+                   --ca FILE and a key with AWS_PROFILE";
+
+/// The flags are not `PathBuf`s, because a variable may be set and empty.
+#[derive(Clone, Debug, Default, clap::Args)]
+#[group(id = "access")]
+pub(super) struct Flags {
+    /// Secrets directory of a secured cluster. Calls use its root key.
+    #[arg(
+        long,
+        env = "TRISTREAM_SECRETS",
+        value_name = "DIR",
+        global = true,
+        hide_short_help = true
+    )]
+    secrets: Option<OsString>,
+    /// The ca.pem of a secured cluster. Calls use the key in AWS_ACCESS_KEY_ID and
+    /// AWS_SECRET_ACCESS_KEY, or that of AWS_PROFILE.
+    #[arg(long, env = "TRISTREAM_CA", value_name = "FILE", global = true, hide_short_help = true)]
+    ca: Option<OsString>,
+}
+
+impl Endpoints {
+    /// The access to the cluster; `None` if it is presumably open.
+    pub(crate) fn access(&self) -> anyhow::Result<Option<Access>> {
+        if let Some(file) = path(self.flags.ca.clone()) {
+            let key = credentials::find(|name| std::env::var_os(name)).context(
+                "--ca needs an access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \
+                 AWS_SHARED_CREDENTIALS_FILE and AWS_PROFILE",
+            )?;
+            let access = Access::new(&text_file::read(&file)?, key);
+            return access.map(Some).with_context(|| format!("cannot use --ca {}", file.display()));
+        }
+        let Some(dir) = self.secrets_dir() else { return Ok(None) };
+        secrets::find(&dir)?.as_ref().map(root_access).transpose()
+    }
+
+    /// The secrets directory of the cluster, which need not exist.
+    pub(crate) fn secrets_dir(&self) -> Option<PathBuf> {
+        path(self.flags.secrets.clone()).or_else(|| {
+            let up = path(std::env::var_os("TRISTREAM_UP_DIR")).unwrap_or("tristream-data".into());
+            is_cluster_of(&up, &self.endpoints).then(|| up.join("secrets"))
+        })
+    }
+
+    /// What to do about a refused key, a denied call or a foreign certificate.
+    pub(crate) fn access_advice(&self) -> String {
+        let Ok(Some(access)) = self.access() else { return HOW.to_owned() };
+        let id = &access.credentials().access_key_id;
+        match self.secrets_dir().filter(|_| path(self.flags.ca.clone()).is_none()) {
+            Some(dir) => format!("this command used the secret in {}; {HOW}", dir.display()),
+            None => format!(
+                "this command used --ca and the key {id}; an administrator can run `tristream key \
+                 list` and `tristream policy check`"
+            ),
+        }
+    }
+}
+
+/// Trusts all of the secrets, and signs with [`root_key`].
+pub(crate) fn root_access(secrets: &Secrets) -> anyhow::Result<Access> {
+    Ok(Access::new(&secrets::pem(secrets)?, root_key(secrets))?)
+}
+
+/// The root key of the oldest secret, which every node has during a rotation.
+pub(crate) fn root_key(secrets: &Secrets) -> Credentials {
+    secrets.all().last().unwrap_or(secrets.newest()).root_key()
+}
+
+fn path(value: Option<OsString>) -> Option<PathBuf> {
+    value.filter(|value| !value.is_empty()).map(PathBuf::from)
+}
+
+/// Whether all endpoints are peer ports of the cluster of `tristream up` in this directory.
+fn is_cluster_of(up: &Path, endpoints: &[String]) -> bool {
+    let normal = |address: &str| {
+        address.trim().trim_start_matches("http://").replace("localhost:", "127.0.0.1:")
+    };
+    let peers = || {
+        let settings: toml::Table =
+            text_file::read(&up.join("az-a/node.toml")).ok()?.parse().ok()?;
+        let nodes = settings.get("nodes")?.as_array()?.iter();
+        nodes.map(|node| Some(normal(node.get("peer")?.as_str()?))).collect::<Option<Vec<_>>>()
+    };
+    peers().is_some_and(|peers| endpoints.iter().all(|endpoint| peers.contains(&normal(endpoint))))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn the_secret_of_up_is_only_for_its_own_nodes() {
+        let up = tempfile::tempdir().unwrap();
+        let is_own = |list: &str| {
+            is_cluster_of(up.path(), &Vec::from_iter(list.split(',').map(String::from)))
+        };
+        assert!(!is_own("127.0.0.1:5567"));
+        fs::create_dir(up.path().join("az-a")).unwrap();
+        let settings = "[[nodes]]\npeer = \"127.0.0.1:5567\"\n[[nodes]]\npeer = '127.0.0.1:5568'\n";
+        fs::write(up.path().join("az-a/node.toml"), settings).unwrap();
+        assert!(is_own("127.0.0.1:5568") && is_own("localhost:5567,127.0.0.1:5568"));
+        assert!(!is_own("127.0.0.1:556") && !is_own("127.0.0.1:5567,other:5567"));
+    }
+
+    #[test]
+    fn a_directory_without_a_secret_means_an_open_cluster() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("secrets");
+        let flags = Flags { secrets: Some(dir.clone().into()), ca: Some("".into()) };
+        let endpoints = Endpoints { endpoints: vec![], flags };
+        assert!(endpoints.access().unwrap().is_none());
+        let first = secrets::ensure(&dir).unwrap();
+        let rotated = first.rotated(secrets::random().unwrap());
+        fs::write(dir.join(secrets::SECRET), rotated.text()).unwrap();
+        assert_eq!(*endpoints.access().unwrap().unwrap().credentials(), first.newest().root_key());
+    }
+}

@@ -1,0 +1,133 @@
+//! The secrets directory: `secret`, and the files that derive from it, `credentials` and `ca.pem`.
+//!
+//! Invariants: only the owner can read them, a reader never sees a partial file, and [`ensure`] never replaces a secret.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+
+use anyhow::{Context, anyhow};
+use rand::TryRngCore;
+use rand::rngs::OsRng;
+use tristream_security::{SECRET_BYTES, Secret, Secrets, authority};
+
+use crate::{credentials, text_file};
+
+/// The name of the file with the cluster secret.
+pub const SECRET: &str = "secret";
+/// The name of the file with the root key, in the format of AWS's shared credentials file.
+pub const CREDENTIALS: &str = "credentials";
+/// The name of the file with the certificates that native clients trust.
+pub const AUTHORITY: &str = "ca.pem";
+
+/// Creates the directory and a random secret unless one exists, and updates the derived files. Processes that race all
+/// return the same secret.
+pub fn ensure(dir: &Path) -> anyhow::Result<Secrets> {
+    if find(dir)?.is_none() {
+        let text = Secrets::from(random()?).text();
+        let create = || {
+            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+            // A mounted volume exists already, and may belong to another user. The files are private in any case.
+            let _ = fs::set_permissions(dir, Permissions::from_mode(0o700));
+            // Unlike a rename, a link fails if its name is taken.
+            write(dir, SECRET, &text, |from, to| match fs::hard_link(from, to) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+                linked => linked,
+            })
+        };
+        create().with_context(|| format!("cannot create a secret in {}", dir.display()))?;
+    }
+    let secrets = read(&dir.join(SECRET))?;
+    derive(dir, &secrets)?;
+    Ok(secrets)
+}
+
+/// Reads a secret file.
+pub fn read(file: &Path) -> anyhow::Result<Secrets> {
+    let secrets = Secrets::parse(&text_file::read(file)?);
+    secrets.map_err(|why| anyhow!("{} is not a secret file: {why}", file.display()))
+}
+
+/// The secrets in a directory; `None` if it is missing or has no secret file.
+pub(crate) fn find(dir: &Path) -> anyhow::Result<Option<Secrets>> {
+    let file = dir.join(SECRET);
+    let exists = file.try_exists().with_context(|| format!("cannot read {}", file.display()))?;
+    exists.then(|| read(&file)).transpose()
+}
+
+/// A new secret.
+pub(crate) fn random() -> anyhow::Result<Secret> {
+    let mut bytes = [0; SECRET_BYTES];
+    OsRng.try_fill_bytes(&mut bytes).context("cannot generate a secret")?;
+    Ok(Secret::new(bytes))
+}
+
+/// The certificates that native clients trust, as PEM.
+pub(crate) fn pem(secrets: &Secrets) -> anyhow::Result<String> {
+    authority::pem(secrets).map_err(anyhow::Error::from_boxed)
+}
+
+fn derive(dir: &Path, secrets: &Secrets) -> anyhow::Result<()> {
+    update(dir, CREDENTIALS, &credentials::profile("default", &secrets.newest().root_key()))?;
+    update(dir, AUTHORITY, &pem(secrets)?)
+}
+
+/// Leaves a file alone that has this text, so an up-to-date directory may be read-only.
+fn update(dir: &Path, name: &str, text: &str) -> anyhow::Result<()> {
+    let file = dir.join(name);
+    if fs::read(&file).is_ok_and(|found| found == text.as_bytes()) {
+        return Ok(());
+    }
+    let written = write(dir, name, text, |from, to| fs::rename(from, to));
+    written.with_context(|| format!("cannot write {}", file.display()))
+}
+
+/// Writes a temporary file durably, and gives it its name with `publish`.
+fn write(
+    dir: &Path,
+    name: &str,
+    text: &str,
+    publish: impl Fn(&Path, &Path) -> io::Result<()>,
+) -> io::Result<()> {
+    // Processes in different containers can have the same process ID.
+    let temporary = dir.join(format!(".{name}.{:016x}", rand::random::<u64>()));
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    let published = written.and_then(|()| publish(&temporary, &dir.join(name)));
+    let _ = fs::remove_file(&temporary);
+    published.and_then(|()| File::open(dir)?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn racing_nodes_agree_on_one_private_secret() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("new/secrets");
+        let all = std::thread::scope(|scope| {
+            [(); 8].map(|()| scope.spawn(|| ensure(&dir).unwrap())).map(|it| it.join().unwrap())
+        });
+        assert!(all.iter().all(|secrets| *secrets == read(&dir.join(SECRET)).unwrap()));
+        let mode = |name| fs::metadata(dir.join(name)).unwrap().permissions().mode() & 0o777;
+        assert_eq!(["", SECRET, CREDENTIALS, AUTHORITY].map(mode), [0o700, 0o600, 0o600, 0o600]);
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 3);
+    }
+
+    #[test]
+    fn derived_files_follow_the_secret_and_a_damaged_secret_stays() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = |name| fs::read_to_string(dir.path().join(name)).unwrap();
+        let rotated = ensure(dir.path()).unwrap().rotated(random().unwrap());
+        fs::write(dir.path().join(SECRET), rotated.text()).unwrap();
+        assert_eq!(ensure(dir.path()).unwrap(), rotated);
+        assert!(text(CREDENTIALS).contains(&rotated.newest().root_key().secret_access_key));
+        assert_eq!(text(AUTHORITY).matches("BEGIN CERTIFICATE").count(), 2);
+
+        fs::write(dir.path().join(SECRET), "").unwrap();
+        assert!(ensure(dir.path()).unwrap_err().to_string().contains("is not a secret file"));
+        assert_eq!(text(SECRET), "");
+    }
+}
