@@ -217,3 +217,6 @@ fn missing(kind: &str, name: &str) -> String {
 fn room(count: usize, max: usize, owner: &str, things: &str) -> Result<(), String> {
     if count < max { Ok(()) } else { Err(format!("{owner} can have at most {max} {things}")) }
 }
+
+#[cfg(test)]
+mod tests;

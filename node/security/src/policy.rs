@@ -15,6 +15,8 @@ mod json;
 mod pattern;
 mod statement;
 mod templates;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

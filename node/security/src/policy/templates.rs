@@ -26,6 +26,7 @@ pub fn producer(stream_arn: &str) -> String {
 /// The least that a consumer needs. With an `application`, it may also keep the checkpoints of that KCL application or
 /// native consumer group. Wildcards in `application` are ordinary characters.
 pub fn consumer(stream_arn: &str, application: Option<&str>) -> String {
+    let stream_arn = if stream_arn == "*" { "arn:aws:kinesis:*:*:stream/*" } else { stream_arn };
     let read = "GetRecords GetShardIterator ListShards DescribeStream DescribeStreamSummary \
                 RegisterStreamConsumer ListStreamConsumers";
     let consumers = format!("{stream_arn}/consumer/*");
