@@ -5,4 +5,5 @@ mod fake;
 mod puts;
 mod reads;
 mod resharding;
+mod secured;
 mod small_puts;
