@@ -10,6 +10,8 @@ use tristream_client::{Access, Client, Error, Options};
 
 use tristream_proto::domain::Effect;
 
+pub(super) use self::access::{root_access, root_key};
+
 /// Deadline of commands that only show something, such as `status`.
 const PICTURE_MAX: Duration = Duration::from_secs(4);
 /// The same if an endpoint is a host name, whose lookup may take seconds.
@@ -48,7 +50,8 @@ impl Endpoints {
         self.connect(Options { deadline: time, ..Options::default() })
     }
 
-    fn quick_deadline(&self) -> Duration {
+    /// The deadline of [`quick_client`](Self::quick_client).
+    pub(super) fn quick_deadline(&self) -> Duration {
         let is_name = |endpoint: &String| endpoint.parse::<SocketAddr>().is_err();
         if self.endpoints.iter().any(is_name) { PICTURE_WITH_LOOKUP_MAX } else { PICTURE_MAX }
     }

@@ -14,12 +14,14 @@ mod endpoints;
 mod fault;
 mod group;
 pub mod http;
+mod identity;
 mod moves;
 pub mod pid_file;
 mod put;
 mod recording;
 pub mod screen;
 pub mod secrets;
+mod secure;
 mod status;
 pub mod stop_signals;
 mod stream;
@@ -52,6 +54,16 @@ pub enum Command {
     Group(group::Args),
     /// Show nodes, leaders and lag.
     Status(status::Args),
+    /// Print the link to the web console.
+    Console(identity::console::Args),
+    /// Require keys on a running cluster, or rotate its secret.
+    Secure(secure::Args),
+    /// Create, list and delete the users of a secured cluster.
+    User(identity::user::Args),
+    /// Create, list and revoke access keys.
+    Key(identity::key::Args),
+    /// Manage what users may do, and explain a decision.
+    Policy(identity::policy::Args),
     /// Move all leaders off a node, so that it can be stopped safely.
     Drain(drain::Args),
     /// Show or limit the copying of replicas to a node that replaces a lost one.
@@ -73,6 +85,11 @@ impl Command {
             Command::Tail(args) => tail::run(args).await,
             Command::Group(args) => group::run(args).await,
             Command::Status(args) => status::run(args).await,
+            Command::Console(args) => identity::console::run(args).await,
+            Command::Secure(args) => secure::run(args).await,
+            Command::User(args) => identity::user::run(args).await,
+            Command::Key(args) => identity::key::run(args).await,
+            Command::Policy(args) => identity::policy::run(args).await,
             Command::Drain(args) => drain::run(args).await,
             Command::Moves(args) => moves::run(args).await,
             Command::Backup(args) => Box::pin(backup::run(args)).await,

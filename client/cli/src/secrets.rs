@@ -56,6 +56,12 @@ pub(crate) fn find(dir: &Path) -> anyhow::Result<Option<Secrets>> {
     exists.then(|| read(&file)).transpose()
 }
 
+/// Replaces the secrets in a directory, for a rotation.
+pub(crate) fn replace(dir: &Path, secrets: Secrets) -> anyhow::Result<Secrets> {
+    update(dir, SECRET, &secrets.text())?;
+    derive(dir, &secrets).map(|()| secrets)
+}
+
 /// A new secret.
 pub(crate) fn random() -> anyhow::Result<Secret> {
     let mut bytes = [0; SECRET_BYTES];

@@ -1,0 +1,80 @@
+//! `tristream console`: prints the link to the web console, which on a secured cluster also logs in.
+
+use std::net::IpAddr;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+use serde_json::json;
+use tristream_proto::wire::IssueTokenResponse;
+use tristream_proto::wire::issue_token_request::Purpose;
+
+use super::{Common, Session};
+use crate::screen;
+
+const HELP: &str = "\
+On a secured cluster, open the link within a minute. The session has the permissions of your key.";
+
+/// Arguments of `tristream console`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = HELP)]
+pub struct Args {
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let session = Session::open(args.common)?;
+    let link = if session.client.access().is_some() {
+        let issued = session.client.issue_token(Purpose::Login, Duration::ZERO).await;
+        let (link, is_private) = login(&issued.map_err(|error| session.explain(error))?);
+        screen::say(match is_private {
+            true => "open this link within a minute; it logs in with your key",
+            false => {
+                "warning: this node has no TLS port, and a login needs TLS or loopback: forward \
+                 its port to localhost, and open the link there within a minute"
+            }
+        });
+        link
+    } else {
+        let status = session.client.cluster_status().await.map_err(|it| session.explain(it))?;
+        let node = status.nodes.iter().find(|node| node.alive);
+        let node = node.context("no node is alive: see `tristream status`")?;
+        format!("http://{}/console/", node.kinesis)
+    };
+    session.print(json!({ "url": link }), [link])?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The link that logs in, and whether it uses TLS or loopback.
+fn login(
+    IssueTokenResponse { token, kinesis, tls_port, .. }: &IssueTokenResponse,
+) -> (String, bool) {
+    let host = kinesis.rsplit_once(':').map_or(&**kinesis, |(host, _)| host);
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_loopback = host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback());
+    match is_loopback || *tls_port == 0 {
+        true => (format!("http://{kinesis}/console/#login={token}"), is_loopback),
+        false => (format!("https://{host}:{tls_port}/console/#login={token}"), true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_uses_tls_beyond_loopback() {
+        for (kinesis, tls_port, origin, is_private) in [
+            ("127.0.0.1:1", 2, "http://127.0.0.1:1", true),
+            ("[::1]:1", 2, "http://[::1]:1", true),
+            ("localhost:1", 0, "http://localhost:1", true),
+            ("[fd00::1]:1", 2, "https://[fd00::1]:2", true),
+            ("node:1", 0, "http://node:1", false),
+        ] {
+            let (token, kinesis) = ("T".to_owned(), kinesis.to_owned());
+            let issued = IssueTokenResponse { token, kinesis, tls_port, ..Default::default() };
+            assert_eq!(login(&issued), (format!("{origin}/console/#login=T"), is_private));
+        }
+    }
+}

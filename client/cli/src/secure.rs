@@ -1,0 +1,166 @@
+//! `tristream secure`: secures a running cluster, and rotates its secret.
+//!
+//! Invariants: the secrets directory changes before any node does, so the command can be repeated after an interruption.
+//! A secret travels over unverified TLS only to a node of an open cluster that has none.
+
+mod report;
+mod rules;
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use tokio::time::{Instant, sleep};
+use tristream_client::{Access, Client, Options};
+use tristream_proto::wire::{DescribeSecurityResponse as State, Posture, Stage};
+use tristream_security::Secrets;
+
+use self::rules::Goal;
+use crate::endpoints::{Endpoints, connect, explain, root_access, root_key};
+use crate::{screen, secrets, when};
+
+/// The time between two descriptions while the command waits.
+const STEP: Duration = Duration::from_millis(400);
+
+const HELP: &str = "\
+Without a flag, the cluster refuses all calls without a valid key from then on. This cannot be
+undone. No node restarts, and the command can be repeated after an interruption.
+
+The secret is created in --secrets DIR, or in the directory of `tristream up`. A node receives its
+first secret over TLS that cannot be verified yet, so run this on a node or in a trusted network.
+
+Examples:
+  tristream secure --trial --secrets /etc/tristream/secrets
+  tristream secure --secrets /etc/tristream/secrets
+  tristream secure --rotate";
+
+/// Arguments of `tristream secure`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = HELP)]
+pub struct Args {
+    /// Encrypt the traffic between nodes, but only show which calls would be refused.
+    #[arg(long, group = "mode")]
+    trial: bool,
+    /// Switch to a new secret. The old one stays valid until --retire.
+    #[arg(long, group = "mode")]
+    rotate: bool,
+    /// Remove the old secret from the nodes and the directory, which ends a rotation.
+    #[arg(long, group = "mode")]
+    retire: bool,
+    /// Show the state of the cluster, and change nothing.
+    #[arg(long, group = "mode")]
+    status: bool,
+    /// Give up waiting for the nodes after this time.
+    #[arg(long, value_name = "TIME", value_parser = when::span, default_value = "5m")]
+    timeout: Duration,
+    /// Print the resulting state as JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let dir = args.endpoints.secrets_dir();
+    let known = dir.as_deref().map(secrets::find).transpose()?.flatten();
+    let mut state = args.describe(known.as_ref()).await?;
+    let mut advice = String::new();
+    if !args.status {
+        let dir = dir.context("specify a directory for the cluster's secret with --secrets DIR")?;
+        let goal = match args {
+            Args { rotate: true, .. } => Goal::Rotated,
+            Args { retire: true, .. } => Goal::Retired,
+            Args { trial: true, .. } => Goal::Trial,
+            _ => Goal::Enforced,
+        };
+        rules::check(goal, &state, known.as_ref())?;
+        state = args.reach(goal, &dir, &state).await?;
+        advice = report::next_steps(goal, &state, &dir);
+    }
+    screen::line(match args.json {
+        true => report::as_json(&state).to_string(),
+        false => report::lines(&state).join("\n"),
+    })?;
+    if !advice.is_empty() {
+        screen::say(format!("\n{advice}"));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Args {
+    /// Asks a node that has the secret, or else one that has none. Only the latter accepts a call in the clear.
+    async fn describe(&self, known: Option<&Secrets>) -> anyhow::Result<State> {
+        let endpoints = &self.endpoints;
+        let ask = async |access| {
+            let options = Options { deadline: endpoints.quick_deadline(), ..Options::default() };
+            connect(&endpoints.endpoints, options, access)?.describe_security().await
+        };
+        let access = known.map_or_else(|| endpoints.access(), |it| root_access(it).map(Some))?;
+        let mut described = ask(access).await;
+        if known.is_some() && described.as_ref().is_err_and(|error| error.is_unreachable()) {
+            let clear = ask(None).await.ok().filter(|state| state.stage() == Stage::Open);
+            described = clear.map_or(described, Ok);
+        }
+        described.map_err(|error| explain(error, endpoints))
+    }
+
+    /// Changes the directory and then the nodes, and returns the state that results.
+    async fn reach(&self, goal: Goal, dir: &Path, state: &State) -> anyhow::Result<State> {
+        let mut secrets = secrets::ensure(dir)?;
+        secrets = match (goal, secrets.all().len()) {
+            (Goal::Rotated, 1) => secrets::replace(dir, secrets.rotated(secrets::random()?))?,
+            (Goal::Retired, 2) => secrets::replace(dir, secrets.newest().clone().into())?,
+            _ => secrets,
+        };
+        for node in state.nodes.iter().filter(|node| rules::needs_secrets(goal, state, node)) {
+            send(node, &secrets).await.with_context(|| {
+                format!("cannot send the secret to {}; repeat this command to continue", node.az)
+            })?;
+        }
+        let (endpoints, access) = (&self.endpoints, Some(root_access(&secrets)?));
+        let client = connect(&endpoints.endpoints, Options::default(), access)?;
+        if goal == Goal::Enforced {
+            let state = self.wait(&client, Goal::Trial, &secrets).await?;
+            if state.stage() != Stage::Enforced {
+                let listing = client.list_access().await.map_err(|it| explain(it, endpoints))?;
+                report::before_enforcing(&state, &listing.users).iter().for_each(screen::say);
+                client.enforce().await.map_err(|error| explain(error, endpoints))?;
+            }
+        }
+        self.wait(&client, goal, &secrets).await
+    }
+
+    async fn wait(&self, client: &Client, goal: Goal, secrets: &Secrets) -> anyhow::Result<State> {
+        let (began, limit) = (Instant::now(), when::lasting(self.timeout.as_secs()));
+        let mut said = String::new();
+        loop {
+            let why = match client.describe_security().await {
+                Ok(state) => match rules::obstacle(goal, &state, secrets) {
+                    Some(why) => why,
+                    None => return Ok(state),
+                },
+                Err(error) if error.is_denied() => return Err(explain(error, &self.endpoints)),
+                Err(error) => error.to_string(),
+            };
+            if began.elapsed() >= self.timeout {
+                bail!("after {limit}, {why} (see `tristream status`, and repeat this command)");
+            }
+            if why != said {
+                screen::say(format!("waiting up to {limit}: {why}"));
+                said = why;
+            }
+            sleep(STEP).await;
+        }
+    }
+}
+
+/// Sends the secrets to one node. It may have read them from a shared directory in the meantime, so the call is signed.
+async fn send(node: &Posture, secrets: &Secrets) -> anyhow::Result<()> {
+    let access = match node.secret_ids.is_empty() {
+        true => Access::unverified(root_key(secrets))?,
+        false => root_access(secrets)?,
+    };
+    let client = Client::connect_secure([&node.peer], Options::default(), access)?;
+    Ok(client.set_secrets(secrets.text()).await?)
+}
