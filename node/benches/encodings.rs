@@ -34,7 +34,7 @@ fn main() {
         let page = |records: Value| encoding.encode(&Members::new().with("Records", records));
         group.bench_function("read/tree", |b| b.iter(|| page(tree_of_records(&records))));
         group.bench_function("read/direct", |b| {
-            b.iter(|| page(Value::direct(Records(records.clone()))))
+            b.iter(|| page(Value::direct(Records(records.clone(), vec![]))))
         });
         group.finish();
     }

@@ -106,6 +106,10 @@ pub struct Config {
     /// this machine may. At least 16 characters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault_token: Option<String>,
+    /// URL of a service that speaks the protocol of AWS KMS, and protects the data keys of encrypted streams
+    /// (docs/operating/encryption.md).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kms_endpoint: Option<String>,
     /// The newest cluster version that the node speaks. No setting: tests run nodes that speak less, as older programs
     /// do.
     #[serde(skip, default = "cluster_version_max_default")]
@@ -285,6 +289,9 @@ impl Config {
         }
         if self.fault_token.as_ref().is_some_and(|token| token.len() < 16) {
             bail!("fault_token must have at least 16 characters");
+        }
+        if let Some(Err(why)) = self.kms_endpoint.as_deref().map(crate::kms::parse_endpoint) {
+            bail!("kms_endpoint: {why}");
         }
         self.origins().map(drop)
     }

@@ -11,7 +11,7 @@
 //!  layer 3  metadata   shard   tables                  the three kinds of Raft group
 //!  layer 2  raft                                       consensus; the only layer that uses `openraft`
 //!  layer 1  log   founding   ages                      the shared segmented log | founding and joining | how old entries are
-//!  layer 0  world disk net clock entropy tasks memory metrics members identity witness trust failpoint faults quotas warnings planted     the outside world, replaceable in simulation
+//!  layer 0  world disk net clock entropy tasks memory metrics members identity witness trust kms failpoint faults quotas warnings planted     the outside world, replaceable in simulation
 //!  crates   tristream_proto::domain  tristream_aws  tristream_tables  tristream_security     types without I/O | the AWS wire protocols | DynamoDB's operations | secrets and policies
 //! ```
 
@@ -61,6 +61,7 @@ pub mod entropy;
 pub mod failpoint;
 pub mod faults;
 pub mod identity;
+pub mod kms;
 pub mod members;
 pub mod memory;
 pub mod metrics;

@@ -74,12 +74,13 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         (manifest, Some(added_bytes))
     };
     let (dir, begun, bytes) = (args.dir.display(), when::show(manifest.begun), manifest.bytes());
-    let Manifest { cluster, shards, .. } = &manifest;
+    let Manifest { cluster, shards, secret_id, .. } = &manifest;
     if args.json {
         let summary = json!({
             "cluster": cluster,
             "begun": begun,
             "manifest": manifest.name(),
+            "secret_id": secret_id,
             "shards": shards.len(),
             "files": manifest.files().count(),
             "bytes": bytes,
@@ -95,6 +96,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         screen::line(format!(
             "{dir} holds cluster {cluster} as of {begun}: {shards} shards, {bytes}, {outcome}"
         ))?;
+    }
+    if let Some(id) = secret_id {
+        screen::say(format!(
+            "A restore needs the cluster secret {id}, which is not in the backup. Keep a copy in another place."
+        ));
     }
     Ok(ExitCode::SUCCESS)
 }

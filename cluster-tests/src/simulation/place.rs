@@ -312,6 +312,7 @@ impl Place {
             on_demand_window_seconds: ON_DEMAND_WINDOW_SECONDS,
             enable_faults: false,
             fault_token: None,
+            kms_endpoint: None,
             cluster_version_max: if self.is_older() {
                 cluster_version::FIRST
             } else {

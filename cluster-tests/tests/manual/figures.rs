@@ -150,6 +150,7 @@ const PRIVATE: [[&str; 4]; 25] = [
     ["limits.md", "10 in 24 hours", "metadata/apply/rescale.rs", "RESCALES_MAX: usize = 10;"],
     ["limits.md", "| 2 in 24 hours", "metadata/apply/modes.rs", "MODE_CHANGES_MAX: usize = 2;"],
     ["limits.md", "| 25 in 24 hours", "metadata/apply/settings.rs", "ENCRYPTION_CHANGES_MAX: usize = 25;"],
+    ["limits.md", "| 500 per stream", "metadata/apply/settings.rs", "DATA_KEYS_MAX: usize = 500;"],
     ["limits.md", "below 4,096", "members.rs", "NODE_IDS_MAX: u64 = 4_096;"],
     ["limits.md", "at least 1 MiB/s", "metadata/apply/nodes.rs", "MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;"],
     ["limits.md", "drain | 24 hours", "router/moves.rs", "DRAIN_TIME_MAX: Duration = Duration::from_secs(24 * 3600);"],

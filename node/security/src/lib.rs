@@ -3,6 +3,7 @@
 //! ```text
 //!  secret     the cluster secret, and the keys that derive from it
 //!  keyring    encrypts small values for the metadata, through any number of rotations
+//!  data_key   encrypts batches of records
 //!  authority  the certificates of the peer port
 //!  token      bearer tokens for monitors and the console
 //!  directory  users, their keys and their policies
@@ -14,9 +15,11 @@ pub mod directory;
 pub mod policy;
 pub mod token;
 
+mod data_key;
 mod keyring;
 mod secret;
 
+pub use data_key::{DataKey, SALT_BYTES};
 pub use keyring::{Keyring, Lineage, MissingKey, NONCE_BYTES, Wrapped};
 pub use secret::{SECRET_BYTES, Secret, Secrets};
 

@@ -1,10 +1,14 @@
 //! `tristream restore`: writes the data directory from which a new cluster begins, and reports what may be lost.
 
-use std::path::PathBuf;
+use std::fs::{DirBuilder, File};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context;
-use tristream_cli::screen;
+use anyhow::{Context, ensure};
+use tristream_cli::{screen, secrets};
+use tristream_security::Secrets;
 
 use crate::clock::{Clock, SystemClock};
 use crate::restore::{self, RestoredShard};
@@ -18,7 +22,7 @@ The command works offline and does not change SOURCE. It writes the data directo
 that node and two nodes with empty directories, and they found a new cluster with the restored data.
 
 All records keep their sequence numbers. Every open shard is closed and continues in a new child, so
-that no sequence number is used twice.
+that no sequence number is used twice. A secured cluster can be restored only with its secret.
 
 Examples:
   tristream restore /mnt/backup && tristream up
@@ -40,6 +44,9 @@ pub(super) struct Args {
     /// default tristream-data.
     #[arg(long, env = "TRISTREAM_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// The secret of a secured cluster: its file, or the directory that holds the file `secret`.
+    #[arg(long, env = "TRISTREAM_SECRET_FILE", value_name = "FILE")]
+    secret_file: Option<PathBuf>,
     /// Print the report as JSON.
     #[arg(long)]
     json: bool,
@@ -47,6 +54,12 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let given = args.data_dir.unwrap_or_else(|| "tristream-data".into());
+    let secrets = args.secret_file.as_deref().map(read_secrets).transpose()?;
+    let up_secrets = args.az.is_none().then(|| given.join("secrets"));
+    if let (Some(secrets), Some(dir)) = (&secrets, &up_secrets) {
+        let is_free = !dir.join(secrets::SECRET).exists() || read_secrets(dir)? == *secrets;
+        ensure!(is_free, "{} holds another secret: move it away", dir.display());
+    }
     let (dir, az, next) = match args.az.as_deref() {
         Some(az) => {
             let next = format!(
@@ -62,7 +75,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             (given.join(UP_ZONES[0]), UP_ZONES[0], next)
         }
     };
-    let report = Box::pin(restore::run(&args.source, &dir, az, SystemClock.now())).await?;
+    let now = SystemClock.now();
+    let report = Box::pin(restore::run(&args.source, secrets.as_ref(), &dir, az, now)).await?;
+    if let (Some(_), Some(secrets), Some(dir)) = (&report.secret_id, &secrets, &up_secrets) {
+        install(secrets, dir)?;
+    }
     if args.json {
         screen::line(serde_json::to_string(&report).context("cannot encode the report")?)?;
         return Ok(ExitCode::SUCCESS);
@@ -76,8 +93,29 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(why) = report.tables_incomplete {
         screen::say(format!("WARNING: the lease tables are INCOMPLETE: {why}."));
     }
+    if let Some(id) = report.secret_id.filter(|_| up_secrets.is_none()) {
+        screen::say(format!("The cluster is secured: all three nodes need the secret {id}."));
+    }
     screen::say(format!("The data begins a new cluster. {next}."));
     Ok(ExitCode::SUCCESS)
+}
+
+fn read_secrets(path: &Path) -> anyhow::Result<Secrets> {
+    secrets::read(&if path.is_dir() { path.join(secrets::SECRET) } else { path.to_owned() })
+}
+
+/// Gives `tristream up` its secrets directory, unless that has a secret already.
+fn install(secrets: &Secrets, dir: &Path) -> anyhow::Result<()> {
+    let file = dir.join(secrets::SECRET);
+    let write = || {
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&file)?;
+        file.write_all(secrets.text().as_bytes()).and_then(|()| file.sync_all())
+    };
+    if !file.exists() {
+        write().with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    secrets::ensure(dir).map(drop)
 }
 
 fn describe(restored: &RestoredShard) -> String {

@@ -57,6 +57,10 @@ pub(super) struct Tuning {
     /// acknowledged records, and are meant for experiments. Must be the same on all three nodes.
     #[arg(long, env = "TRISTREAM_DURABILITY", value_name = "LEVEL")]
     pub(super) durability: Option<Durability>,
+    /// URL of a KMS-compatible service that protects the data keys of encrypted streams. Its
+    /// credentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    #[arg(long, env = "TRISTREAM_KMS_ENDPOINT", value_name = "URL", value_parser = kms_endpoint)]
+    pub(super) kms_endpoint: Option<String>,
     /// How long an idle HTTP connection stays open, up to one day. Set it higher than the idle
     /// timeout of any load balancer in front of the node. By default 3m.
     #[arg(long, env = "TRISTREAM_HTTP_IDLE", value_name = "TIME", value_parser = seconds)]
@@ -138,6 +142,10 @@ fn account(text: &str) -> Result<String, String> {
     account.ok_or_else(|| "an account ID has 12 digits".to_owned())
 }
 
+fn kms_endpoint(text: &str) -> Result<String, &'static str> {
+    crate::kms::parse_endpoint(text).map(|_| text.to_owned())
+}
+
 /// An empty entry allows nothing: it clears a saved list, and compose passes it for a variable that is not set.
 fn origin(text: &str) -> Result<String, String> {
     let entry = text.trim().to_owned();
@@ -163,6 +171,7 @@ impl Tuning {
             allow_origin: Some(config.allow_origins.clone()),
             dedupe: Some(config.deduplicate.into()),
             durability: Some(config.durability),
+            kms_endpoint: config.kms_endpoint.clone(),
             http_idle: Some(config.http_idle_seconds),
             retention_override: config.retention_override_seconds,
             on_demand_window: Some(config.on_demand_window_seconds),
@@ -191,6 +200,7 @@ impl Tuning {
             ("--allow-origin", "allow_origins", self.origins().map(toml::Value::from)),
             ("--dedupe", "deduplicate", self.dedupe.map(switch)),
             ("--durability", "durability", self.durability.map(|level| level.name().into())),
+            ("--kms-endpoint", "kms_endpoint", self.kms_endpoint.clone().map(toml::Value::String)),
             ("--http-idle", "http_idle_seconds", self.http_idle.map(seconds)),
             (
                 "--retention-override",

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::data_keys::StoredKey;
 use super::settings::{Distribution, ShardMetric};
 
 /// A change of a stream's settings.
@@ -50,6 +51,22 @@ pub enum Change {
     Encryption {
         /// With which key; `None` for not at all.
         key: Option<String>,
+    },
+    /// Encrypts new records with a new data key. Refused unless its epoch is the next one.
+    AddDataKey {
+        /// The key as users name it.
+        key_id: String,
+        /// The data key.
+        key: StoredKey,
+        /// The epochs that no record needs any more.
+        drop: Vec<u32>,
+        /// Whether it only serves a setting that was noted earlier. Then it has no effect if that was changed since.
+        is_automatic: bool,
+    },
+    /// Lets leaders store records in the clear, because every node has seen that encryption is off.
+    EndEncryption {
+        /// The newest epoch at that time. The change has no effect if there is a newer one.
+        epoch: u32,
     },
     /// Changes who decides the shard of a record.
     Distribution {

@@ -245,6 +245,10 @@ impl Command {
             Command::AdoptSecret { .. } | Command::Enforce | Command::ChangeAccess { .. } => {
                 cluster_version::SECURITY
             }
+            Command::ChangeStream {
+                change: Change::AddDataKey { .. } | Change::EndEncryption { .. },
+                ..
+            } => cluster_version::SECURITY,
             Command::ChangeStream { .. } | Command::SetCommitment { .. } => {
                 cluster_version::SETTINGS
             }

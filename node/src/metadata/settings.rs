@@ -9,6 +9,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tristream_proto::domain::Timestamp;
 
+use super::data_keys::DataKeys;
+
 /// The settings of a stream. The default is what a stream of an older program has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -23,6 +25,9 @@ pub struct Settings {
     pub encryption_key: Option<String>,
     /// When encryption was changed, within the last 24 hours.
     pub encryption_changed: Vec<Timestamp>,
+    /// The keys with which records are and were encrypted.
+    #[serde(skip_serializing_if = "DataKeys::is_empty")]
+    pub data_keys: DataKeys,
     /// The resource policy, as it was put.
     pub policy: Option<String>,
     /// The MiB per second that the stream is to take at once, if it was told.

@@ -107,6 +107,7 @@ fn may_grow(command: &Command) -> bool {
                 | Change::Policy { .. }
                 | Change::Register { .. }
                 | Change::Encryption { key: Some(_) }
+                | Change::AddDataKey { .. }
         ),
         Command::ActivateStream { .. }
         | Command::DeleteStream { .. }

@@ -31,7 +31,7 @@ use crate::quotas::Calls;
 use crate::raft::{self, Groups, Inbound, Seed};
 use crate::reshard;
 use crate::retention;
-use crate::router::{MoveMetrics, Router, ShardMetrics};
+use crate::router::{Keys, MoveMetrics, Router, ShardMetrics};
 use crate::rpc;
 use crate::services::kinesis::Api;
 use crate::shard::Shards;
@@ -214,6 +214,10 @@ impl Boot {
         if fresh && founders.first() == Some(&members.me) {
             self.elect_first_leader(&groups);
         }
+        let kms = self.config.kms_endpoint.as_ref();
+        let kms = kms.map(|url| crate::kms::client(url, &self.config.region, &self.world));
+        let entropy = self.world.entropy.clone();
+        let keys = Keys::new(metadata.watch(), self.trust.clone(), entropy, kms.transpose()?);
         let shards = Shards::new(
             groups.clone(),
             members.me,
@@ -223,6 +227,7 @@ impl Boot {
             &self.config.quotas,
             Duration::from_secs(self.config.on_demand_window_seconds),
             &self.budgets,
+            keys.clone(),
         );
         let placement = placement::start(
             placement::Parts {
@@ -255,6 +260,7 @@ impl Boot {
             ages,
             self.world.entropy.clone(),
             self.config.quotas.limits_changes(),
+            keys,
             self.tasks.clone(),
         );
         let (set, metrics) = (self.config.durability, self.metrics.clone());
@@ -292,6 +298,7 @@ impl Boot {
         #[cfg(not(planted))]
         self.start_lag(router.clone(), retention_day);
         steps::watch(self.world.clock.clone(), self.metrics.clone(), &self.tasks);
+        self.tasks.spawn(Kind::Helper, router.clone().keep_encrypted());
         upgrade::start(router.clone(), metadata.clone(), &self.tasks);
         retention::start(
             retention::Parts {

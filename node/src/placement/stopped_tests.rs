@@ -79,6 +79,7 @@ pub(crate) async fn bench() -> Bench {
         &Quotas::Off,
         LONG,
         &Default::default(),
+        Arc::new(crate::shard::FakeKeys::default()),
     );
     let metadata = metadata::Handle::open(&groups, &members, NEWEST).await.expect("opens");
     metadata.watch_leader().wait_for(|now| now.ready_here).await.expect("leads");

@@ -98,14 +98,14 @@ impl Parts {
         match self.router.propose_here(&command, PROPOSE_DEADLINE).await {
             Ok((_, Outcome::Done)) => {
                 self.metrics.observe_on_demand_step(kind);
-                tracing::info!(stream = %stream.name, ?step, wanted, "autoscaling is starting a split or merge");
+                tracing::info!(stream = %stream.name, ?kind, wanted, "autoscaling is starting a split or merge");
             }
             // The shard map changed meanwhile, or the stream was deleted; the next decision sees that.
             Ok((_, outcome)) => {
-                tracing::info!(stream = %stream.name, ?step, ?outcome, "the metadata group refused a step of autoscaling");
+                tracing::info!(stream = %stream.name, ?kind, ?outcome, "the metadata group refused a step of autoscaling");
             }
             Err(error) => {
-                tracing::info!(stream = %stream.name, ?step, %error, "autoscaling could not propose a step");
+                tracing::info!(stream = %stream.name, ?kind, %error, "autoscaling could not propose a step");
             }
         }
     }
@@ -133,10 +133,12 @@ impl Warnings {
             return;
         }
         self.at.insert(known, now);
+        // A hash key is the MD5 of a partition key, which could be guessed from it.
+        let is_secret = stream.settings.encryption_key.is_some();
         tracing::warn!(
             stream = %stream.name,
             %shard,
-            hash_key = %hot.key,
+            hash_key = (!is_secret).then(|| tracing::field::display(hot.key)),
             percent = (hot.share * 100.0).round(),
             "one key exceeds the shard capacity: splitting will not help"
         );

@@ -26,6 +26,7 @@ use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
 use tristream_cli::backup::Progress;
 use tristream_proto::domain::{GroupId, NodeId, SequenceNumber, Shard, StreamName, Timestamp};
+use tristream_security::Secrets;
 
 use crate::ages::{Aged, Ages};
 use crate::disk::{Disk, RealDisk};
@@ -53,6 +54,8 @@ pub struct Report {
     pub shards: Vec<RestoredShard>,
     /// Why the lease tables may lack checkpoints.
     pub tables_incomplete: Option<&'static str>,
+    /// The ID of the secret that the new nodes need, if the cluster is secured.
+    pub secret_id: Option<String>,
 }
 
 /// One shard of the lost cluster.
@@ -70,14 +73,21 @@ pub struct RestoredShard {
     pub incomplete: Option<String>,
 }
 
-/// Writes the data directory `dir` for the node in `az` from `source`, which is a backup or a data directory.
-pub async fn run(source: &Path, dir: &Path, az: &str, now: Timestamp) -> anyhow::Result<Report> {
+/// Writes the data directory `dir` for the node in `az` from `source`, which is a backup or a data directory. `secrets`
+/// must hold the cluster's secret, if it has one.
+pub async fn run(
+    source: &Path,
+    secrets: Option<&Secrets>,
+    dir: &Path,
+    az: &str,
+    now: Timestamp,
+) -> anyhow::Result<Report> {
     let existing = std::path::absolute(dir)?.ancestors().find_map(|it| it.canonicalize().ok());
     let is_inside = existing.zip(source.canonicalize().ok()).is_some_and(|(a, b)| a.starts_with(b));
     ensure!(!is_inside, "{} lies within the source: choose another --data-dir", dir.display());
     let tasks = Tasks::new();
     let opened = Source::open(source, &tasks).await?;
-    let report = write_directory(&opened, dir, az, now, &tasks).await;
+    let report = write_directory(&opened, secrets, dir, az, now, &tasks).await;
     opened.close().await;
     tasks.shutdown().await;
     report.with_context(|| format!("cannot restore {}", source.display()))
@@ -99,12 +109,14 @@ pub fn check_unused(dir: &Path) -> anyhow::Result<()> {
 
 async fn write_directory(
     source: &Source,
+    secrets: Option<&Secrets>,
     dir: &Path,
     az: &str,
     now: Timestamp,
     tasks: &Tasks,
 ) -> anyhow::Result<Report> {
     let old = source.view().await?;
+    check_secret(&old, secrets)?;
     let (rows, tables_incomplete) =
         source.tables(&old).await.context("cannot read the lease tables")?;
     let (voters, disk) = (plan::voters(&old), Arc::new(RealDisk));
@@ -139,7 +151,19 @@ async fn write_directory(
     restore.ages.begin().await.context("cannot write the ages of records")?;
     disk.rename(&draft, &dir.join(LOG)).with_context(unwritable)?;
     disk.sync_dir(dir).await.with_context(unwritable)?;
-    Ok(Report { may_be_lost: source.may_be_lost(), shards, tables_incomplete })
+    let secret_id = old.security.secret_id().map(str::to_owned);
+    Ok(Report { may_be_lost: source.may_be_lost(), shards, tables_incomplete, secret_id })
+}
+
+/// Refuses to restore a secured cluster whose keys could not be decrypted.
+fn check_secret(view: &View, secrets: Option<&Secrets>) -> anyhow::Result<()> {
+    let Some(id) = view.security.secret_id() else { return Ok(()) };
+    ensure!(secrets.is_some(), "its cluster is secured: pass the secret {id} with --secret-file");
+    ensure!(
+        view.security.keyring(secrets).is_ok(),
+        "--secret-file does not hold the secret {id}, which its cluster had at that time"
+    );
+    Ok(())
 }
 
 /// Opens a log that does no work in the background.
@@ -194,7 +218,7 @@ impl Restore<'_> {
         let mut stream = plan::settle(old, &opened)?;
         let (mut shards, mut ends) = (BTreeMap::new(), BTreeMap::new());
         for shard in stream.map.shards() {
-            let copied = self.copy(shard).await.with_context(|| shard.id.to_string())?;
+            let copied = self.copy(shard, old).await.with_context(|| shard.id.to_string())?;
             let is_new = old.status == StreamStatus::Creating;
             let restored = RestoredShard {
                 stream: stream.name.clone(),
@@ -218,15 +242,15 @@ impl Restore<'_> {
         Ok(shards.into_values().collect())
     }
 
-    async fn copy(&self, shard: &Shard) -> io::Result<Copied> {
+    async fn copy(&self, shard: &Shard, stream: &Stream) -> io::Result<Copied> {
         let progress = &self.progress;
         let old = self.source.pieces(shard.group).inspect_ok(|piece| {
             if let Piece::Entries(entries) = piece {
                 progress.add_bytes(entries.iter().map(|entry| entry.payload.len() as u64).sum());
             }
         });
-        let log = self.log.group(shard.group);
-        let copied = rebuild::copy(shard, old.boxed(), log, self.voters, self.now).await?;
+        let (log, epoch) = (self.log.group(shard.group), stream.settings.data_keys.newest());
+        let copied = rebuild::copy(shard, old.boxed(), epoch, log, self.voters, self.now).await?;
         // An age that the source learned from its peers must not apply to the entries that the restore has added.
         let within = |aged: Aged| Some(Aged { index: aged.index.min(copied.last_index?), ..aged });
         let ages: Vec<Aged> =
@@ -240,7 +264,9 @@ impl Restore<'_> {
     fn incomplete(&self, shard: &Shard, copied: &Copied) -> Option<String> {
         let lacks_end = copied.last_index.is_none() || (!shard.is_open() && !copied.was_sealed);
         let end = lacks_end.then_some("the source had not received its end");
-        let doubt = self.source.doubt(shard).or(end).map(str::to_owned);
+        let key =
+            copied.lacks_key.then_some("the source had not received the key of its last records");
+        let doubt = self.source.doubt(shard).or(key).or(end).map(str::to_owned);
         let damage = (copied.damaged > 0).then(|| {
             format!("its log has damaged entries, which were left out: {}", copied.damaged)
         });

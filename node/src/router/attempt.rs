@@ -94,6 +94,7 @@ impl From<AppendError> for AttemptError {
                 AttemptError::Final(Error::Throttled(why))
             }
             AppendError::StorageFull(why) => AttemptError::Final(Error::StorageFull(why)),
+            AppendError::KeyRefused(why) => AttemptError::Final(Error::KeyRefused(why)),
             AppendError::Sealed => AttemptError::retry(why),
             AppendError::Invalid(why) => AttemptError::Final(Error::Invalid(why)),
             AppendError::Unknown(why) => AttemptError::Final(Error::Unknown(why)),
@@ -118,6 +119,7 @@ impl From<ReadError> for AttemptError {
         let why = error.to_string();
         match error {
             ReadError::NotLeader { leader } => AttemptError::Retry { leader, why },
+            ReadError::KeyRefused(why) => AttemptError::Final(Error::KeyRefused(why)),
             ReadError::Unavailable(_) | ReadError::Damaged(_) | ReadError::Busy => {
                 AttemptError::retry(why)
             }

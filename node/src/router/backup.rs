@@ -44,6 +44,7 @@ impl Router {
             cluster: members.cluster.clone(),
             begun_ms: begun.0,
             has_tables: view.tables.is_some(),
+            secret_id: view.security.secret_id().unwrap_or_default().to_owned(),
             metadata: offline::encode(view).map_err(unreadable)?,
             shards,
             peers: members.members.iter().map(|member| member.peer.clone()).collect(),

@@ -478,7 +478,8 @@ fn refused(refusal: Option<wire::Refusal>) -> Result<(), AttemptError> {
         Kind::Unavailable => AttemptError::retry(why),
         Kind::Throttled => AttemptError::Final(Error::Throttled(why)),
         Kind::StorageFull => AttemptError::Final(Error::StorageFull(why)),
-        Kind::Invalid | Kind::Denied | Kind::KeyRefused => AttemptError::Final(Error::Invalid(why)),
+        Kind::KeyRefused => AttemptError::Final(Error::KeyRefused(why)),
+        Kind::Invalid | Kind::Denied => AttemptError::Final(Error::Invalid(why)),
         // Except for `Unknown`, no forwarded call gets these answers; what this node does not expect it does not
         // repeat.
         Kind::Unknown
@@ -492,6 +493,9 @@ fn refused(refusal: Option<wire::Refusal>) -> Result<(), AttemptError> {
 /// The refusal of a call that may be repeated after any failure.
 fn refused_repeatable(refusal: Option<&wire::Refusal>) -> Result<(), AttemptError> {
     let Some(refusal) = refusal else { return Ok(()) };
+    if refusal.kind() == Kind::KeyRefused {
+        return Err(AttemptError::Final(Error::KeyRefused(refusal.message.clone())));
+    }
     Err(AttemptError::Retry { leader: leader_in(refusal), why: refusal.message.clone() })
 }
 

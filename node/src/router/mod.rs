@@ -9,9 +9,11 @@ mod ages;
 mod attempt;
 mod backup;
 mod barrier;
+mod encryption;
 mod feed;
 mod forward;
 mod gather;
+mod keys;
 mod loads;
 mod moves;
 mod puts;
@@ -50,6 +52,7 @@ use crate::tasks::Tasks;
 
 pub use ages::ClockSample;
 pub use feed::{Feed, Portion};
+pub use keys::Keys;
 pub use streams::Fresh;
 #[cfg(test)]
 pub(crate) use streams::judge;
@@ -125,6 +128,9 @@ pub enum Error {
     /// The disk of a replica is nearly full. The request had no effect.
     #[error("not stored: {0}")]
     StorageFull(String),
+    /// KMS refuses the stream's key: see [`crate::kms::KeyError::Refused`]. The request had no effect.
+    #[error("{0}")]
+    KeyRefused(String),
     /// No leader or no quorum could be reached within the deadline. The request had no effect.
     #[error("unavailable: {0}")]
     Unavailable(String),
@@ -187,6 +193,9 @@ struct Inner {
     outlook: Mutex<Outlook>,
     /// Whether AWS's limits on control calls are enforced.
     limited: bool,
+    keys: Arc<Keys>,
+    /// Whether a quorum has confirmed the view since this node started and the cluster got its secret.
+    has_confirmed_keys: AtomicBool,
     is_starting: AtomicBool,
     /// Permits: reads that may still begin.
     reads: Semaphore,
@@ -207,6 +216,7 @@ impl Router {
         ages: Ages,
         entropy: Arc<dyn Entropy>,
         limited: bool,
+        keys: Arc<Keys>,
         tasks: Tasks,
     ) -> Router {
         let roster = peers.roster().clone();
@@ -227,6 +237,8 @@ impl Router {
             holds: Holds::default(),
             outlook: Mutex::default(),
             limited,
+            keys,
+            has_confirmed_keys: AtomicBool::new(false),
             is_starting: AtomicBool::new(true),
             reads: Semaphore::new(records::READS_MAX),
         };

@@ -160,6 +160,7 @@ impl From<ReadError> for Error {
         let text = error.to_string();
         match error {
             ReadError::NotLeader { .. } | ReadError::Unavailable(_) => Error::Unavailable(text),
+            ReadError::KeyRefused(_) => Error::KeyRefused(text),
             ReadError::Busy => Error::Throttled(text),
             ReadError::Damaged(_) => Error::Damaged(text),
         }
@@ -189,8 +190,7 @@ mod tests {
             ],
             next: RecordPosition { index: next, position: 0 },
             at_tip: true,
-            newest_arrival: None,
-            at_end: false,
+            ..Page::default()
         };
         assert_eq!(judge(&page(0, 8), 7), Verdict::Whole);
         assert_eq!(judge(&page(2, 8), 7), Verdict::Whole);

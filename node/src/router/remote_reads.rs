@@ -65,6 +65,7 @@ impl Router {
         let page = Page {
             records: records
                 .map_err(|error| Error::Unavailable(format!("invalid page: {error}")))?,
+            encrypted: response.encrypted,
             next: from_wire(response.next),
             at_tip: response.at_tip,
             at_end: response.at_end,
@@ -118,6 +119,7 @@ impl Router {
         let (page, stale) = self.read_here(replica.shard(), from, count_max, bytes_max).await?;
         Ok(wire::ReadShardResponse {
             records: page.records.iter().map(Into::into).collect(),
+            encrypted: page.encrypted,
             next: to_wire(page.next),
             at_tip: page.at_tip,
             at_end: page.at_end,

@@ -176,6 +176,21 @@ impl Router {
             self.outlast_arns(stream.settings.consumers.iter().filter(|it| it.id == consumer))
                 .await;
         }
+        match change {
+            Change::Encryption { key } if self.view().security.lineage.is_some() => {
+                Box::pin(self.change_encryption(stream, key, deadline)).await
+            }
+            change => self.apply_change(stream, change, deadline).await,
+        }
+    }
+
+    /// Commits a change of a stream's settings, and waits until this node's view has it.
+    pub(super) async fn apply_change(
+        &self,
+        stream: &Stream,
+        change: Change,
+        deadline: Duration,
+    ) -> Result<(), Error> {
         let command = Command::ChangeStream {
             name: stream.name.clone(),
             incarnation: stream.incarnation,

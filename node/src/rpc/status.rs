@@ -39,6 +39,7 @@ pub fn of_append(error: &AppendError) -> wire::Refusal {
         AppendError::Throttled { .. } | AppendError::OverQuota => refusal(Kind::Throttled, text),
         AppendError::StorageFull(_) => refusal(Kind::StorageFull, text),
         AppendError::Unavailable(_) => refusal(Kind::Unavailable, text),
+        AppendError::KeyRefused(_) => refusal(Kind::KeyRefused, text),
         AppendError::Sealed => refusal(Kind::StaleMap, text),
         AppendError::Invalid(_) => refusal(Kind::Invalid, text),
         AppendError::Unknown(_) => refusal(Kind::Unknown, text),
@@ -50,6 +51,7 @@ pub fn of_read(error: &ReadError) -> wire::Refusal {
     let text = error.to_string();
     match error {
         ReadError::NotLeader { leader } => not_leader(text, *leader),
+        ReadError::KeyRefused(_) => refusal(Kind::KeyRefused, text),
         ReadError::Unavailable(_) | ReadError::Damaged(_) | ReadError::Busy => {
             refusal(Kind::Unavailable, text)
         }
@@ -81,6 +83,7 @@ pub fn of_router(error: &router::Error) -> wire::Refusal {
         router::Error::Throttled(_) => Kind::Throttled,
         router::Error::StorageFull(_) => Kind::StorageFull,
         router::Error::Unavailable(_) | router::Error::Damaged(_) => Kind::Unavailable,
+        router::Error::KeyRefused(_) => Kind::KeyRefused,
         router::Error::Unknown(_) => Kind::Unknown,
         router::Error::Invalid(_) => Kind::Invalid,
     };

@@ -35,6 +35,7 @@ use self::control::{Step, Steps};
 use self::early::Early;
 use self::in_flight::Known;
 use self::task::Task;
+use super::keys::ShardKeys;
 use super::machine::{self, Closed, Outcome, ShardMachine};
 use super::queue::{Put, Queue};
 use super::{AppendError, Inherited, Sealed};
@@ -62,6 +63,8 @@ pub(super) trait Target: Send + Sync + 'static {
     fn closed(&self) -> Option<Closed>;
     /// How the shard ended, if it is sealed.
     fn sealed(&self) -> Option<Sealed>;
+    /// The epoch of the data key that a leader must know.
+    fn fence(&self) -> u32;
     /// The sequence numbers of those records that were stored before; `None` when none was.
     fn known(&self, records: &[Record]) -> Known;
     /// Who leads.
@@ -96,6 +99,10 @@ impl Target for Group<ShardMachine> {
 
     fn sealed(&self) -> Option<Sealed> {
         self.inspect(ShardMachine::sealed)
+    }
+
+    fn fence(&self) -> u32 {
+        self.inspect(|machine| machine.key_use().fence)
     }
 
     fn known(&self, records: &[Record]) -> Known {
@@ -269,12 +276,13 @@ impl Appender {
         clock: Arc<dyn Clock>,
         depth: Arc<Depth>,
         figures: Option<Arc<Figures>>,
+        keys: ShardKeys,
     ) -> (Appender, impl Future<Output = ()> + Send + 'static) {
         let (queue, steps) = (Mutex::new(Queue::new()), Mutex::default());
         let inbox = Arc::new(Inbox { queue, steps, arrived: Notify::new(), depth });
         let leader = target.watch_leader();
         let target: Arc<dyn Target> = Arc::new(target);
-        let task = Task::new(inbox.clone(), target.clone(), me, clock, figures);
+        let task = Task::new(inbox.clone(), target.clone(), me, clock, figures, keys);
         (Appender { inbox, leader, target, me }, task.run())
     }
 
@@ -315,6 +323,11 @@ impl Appender {
             Outcome::Inherited(inherited) => Ok(inherited),
             other => Err(AppendError::Unknown(format!("inherit returned {other:?}"))),
         }
+    }
+
+    /// Proposes a fence.
+    pub(super) async fn fence(&self, command: Bytes, deadline: Instant) -> Result<(), AppendError> {
+        self.step(Step::Fence(command), deadline).await.map(drop)
     }
 
     /// Checks that this node leads and that a majority answers it.

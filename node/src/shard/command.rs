@@ -9,6 +9,7 @@
 //!            opens u8; if 1: creation second u64 | last arrival u64 |
 //!                            parents u8, per parent: shard u32 | end u64
 //! 4 Trim     upto u64: the last entry whose records have expired
+//! 5 Fence    epoch u32 | since u32 (keys.rs)
 //! ```
 //!
 //! Invariant: an unknown tag is an error, never skipped. Must not know Raft or the state of a shard.
@@ -18,15 +19,18 @@ use tristream_proto::domain::limits::{
     BATCH_OVERHEAD_BYTES_MAX, BATCH_RECORDS_MAX, ENTRY_BYTES_MAX,
 };
 use tristream_proto::domain::{Batch, CallRun, ShardId, Timestamp};
+use tristream_security::DataKey;
 
+use super::keys::Cipher;
 use super::{Opening, WindowPart};
 
 const TAG_APPEND: u8 = 1;
 const TAG_SEAL: u8 = 2;
 const TAG_INHERIT: u8 = 3;
 const TAG_TRIM: u8 = 4;
-/// The tag and a batch's header, and the length of its calls.
-const OVERHEAD_BYTES: usize = 1 + 13 + 4;
+const TAG_FENCE: u8 = 5;
+/// The tag and a batch's header, the length of its calls, and what encryption adds.
+const OVERHEAD_BYTES: usize = 1 + 13 + 4 + Batch::ENVELOPE_BYTES + Batch::TAG_BYTES;
 const _: () = assert!(OVERHEAD_BYTES <= BATCH_OVERHEAD_BYTES_MAX);
 /// How many parents a child may have: two, after a merge.
 const PARENTS_MAX: usize = 2;
@@ -58,11 +62,26 @@ pub(super) enum Outline {
         /// The last entry whose records have expired.
         upto: u64,
     },
+    /// Makes later leaders wait for a data key.
+    Fence {
+        /// The key's epoch.
+        epoch: u32,
+        /// The epoch with which encryption was last turned on, or 0 if it is off.
+        since: u32,
+    },
 }
 
 /// The command that stores `batch`.
 pub(super) fn append(batch: &Batch) -> Bytes {
-    let command = batch.encode_after(&[TAG_APPEND]);
+    bounded(batch.encode_after(&[TAG_APPEND]))
+}
+
+/// The command that stores `batch` encrypted.
+pub(super) fn append_encrypted(batch: &Batch, Cipher { key, shard, salt }: Cipher) -> Bytes {
+    bounded(key.encrypt(&[TAG_APPEND], batch, shard, salt))
+}
+
+fn bounded(command: Bytes) -> Bytes {
     assert!(command.len() <= ENTRY_BYTES_MAX, "the appender bounds what it gathers");
     command
 }
@@ -81,6 +100,11 @@ pub(super) fn trim(upto: u64) -> Bytes {
     command.put_u8(TAG_TRIM);
     command.put_u64_le(upto);
     command.freeze()
+}
+
+/// The command that fences the shard.
+pub(super) fn fence(epoch: u32, since: u32) -> Bytes {
+    [&[TAG_FENCE][..], &epoch.to_le_bytes(), &since.to_le_bytes()].concat().into()
 }
 
 /// The command that gives a child `parts`, and opens it if there is an `opening`. An error when they do not fit into an
@@ -126,7 +150,7 @@ pub(super) fn stamp_ms(command: &[u8]) -> u64 {
         Ok(Outline::Append { arrival, .. }) => arrival.0,
         Ok(Outline::Seal { stamp }) => stamp.0,
         // An invalid command fails when it is applied.
-        Ok(Outline::Inherit | Outline::Trim { .. }) | Err(_) => 0,
+        Ok(Outline::Inherit | Outline::Trim { .. } | Outline::Fence { .. }) | Err(_) => 0,
     }
 }
 
@@ -149,6 +173,10 @@ pub(super) fn outline(command: &[u8]) -> Result<Outline, CommandError> {
             Ok(Outline::Trim { upto: upto.get_u64_le() })
         }
         Some((&TAG_TRIM, rest)) => Err(CommandError(format!("a trim of {} bytes", rest.len()))),
+        Some((&TAG_FENCE, mut rest)) if rest.len() == 8 => {
+            Ok(Outline::Fence { epoch: rest.get_u32_le(), since: rest.get_u32_le() })
+        }
+        Some((&TAG_FENCE, rest)) => Err(CommandError(format!("a fence of {} bytes", rest.len()))),
         Some((tag, _)) => Err(CommandError(format!("unknown tag {tag}"))),
         None => Err(CommandError("no bytes".to_owned())),
     }
@@ -158,6 +186,19 @@ pub(super) fn outline(command: &[u8]) -> Result<Outline, CommandError> {
 pub(super) fn batch(command: &Bytes) -> Result<Batch, CommandError> {
     outline(command)?;
     Batch::decode(command.slice(1..)).map_err(bad)
+}
+
+/// The epoch of the key that a command needs. `None` unless it is an encrypted append.
+pub(super) fn key_epoch(command: &[u8]) -> Result<Option<u32>, CommandError> {
+    match command.split_first() {
+        Some((&TAG_APPEND, batch)) => DataKey::epoch_of(batch).map_err(bad),
+        _ => Ok(None),
+    }
+}
+
+/// The batch of an encrypted append, if it decrypts.
+pub(super) fn decrypt(command: &[u8], key: &DataKey, shard: ShardId) -> Option<Batch> {
+    key.decrypt(command.get(1..)?, shard)
 }
 
 /// The calls of an append, without touching its records.

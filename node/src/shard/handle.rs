@@ -16,6 +16,7 @@ use tristream_proto::domain::{
 };
 
 use super::appender::Appender;
+use super::keys::ShardKeys;
 use super::load::{Load, Observed};
 use super::machine::ShardMachine;
 use super::reader::{self, Entries, Extent};
@@ -29,6 +30,7 @@ use crate::metrics::{Metrics, Refusal};
 use crate::raft::{Group, Leadership, MoveStep, ProposeError, Status};
 use crate::tasks::Tasks;
 
+mod encryption;
 mod export;
 mod pages;
 mod retirement;
@@ -49,6 +51,7 @@ struct Inner {
     shard: Shard,
     group: Group<ShardMachine>,
     appender: Appender,
+    keys: ShardKeys,
     leader: watch::Receiver<Leadership>,
     applied: watch::Receiver<Option<u64>>,
     barrier: Coalesce<u64>,
@@ -67,6 +70,7 @@ impl Handle {
         shard: Shard,
         group: Group<ShardMachine>,
         appender: Appender,
+        keys: ShardKeys,
         load: Load,
         tally: Arc<Tally>,
         metrics: Arc<Metrics>,
@@ -80,6 +84,7 @@ impl Handle {
             shard,
             group,
             appender,
+            keys,
             leader,
             applied,
             barrier,
@@ -130,7 +135,10 @@ impl Handle {
         let sizes: Vec<usize> = records.iter().map(Record::bytes).collect();
         let Inner { metrics, load, tally, .. } = &*self.inner;
         let glance = load.glance(begun, &records);
-        let result = self.inner.appender.append(records, takes_part, begun + deadline).await;
+        let result = match self.load_key(begun + deadline).await {
+            Ok(()) => self.inner.appender.append(records, takes_part, begun + deadline).await,
+            Err(error) => Err(error),
+        };
         if let Err(AppendError::NotLeader { .. }) = result {
             self.inner.group.want_leader();
         }
@@ -433,7 +441,7 @@ fn reason(error: &AppendError) -> Option<Refusal> {
         AppendError::NotLeader { .. } => Some(Refusal::NotLeader),
         AppendError::Throttled { .. } | AppendError::OverQuota => Some(Refusal::Throttled),
         AppendError::StorageFull(_) => Some(Refusal::StorageFull),
-        AppendError::Unavailable(_) => Some(Refusal::Unavailable),
+        AppendError::Unavailable(_) | AppendError::KeyRefused(_) => Some(Refusal::Unavailable),
         AppendError::Unknown(_) => Some(Refusal::Unknown),
         AppendError::Invalid(_) | AppendError::Sealed => None,
     }

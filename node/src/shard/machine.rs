@@ -17,6 +17,7 @@ use tristream_proto::domain::{Origin, RecordPosition, SequenceNumber, Shard, Sha
 
 use super::command::{self, Outline};
 use super::dedupe_window::{DedupeWindow, Rows};
+use super::keys::KeyUse;
 use super::{AppendError, Inherited, Opening, Sealed, WindowPart};
 use crate::log::EntryId;
 use crate::raft::{Machine, MachineError};
@@ -51,6 +52,8 @@ pub(super) enum Outcome {
     Inherited(Inherited),
     /// The shard is trimmed up to this entry, by this command or an earlier one.
     Trimmed(u64),
+    /// The shard is fenced.
+    Fenced,
     /// The command had no effect, because the shard was not open.
     NoEffect(Closed),
 }
@@ -114,6 +117,7 @@ pub(super) struct ShardMachine {
     /// The trim point: the last entry whose records have expired.
     trimmed: Option<u64>,
     window: DedupeWindow,
+    key_use: KeyUse,
 }
 
 impl ShardMachine {
@@ -132,6 +136,7 @@ impl ShardMachine {
             sealed: None,
             trimmed: None,
             window: DedupeWindow::default(),
+            key_use: KeyUse::default(),
         }
     }
 
@@ -174,6 +179,10 @@ impl ShardMachine {
     /// The trim point: the last entry whose records have expired.
     pub(super) fn trimmed(&self) -> Option<u64> {
         self.trimmed
+    }
+
+    pub(super) fn key_use(&self) -> &KeyUse {
+        &self.key_use
     }
 
     /// The newest applied entry.
@@ -259,6 +268,9 @@ impl ShardMachine {
         command: &Bytes,
     ) -> Result<Appended, MachineError> {
         let runs = command::calls(command).map_err(damaged)?;
+        if let Some(epoch) = command::key_epoch(command).map_err(damaged)? {
+            self.key_use.used.insert(epoch, at.index);
+        }
         let last = self.last_arrival;
         assert!(arrival >= last, "arrival went back from {last} to {arrival} at {at:?}");
         let first = self.first_number(opened, at, arrival);
@@ -299,6 +311,7 @@ impl ShardMachine {
     fn trim(&mut self, at: EntryId, upto: u64) -> Outcome {
         let upto = upto.min(at.index.saturating_sub(1)).max(self.trimmed.unwrap_or(0));
         self.trimmed = Some(upto);
+        self.key_use.used.retain(|_, last| *last > upto);
         Outcome::Trimmed(upto)
     }
 
@@ -351,6 +364,10 @@ impl Machine for ShardMachine {
             (Outline::Inherit, _) => Outcome::Inherited(self.inherit(at, command)?),
             (Outline::Trim { upto }, Some(_)) => self.trim(at, upto),
             (Outline::Trim { .. }, None) => Outcome::NoEffect(Closed::Waiting),
+            (Outline::Fence { epoch, since }, _) => {
+                self.key_use.raise(at.index, epoch, since);
+                Outcome::Fenced
+            }
         };
         self.step(at);
         Ok(Reply { outcome, forgotten: self.window.evict(self.last_arrival) })

@@ -15,6 +15,7 @@
 //! | splits and merges: seal and handover | `handover`, `appender/control` |
 //! | backup, restore | `handle/export`, `rebuild` |
 //! | retention: trims | `handle/trimming` |
+//! | encryption at rest | `keys`, `handle/encryption` |
 //! | load, by which streams on demand scale | `load` |
 //! | what a shard takes and gives in a second | `appender/quota`, `tally` |
 
@@ -25,6 +26,7 @@ mod dedupe_budget;
 mod dedupe_window;
 mod handle;
 mod handover;
+mod keys;
 mod load;
 mod machine;
 mod queue;
@@ -42,6 +44,9 @@ use crate::raft::ProposeError;
 pub use coalesce::Coalesce;
 pub use handle::{Handle, Retained};
 pub use handover::{Inheritance, Inherited, Opening, Sealed, WindowPart};
+#[cfg(test)]
+pub(crate) use keys::FakeKeys;
+pub use keys::Keys;
 pub use load::{Load, Observed};
 pub use registry::Shards;
 pub use tally::Told;
@@ -70,6 +75,9 @@ pub enum AppendError {
     /// No quorum, or the shard is closing.
     #[error("the shard is not available: {0}")]
     Unavailable(String),
+    /// KMS refuses the stream's key: see [`crate::kms::KeyError::Refused`].
+    #[error("{0}")]
+    KeyRefused(String),
     /// The shard is sealed: its children take the records. This shard did not store them.
     #[error("the shard is sealed")]
     Sealed,
@@ -93,6 +101,9 @@ pub enum ReadError {
     /// No quorum, or the shard is closing.
     #[error("the shard is not available: {0}")]
     Unavailable(String),
+    /// KMS refuses the key of the next record: see [`crate::kms::KeyError::Refused`].
+    #[error("{0}")]
+    KeyRefused(String),
     /// The node's budget for responses had no room in time.
     #[error("the node has no memory for more responses until other readers have received theirs")]
     Busy,
@@ -106,6 +117,8 @@ pub enum ReadError {
 pub struct Page {
     /// In order. May be empty even before the tip, because some entries have no records.
     pub records: Vec<StoredRecord>,
+    /// For each record, whether it is stored encrypted. It ends after the last one that is.
+    pub encrypted: Vec<bool>,
     /// Where the next read continues.
     pub next: RecordPosition,
     /// This replica knows of no later committed record.

@@ -1,14 +1,17 @@
 //! Reads the applied part of a shard's log: pages of records, and the positions where reads begin.
 //!
 //! Invariant: a page contains only applied records between the shard's opening and its seal that are not trimmed, in
-//! order, and its `next` directly follows the last one. Positions come from clients and may be anything. Must not
-//! know who leads.
+//! order, and its `next` directly follows the last one. A page ends before a batch whose key is missing. Positions come
+//! from clients and may be anything. Must not know who leads.
 
 use std::io;
 
-use tristream_proto::domain::{Record, RecordPosition, SequenceNumber, StoredRecord, Timestamp};
+use tristream_proto::domain::{
+    Batch, Record, RecordPosition, SequenceNumber, StoredRecord, Timestamp,
+};
 
 use super::command::{self, Outline};
+use super::keys::ShardKeys;
 use super::{Page, ReadError};
 use crate::log::{Entry, EntryKind};
 
@@ -65,7 +68,10 @@ impl Extent {
             Outline::Append { arrival, .. } => {
                 Ok(self.begin.is_some_and(|begin| entry.id.index >= begin).then_some(arrival))
             }
-            Outline::Seal { .. } | Outline::Inherit | Outline::Trim { .. } => Ok(None),
+            Outline::Seal { .. }
+            | Outline::Inherit
+            | Outline::Trim { .. }
+            | Outline::Fence { .. } => Ok(None),
         }
     }
 }
@@ -74,6 +80,7 @@ impl Extent {
 /// keys, but at least one record where there is one.
 pub(super) async fn page(
     log: &impl Entries,
+    keys: &ShardKeys,
     extent: &Extent,
     from: RecordPosition,
     count_max: usize,
@@ -95,7 +102,7 @@ pub(super) async fn page(
             if entry.id.index >= end {
                 break;
             }
-            room = filling.take(&entry)?;
+            room = filling.take(&entry, keys).await?;
             if !room {
                 break;
             }
@@ -204,6 +211,15 @@ fn damaged(entry: &Entry, error: impl std::fmt::Display) -> ReadError {
     ReadError::Damaged(format!("entry {}: {error}", entry.id.index))
 }
 
+/// The records of an encrypted entry. The log has verified its checksum, so a failure is not damage that it could repair.
+async fn decrypt(entry: &Entry, epoch: u32, keys: &ShardKeys) -> Result<Batch, ReadError> {
+    let key = keys.load(epoch).await?;
+    command::decrypt(&entry.payload, &key, keys.shard).ok_or_else(|| {
+        let index = entry.id.index;
+        ReadError::Unavailable(format!("entry {index} does not decrypt with data key {epoch}"))
+    })
+}
+
 /// A page under construction.
 struct Filling<'a> {
     extent: &'a Extent,
@@ -215,15 +231,28 @@ struct Filling<'a> {
 
 impl Filling<'_> {
     /// Adds the records of the entry at `next`, as many as fit. Returns `false` when the page is full.
-    fn take(&mut self, entry: &Entry) -> Result<bool, ReadError> {
+    async fn take(&mut self, entry: &Entry, keys: &ShardKeys) -> Result<bool, ReadError> {
         let begin = self.page.next;
         assert_eq!(begin.index, entry.id.index, "entries come without holes");
         if self.extent.stored(entry)?.is_some() {
-            let batch = command::batch(&entry.payload).map_err(|e| damaged(entry, e))?;
+            let epoch = command::key_epoch(&entry.payload).map_err(|e| damaged(entry, e))?;
+            let batch = match epoch {
+                None => command::batch(&entry.payload).map_err(|e| damaged(entry, e))?,
+                Some(_) if self.page.records.len() >= self.count_max => return Ok(false),
+                Some(epoch) => match decrypt(entry, epoch, keys).await {
+                    // The next read begins here, and reports the error.
+                    Err(_) if !self.page.records.is_empty() => return Ok(false),
+                    batch => batch?,
+                },
+            };
             for (position, record) in (0u32..).zip(batch.records).skip(begin.position as usize) {
                 self.page.next.position = position;
                 if self.is_full_for(&record) {
                     return Ok(false);
+                }
+                if epoch.is_some() {
+                    self.page.encrypted.resize(self.page.records.len(), false);
+                    self.page.encrypted.push(true);
                 }
                 self.push(record, batch.arrival);
             }

@@ -15,6 +15,7 @@ use tristream_proto::domain::{GroupId, NodeId, Shard};
 
 use super::Handle;
 use super::appender::{Appender, Depth};
+use super::keys::{Keys, ShardKeys};
 use super::load::Load;
 use super::machine::ShardMachine;
 use super::tally::Tally;
@@ -38,6 +39,7 @@ struct Inner {
     tasks: Tasks,
     metrics: Arc<Metrics>,
     depth: Arc<Depth>,
+    keys: Arc<dyn Keys>,
     responses: Responses,
     /// What each shard takes and gives in a second, if that is limited.
     figures: Option<Arc<Figures>>,
@@ -62,6 +64,7 @@ impl Shards {
         quotas: &Quotas,
         load_window: Duration,
         budgets: &Budgets,
+        keys: Arc<dyn Keys>,
     ) -> Shards {
         let depth = Arc::new(Depth::new(metrics.clone(), budgets.requests_bytes));
         let responses = budgets.responses.clone();
@@ -74,6 +77,7 @@ impl Shards {
             tasks,
             metrics,
             depth,
+            keys,
             responses,
             figures,
             load_window,
@@ -182,8 +186,9 @@ impl Shards {
         };
         let group = groups.open_from(shard.group, ShardMachine::new(shard), seed).await?;
         let (of_group, of_depth) = (group.clone(), depth.clone());
+        let keys = ShardKeys::new(self.inner.keys.clone(), shard);
         let (appender, task) =
-            Appender::new(of_group, *me, clock.clone(), of_depth, figures.clone());
+            Appender::new(of_group, *me, clock.clone(), of_depth, figures.clone(), keys.clone());
         let closing = CancellationToken::new();
         let closed = closing.clone();
         tasks.spawn(Kind::Appender, async move {
@@ -198,6 +203,7 @@ impl Shards {
             shard.clone(),
             group,
             appender,
+            keys,
             load,
             tally,
             metrics.clone(),

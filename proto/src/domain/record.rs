@@ -10,6 +10,9 @@
 //! { call 16 bytes | start u32 | count u16 | kind u8 | ordinals }`, where the ordinals are a `first
 //! u16` when they are consecutive (kind 0), else `count` of `u16` (kind 1). A batch whose records
 //! have no origin is written in format 1.
+//!
+//! Format 3 is encrypted. It begins like format 2, possibly without any call, and continues with an envelope and the
+//! ciphertext of the records. `tristream_security::DataKey` defines those two.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -18,6 +21,7 @@ use super::{CallId, HashKey, Origin, Timestamp};
 
 const FORMAT_PLAIN: u8 = 1;
 const FORMAT_WITH_CALLS: u8 = 2;
+const FORMAT_ENCRYPTED: u8 = 3;
 const FLAG_EXPLICIT_HASH_KEY: u8 = 1;
 const HEADER_BYTES: usize = 1 + 8 + 4;
 const RECORD_HEADER_BYTES: usize = 1 + 2 + 4;
@@ -114,6 +118,11 @@ pub struct CallRun {
 pub struct BatchError(pub &'static str);
 
 impl Batch {
+    /// The length of an encrypted batch's envelope, which says how to find its key.
+    pub const ENVELOPE_BYTES: usize = 28;
+    /// The length of the authentication tag at the end of an encrypted batch.
+    pub const TAG_BYTES: usize = 16;
+
     /// The batch as a log payload.
     pub fn encode(&self) -> Bytes {
         self.encode_after(&[])
@@ -121,6 +130,19 @@ impl Batch {
 
     /// The same behind `prefix`, which saves a copy.
     pub fn encode_after(&self, prefix: &[u8]) -> Bytes {
+        self.write(prefix, None).0.freeze()
+    }
+
+    /// The batch in format 3 behind `prefix`, and the offset of its records, which the caller must encrypt.
+    pub fn encode_to_encrypt(
+        &self,
+        prefix: &[u8],
+        envelope: &[u8; Batch::ENVELOPE_BYTES],
+    ) -> (BytesMut, usize) {
+        self.write(prefix, Some(envelope))
+    }
+
+    fn write(&self, prefix: &[u8], envelope: Option<&[u8]>) -> (BytesMut, usize) {
         debug_assert!(self.records.len() <= BATCH_RECORDS_MAX);
         let runs = runs(&self.records);
         // Hardly more than is needed, since the log keeps the buffer. A run may list the ordinal of each record.
@@ -128,14 +150,22 @@ impl Batch {
             r.bytes() + RECORD_HEADER_BYTES + 2 + r.explicit_hash_key.map_or(0, |_| 16)
         };
         let bytes = self.records.iter().map(each).sum::<usize>() + runs.len() * RUN_BYTES_MAX;
+        let bytes = bytes + envelope.map_or(0, |envelope| envelope.len() + Batch::TAG_BYTES);
         let mut out = BytesMut::with_capacity(prefix.len() + HEADER_BYTES + 4 + bytes);
         out.put_slice(prefix);
-        out.put_u8(if runs.is_empty() { FORMAT_PLAIN } else { FORMAT_WITH_CALLS });
+        let format = match envelope {
+            Some(_) => FORMAT_ENCRYPTED,
+            None if runs.is_empty() => FORMAT_PLAIN,
+            None => FORMAT_WITH_CALLS,
+        };
+        out.put_u8(format);
         out.put_u64_le(self.arrival.0);
         out.put_u32_le(self.records.len() as u32);
-        if !runs.is_empty() {
+        if format != FORMAT_PLAIN {
             put_runs(&mut out, &runs);
         }
+        out.put_slice(envelope.unwrap_or_default());
+        let records_at = out.len();
         for record in &self.records {
             out.put_u8(u8::from(record.explicit_hash_key.is_some()) * FLAG_EXPLICIT_HASH_KEY);
             out.put_u16_le(record.partition_key.0.len() as u16);
@@ -146,13 +176,13 @@ impl Batch {
             out.put_slice(&record.partition_key.0);
             out.put_slice(&record.data);
         }
-        out.freeze()
+        (out, records_at)
     }
 
     /// Arrival and count without touching the records.
     pub fn peek(payload: &[u8]) -> Result<(Timestamp, u32), BatchError> {
         let mut head = payload.get(..HEADER_BYTES).ok_or(BatchError("shorter than its header"))?;
-        if !matches!(head.get_u8(), FORMAT_PLAIN | FORMAT_WITH_CALLS) {
+        if !matches!(head.get_u8(), FORMAT_PLAIN | FORMAT_WITH_CALLS | FORMAT_ENCRYPTED) {
             return Err(BatchError("unknown format"));
         }
         Ok((Timestamp(head.get_u64_le()), head.get_u32_le()))
@@ -167,8 +197,38 @@ impl Batch {
         take_runs(&mut &payload[HEADER_BYTES..], count)
     }
 
-    /// Reads a payload back; keys and data share its memory.
-    pub fn decode(mut payload: Bytes) -> Result<Batch, BatchError> {
+    /// The envelope of an encrypted batch, and the offset of its ciphertext. `None` if the batch is not encrypted.
+    pub fn envelope(
+        payload: &[u8],
+    ) -> Result<Option<(&[u8; Batch::ENVELOPE_BYTES], usize)>, BatchError> {
+        Batch::peek(payload)?;
+        if payload[0] != FORMAT_ENCRYPTED {
+            return Ok(None);
+        }
+        let find = || {
+            let (calls_bytes, rest) = payload[HEADER_BYTES..].split_first_chunk()?;
+            let rest = rest.get(u32::from_le_bytes(*calls_bytes) as usize..)?;
+            let (envelope, ciphertext) = rest.split_first_chunk()?;
+            Some((envelope, payload.len() - ciphertext.len()))
+        };
+        find().map(Some).ok_or(BatchError("ends before its ciphertext"))
+    }
+
+    /// Reads a payload back; keys and data share its memory. An encrypted batch is an error.
+    pub fn decode(payload: Bytes) -> Result<Batch, BatchError> {
+        match Batch::envelope(&payload)? {
+            Some(_) => Err(BatchError("it is encrypted")),
+            None => Batch::read(payload, 0),
+        }
+    }
+
+    /// Reads a batch of format 3 whose ciphertext was replaced by its records.
+    pub fn decode_decrypted(payload: Bytes) -> Result<Batch, BatchError> {
+        Batch::envelope(&payload)?.ok_or(BatchError("it is not encrypted"))?;
+        Batch::read(payload, Batch::ENVELOPE_BYTES)
+    }
+
+    fn read(mut payload: Bytes, envelope_bytes: usize) -> Result<Batch, BatchError> {
         let (arrival, count) = Batch::peek(&payload)?;
         let format = payload[0];
         payload.advance(HEADER_BYTES);
@@ -176,6 +236,7 @@ impl Batch {
             return Err(BatchError("more records than a batch may have"));
         }
         let runs = if format == FORMAT_PLAIN { vec![] } else { take_runs(&mut payload, count)? };
+        payload.advance(envelope_bytes);
         let mut records = Vec::with_capacity(count as usize);
         for _ in 0..count {
             records.push(decode_record(&mut payload)?);
@@ -325,10 +386,11 @@ mod tests {
 
         #[test]
         fn garbage_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            for format in [FORMAT_PLAIN, FORMAT_WITH_CALLS] {
+            for format in [FORMAT_PLAIN, FORMAT_WITH_CALLS, FORMAT_ENCRYPTED] {
                 let mut tagged = vec![format];
                 tagged.extend_from_slice(&bytes);
                 let _ = Batch::calls(&tagged);
+                let _ = Batch::decode_decrypted(tagged.clone().into());
                 let _ = Batch::decode(tagged.into());
             }
             let _ = Batch::decode(bytes.into());

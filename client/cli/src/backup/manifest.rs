@@ -25,6 +25,9 @@ pub(super) struct Manifest {
     pub(super) run: u64,
     pub(super) cluster: String,
     pub(super) begun: Timestamp,
+    /// The ID of the cluster secret that a restore needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) secret_id: Option<String>,
     pub(super) metadata: DataFile,
     /// The rows of the lease tables, if the cluster has any. Format 1 lacks them.
     pub(super) tables: Option<DataFile>,

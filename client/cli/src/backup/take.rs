@@ -67,7 +67,9 @@ pub(super) async fn run(
     // The node that the user named may lack a shard, or fail.
     nodes.add(&first.peers)?;
     let begun = Timestamp(first.begun_ms);
-    let (tables, wire::BackupBeginResponse { metadata, shards, .. }) = match first.has_tables {
+    let (tables, wire::BackupBeginResponse { metadata, shards, secret_id, .. }) = match first
+        .has_tables
+    {
         false => (None, first),
         true => {
             let rows = nodes.tables(&cluster).await.context("cannot back up the lease tables")?;
@@ -83,7 +85,17 @@ pub(super) async fn run(
     let copies = futures::stream::iter(shards).map(|shard| run.copy(shard, previous));
     let shards = copies.buffer_unordered(SHARDS_AT_ONCE).try_collect().await?;
     let run = previous.map_or(0, |previous| previous.run) + 1;
-    Ok(Manifest { format: FORMAT, run, cluster: cluster.clone(), begun, metadata, tables, shards })
+    let secret_id = Some(secret_id).filter(|id| !id.is_empty());
+    Ok(Manifest {
+        format: FORMAT,
+        run,
+        cluster: cluster.clone(),
+        begun,
+        secret_id,
+        metadata,
+        tables,
+        shards,
+    })
 }
 
 struct Run<'a> {

@@ -54,7 +54,7 @@ pub(super) struct Settings {
     /// Largest record in KiB, from 1024 to 10240.
     #[arg(long, value_name = "KIB", value_parser = clap::value_parser!(u32).range(1024..=10_240))]
     max_record_size: Option<u32>,
-    /// KMS key ID to report to clients, or `off`. Records are not actually encrypted.
+    /// KMS key ID with which to encrypt new records, or `off`. Only a secured cluster encrypts.
     #[arg(long, value_name = "KEY|off")]
     encryption: Option<String>,
     /// Shard-level metrics to report, separated by commas, such as IncomingBytes; or `all` or
@@ -119,7 +119,7 @@ impl Settings {
             summary = stream.wait(&["ACTIVE"]).await?;
         }
         if self.encryption.as_ref().is_some_and(|key| key != "off") {
-            screen::say("tristream: only the key ID is saved: records are not encrypted");
+            screen::say("tristream: records are not encrypted unless the cluster is secured");
         }
         Ok(summary)
     }

@@ -10,11 +10,14 @@ use tristream_proto::domain::{StreamName, Timestamp};
 use super::{Applied, invalid, noted, recent, with};
 use crate::metadata::change::Change;
 use crate::metadata::command::Outcome;
+use crate::metadata::data_keys::{Period, StoredKey};
 use crate::metadata::settings::{Commitment, Consumer, Distribution};
 use crate::metadata::view::{Stream, StreamMode, StreamStatus, View};
 
 /// How many changes of the encryption a stream may have within 24 hours.
 const ENCRYPTION_CHANGES_MAX: usize = 25;
+/// How many data keys a stream may have: enough for a daily rotation at the longest retention.
+const DATA_KEYS_MAX: usize = 500;
 
 pub(super) fn change(
     view: &View,
@@ -60,7 +63,26 @@ pub(super) fn change(
             after.settings.shard_metrics.extend(enable);
             after.settings.shard_metrics.retain(|metric| !disable.contains(metric));
         }
+        Change::Encryption { key } if *key == stream.settings.encryption_key => {}
+        Change::Encryption { key: Some(_) } if !stream.settings.data_keys.is_empty() => {
+            return Err(invalid("the stream needs a new data key"));
+        }
         Change::Encryption { key } => encrypt(&mut after, key, now, limited)?,
+        Change::AddDataKey { key_id, key, drop, is_automatic } => {
+            let key_id = Some(key_id.clone());
+            if !is_automatic {
+                encrypt(&mut after, &key_id, now, limited)?;
+            }
+            if after.settings.encryption_key == key_id {
+                add_data_key(&mut after, key, drop)?;
+            }
+        }
+        Change::EndEncryption { epoch } => {
+            let settings = &mut after.settings;
+            if settings.encryption_key.is_none() && settings.data_keys.newest() == *epoch {
+                settings.data_keys.period = None;
+            }
+        }
         Change::Distribution { distribution } => {
             if *distribution == Distribution::Auto && stream.mode != StreamMode::OnDemand {
                 return Err(invalid("the stream is not on demand"));
@@ -99,11 +121,13 @@ fn needs_active(change: &Change) -> bool {
         Change::Tags { .. }
         | Change::Policy { .. }
         | Change::Register { .. }
-        | Change::Deregister { .. } => false,
+        | Change::Deregister { .. }
+        | Change::EndEncryption { .. } => false,
         Change::Retention { .. }
         | Change::RecordSize { .. }
         | Change::ShardMetrics { .. }
         | Change::Encryption { .. }
+        | Change::AddDataKey { .. }
         | Change::Distribution { .. }
         | Change::WarmThroughput { .. } => true,
     }
@@ -121,9 +145,6 @@ fn encrypt(
     limited: bool,
 ) -> Result<(), Outcome> {
     let settings = &mut stream.settings;
-    if settings.encryption_key == *key {
-        return Ok(());
-    }
     let changed = recent(&settings.encryption_changed, now);
     if limited && changed.len() >= ENCRYPTION_CHANGES_MAX {
         let reason = format!(
@@ -135,6 +156,27 @@ fn encrypt(
     }
     settings.encryption_key = key.clone();
     settings.encryption_changed = noted(changed, now, ENCRYPTION_CHANGES_MAX);
+    Ok(())
+}
+
+fn add_data_key(stream: &mut Stream, key: &StoredKey, drop: &[u32]) -> Result<(), Outcome> {
+    let first_shard = stream.free_index();
+    let keys = &mut stream.settings.data_keys;
+    if key.epoch != keys.newest() + 1 {
+        // Another change came first, as if the stream were UPDATING.
+        return Err(Outcome::NotActive);
+    }
+    keys.all.retain(|key| !drop.contains(&key.epoch));
+    if keys.all.len() >= DATA_KEYS_MAX {
+        let reason = format!(
+            "The retained records of stream {} need {DATA_KEYS_MAX} data keys, which is the limit. Try again when \
+             the oldest records have expired.",
+            stream.name.plain()
+        );
+        return Err(Outcome::ChangeLimit { reason });
+    }
+    keys.all.push(key.clone());
+    keys.period.get_or_insert(Period { since: key.epoch, first_shard });
     Ok(())
 }
 

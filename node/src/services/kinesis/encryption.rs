@@ -1,4 +1,6 @@
-//! What the two operations on encryption share.
+//! What the two operations on encryption share, and what other responses say about encryption.
+
+use tristream_proto::domain::SequenceNumber;
 
 use super::address::Address;
 use super::validate::{Checks, Text};
@@ -25,4 +27,22 @@ pub(super) async fn take(api: &Api, mut input: Members) -> Result<(Stream, Strin
     }
     api.check_active(&stream)?;
     Ok((stream, key.unwrap_or_default()))
+}
+
+/// Whether a cluster without a secret reports the stream's records as encrypted, so that clients under test see what
+/// they would see on AWS.
+pub(super) fn is_pretended(api: &Api, stream: &Stream) -> bool {
+    stream.settings.encryption_key.is_some()
+        && api.streams.watch_view().borrow().security.lineage.is_none()
+}
+
+/// `EncryptionType` in the response to a put that has stored these records.
+pub(super) fn of_put(
+    api: &Api,
+    stream: &Stream,
+    stored: impl Iterator<Item = SequenceNumber>,
+) -> Option<&'static str> {
+    stream.settings.encryption_key.as_ref()?;
+    let are_encrypted = || api.streams.are_encrypted(stream, &stored.collect::<Vec<_>>());
+    (is_pretended(api, stream) || are_encrypted()).then_some("KMS")
 }

@@ -155,6 +155,9 @@ pub enum Error {
         /// The account.
         account: String,
     },
+    /// KMS refuses the stream's key: see [`crate::kms::KeyError::Refused`]. Did not happen.
+    #[error("{0}")]
+    KeyRefused(String),
     /// No leader or no quorum within the deadline, or a disk is nearly full. Did not happen.
     #[error("{0}")]
     Unavailable(String),
@@ -212,6 +215,7 @@ impl From<router::Error> for Error {
                 Error::InvalidArgument(without_scopes(&why))
             }
             router::Error::ChangeLimit(why) => Error::LimitExceeded(without_scopes(&why)),
+            router::Error::KeyRefused(why) => Error::KeyRefused(why),
             other => Error::Internal(without_scopes(&other.to_string())),
         }
     }

@@ -9,6 +9,15 @@ use tristream_aws::Exception;
 use super::Error;
 
 const THROTTLED: &str = "ProvisionedThroughputExceededException";
+/// The exceptions for KMS's refusals, the most general one first.
+const OF_KMS: [&str; 6] = [
+    "KMSInvalidStateException",
+    "KMSAccessDeniedException",
+    "KMSDisabledException",
+    "KMSNotFoundException",
+    "KMSOptInRequired",
+    "KMSThrottlingException",
+];
 
 impl From<&Error> for Exception {
     fn from(error: &Error) -> Exception {
@@ -18,6 +27,11 @@ impl From<&Error> for Exception {
             }
             // AWS sends no message with it. The node logs the reason.
             Error::Internal(_) => return Exception::internal(),
+            Error::KeyRefused(text) => {
+                let (name, why) = text.split_once(": ").unwrap_or(("", text));
+                let name = OF_KMS.into_iter().find(|known| *known == name).unwrap_or(OF_KMS[0]);
+                return Exception::new(name).with_message(why);
+            }
             Error::Unknown(_) => Exception::internal(),
             Error::Unavailable(_) => Exception::unavailable(),
             Error::Validation(_) => Exception::validation(),
@@ -49,8 +63,8 @@ pub(super) fn entry(error: &Error) -> (&'static str, String) {
     let internal = Exception::internal().name;
     match error {
         Error::Throttled { .. } => (THROTTLED, error.to_string()),
-        // These two carry a reason that helps the caller.
-        Error::Unavailable(why) | Error::Unknown(why) => {
+        // These carry a reason that helps the caller.
+        Error::Unavailable(why) | Error::Unknown(why) | Error::KeyRefused(why) => {
             (internal, format!("Internal service failure. {why}"))
         }
         _ => (internal, "Internal service failure.".to_owned()),
@@ -61,6 +75,7 @@ pub(super) fn entry(error: &Error) -> (&'static str, String) {
 pub(super) fn name_in_stream(exception: &Exception) -> Option<&'static str> {
     match exception.name {
         "ResourceNotFoundException" | "ResourceInUseException" => Some(exception.name),
+        name if OF_KMS.contains(&name) => Some(name),
         _ => exception.status.is_server_error().then_some("InternalFailureException"),
     }
 }

@@ -318,6 +318,7 @@ impl State {
             at_tip: records.len() == all,
             at_end: records.len() == all && self.sealed.contains(&shard.group),
             newest_arrival: log.last().map(|newest| newest.arrival),
+            encrypted: vec![],
             records,
         }
     }

@@ -11,7 +11,7 @@ use tristream_proto::domain::{IteratorError, Shard, ShardIterator, StoredRecord,
 use super::address::Address;
 use super::record_lists::Records;
 use super::validate::{Checks, Text};
-use super::{Api, Error, Members, Name, Reply, Stream, Value, shapes};
+use super::{Api, Error, Members, Name, Reply, Stream, Value, encryption, shapes};
 use crate::router;
 use crate::shard::Page;
 
@@ -68,7 +68,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         false => (None, Some(children)),
     };
     let output = Members::new()
-        .with("Records", shown(&stream, page.records))
+        .with("Records", shown(api, &stream, page.records, page.encrypted))
         .with_some("NextShardIterator", next)
         .with("MillisBehindLatest", behind)
         .with_some("ChildShards", children);
@@ -106,20 +106,15 @@ pub(super) fn millis_since(reached: Timestamp, now: Timestamp) -> u64 {
     (now.since(reached).as_millis() as u64).max(1)
 }
 
-/// The records as an answer has them. Each says that the stream's encryption is on, while it is.
-pub(super) fn shown(stream: &Stream, records: Vec<StoredRecord>) -> Value {
-    let Some(encryption) = shapes::encryption(stream) else {
-        return Value::direct(Records(records));
-    };
-    let record = |record: StoredRecord| -> Value {
-        let key = Some(record.partition_key.as_str()).filter(|key| !key.is_empty());
-        Members::new()
-            .with("SequenceNumber", record.sequence_number.to_string())
-            .with("ApproximateArrivalTimestamp", record.arrival)
-            .with("Data", record.data)
-            .with_some("PartitionKey", key)
-            .with("EncryptionType", encryption)
-            .into()
-    };
-    records.into_iter().map(record).collect::<Vec<Value>>().into()
+/// The records as an answer has them. `encrypted` is that of their [`Page`].
+pub(super) fn shown(
+    api: &Api,
+    stream: &Stream,
+    records: Vec<StoredRecord>,
+    mut encrypted: Vec<bool>,
+) -> Value {
+    if encryption::is_pretended(api, stream) {
+        encrypted = vec![true; records.len()];
+    }
+    Value::direct(Records(records, encrypted))
 }

@@ -6,7 +6,7 @@ use super::address::Address;
 use super::aws_sequence_number::AwsSequenceNumber;
 use super::put::{self, RecordInput};
 use super::validate::{Checks, SEQUENCE_NUMBER};
-use super::{Api, Call, Error, Members, Reply, Stream, shapes};
+use super::{Api, Call, Error, Members, Reply, Stream, encryption};
 use crate::router;
 
 const NO_ORDER: &str = "SequenceNumberForOrdering cannot be used with a stream whose RecordDistributionStrategy is AUTO.";
@@ -58,7 +58,7 @@ pub(super) async fn store(
     Ok(Members::new()
         .with("ShardId", number.shard.to_string())
         .with("SequenceNumber", number.to_string())
-        .with_some("EncryptionType", shapes::encryption(stream))
+        .with_some("EncryptionType", encryption::of_put(api, stream, [number].into_iter()))
         .into())
 }
 

@@ -10,7 +10,7 @@ use super::address::Address;
 use super::put::{self, RecordInput};
 use super::record_lists::Outcomes;
 use super::validate::Checks;
-use super::{Api, Call, Error, Members, Reply, Stream, Value, shapes};
+use super::{Api, Call, Error, Members, Reply, Stream, Value, encryption};
 use crate::router;
 
 /// AWS's text for a record in an error: Java's, with a hash that is always the same.
@@ -101,16 +101,21 @@ async fn put_all(api: &Api, stream: &Stream, records: Vec<Record>) -> Vec<Outcom
 }
 
 /// AWS answers 200 however many records failed. Only a stream that was deleted meanwhile fails the
-/// call.
+/// call, or a key that KMS refuses for all records.
 fn answer(api: &Api, stream: &Stream, outcomes: Vec<Outcome>) -> Result<Reply, Error> {
     let gone = |outcome: &Outcome| matches!(outcome, Err(Error::StreamNotFound { .. }));
     if outcomes.iter().all(gone) {
         return Err(api.no_such_stream(&stream.name));
     }
+    let is_refused = |outcome: &Outcome| matches!(outcome, Err(Error::KeyRefused(_)));
+    if let Some(Err(error)) = outcomes.first().filter(|_| outcomes.iter().all(is_refused)) {
+        return Err(error.clone());
+    }
+    let encryption = encryption::of_put(api, stream, outcomes.iter().flatten().copied());
     let failed = outcomes.iter().filter(|outcome| outcome.is_err()).count();
     Ok(Members::new()
         .with("FailedRecordCount", failed)
         .with("Records", Value::direct(Outcomes(outcomes)))
-        .with_some("EncryptionType", shapes::encryption(stream))
+        .with_some("EncryptionType", encryption)
         .into())
 }

@@ -8,9 +8,9 @@ use tristream_proto::domain::{SequenceNumber, StoredRecord};
 
 use super::{Error, exception};
 
-/// Records that were read.
+/// Records that were read, and for the first of them whether they are encrypted. The others are not.
 #[derive(Debug)]
-pub struct Records(pub Vec<StoredRecord>);
+pub struct Records(pub Vec<StoredRecord>, pub Vec<bool>);
 
 /// The result for each record of a put.
 #[derive(Debug)]
@@ -18,8 +18,10 @@ pub(super) struct Outcomes(pub(super) Vec<Result<SequenceNumber, Error>>);
 
 impl Output for Records {
     fn write(&self, out: &mut impl Write) {
-        let mut text = String::new();
-        out.list(&self.0, |out, record| write_record(out, record, &mut text));
+        let (mut text, mut encrypted) = (String::new(), self.1.iter());
+        out.list(&self.0, |out, record| {
+            write_record(out, record, encrypted.next() == Some(&true), &mut text);
+        });
     }
 }
 
@@ -31,9 +33,15 @@ impl Output for Outcomes {
 }
 
 /// Writes a record. `text` is a buffer for its sequence number.
-fn write_record(out: &mut impl Write, record: &StoredRecord, text: &mut String) {
+fn write_record(
+    out: &mut impl Write,
+    record: &StoredRecord,
+    is_encrypted: bool,
+    text: &mut String,
+) {
     let key = record.partition_key.as_str();
-    out.begin_members(if key.is_empty() { 3 } else { 4 });
+    let members = if key.is_empty() { 3 } else { 4 };
+    out.begin_members(members + usize::from(is_encrypted));
     out.name(0, "SequenceNumber");
     write_shown(out, record.sequence_number, text);
     out.name(1, "ApproximateArrivalTimestamp");
@@ -44,6 +52,10 @@ fn write_record(out: &mut impl Write, record: &StoredRecord, text: &mut String) 
     if !key.is_empty() {
         out.name(3, "PartitionKey");
         out.text(key);
+    }
+    if is_encrypted {
+        out.name(members, "EncryptionType");
+        out.text("KMS");
     }
     out.end_members();
 }

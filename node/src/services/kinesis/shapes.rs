@@ -132,11 +132,6 @@ pub(super) fn description(api: &Api, stream: &Stream) -> Members {
         .with_some("KeyId", key)
 }
 
-/// `EncryptionType` in answers of puts and reads: absent unless encryption is on.
-pub(super) fn encryption(stream: &Stream) -> Option<&'static str> {
-    stream.settings.encryption_key.as_ref().map(|_| "KMS")
-}
-
 /// `StreamSummary`, with which every description begins.
 pub(super) fn head(api: &Api, stream: &Stream) -> Members {
     Members::new()

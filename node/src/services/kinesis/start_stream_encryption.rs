@@ -1,14 +1,11 @@
-//! StartStreamEncryption: notes the key with which the user wants records encrypted. The node does not encrypt them yet, and
-//! says so in its log (docs/reference/kinesis-api.md).
+//! StartStreamEncryption: encrypts new records with a new data key. A cluster without a secret only notes the setting
+//! (docs/operating/encryption.md).
 
 use super::{Api, Error, Members, Reply, encryption};
 use crate::metadata::Change;
 
-/// Notes that records are to be encrypted.
+/// Starts encryption, or rotates the data key.
 pub(super) async fn run(api: &Api, input: Members) -> Result<Reply, Error> {
     let (stream, key) = encryption::take(api, input).await?;
-    let reply = api.change(&stream, Change::Encryption { key: Some(key) }).await?;
-    tracing::warn!(stream = %api.arn(&stream.name), "encryption was requested, but only the setting is saved: records are not encrypted on \
-         disk");
-    Ok(reply)
+    api.change(&stream, Change::Encryption { key: Some(key) }).await
 }

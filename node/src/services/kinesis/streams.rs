@@ -103,6 +103,10 @@ pub trait Streams: Send + Sync + 'static {
     fn has_records_from(&self, _shard: &Shard, _from: RecordPosition) -> bool {
         false
     }
+    /// See [`Router::are_encrypted`].
+    fn are_encrypted(&self, _stream: &Stream, _numbers: &[SequenceNumber]) -> bool {
+        false
+    }
     /// See [`Router::is_starting`].
     fn is_starting(&self) -> bool {
         false
@@ -254,6 +258,10 @@ impl Streams for Router {
 
     fn has_records_from(&self, shard: &Shard, from: RecordPosition) -> bool {
         self.local_shard(shard.group).is_some_and(|replica| replica.has_records_from(from))
+    }
+
+    fn are_encrypted(&self, stream: &Stream, numbers: &[SequenceNumber]) -> bool {
+        Router::are_encrypted(self, stream, numbers)
     }
 
     fn is_starting(&self) -> bool {

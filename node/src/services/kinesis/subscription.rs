@@ -14,13 +14,14 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
-use tristream_proto::domain::{RecordPosition, SequenceNumber, Shard, StoredRecord, Timestamp};
+use tristream_proto::domain::{RecordPosition, SequenceNumber, Shard, Timestamp};
 
 use self::pace::Pace;
 use super::get_records::{millis_behind, millis_since, shown};
-use super::{Api, Error, Members, Stream, shapes};
+use super::{Api, Error, Members, Stream, Value, shapes};
 use crate::metadata::{Consumer, StreamStatus, View};
 use crate::router::{self, Held, Portion};
+use crate::shard::Page;
 
 /// How long a subscription lasts. Clients then subscribe again.
 const LIFE: Duration = Duration::from_secs(5 * 60);
@@ -157,7 +158,7 @@ impl Subscription {
                 () = sleep_until(self.beat) => {
                     self.reached = self.oldest_unsent().await;
                     let behind = self.reached.map_or(0, |at| millis_since(at, self.api.clock.now()));
-                    return Some(Event::Records(self.event(vec![], behind)));
+                    return Some(Event::Records(self.event(self.shown(Page::default()), behind)));
                 }
             }
         }
@@ -190,22 +191,26 @@ impl Subscription {
                 .map(|record| record.data.len() + record.partition_key.as_str().len())
                 .sum(),
         );
-        let records = page.records;
+        let records = self.shown(page);
         if children.is_empty() {
             return self.event(records, behind);
         }
         self.progress = Progress::Over;
         Members::new()
-            .with("Records", shown(&self.subscriber.stream, records))
+            .with("Records", records)
             .with("MillisBehindLatest", behind)
             .with("ChildShards", shapes::children(&children))
     }
 
-    fn event(&self, records: Vec<StoredRecord>, behind: u64) -> Members {
+    fn shown(&self, page: Page) -> Value {
+        shown(&self.api, &self.subscriber.stream, page.records, page.encrypted)
+    }
+
+    fn event(&self, records: Value, behind: u64) -> Members {
         let shard = &self.subscriber.shard;
         let next = SequenceNumber::of_place(shard.id, shard.creation_second, self.position);
         Members::new()
-            .with("Records", shown(&self.subscriber.stream, records))
+            .with("Records", records)
             .with("ContinuationSequenceNumber", next.to_string())
             .with("MillisBehindLatest", behind)
     }

@@ -17,13 +17,15 @@ const WAITING_STEPS_MAX: usize = 16;
 
 pub(super) type StepReply = oneshot::Sender<Result<Outcome, AppendError>>;
 
-/// A step of a reshard that becomes an entry of the shard's log.
+/// A step of a reshard, or a fence, that becomes an entry of the shard's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Seal the shard.
     Seal,
     /// Propose this inherit command.
     Inherit(Bytes),
+    /// Propose this fence. As a step it follows every batch that was built before its key was known.
+    Fence(Bytes),
 }
 
 /// A step whose caller waits.

@@ -11,6 +11,7 @@ use tristream_proto::domain::{Batch, Origin, Record, SequenceNumber, Timestamp};
 use super::control::{Step, StepReply};
 use super::early::Early;
 use super::{Answer, Reply};
+use crate::shard::keys::Cipher;
 use crate::shard::queue::Put;
 use crate::shard::{AppendError, command};
 
@@ -202,11 +203,15 @@ impl EntryBuilder<'_> {
     }
 
     /// The entry and its command; `None` when it contains no records.
-    pub(super) fn finish(mut self) -> Option<(Entry, Bytes)> {
+    pub(super) fn finish(mut self, cipher: Option<Cipher>) -> Option<(Entry, Bytes)> {
         if self.batch.records.is_empty() {
             return None;
         }
         self.entry.count = self.batch.records.len() as u32;
-        Some((self.entry, command::append(&self.batch)))
+        let command = match cipher {
+            Some(cipher) => command::append_encrypted(&self.batch, cipher),
+            None => command::append(&self.batch),
+        };
+        Some((self.entry, command))
     }
 }

@@ -21,6 +21,7 @@ use crate::clock::Clock;
 use crate::log::EntryId;
 use crate::quotas::{Figures, Writes};
 use crate::raft::{Leadership, Proposal, ProposeError};
+use crate::shard::keys::ShardKeys;
 use crate::shard::machine::{self, Appended, Closed, Outcome};
 use crate::shard::queue::{Put, Queue};
 use crate::shard::{AppendError, command};
@@ -73,6 +74,7 @@ pub(super) struct Task {
     clock: Arc<dyn Clock>,
     target: Arc<dyn Target>,
     figures: Option<Arc<Figures>>,
+    keys: ShardKeys,
     term: Option<Term>,
     next_entry_id: u64,
     proposing: Option<Pending<Proposal<machine::Reply>>>,
@@ -88,6 +90,7 @@ impl Task {
         me: NodeId,
         clock: Arc<dyn Clock>,
         figures: Option<Arc<Figures>>,
+        keys: ShardKeys,
     ) -> Task {
         Task {
             inbox,
@@ -96,6 +99,7 @@ impl Task {
             clock,
             target,
             figures,
+            keys,
             term: None,
             next_entry_id: 0,
             proposing: None,
@@ -207,7 +211,7 @@ impl Task {
                 continue;
             }
             match (&waiting.step, self.target.sealed()) {
-                (Step::Inherit(command), _) => {
+                (Step::Inherit(command) | Step::Fence(command), _) => {
                     let command = command.clone();
                     break (waiting, command);
                 }
@@ -242,13 +246,14 @@ impl Task {
         }
     }
 
-    /// Builds an entry from the new records of these puts; `None` when there are none, or the disks have no room for
-    /// them. Answers puts that were stored before (deduplication), and parks those that repeat an entry in flight. What
+    /// Builds an entry from the new records of these puts; `None` when there are none, the disks have no room for
+    /// them, or their key is missing. Answers puts that were stored before (deduplication), and parks those that repeat an entry in flight. What
     /// remains is new, so the quota counts it once, and what it refuses is certainly not stored.
     fn build_entry(&mut self, puts: Vec<Put<Reply>>) -> Option<(Entry, bytes::Bytes)> {
         let term = self.term.as_mut()?;
         let stamp = term.stamp(self.target.last_arrival(), self.clock.now());
         let (entry_id, no_room) = (self.next_entry_id, self.target.no_room());
+        let cipher = self.keys.cipher(self.target.fence());
         let (quota, now) = (&mut term.quota, Instant::now());
         let mut builder = EntryBuilder::new(entry_id, stamp, &mut term.records_in_flight);
         for put in puts {
@@ -262,6 +267,8 @@ impl Task {
                 }
             } else if let Some(why) = &no_room {
                 self.inbox.refuse(put, AppendError::StorageFull(why.clone()));
+            } else if let Err(error) = &cipher {
+                self.inbox.refuse(put, error.clone().into());
             } else {
                 match quota::admit(quota.as_mut(), put, known, now) {
                     Admitted::New(put, known) => builder.add(put, known),
@@ -270,7 +277,7 @@ impl Task {
                 }
             }
         }
-        builder.finish()
+        builder.finish(cipher.ok()?)
     }
 
     fn propose(&mut self, content: Content, command: bytes::Bytes) {

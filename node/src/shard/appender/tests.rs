@@ -10,10 +10,12 @@ use super::task::ENTRIES_IN_FLIGHT_MAX;
 use super::*;
 use crate::raft::Machine;
 use crate::shard::command::{self, Outline};
+use crate::shard::keys::FakeKeys;
 use crate::shard::testing::{records, sent, shard};
 
 mod calls;
 mod control;
+mod encryption;
 mod free_space;
 mod quota;
 
@@ -77,6 +79,10 @@ impl Target for FakeGroup {
         self.script.lock().machine.sealed()
     }
 
+    fn fence(&self) -> u32 {
+        self.script.lock().machine.key_use().fence
+    }
+
     fn known(&self, records: &[Record]) -> Known {
         known(&self.script.lock().machine, records)
     }
@@ -113,6 +119,7 @@ struct Bench {
     appender: Appender,
     group: FakeGroup,
     clock: Arc<FakeClock>,
+    keys: Arc<FakeKeys>,
     owner: tokio::task::JoinHandle<()>,
 }
 
@@ -141,8 +148,11 @@ fn limited_bench(shard: &Shard, leadership: Leadership, figures: Option<Arc<Figu
     let group = FakeGroup { script, leader: watch::channel(leadership).0 };
     let clock = Arc::new(FakeClock(Mutex::new(Timestamp(5_000))));
     let depth = Arc::new(Depth::new(Arc::new(Metrics::new()), 1 << 30));
-    let (appender, work) = Appender::new(group.clone(), ME, clock.clone(), depth, figures);
-    Bench { appender, group, clock, owner: tokio::spawn(work) }
+    let keys = Arc::new(FakeKeys::default());
+    let of_shard = ShardKeys::new(keys.clone(), shard);
+    let (appender, work) =
+        Appender::new(group.clone(), ME, clock.clone(), depth, figures, of_shard);
+    Bench { appender, group, clock, keys, owner: tokio::spawn(work) }
 }
 
 impl Bench {

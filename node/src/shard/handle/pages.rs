@@ -26,7 +26,7 @@ const ROOM_WAIT: Duration = Duration::from_secs(10);
 const DISK_TURN: Duration = Duration::from_secs(1);
 /// The memory of a record beside its key and data, in a page and in the encoded response.
 const RECORD_COST_BYTES: usize = 512;
-/// A page from the disk that is smaller than this is copied, so that it does not keep whole entries in memory.
+/// A smaller page is copied if it was read from the disk or decrypted, so that it does not keep whole entries in memory.
 const COPY_BYTES_MAX: usize = 4 << 20;
 
 /// The bounds of a page.
@@ -99,7 +99,7 @@ impl Handle {
         let extent = self.extent();
         let first = from.index.max(extent.kept_from);
         if first >= extent.end() {
-            return reader::page(&self.inner.group, &extent, from, 1, 0).await;
+            return reader::page(&self.inner.group, &self.inner.keys, &extent, from, 1, 0).await;
         }
         let handle = self.clone();
         let mut fill = Box::pin(async move { handle.fill(from, last, size).await });
@@ -147,7 +147,7 @@ impl Handle {
             };
             let mut read = pin!(self.within_horizon(|extent: Extent| async move {
                 let extent = Extent { applied: extent.applied.min(Some(last)), ..extent };
-                reader::page(group, &extent, from, count, bytes).await
+                reader::page(group, &self.inner.keys, &extent, from, count, bytes).await
             }));
             let mut page = match timeout(DISK_TURN, &mut read).await {
                 Ok(page) => page?,
@@ -161,7 +161,7 @@ impl Handle {
             if !share.try_resize(needed) {
                 continue;
             }
-            if is_cold && bytes < COPY_BYTES_MAX {
+            if (is_cold || !page.encrypted.is_empty()) && bytes < COPY_BYTES_MAX {
                 page.records.iter_mut().for_each(detach);
             }
             if let Some(first) = page.records.first_mut() {

@@ -1,6 +1,7 @@
 //! Shards of real groups with one member, on a simulated disk: a whole handover, and restarts.
 
 mod budgets;
+mod encryption;
 mod trimming;
 
 use std::sync::Arc;
@@ -44,6 +45,7 @@ struct Bench {
     shards: Shards,
     budgets: Budgets,
     clock: Arc<StillClock>,
+    keys: Arc<crate::shard::FakeKeys>,
 }
 
 async fn bench(disk: SimulatedDisk) -> Bench {
@@ -77,6 +79,7 @@ async fn bench(disk: SimulatedDisk) -> Bench {
     let groups = groups.expect("groups");
     let clock = Arc::new(StillClock(AtomicU64::new(NOW)));
     let budgets = Budgets::within(Some(0));
+    let keys = Arc::new(crate::shard::FakeKeys::default());
     let shards = Shards::new(
         groups.clone(),
         ME,
@@ -86,8 +89,9 @@ async fn bench(disk: SimulatedDisk) -> Bench {
         &Quotas::Off,
         Duration::from_secs(600),
         &budgets,
+        keys.clone(),
     );
-    Bench { disk, log, tasks, groups, shards, clock, budgets }
+    Bench { disk, log, tasks, groups, shards, clock, budgets, keys }
 }
 
 impl Bench {

@@ -10,10 +10,12 @@
 //!    parents u8, per parent: shard u32 | upto u64
 //!    rows (dedupe_window.rs), to the end
 //! 3: as 2, but after the parents: is trimmed u8 | trimmed u64
+//! 4: as 3, but before the rows: fence u32 | encrypted from u64 | epochs u32, per epoch: epoch u32 | last entry u64
 //! ```
 //!
 //! Fields that do not apply are zeros. Older formats can be read: 1 is that of a shard without parents, open and with
-//! an empty dedupe window; 2 that of a shard that is not trimmed. Must not know when a checkpoint is made.
+//! an empty dedupe window; 2 that of a shard that is not trimmed. Only shards of streams with data keys write
+//! format 4, so that older nodes can read all others. Must not know when a checkpoint is made.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use tristream_proto::domain::{NodeId, RecordPosition, SequenceNumber, ShardId, Timestamp};
@@ -21,15 +23,18 @@ use tristream_proto::domain::{NodeId, RecordPosition, SequenceNumber, ShardId, T
 use super::{Appended, Opened, Sealed, ShardMachine};
 use crate::log::EntryId;
 use crate::shard::dedupe_window::{DedupeWindow, Rows};
+use crate::shard::keys::KeyUse;
 
 const FORMAT_PLAIN: u8 = 1;
 const FORMAT_WHOLE: u8 = 2;
 const FORMAT: u8 = 3;
+const FORMAT_WITH_KEYS: u8 = 4;
 
 pub(super) fn encode(machine: &ShardMachine) -> Bytes {
     let rows = machine.window.encode();
     let mut out = BytesMut::with_capacity(256 + rows.len());
-    out.put_u8(FORMAT);
+    let keys = Some(&machine.key_use).filter(|keys| **keys != KeyUse::default());
+    out.put_u8(if keys.is_some() { FORMAT_WITH_KEYS } else { FORMAT });
     out.put_u64_le(machine.records);
     out.put_u64_le(machine.bytes);
     out.put_u64_le(machine.last_arrival.0);
@@ -57,6 +62,15 @@ pub(super) fn encode(machine: &ShardMachine) -> Bytes {
     }
     out.put_u8(machine.trimmed.is_some().into());
     out.put_u64_le(machine.trimmed.unwrap_or_default());
+    if let Some(KeyUse { fence, encrypted_from, used }) = keys {
+        out.put_u32_le(*fence);
+        out.put_u64_le(*encrypted_from);
+        out.put_u32_le(used.len() as u32);
+        for (epoch, last) in used {
+            out.put_u32_le(*epoch);
+            out.put_u64_le(*last);
+        }
+    }
     out.put_slice(&rows);
     out.freeze()
 }
@@ -66,7 +80,7 @@ pub(super) fn decode(machine: &ShardMachine, from: Bytes) -> Result<ShardMachine
     let (length, format) = (from.len(), from.first().copied());
     let bad = |why: &dyn std::fmt::Display| {
         format!(
-            "not a shard checkpoint of format 1 to {FORMAT}: {length} bytes, format {format:?}: \
+            "not a shard checkpoint of format 1 to {FORMAT_WITH_KEYS}: {length} bytes, format {format:?}: \
              {why}"
         )
     };
@@ -77,6 +91,9 @@ pub(super) fn decode(machine: &ShardMachine, from: Bytes) -> Result<ShardMachine
             whole(machine, &mut rest).map(|state| (state, Some(rest.split_off(0))))
         }
         Some(FORMAT) => trimmed(machine, &mut rest).map(|state| (state, Some(rest.split_off(0)))),
+        Some(FORMAT_WITH_KEYS) => {
+            with_keys(machine, &mut rest).map(|state| (state, Some(rest.split_off(0))))
+        }
         _ => return Err(bad(&"unknown format")),
     };
     let (mut state, rows) = restored.map_err(|error| bad(&error))?;
@@ -106,6 +123,7 @@ fn counters(machine: &ShardMachine, from: &mut Bytes) -> Result<ShardMachine, Tr
         sealed: None,
         trimmed: None,
         window: DedupeWindow::default(),
+        key_use: KeyUse::default(),
         ..machine.clone()
     })
 }
@@ -146,4 +164,14 @@ fn trimmed(machine: &ShardMachine, from: &mut Bytes) -> Result<ShardMachine, Try
     let is_trimmed = from.try_get_u8()? == 1;
     let upto = from.try_get_u64_le()?;
     Ok(ShardMachine { trimmed: is_trimmed.then_some(upto), ..state })
+}
+
+fn with_keys(machine: &ShardMachine, from: &mut Bytes) -> Result<ShardMachine, TryGetError> {
+    let mut state = trimmed(machine, from)?;
+    state.key_use.fence = from.try_get_u32_le()?;
+    state.key_use.encrypted_from = from.try_get_u64_le()?;
+    for _ in 0..from.try_get_u32_le()? {
+        state.key_use.used.insert(from.try_get_u32_le()?, from.try_get_u64_le()?);
+    }
+    Ok(state)
 }

@@ -1,11 +1,15 @@
 //! Pages and seeks over logs that are written out by hand.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 use tristream_proto::domain::{Batch, NodeId};
 
 use super::*;
+use crate::kms::KeyError;
 use crate::log::EntryId;
+use crate::shard::keys::FakeKeys;
 use crate::shard::testing::{records, shard};
 
 /// A log in memory, and how many of its entries one read gives at most.
@@ -97,6 +101,43 @@ fn upto(applied: Option<u64>) -> Extent {
         kept_from: 0,
         applied,
         seal: None,
+    }
+}
+
+/// A page of a log that is not encrypted.
+async fn page(
+    log: &impl Entries,
+    extent: &Extent,
+    from: RecordPosition,
+    count: usize,
+    bytes: usize,
+) -> Result<Page, ReadError> {
+    let keys = ShardKeys::new(Arc::new(FakeKeys::default()), &shard());
+    super::page(log, &keys, extent, from, count, bytes).await
+}
+
+#[tokio::test]
+async fn a_missing_key_ends_a_page_and_then_fails_without_skipping_or_damage() {
+    let fake = Arc::new(FakeKeys { newest: (1, true).into(), ..FakeKeys::default() });
+    let (mut log, own) = (sample(), ShardKeys::new(fake.clone(), &shard()));
+    let batch = command::batch(&log.entries[4].payload).expect("an append");
+    let cipher = own.cipher(0).expect("a key").expect("encryption is on");
+    log.entries[4].payload = command::append_encrypted(&batch, cipher);
+    let read = async |keys, from| super::page(&log, keys, &upto(Some(6)), from, 9, 999).await;
+
+    let whole = read(&own, at(0, 0)).await.expect("readable");
+    assert_eq!(keys(&whole), ["a", "b", "c", "d", "e"]);
+    assert_eq!(whole.encrypted, [false, false, true]);
+
+    let mut other = own.clone();
+    other.shard = 99.into();
+    assert!(matches!(read(&other, at(4, 0)).await, Err(ReadError::Unavailable(_))));
+
+    for failure in [KeyError::Unavailable("away".into()), KeyError::Refused("disabled".into())] {
+        *fake.failure.lock() = Some(failure.clone());
+        let part = read(&own, at(0, 0)).await.expect("readable");
+        assert_eq!((keys(&part), part.next, part.at_tip), (vec!["a", "b"], at(4, 0), false));
+        assert_eq!(read(&own, part.next).await, Err(failure.into()));
     }
 }
 

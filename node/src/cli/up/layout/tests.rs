@@ -171,6 +171,7 @@ fn tuning_is_written_once_and_stands() {
         allow_origin: Some(vec!["https://app.example".to_owned()]),
         dedupe: Some(Switch::Off),
         durability: "leader-fsync".parse().ok(),
+        kms_endpoint: Some("http://kms.example".to_owned()),
         http_idle: Some(240),
         retention_override: Some(90),
         on_demand_window: Some(60),

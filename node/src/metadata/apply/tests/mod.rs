@@ -1,5 +1,6 @@
 //! Tests of the commands: each on a view, with the view after it and its outcome.
 
+mod encryption;
 mod modes;
 mod nodes;
 mod random;
