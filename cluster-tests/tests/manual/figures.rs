@@ -134,7 +134,7 @@ fn calls_per_second_are_those_that_a_node_admits() {
 
 /// Constants that are private to their modules: the page, its words, the file below `node/src`, and the declaration.
 #[rustfmt::skip]
-const PRIVATE: [[&str; 4]; 25] = [
+const PRIVATE: [[&str; 4]; 26] = [
     ["deduplication.md", "| 10 minutes |", "shard/dedupe_window.rs", "AGE_MAX: Duration = Duration::from_secs(10 * 60);"],
     ["deduplication.md", "| rows | 65,536 |", "shard/dedupe_window.rs", "ROWS_MAX: usize = 65_536;"],
     ["deduplication.md", "| size of the rows | 8 MiB |", "shard/dedupe_window.rs", "bytes: 8 << 20,"],

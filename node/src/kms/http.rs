@@ -149,8 +149,8 @@ fn context(stream: &str) -> Value {
 }
 
 fn connector(bundle: Option<String>) -> anyhow::Result<TlsConnector> {
-    let system = || CA_BUNDLES.into_iter().find(|path| std::fs::exists(path).unwrap_or(false));
-    let path = bundle.as_deref().or_else(|| system());
+    let system = CA_BUNDLES.into_iter().find(|path| std::fs::exists(path).unwrap_or(false));
+    let path = bundle.as_deref().or(system);
     let path = path.context("kms_endpoint needs trusted certificates: set AWS_CA_BUNDLE")?;
     let file = std::fs::read(path).with_context(|| format!("cannot read {path}"))?;
     let mut roots = RootCertStore::empty();
