@@ -38,7 +38,7 @@ RUN touch proto/build.rs proto/src/lib.rs client/src/lib.rs client/cli/src/lib.r
 FROM debian:bookworm-slim AS runtime
 RUN useradd --system --uid 10001 --user-group --create-home --home-dir /var/lib/tristream tristream \
     && chmod 700 /var/lib/tristream \
-    && install -d -o tristream -g tristream -m 700 /var/lib/tristream-tls
+    && install -d -o tristream -g tristream -m 700 /var/lib/tristream-tls /var/lib/tristream-secrets
 COPY --from=builder /out/tristream /usr/local/bin/tristream
 USER tristream
 WORKDIR /var/lib/tristream

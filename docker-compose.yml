@@ -30,6 +30,10 @@ x-environment: &environment
   # Web pages that may use the cluster in addition to local ones, and host names for the console:
   # `TRISTREAM_ALLOW_ORIGIN=https://app.example docker compose up -d`.
   TRISTREAM_ALLOW_ORIGIN: "${TRISTREAM_ALLOW_ORIGIN:-}"
+  # `TRISTREAM_SECURE=1 docker compose up -d` secures the cluster for good: see docs/operating/security.md. The secret
+  # and the root key are then in this directory.
+  TRISTREAM_SECURE: "${TRISTREAM_SECURE:-}"
+  TRISTREAM_SECRETS: /var/lib/tristream-secrets
   # For `docker compose exec az-a tristream put ...`: any living node will do.
   TRISTREAM_ENDPOINTS: az-a:5567,az-b:5567,az-c:5567
 
@@ -40,21 +44,21 @@ services:
       <<: *environment
       TRISTREAM_AZ: az-a
     ports: ["127.0.0.1:4567:4567", "127.0.0.1:6567:6567"]
-    volumes: ["az-a:/var/lib/tristream", "tls:/var/lib/tristream-tls"]
+    volumes: ["az-a:/var/lib/tristream", "tls:/var/lib/tristream-tls", "secrets:/var/lib/tristream-secrets"]
   az-b:
     <<: *node
     environment:
       <<: *environment
       TRISTREAM_AZ: az-b
     ports: ["127.0.0.1:4568:4567", "127.0.0.1:6568:6567"]
-    volumes: ["az-b:/var/lib/tristream", "tls:/var/lib/tristream-tls"]
+    volumes: ["az-b:/var/lib/tristream", "tls:/var/lib/tristream-tls", "secrets:/var/lib/tristream-secrets"]
   az-c:
     <<: *node
     environment:
       <<: *environment
       TRISTREAM_AZ: az-c
     ports: ["127.0.0.1:4569:4567", "127.0.0.1:6569:6567"]
-    volumes: ["az-c:/var/lib/tristream", "tls:/var/lib/tristream-tls"]
+    volumes: ["az-c:/var/lib/tristream", "tls:/var/lib/tristream-tls", "secrets:/var/lib/tristream-secrets"]
 
 networks:
   cluster:
@@ -64,3 +68,4 @@ volumes:
   az-b:
   az-c:
   tls:
+  secrets:

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
 use serde::{Deserialize, Serialize};
-use tristream_proto::domain::Durability;
+use tristream_proto::domain::{Durability, StreamName};
 
+use crate::access::parse_networks;
 use crate::http::Origins;
 use crate::memory::LIMIT_BYTES_MIN;
 use crate::metadata::cluster_version;
@@ -47,6 +48,21 @@ pub struct Config {
     /// a port, asked or not.
     #[serde(skip)]
     pub tls_is_optional: bool,
+    /// Whether the node asks for the cluster to be secured (docs/operating/security.md). A secured cluster stays so.
+    #[serde(default, skip_serializing_if = "is_no")]
+    pub secure: bool,
+    /// File with the cluster secret, which is read again when it changes. Default: `secret` in `data_dir`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_file: Option<PathBuf>,
+    /// Addresses or CIDR blocks of the proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trusted_proxies: Vec<String>,
+    /// Whether the audit log also has puts, reads and the calls of monitors.
+    #[serde(default, skip_serializing_if = "is_no")]
+    pub audit_data_calls: bool,
+    /// The stream into which the audit log is copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audit_stream: Option<StreamName>,
     /// Web pages that may use the node in addition to local ones: origins, host names, or `*`. The console also accepts
     /// these host names in `Host`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -293,6 +309,7 @@ impl Config {
         if let Some(Err(why)) = self.kms_endpoint.as_deref().map(crate::kms::parse_endpoint) {
             bail!("kms_endpoint: {why}");
         }
+        parse_networks(&self.trusted_proxies).map_err(|why| anyhow!("trusted_proxies: {why}"))?;
         self.origins().map(drop)
     }
 

@@ -6,12 +6,12 @@
 //! ```text
 //!  layer 7  main  cli  node  config  telemetry         may import every layer
 //!  layer 6  http   rpc                                 bytes <-> domain types; no decisions
-//!  layer 5  services  reshard  moves  retention  restore  upgrade  durability  consumer_groups  console    one directory per AWS service | splits, merges, autoscaling | replicas move to a new node | expiry of records | a new cluster from a backup | the cluster version rises | the nodes agree on a level | members share shards | what the console shows and does
-//!  layer 4  router   placement                         finds and calls the leader of a key's shard | opens and balances the groups of this node
+//!  layer 5  services  reshard  moves  retention  restore  upgrade  securing  durability  consumer_groups  console    one directory per AWS service | splits, merges, autoscaling | replicas move to a new node | expiry of records | a new cluster from a backup | the cluster version rises | the cluster is secured | the nodes agree on a level | members share shards | what the console shows and does
+//!  layer 4  router   placement   access                finds and calls the leader of a key's shard | opens and balances the groups of this node | who calls, and what they may do
 //!  layer 3  metadata   shard   tables                  the three kinds of Raft group
 //!  layer 2  raft                                       consensus; the only layer that uses `openraft`
 //!  layer 1  log   founding   ages                      the shared segmented log | founding and joining | how old entries are
-//!  layer 0  world disk net clock entropy tasks memory metrics members identity witness trust kms failpoint faults quotas warnings planted     the outside world, replaceable in simulation
+//!  layer 0  world disk net clock entropy tasks memory metrics members identity witness trust audit kms failpoint faults quotas warnings planted     the outside world, replaceable in simulation
 //!  crates   tristream_proto::domain  tristream_aws  tristream_tables  tristream_security     types without I/O | the AWS wire protocols | DynamoDB's operations | secrets and policies
 //! ```
 
@@ -39,9 +39,11 @@ pub mod reshard;
 #[cfg(not(planted))]
 pub mod restore;
 pub mod retention;
+pub mod securing;
 pub mod services;
 pub mod upgrade;
 
+pub mod access;
 pub mod placement;
 pub mod router;
 
@@ -55,6 +57,7 @@ pub mod ages;
 pub mod founding;
 pub mod log;
 
+pub mod audit;
 pub mod clock;
 pub mod disk;
 pub mod entropy;

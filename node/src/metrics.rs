@@ -99,6 +99,7 @@ pub struct Metrics {
     registry: Mutex<Registry>,
     requests: Family<Operation, Counter>,
     refused_connections: Family<Port, Counter>,
+    dropped_audit_events: Counter,
     request_seconds: Histogram,
     puts: Counter,
     put_records: Counter,
@@ -184,6 +185,7 @@ impl Metrics {
             registry: Mutex::new(Registry::with_prefix("tristream")),
             requests: Family::default(),
             refused_connections: Family::default(),
+            dropped_audit_events: Counter::default(),
             request_seconds: latency(),
             puts: Counter::default(),
             put_records: Counter::default(),
@@ -272,6 +274,11 @@ impl Metrics {
     /// A connection to a port was closed because there were too many.
     pub fn observe_refused_connection(&self, port: &'static str) {
         self.refused_connections.get_or_create(&Port { port }).inc();
+    }
+
+    /// Counts the events that are missing from the audit log or its copy.
+    pub fn dropped_audit_events(&self) -> Counter {
+        self.dropped_audit_events.clone()
     }
 
     /// A shard leader accepted a put.

@@ -4,12 +4,15 @@
 //! the peer port serves before the cluster exists, because founding needs it; a service refuses calls until the
 //! floor below it runs. Must not know what any floor does.
 
+#[cfg(not(planted))]
+mod audit;
 mod boot;
 #[cfg(not(planted))]
 mod console;
 mod inspector;
 mod loopback;
 mod readiness;
+mod security;
 mod tls_port;
 
 use std::net::SocketAddr;
@@ -25,8 +28,9 @@ use crate::http;
 use crate::identity::Folder;
 use crate::memory::Budgets;
 use crate::metrics::Metrics;
-use crate::net::{Admission, Door, Listener, Net, Port, Ports};
+use crate::net::{Admission, Door, Listener, Net, Port, Ports, SecuredNet};
 use crate::rpc;
+use crate::securing::{self, Keeper};
 use crate::tasks::{Kind, Tasks};
 use crate::trust::Trust;
 use crate::world::World;
@@ -42,6 +46,7 @@ pub struct Node {
     peer: SocketAddr,
     tls: Option<SocketAddr>,
     metrics: Arc<Metrics>,
+    trust: Trust,
     processes: Arc<OnceLock<Box<dyn Processes>>>,
 }
 
@@ -74,6 +79,8 @@ impl Node {
             tracing::warn!("fault injection is enabled on this node: POST /admin/v1/faults");
             world.net = Arc::new(FaultyNet::new(world.net.clone(), faults.clone()));
         }
+        let trust = Trust::default();
+        world.net = Arc::new(SecuredNet(world.net.clone(), trust.clone()));
         let peer_listener = bind(&*world.net, &peer_at, "peers").await?;
         // The last, so that a port that the node can do without takes none that it needs.
         let tls_port = tls_port::open(&config, &*clients_net, &world.clock).await?;
@@ -84,6 +91,22 @@ impl Node {
         let (folder, identity) =
             Folder::open(world.disk.clone(), &*world.entropy, &config.data_dir, &config.az).await?;
         let (portrait, arrival) = boot::arrive(&config, &world, &folder, identity).await?;
+        let (zone, secret_file) = (config.az.clone(), config.secret_file.clone());
+        let settings = securing::Settings { zone, secret_file, secure: config.secure };
+        let (folder, is_new) = (Arc::new(folder), portrait.identity().founding.is_none());
+        let keeper = Keeper::open(
+            settings,
+            (folder.clone(), is_new),
+            trust.clone(),
+            &world,
+            metrics.clone(),
+        );
+        let keeper = Arc::new(keeper.await?);
+        #[cfg(not(planted))]
+        let (audit, copier) = audit::start(&config, &metrics, &tasks);
+        #[cfg(planted)]
+        let audit = crate::audit::Audit::default();
+        let guard = security::guard(&config, &world, trust.clone(), audit);
         let put_deadline = Duration::from_millis(config.put_deadline_ms);
         let budgets = Budgets::within(config.memory_limit_bytes);
         let responses = budgets.responses.clone();
@@ -98,7 +121,12 @@ impl Node {
         let others = config.nodes.iter().filter(|node| node.az != config.az);
         let others: Vec<String> = others.map(|node| node.peer.clone()).collect();
         let peer_door = door(peer_listener, Port::Peer, rpc::CLIENTS_MAX);
-        let services = services.at_home(&config.account, &config.region);
+        let services =
+            services.at_home(&config.account, &config.region).guarded(guard.clone(), ports.tls);
+        #[cfg(not(planted))]
+        if let Some(copier) = copier {
+            tasks.spawn(Kind::Helper, copier.run(slots.router.subscribe(), world.entropy.clone()));
+        }
         rpc::serve(peer_door, services, &others, faults.clone(), &tasks);
         let net = clients_net.clone();
         tasks.spawn(
@@ -113,7 +141,8 @@ impl Node {
         let clients_max = limits.connections_max;
         let kinesis_door = door(kinesis_listener, Port::Kinesis, clients_max);
         let reported = reported.unwrap_or_else(|| ready.clone());
-        let mut server = http::Server::new(api, reported, metrics.clone(), entropy, limits);
+        let mut server = http::Server::new(api, reported, metrics.clone(), entropy, limits)
+            .with_guard(guard.clone());
         if let Some(faults) = &faults {
             server = server.with_faults(faults.clone(), config.fault_token.clone());
         }
@@ -129,13 +158,15 @@ impl Node {
         let boot = boot::Boot {
             config,
             world,
-            folder: Arc::new(folder),
+            folder,
             portrait,
             arrival,
             tasks: tasks.clone(),
             metrics: metrics.clone(),
             budgets,
-            trust: Trust::default(),
+            trust: trust.clone(),
+            keeper,
+            guard,
             rpc: slots,
             api: api_tx,
             ready: ready_tx,
@@ -155,7 +186,7 @@ impl Node {
                 failing.failed(Kind::Boot, format!("{error:#}"));
             }
         });
-        Ok(Node { tasks, floors, ready, kinesis, peer, tls, metrics, processes })
+        Ok(Node { tasks, floors, ready, kinesis, peer, tls, metrics, trust, processes })
     }
 
     /// Lets the console pause and kill these processes, if the node allows faults.
@@ -181,6 +212,11 @@ impl Node {
     /// The metrics of the node. They can be read after it has stopped.
     pub fn metrics(&self) -> Arc<Metrics> {
         self.metrics.clone()
+    }
+
+    /// Its stage of security, and its secrets.
+    pub fn trust(&self) -> &Trust {
+        &self.trust
     }
 
     /// Whether the node serves; an `Err` names what it waits for.

@@ -21,6 +21,10 @@ pub const NATIVE_SERVICE: &str = "tristream";
 pub const NATIVE_PAYLOAD: &str = "TRISTREAM-TLS-PAYLOAD";
 /// The name that a client expects in the certificate of any node's peer port, and must send with SNI.
 pub const NATIVE_SERVER_NAME: &str = "cluster.tristream.internal";
+/// Stands for the cluster's own region in a scope. No real region has an underscore.
+pub const OWN_REGION: &str = "own_region";
+/// The header that names the account in which the root key acts. It must be signed.
+pub const ACCOUNT_HEADER: &str = "x-amz-tristream-account";
 
 /// An access key.
 #[derive(Clone, PartialEq, Eq)]

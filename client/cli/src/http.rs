@@ -24,8 +24,6 @@ use tristream_proto::sigv4::{self, Credentials, NATIVE_SERVICE};
 
 use crate::when;
 
-/// Stands for the cluster's own region in a signature. It is not a valid name, so a node uses its default.
-const OWN_REGION: &str = "own_region";
 const TARGET: &str = "x-amz-target";
 
 /// The limits of one request.
@@ -89,7 +87,7 @@ pub fn sign(
 ) -> anyhow::Result<Builder> {
     let mut parts = addressed(request, address)?;
     let payload = sigv4::payload_hash(body);
-    sigv4::sign(&mut parts, &payload, credentials, (OWN_REGION, NATIVE_SERVICE), now)?;
+    sigv4::sign(&mut parts, &payload, credentials, (sigv4::OWN_REGION, NATIVE_SERVICE), now)?;
     let head = Request::builder().method(parts.method).uri(parts.uri);
     Ok(parts.headers.iter().fold(head, |head, (name, value)| head.header(name, value)))
 }
@@ -199,7 +197,7 @@ impl Connection {
         let mut parts = addressed(head, &self.address)?;
         if let Some(key) = &self.key {
             let region = parts.extensions.remove::<Region>();
-            let region = region.as_ref().map_or(OWN_REGION, |region| &region.0);
+            let region = region.as_ref().map_or(sigv4::OWN_REGION, |region| &region.0);
             let target = parts.headers.get(TARGET).map_or(&[][..], |target| target.as_bytes());
             let service = if target.starts_with(b"DynamoDB") { "dynamodb" } else { "kinesis" };
             let payload = sigv4::payload_hash(&body);

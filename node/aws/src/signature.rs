@@ -147,7 +147,10 @@ impl<'a> Signature<'a> {
             Source::Query => None,
         };
         let target = is_sent("x-amz-target").then_some("X-Amz-Target");
-        if let Some(name) = date.into_iter().chain(target).find(|name| !is_signed(name)) {
+        let account = Some(sigv4::ACCOUNT_HEADER).filter(|name| is_sent(name));
+        if let Some(name) =
+            date.into_iter().chain(target).chain(account).find(|name| !is_signed(name))
+        {
             return Err(errors::unsigned(&format!("'{name}'")));
         }
         names().find(|name| !is_sent(name)).map_or(Ok(()), |name| {
@@ -177,7 +180,7 @@ impl<'a> Signature<'a> {
 
     fn check_scope(&self, expected: &str) -> Result<(), Exception> {
         let [_, date, region, service, terminator] = self.credential();
-        Err(invalid(if !is_region(region) {
+        Err(invalid(if !is_region(region) && region != sigv4::OWN_REGION {
             format!("Credential should be scoped to a valid region, not '{}'.", echo(region))
         } else if service != expected {
             format!("Credential should be scoped to correct service: '{expected}'")

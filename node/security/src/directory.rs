@@ -173,7 +173,12 @@ impl Directory {
                     room(self.policies.len(), POLICIES_MAX, "a cluster", "policies")?;
                 }
                 let bytes: usize = after.policies.values().map(|it| it.text.len()).sum();
-                room(bytes - 1, POLICIES_BYTES_MAX, "a cluster", "bytes of policies")?;
+                room(
+                    bytes.saturating_sub(1),
+                    POLICIES_BYTES_MAX,
+                    "a cluster",
+                    "bytes of policies",
+                )?;
             }
             Change::DeletePolicy { name } => {
                 if let Some((user, _)) = self.users.iter().find(|it| it.1.policies.contains(name)) {

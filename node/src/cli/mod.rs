@@ -11,6 +11,7 @@ mod fake_process;
 mod listen;
 mod node;
 mod restore;
+mod security;
 mod siblings;
 mod streams;
 mod tls_file;

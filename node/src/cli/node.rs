@@ -14,11 +14,13 @@ use tristream_cli::pid_file::{self, PidFile};
 use tristream_cli::stop_signals::StopSignals;
 
 use super::certificates::{Files, NameFlag};
+use super::security::{self, SecurityFlags};
 use super::streams::{self, StreamFlag};
-use super::tls_file;
 use super::tuning::Tuning;
+use super::{listen, tls_file};
 use crate::config::{Config, NodeAddress};
 use crate::memory::{LIMIT_BYTES_MIN, cgroup};
+use crate::trust::Stage;
 use crate::{Node, World};
 
 /// What `--help` adds to the flags.
@@ -91,6 +93,8 @@ pub(super) struct Args {
     #[arg(long, env = "TRISTREAM_NODES_ON_MACHINE", value_name = "N", default_value = "1")]
     nodes_on_machine: NonZeroU64,
     #[command(flatten)]
+    security: SecurityFlags,
+    #[command(flatten)]
     streams: StreamFlag,
     #[command(flatten)]
     tuning: Tuning,
@@ -119,6 +123,14 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         node.lend_processes(siblings);
     }
     tracing::info!(%az, kinesis = %own.kinesis, peer = %own.peer, "node started");
+    let ports = [node.kinesis_addr(), node.peer_addr()].map(|port| port.to_string());
+    if node.trust().stage() != Stage::Enforced && ports.iter().any(|port| listen::is_exposed(port))
+    {
+        tracing::warn!(
+            "the cluster is open, so anyone who can reach this node can read, write and delete streams: see `tristream \
+             secure`"
+        );
+    }
     let failure = tokio::select! {
         reason = node.failure() => Some(reason),
         error = streams::create_and_report(&streams, &node, report) => Some(format!("{error:#}")),
@@ -158,10 +170,11 @@ fn raise_descriptors() {
 
 impl Args {
     fn settings(&self) -> anyhow::Result<Config> {
-        let config = match &self.config {
+        let mut config = match &self.config {
             Some(path) => self.file_settings(path)?,
             None => self.flag_settings()?,
         };
+        self.security.apply(&mut config, self.config.is_some())?;
         Ok(Config { join: config.join || self.join, rejoin: self.rejoin, ..config })
     }
 
@@ -233,9 +246,16 @@ pub(super) fn load(path: &Path) -> anyhow::Result<Config> {
     if config.tls_listen.is_none() {
         tls_file::add(folder, &mut config)?;
     }
-    let paths =
-        [Some(&mut config.data_dir), config.tls_certificate.as_mut(), config.tls_key.as_mut()];
-    for inner in paths.into_iter().flatten().filter(|inner| inner.is_relative()) {
+    if config.secret_file.is_none() {
+        config.secret_file = security::secret_file_of_up(folder, &config);
+    }
+    let files = [&mut config.tls_certificate, &mut config.tls_key, &mut config.secret_file];
+    for inner in files
+        .into_iter()
+        .flatten()
+        .chain([&mut config.data_dir])
+        .filter(|inner| inner.is_relative())
+    {
         *inner = match folder.join(&*inner) {
             joined if joined.as_os_str().is_empty() => PathBuf::from("."),
             joined => joined,
@@ -309,6 +329,7 @@ mod tests {
             memory_limit_mib: None,
             nodes_on_machine: NonZeroU64::MIN,
             config: None,
+            security: SecurityFlags::default(),
             az: Some("az-b".to_owned()),
             data_dir: Some("/data".into()),
             nodes: Some(NODES.to_owned()),

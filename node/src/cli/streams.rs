@@ -42,7 +42,12 @@ pub(super) async fn create_and_report(
     let address = SocketAddr::new(listen::reachable(port.ip()), port.port()).to_string();
     let mut creating = Box::pin(async {
         let _ = serving.wait_for(Result::is_ok).await;
-        streams.create(&address, |error| tracing::warn!(error, "cannot create a stream yet")).await
+        let key = node.trust().now().secrets().map(|secrets| secrets.newest().root_key());
+        streams
+            .create(&address, key.as_ref(), |error| {
+                tracing::warn!(error, "cannot create a stream yet")
+            })
+            .await
     });
     let mut created = Err("put=yes read=yes: the streams of --stream are being created".to_owned());
     loop {

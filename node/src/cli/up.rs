@@ -24,16 +24,17 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 use tristream_cli::pid_file::PidFile;
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{InitialStreams, screen};
+use tristream_cli::{InitialStreams, screen, secrets};
 
 use super::certificates::NameFlag;
-use super::listen;
 use super::streams::StreamFlag;
 use super::tuning::Tuning;
+use super::{listen, security};
 use child::Child;
 use layout::{Layout, Place, SavedSettings};
 use tls::TlsPorts;
 
+const DIR_DEFAULT: &str = "tristream-data";
 /// Longest wait until all three nodes are ready.
 const READY_MAX: Duration = Duration::from_secs(60);
 /// Longest wait for a graceful shutdown. After it the nodes are killed.
@@ -67,6 +68,7 @@ Examples:
   tristream up
   tristream up --stream orders:4 --stream clicks:on-demand
   tristream up --enable-faults
+  tristream up --secure
   tristream up --listen 0.0.0.0 --tls-name kinesis.example
   tristream up --data-dir /tmp/test --port 7000 --peer-port 8000";
 
@@ -75,11 +77,11 @@ Examples:
 #[command(after_help = HELP)]
 pub(super) struct Args {
     /// Data directory of the cluster.
-    #[arg(long, env = "TRISTREAM_UP_DIR", value_name = "DIR", default_value = "tristream-data")]
+    #[arg(long, env = "TRISTREAM_UP_DIR", value_name = "DIR", default_value = DIR_DEFAULT)]
     data_dir: PathBuf,
     /// IP address of the Kinesis and TLS ports. By default 127.0.0.1, or the value saved in the
-    /// data directory. There is no authentication, so anyone who can reach the address can read and
-    /// delete streams. The peer ports stay on loopback.
+    /// data directory. Without --secure, anyone who can reach the address can read and delete
+    /// streams. The peer ports stay on loopback.
     #[arg(long, env = "TRISTREAM_UP_LISTEN", value_name = "ADDRESS", value_parser = listen::parse)]
     listen: Option<IpAddr>,
     /// First of three ports for the Kinesis and admin APIs. By default 4567, or the value saved in
@@ -98,6 +100,10 @@ pub(super) struct Args {
     tls_names: NameFlag,
     #[command(flatten)]
     streams: StreamFlag,
+    /// Secure the cluster for good: every request needs a key. The root key is written to
+    /// DIR/secrets/credentials.
+    #[arg(long, env = security::SECURE_VARIABLE, value_parser = clap::builder::FalseyValueParser::new())]
+    secure: bool,
     /// Restart a node when it dies.
     #[arg(long)]
     respawn: bool,
@@ -128,13 +134,19 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         screen::say(format!("tristream: {notice}"));
     }
     let tls = TlsPorts::prepare(&layout, args.listen, args.tls_port, args.tls_names.names())?;
-    if let Some(warning) = layout.exposure_warning()? {
+    let folders = || layout.places.iter().filter_map(|place| place.config.parent());
+    if args.secure {
+        security::ensure(&layout.dir.join(security::UP_SECRETS), folders())?;
+    }
+    let is_secure = args.secure || folders().any(security::is_enforced);
+    if let Some(warning) = layout.exposure_warning()?.filter(|_| !is_secure) {
         screen::say(format!("tristream: {warning}"));
     }
     let _pid_file = PidFile::write_up(&layout.dir)
         .with_context(|| format!("cannot write to {}", layout.dir.display()))?;
     let mut revive = signal(SignalKind::user_defined1()).context("cannot listen for SIGUSR1")?;
-    let mut up = Up::start(layout, tls, &args.streams.streams(), args.rejoin.as_deref())?;
+    let mut up =
+        Up::start(layout, tls, is_secure, &args.streams.streams(), args.rejoin.as_deref())?;
     let outcome = tokio::select! {
         outcome = up.watch(args.respawn, &mut revive) => outcome,
         () = signals.next() => Ok(()),
@@ -156,6 +168,7 @@ enum Event {
 struct Up {
     layout: Layout,
     tls: Option<TlsPorts>,
+    is_secure: bool,
     settings: Vec<SavedSettings>,
     nodes: Vec<Running>,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
@@ -175,11 +188,13 @@ impl Up {
     fn start(
         layout: Layout,
         tls: Option<TlsPorts>,
+        is_secure: bool,
         streams: &InitialStreams,
         rejoin: Option<&str>,
     ) -> anyhow::Result<Up> {
         let settings = layout.places.iter().map(SavedSettings::of).collect::<Result<_, _>>()?;
-        let mut up = Up { layout, tls, settings, nodes: vec![], events: FuturesUnordered::new() };
+        let mut up =
+            Up { layout, tls, is_secure, settings, nodes: vec![], events: FuturesUnordered::new() };
         for at in 0..up.layout.places.len() {
             let started = up.spawn(at, streams, rejoin);
             if let Err(error) = started {
@@ -212,7 +227,7 @@ impl Up {
             ));
         }
         self.settings[at].restore(place)?;
-        let child = Child::spawn(place, streams, is_lost.then_some(flag))?;
+        let child = Child::spawn(place, streams, self.is_secure, is_lost.then_some(flag))?;
         let running = Running {
             pid: Some(child.pid),
             started: Instant::now(),
@@ -277,7 +292,10 @@ impl Up {
         let addresses: Vec<String> =
             self.layout.places.iter().map(|place| place.kinesis.clone()).collect();
         let until = Instant::now() + READY_MAX;
-        let mut ready = std::pin::pin!(probe::all_ready(&addresses));
+        let places = self.layout.places.iter().filter(|_| self.is_secure);
+        let secured: Vec<PathBuf> =
+            places.filter_map(|it| Some(it.config.parent()?.to_owned())).collect();
+        let mut ready = std::pin::pin!(probe::all_ready(&addresses, &secured));
         let problem = tokio::select! {
             () = &mut ready => return Ok(()),
             event = self.events.next() => match event {
@@ -320,13 +338,33 @@ impl Up {
             format!(" --endpoint {peer}")
         };
         let tls = self.tls.as_ref().map(|tls| format!("\n{}", tls.advice())).unwrap_or_default();
+        let secrets = self.layout.dir.join(security::UP_SECRETS);
+        let (endpoint, console) = match self.is_secure {
+            true => {
+                let credentials = std::path::absolute(secrets.join(secrets::CREDENTIALS))?;
+                screen::say(format!(
+                    "The cluster is secured, so every request needs a key. For the root key:\n  \
+                     export AWS_SHARED_CREDENTIALS_FILE={}",
+                    tls::quoted(&credentials.display().to_string())
+                ));
+                let endpoint = match self.layout.dir.as_os_str() == DIR_DEFAULT {
+                    true => endpoint,
+                    false => format!(
+                        "{endpoint} --secrets {}",
+                        tls::quoted(&secrets.display().to_string())
+                    ),
+                };
+                (endpoint.clone(), format!("tristream console{endpoint}"))
+            }
+            false => (endpoint, format!("http://{first}/console/")),
+        };
         screen::say(format!(
             "Three nodes are running, one per AZ; their files and logs are in {}/az-*/ (node.log). Try:\n  \
              tristream stream create demo --shards 3 --wait{endpoint}\n  \
              tristream put demo hello{endpoint}\n  \
              tristream tail demo --from trim-horizon{endpoint}\n  \
              aws kinesis list-streams --endpoint-url http://{first}{tls}\n\
-             Watch them in the console: http://{first}/console/\n\
+             Watch them in the console: {console}\n\
              Ctrl-C stops them.",
             self.layout.dir.display()
         ));

@@ -36,6 +36,20 @@ enum What {
     Scale { shards: NonZeroU32 },
 }
 
+impl Change {
+    /// The action that it needs, and on which stream.
+    pub fn permission(&self) -> (&'static str, &StreamName) {
+        let action = match self.what {
+            What::Create { .. } => "kinesis:CreateStream",
+            What::Put { .. } => "kinesis:PutRecord",
+            What::Split { .. } => "kinesis:SplitShard",
+            What::Merge { .. } => "kinesis:MergeShards",
+            What::Scale { .. } => "kinesis:UpdateShardCount",
+        };
+        (action, &self.stream)
+    }
+}
+
 impl Console {
     /// Makes a change, or begins it. A put gives the number of its record.
     pub async fn change(&self, change: Change) -> Result<Option<SequenceNumber>, Error> {

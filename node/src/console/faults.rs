@@ -1,7 +1,7 @@
 //! What the console's buttons do to zones: faults of messages and of processes, and their end.
 //!
-//! Invariant: another node gets the token that the person gave, never this node's own, and decides for itself. Must not
-//! know what a fault does.
+//! Invariant: another node gets the token that the person gave, never this node's own, and decides for itself. This
+//! node signs only for a person whose key has the permission. Must not know what a fault does.
 
 use std::time::Duration;
 
@@ -50,14 +50,23 @@ pub enum FaultOrder {
     },
 }
 
+/// Why somebody may change faults.
+#[derive(Clone, Copy)]
+pub enum FaultRight<'a> {
+    /// Their key has the permission, which holds on all nodes.
+    Key,
+    /// They have shown this token, or are on this machine.
+    Token(Option<&'a HeaderValue>),
+}
+
 impl Console {
-    /// Carries out the order of somebody who may change this node's faults, and has shown `token`.
-    pub async fn fault(&self, order: FaultOrder, token: Option<&HeaderValue>) -> Result<(), Error> {
+    /// Carries out the order of somebody who may change this node's faults.
+    pub async fn fault(&self, order: FaultOrder, right: FaultRight<'_>) -> Result<(), Error> {
         let zone = |az: &str| {
             self.zone_named(az).ok_or_else(|| Error::Invalid(format!("no node is in {az:?}")))
         };
         match order {
-            FaultOrder::Impose { az, order } => self.impose(zone(&az)?, order, token).await,
+            FaultOrder::Impose { az, order } => self.impose(zone(&az)?, order, right).await,
             FaultOrder::Halt { az, how, for_ms } => {
                 self.halt(zone(&az)?, how, for_ms.map(Duration::from_millis)).await
             }
@@ -66,22 +75,17 @@ impl Console {
                 let (az, endpoint) = (&members[zone(&az)?].az, &members[self.me].peer);
                 self.processes()?.wipe(az, endpoint).await.map_err(failed)
             }
-            FaultOrder::Heal { az: Some(az) } => self.heal(zone(&az)?, token).await,
+            FaultOrder::Heal { az: Some(az) } => self.heal(zone(&az)?, right).await,
             FaultOrder::Heal { az: None } => {
-                join_all((0..ZONES).map(|zone| self.heal(zone, token))).await.into_iter().collect()
+                join_all((0..ZONES).map(|zone| self.heal(zone, right))).await.into_iter().collect()
             }
         }
     }
 
-    async fn impose(
-        &self,
-        zone: usize,
-        order: Order,
-        token: Option<&HeaderValue>,
-    ) -> Result<(), Error> {
+    async fn impose(&self, zone: usize, order: Order, right: FaultRight<'_>) -> Result<(), Error> {
         match self.parts.faults.as_ref().filter(|_| zone == self.me) {
             Some(own) => own.impose(order).map(drop).map_err(|why| Error::Invalid(why.to_string())),
-            None => self.pass_on(zone, Request::post(PATH), json!(order).to_string(), token).await,
+            None => self.pass_on(zone, Request::post(PATH), json!(order).to_string(), right).await,
         }
     }
 
@@ -101,7 +105,7 @@ impl Console {
         processes.halt(&self.members()[zone].az, how, last).await.map_err(failed)
     }
 
-    async fn heal(&self, zone: usize, token: Option<&HeaderValue>) -> Result<(), Error> {
+    async fn heal(&self, zone: usize, right: FaultRight<'_>) -> Result<(), Error> {
         if let Some(own) = self.parts.faults.as_ref().filter(|_| zone == self.me) {
             own.heal(None);
             return Ok(());
@@ -110,7 +114,7 @@ impl Console {
         if let Some(processes) = self.parts.processes.get() {
             processes.heal(&self.members()[zone].az).await.map_err(failed)?;
         }
-        self.pass_on(zone, Request::delete(PATH), String::new(), token).await
+        self.pass_on(zone, Request::delete(PATH), String::new(), right).await
     }
 
     async fn pass_on(
@@ -118,13 +122,16 @@ impl Console {
         zone: usize,
         mut request: request::Builder,
         body: String,
-        token: Option<&HeaderValue>,
+        right: FaultRight<'_>,
     ) -> Result<(), Error> {
-        if let Some(token) = token {
-            request = request.header(AUTHORIZATION, token);
-        }
+        let body = Bytes::from(body);
+        request = match right {
+            FaultRight::Key => self.signed(zone, request, &body).map_err(failed)?,
+            FaultRight::Token(Some(token)) => request.header(AUTHORIZATION, token),
+            FaultRight::Token(None) => request,
+        };
         let az = &self.members()[zone].az;
-        let answer = self.ask(zone, request, Bytes::from(body), ANSWER_TIME).await;
+        let answer = self.ask(zone, request, body, ANSWER_TIME).await;
         let silent = format!("{az} does not respond (is it paused or down?)");
         let (status, body) = answer.map_err(|error| failed(error.context(silent)))?;
         if status.is_success() {

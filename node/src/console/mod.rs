@@ -30,6 +30,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tristream_proto::domain::{GroupId, NodeId, StreamName};
 
+use crate::access::Guard;
 use crate::clock::Clock;
 use crate::faults::{Faults, Processes};
 use crate::log::Log;
@@ -42,7 +43,7 @@ use crate::router::{self, Router};
 use crate::tasks::{Kind, Tasks};
 
 pub use changes::Change;
-pub use faults::FaultOrder;
+pub use faults::{FaultOrder, FaultRight};
 pub use records::Search;
 
 /// Zones of a cluster. Answers name a zone by its place among the members.
@@ -66,6 +67,8 @@ pub struct Parts {
     pub faults: Option<Faults>,
     /// Set where the nodes can be paused and killed.
     pub processes: Arc<OnceLock<Box<dyn Processes>>>,
+    /// Has the secret with which this node signs its requests to the others.
+    pub guard: Arc<Guard>,
     /// The node's tasks.
     pub tasks: Tasks,
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use http::{Request, StatusCode, request};
-use tristream_cli::http::{Limits, request_over};
+use tristream_cli::http::{Limits, request_over, sign};
 
 use super::report::Report;
 use super::{Console, ZONES};
@@ -33,6 +33,7 @@ impl Console {
     async fn fetch_report(self: Arc<Self>, zone: usize) -> Option<Arc<Report>> {
         let since = self.hour.lock().newest(zone).map_or(0, |sample| sample.time + 1);
         let request = Request::get(format!("/console/api/report?since={since}"));
+        let request = self.signed(zone, request, b"").ok()?;
         let (_, body) = self.ask(zone, request, Bytes::new(), REPORT_TIME).await.ok()?;
         let mut report: Report = serde_json::from_slice(&body).ok()?;
         if report.cluster != self.parts.router.members().cluster || report.zone != zone {
@@ -40,6 +41,23 @@ impl Console {
         }
         self.hour.lock().add(zone, std::mem::take(&mut report.samples), self.parts.clock.now());
         Some(Arc::new(report))
+    }
+
+    /// Signs a request as a node, if this one has the secret.
+    pub(super) fn signed(
+        &self,
+        zone: usize,
+        request: request::Builder,
+        body: &[u8],
+    ) -> anyhow::Result<request::Builder> {
+        let Some(secret) = self.parts.guard.common_secret() else { return Ok(request) };
+        sign(
+            request,
+            &self.members()[zone].kinesis,
+            body,
+            &secret.node_key(),
+            self.parts.clock.now(),
+        )
     }
 
     /// One request on a connection of its own.

@@ -45,6 +45,16 @@ pub trait Disk: Send + Sync + 'static {
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Opens a file for reading and writing.
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>>;
+    /// Opens an existing file that the node may be unable to write.
+    fn open_to_read(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        self.open(path, Open::Existing)
+    }
+
+    /// Creates a file that only its owner can read.
+    fn create_private(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        self.open(path, Open::New)
+    }
+
     /// Removes a file. Open handles stay readable.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Replaces `to` by `from` in one step.

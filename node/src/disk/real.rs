@@ -127,6 +127,16 @@ impl Disk for RealDisk {
         Ok(Arc::new(RealFile(Arc::new(options.open(path)?))))
     }
 
+    fn open_to_read(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        Ok(Arc::new(RealFile(Arc::new(fs::File::open(path)?))))
+    }
+
+    fn create_private(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        let mut options = fs::OpenOptions::new();
+        std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
+        Ok(Arc::new(RealFile(Arc::new(options.open(path)?))))
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
     }

@@ -4,9 +4,10 @@
 
 use std::time::Duration;
 
-use http::{Method, StatusCode, Uri};
+use http::{Method, StatusCode};
 use tristream_proto::status::{Cluster, shortfall};
 
+use super::access::Head;
 use super::reply::{Answer, answer};
 use super::server::Server;
 
@@ -17,7 +18,8 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 const CATCH_UP_TIME: Duration = Duration::from_millis(250);
 
 /// Answers a request for one of these pages; `None` when the path is no such page.
-pub(super) async fn get(server: &Server, method: &Method, uri: &Uri) -> Option<Answer> {
+pub(super) async fn get(head: Head<'_>) -> Option<Answer> {
+    let (server, method, uri) = (head.server, &head.parts.method, &head.parts.uri);
     let path = uri.path();
     if path.starts_with("/admin/") && path != "/admin/v1/cluster" {
         return Some(answer(StatusCode::NOT_FOUND, Some(TEXT), "no such page\n"));
@@ -30,6 +32,16 @@ pub(super) async fn get(server: &Server, method: &Method, uri: &Uri) -> Option<A
         return path.starts_with("/admin/").then(|| {
             answer(StatusCode::METHOD_NOT_ALLOWED, Some(TEXT), "this page is read-only\n")
         });
+    }
+    let name = match path {
+        "/healthz" | "/readyz" => None,
+        "/metrics" => Some("GetMetrics"),
+        _ => Some("GetCluster"),
+    };
+    if let Some(name) = name
+        && let Err(refused) = head.observe(name).await
+    {
+        return Some(refused);
     }
     Some(match path {
         "/healthz" => answer(StatusCode::OK, Some(TEXT), "ok\n"),

@@ -2,8 +2,8 @@
 //! `/admin/v1/faults/ID`.
 //!
 //! Invariants: the node refuses everything here unless it was started with `--enable-faults`. Only
-//! a caller on the node's own machine, or one that shows the token, changes faults; a web page
-//! never does here, whatever machine its browser runs on. Must not know what a fault does.
+//! a caller with the token or the permission changes faults, or until the cluster is enforced one on the node's own
+//! machine; a web page never does here, whatever machine its browser runs on. Must not know what a fault does.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,18 +11,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, FORWARDED, HeaderMap, ORIGIN};
-use http::request::Parts;
 use http::{Method, StatusCode};
 use hyper::body::Body;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
+use super::access::{Head, TOKENS};
 use super::body::{self, Refusal};
 use super::reply::{Answer, answer as reply};
-use super::server::Server;
+use crate::access::{Attempt, Call, Class, FAULTS};
 use crate::faults::{Faults, Order, Refused};
+use crate::trust::Stage;
 
 const PATH: &str = "/admin/v1/faults";
 const JSON: &str = "application/json";
@@ -48,23 +49,35 @@ impl FaultControl {
         FaultControl { faults, token, bodies: Arc::new(Semaphore::new(BODIES_BYTES_MAX)) }
     }
 
-    /// Why this caller may not change faults; `None` when it may.
-    pub(super) fn refusal(
+    /// Admits a change of faults, which has this body.
+    pub(super) async fn admit(
         &self,
-        from: IpAddr,
-        headers: &HeaderMap,
-    ) -> Option<(StatusCode, String)> {
-        // Browsers add this header to every such request of a page.
-        if headers.contains_key(ORIGIN) {
-            return Some((StatusCode::FORBIDDEN, "web pages may not change faults".to_owned()));
+        head: Head<'_>,
+        name: &'static str,
+        body: &Bytes,
+    ) -> Result<Call, Answer> {
+        let (attempt, trust) = (head.attempt(name, Class::Change), &head.server.guard.parts.trust);
+        let refusal = self.refusal(head.remote.ip, &head.parts.headers);
+        let is_claimed = head.parts.headers.contains_key(AUTHORIZATION);
+        let needs_key = match is_claimed {
+            true => refusal.is_some() && trust.now().held.is_some(),
+            false => trust.stage() == Stage::Enforced,
+        };
+        if needs_key {
+            return head
+                .admit(Attempt { is_strict: true, ..attempt }, (Some(body), TOKENS), FAULTS)
+                .await;
         }
-        self.refusal_of_caller(from, headers)
+        let call = head.server.guard.unverified(attempt);
+        let Some((status, why)) = refusal else { return Ok(call) };
+        call.finish(|| Value::Null, Some("Unauthorized"));
+        Err(error(status, &why))
     }
 
-    /// The same, for a request that is known not to come from a strange web page.
-    pub(super) fn refusal_of_caller(
+    /// Why this caller may not change faults without a key; `None` when it may.
+    pub(super) fn refusal(
         &self,
-        from: IpAddr,
+        from: Option<IpAddr>,
         headers: &HeaderMap,
     ) -> Option<(StatusCode, String)> {
         if let Some(shown) = headers.get(AUTHORIZATION) {
@@ -78,7 +91,7 @@ impl FaultControl {
             };
         }
         let forwarded = headers.contains_key(FORWARDED) || headers.contains_key("x-forwarded-for");
-        if from.to_canonical().is_loopback() && !forwarded {
+        if from.is_some_and(|ip| ip.to_canonical().is_loopback()) && !forwarded {
             return None;
         }
         let how = match self.token {
@@ -99,41 +112,52 @@ pub(super) fn is_for(path: &str) -> bool {
     path.strip_prefix(PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Answers a request for such a path; `from` is the address of the caller.
-pub(super) async fn answer<B>(server: &Server, from: IpAddr, parts: &Parts, body: B) -> Answer
+/// Answers a request for such a path.
+pub(super) async fn answer<B>(head: Head<'_>, body: B) -> Answer
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    let Some(control) = &server.faults else {
+    let Some(control) = &head.server.faults else {
         return error(StatusCode::FORBIDDEN, OFF);
     };
-    let rest = parts.uri.path().strip_prefix(PATH).unwrap_or_default();
-    if rest.is_empty() && (parts.method == Method::GET || parts.method == Method::HEAD) {
+    let (method, headers) = (&head.parts.method, &head.parts.headers);
+    let rest = head.parts.uri.path().strip_prefix(PATH).unwrap_or_default();
+    if rest.is_empty() && (method == Method::GET || method == Method::HEAD) {
+        let has_token =
+            headers.contains_key(AUTHORIZATION) && control.refusal(None, headers).is_none();
+        if !has_token && let Err(refused) = head.observe("ListFaults").await {
+            return refused;
+        }
         return told(StatusCode::OK, &json!({ "faults": control.faults.list() }));
     }
-    if let Some((status, why)) = control.refusal(from, &parts.headers) {
-        return error(status, &why);
+    // Browsers add this header to every such request of a page.
+    if headers.contains_key(ORIGIN) {
+        return error(StatusCode::FORBIDDEN, "web pages may not change faults");
     }
-    match (&parts.method, rest) {
-        (&Method::POST, "") => impose(control, body).await,
+    let body = match body::take(body, BODY_BYTES_MAX, &control.bodies, BODY_WAIT).await {
+        Ok(body) => body,
+        Err(refusal) => return no_body(refusal),
+    };
+    let name = if method == Method::DELETE { "HealFaults" } else { "InjectFault" };
+    let call = match control.admit(head, name, &body).await {
+        Ok(call) => call,
+        Err(refused) => return refused,
+    };
+    let response = match (method, rest) {
+        (&Method::POST, "") => impose(control, &body),
         (&Method::DELETE, "") => {
             told(StatusCode::OK, &json!({ "healed": control.faults.heal(None) }))
         }
         (&Method::DELETE, rest) => heal_one(control, rest),
         (_, "") => error(StatusCode::METHOD_NOT_ALLOWED, "the methods are GET, POST and DELETE"),
         _ => error(StatusCode::METHOD_NOT_ALLOWED, "the only method for a single fault is DELETE"),
-    }
+    };
+    call.finish(|| Value::Null, error_code(&response));
+    response
 }
 
-async fn impose<B>(control: &FaultControl, body: B) -> Answer
-where
-    B: Body<Data = Bytes> + Unpin,
-{
-    let taken = match body::take(body, BODY_BYTES_MAX, &control.bodies, BODY_WAIT).await {
-        Ok(taken) => taken,
-        Err(refusal) => return no_body(refusal),
-    };
-    let order: Order = match serde_json::from_slice(&taken) {
+fn impose(control: &FaultControl, body: &[u8]) -> Answer {
+    let order: Order = match serde_json::from_slice(body) {
         Ok(order) => order,
         Err(why) => return error(StatusCode::BAD_REQUEST, &why.to_string()),
     };
@@ -142,6 +166,11 @@ where
         Err(Refused::Invalid(why)) => error(StatusCode::BAD_REQUEST, &why),
         Err(full @ Refused::TooMany) => error(StatusCode::TOO_MANY_REQUESTS, &full.to_string()),
     }
+}
+
+/// What the audit log calls the error of a page.
+pub(super) fn error_code(response: &Answer) -> Option<&'static str> {
+    response.status().canonical_reason().filter(|_| !response.status().is_success())
 }
 
 pub(super) fn no_body(refusal: Refusal) -> Answer {

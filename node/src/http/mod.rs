@@ -8,11 +8,13 @@
 //!                                          |-> body     limits on size and memory
 //!                                          |-> origins  which web pages may call
 //!                                          |-> `crate::services`, and event_streams for responses that continue
+//!                                          |-> access   who may see the node's own pages
 //!                                          |-> admin    health, metrics, cluster
 //!                                          |-> console  the page for people, and its API
 //!                                          `-> faults   what tests impose on messages between nodes
 //! ```
 
+mod access;
 mod admin;
 mod body;
 #[cfg(not(planted))]

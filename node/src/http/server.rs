@@ -25,6 +25,7 @@ use super::event_streams::EventStreams;
 use super::faults::FaultControl;
 use super::reply::counted;
 use super::service;
+use crate::access::{Guard, Remote};
 use crate::entropy::Entropy;
 use crate::faults::Faults;
 use crate::memory::{Budgets, Responses};
@@ -99,6 +100,7 @@ pub struct Server {
     pub(super) ready: watch::Receiver<Result<(), String>>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) entropy: Arc<dyn Entropy>,
+    pub(super) guard: Arc<Guard>,
     pub(super) limits: Limits,
     /// Permits: bytes of request bodies that may still be read.
     pub(super) bodies: Arc<Semaphore>,
@@ -143,6 +145,7 @@ impl Server {
             ready,
             metrics,
             entropy,
+            guard: Guard::open(),
             limits,
             bodies,
             requests,
@@ -151,6 +154,11 @@ impl Server {
             #[cfg(not(planted))]
             console: None,
         }
+    }
+
+    /// Admits requests by `guard`.
+    pub fn with_guard(self, guard: Arc<Guard>) -> Server {
+        Server { guard, ..self }
     }
 
     /// Allows faults, to callers on this machine and to those that show `token`.
@@ -180,10 +188,11 @@ async fn accept_all(server: Arc<Server>, door: Door, tls: Option<Tls>, tasks: Ta
         tasks.spawn_to_end(Kind::Connection, async move {
             let (limits, accepted) = (&server.limits, Instant::now());
             let wait = if tls.is_some() { limits.handshake_wait } else { limits.head_wait };
+            let is_over_tls = tls.is_some();
             let greeting = timeout_at(accepted + wait, greet(stream, from, tls, &signpost));
             match at.stopping().run_until_cancelled(greeting).await {
                 Some(Ok(Some(stream))) => {
-                    connection(server, stream, from, accepted, signpost, at).await;
+                    connection(server, stream, (from, is_over_tls), accepted, signpost, at).await;
                 }
                 Some(Err(_)) => tracing::debug!(%from, "the client did not send a request in time"),
                 Some(Ok(None)) | None => {}
@@ -208,7 +217,7 @@ async fn greet(
 async fn connection(
     server: Arc<Server>,
     stream: Stream,
-    from: SocketAddr,
+    (from, is_over_tls): (SocketAddr, bool),
     accepted: Instant,
     signpost: Arc<Signpost>,
     tasks: Tasks,
@@ -226,7 +235,8 @@ async fn connection(
         async move {
             Ok::<_, Infallible>(match advice {
                 None => {
-                    let response = service::serve(&server, from.ip(), request).await;
+                    let remote = Remote { ip: Some(from.ip()), is_over_tls };
+                    let response = service::serve(&server, remote, request).await;
                     counted(response, &server.limits.responses, &stalled).map(Either::Left)
                 }
                 Some(advice) => grpc_error(advice).map(Either::Right),

@@ -3,7 +3,6 @@
 //!
 //! Invariants: there is a response even if a handler panics, and it comes after the end of the body.
 
-use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
@@ -17,13 +16,17 @@ use tokio::time::Instant;
 use tracing::Instrument;
 use tristream_aws::Exception;
 
+use super::access::Head;
 use super::body::{self, Refusal};
 use super::reply::{Answer, answer, complete, finish, preflight};
 use super::{admin, faults, server::Server};
+use crate::access::Remote;
 use crate::services::{Context, Destination, Done, NO_OPERATION, kinesis};
+#[cfg(not(planted))]
+use crate::trust::Stage;
 
-/// Answers a request; `from` is the address of the caller.
-pub(super) async fn serve<B>(server: &Server, from: IpAddr, request: Request<B>) -> Answer
+/// Answers a request.
+pub(super) async fn serve<B>(server: &Server, remote: Remote, request: Request<B>) -> Answer
 where
     B: Body<Data = Bytes> + Unpin,
 {
@@ -32,7 +35,9 @@ where
     let destination = Destination::of(server.services, &parts, &id);
     let body_end = Instant::now() + server.limits.body_wait;
     let span = tracing::info_span!("request", request_id = %id, operation = tracing::field::Empty);
-    let work = AssertUnwindSafe(route(server, from, &parts, destination, &mut body))
+    let head =
+        Head { server, parts: &parts, remote, request_id: &id, has_body: !body.is_end_stream() };
+    let work = AssertUnwindSafe(route(head, destination, &mut body))
         .catch_unwind()
         .instrument(span.clone());
     let mut response = match work.await {
@@ -51,16 +56,11 @@ where
     response
 }
 
-async fn route<B>(
-    server: &Server,
-    from: IpAddr,
-    parts: &Parts,
-    destination: Destination<'_>,
-    body: B,
-) -> Answer
+async fn route<B>(head: Head<'_>, destination: Destination<'_>, body: B) -> Answer
 where
     B: Body<Data = Bytes> + Unpin,
 {
+    let Head { server, parts, .. } = head;
     if server.limits.responses.refuses_requests() && !has_small_response(parts, destination) {
         return no_body(server, destination, Refusal::Busy);
     }
@@ -68,9 +68,12 @@ where
     #[cfg(not(planted))]
     if let Some(site) = &server.console {
         if super::console::is_for(parts) {
-            return Box::pin(site.answer(server, from, parts, body)).await;
+            return Box::pin(site.answer(head, body)).await;
         }
-        if let Err(why) = site.check_caller(parts) {
+        // A page without a key can do nothing on an enforced cluster, so any page may ask, as at AWS.
+        if server.guard.parts.trust.stage() != Stage::Enforced
+            && let Err(why) = site.check_caller(parts)
+        {
             let denied = Exception::access_denied().with_message(why);
             server.metrics.observe_request(NO_OPERATION, denied.name, Duration::ZERO);
             // A foreign page reaches no service, so the format does not depend on the one that it names.
@@ -83,20 +86,24 @@ where
     } else if parts.method == Method::OPTIONS && headers.contains_key(ORIGIN) {
         return preflight(headers);
     } else if faults::is_for(parts.uri.path()) {
-        return faults::answer(server, from, parts, body).await;
-    } else if let Some(page) = admin::get(server, &parts.method, &parts.uri).await {
+        return Box::pin(faults::answer(head, body)).await;
+    } else if let Some(page) = admin::get(head).await {
         return page;
     } else if !destination.allows_method() {
         complete(kinesis::denied())
     } else {
-        call(server, destination, body).await
+        call(head, destination, body).await
     };
     finish(&mut response, headers, server.entropy.as_ref());
     response
 }
 
 /// Reads the body, and calls the AWS service.
-async fn call<B>(server: &Server, destination: Destination<'_>, body: B) -> Answer
+async fn call<B>(
+    Head { server, remote, .. }: Head<'_>,
+    destination: Destination<'_>,
+    body: B,
+) -> Answer
 where
     B: Body<Data = Bytes> + Unpin,
 {
@@ -111,7 +118,12 @@ where
         return no_body(server, destination, Refusal::Busy);
     };
     let begin = Instant::now();
-    let context = Context { api: server.api.borrow().clone(), metrics: &server.metrics };
+    let context = Context {
+        api: server.api.borrow().clone(),
+        metrics: &server.metrics,
+        guard: &server.guard,
+        remote,
+    };
     let Done { response, events, operation, code } = destination.serve(&context, body).await;
     let (answer, code) = match events {
         None => (complete(response), code),

@@ -17,6 +17,11 @@ impl Metrics {
             "Connections closed because the node's connection limit was reached, by port",
             self.refused_connections.clone(),
         );
+        r.register(
+            "audit_dropped_events",
+            "Events that are missing from the audit log or from its copy in a stream",
+            self.dropped_audit_events.clone(),
+        );
         r.register_with_unit(
             "request",
             "Time from the last byte of a request to its response",

@@ -3,9 +3,10 @@
 //!
 //! A node names its AZ in the user agent of every request to a peer, so that the peer can tell
 //! nodes from clients on the same port. Invariant: the first name counts. Anybody can send this
-//! header, so it must not be used for more than imposed faults, logs, and a place among the
-//! connections.
+//! header, so it must not be used for more than imposed faults, logs, and on an open cluster a
+//! place among the connections.
 
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use super::admission::Place;
@@ -13,17 +14,33 @@ use super::admission::Place;
 /// Begins a node's user agent; its AZ follows.
 const AGENT: &str = "tristream-node/";
 
+/// What protects a connection to the peer port.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Transport {
+    /// Nothing.
+    #[default]
+    Clear,
+    /// TLS.
+    Tls,
+    /// TLS with the certificate of a node.
+    Node,
+}
+
 /// The AZ of the caller, once it is known. The default never learns it.
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
     zone: Option<Arc<OnceLock<Box<str>>>>,
     pub(super) place: Option<Arc<Place>>,
+    /// Its address.
+    pub from: Option<IpAddr>,
+    /// What protects its connection.
+    pub transport: Transport,
 }
 
 impl Caller {
     /// A caller that `is` will name.
     pub fn unknown() -> Caller {
-        Caller { zone: Some(Arc::default()), place: None }
+        Caller { zone: Some(Arc::default()), ..Caller::default() }
     }
 
     /// Records that the node in this AZ called. Later calls change nothing.

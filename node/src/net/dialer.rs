@@ -23,8 +23,9 @@ use tristream_proto::wire::peer_client::PeerClient;
 
 use super::name::Name;
 use super::repeated::Repeated;
-use super::{Net, Stream};
+use super::{Net, Stream, secure};
 use crate::members::{Roster, Successor};
+use crate::trust::{Posture, Stage, Trust};
 use crate::witness::Witness;
 
 /// A connection must open within this time, not counting the lookup.
@@ -46,11 +47,17 @@ pub(super) struct Dialer {
     /// `None` accepts any node.
     addressee: Option<Addressee>,
     mismatches: Mutex<Repeated>,
+    trust: Trust,
 }
 
 impl Dialer {
     pub(super) fn new(net: &Arc<dyn Net>, address: &str, addressee: Option<Addressee>) -> Dialer {
-        Dialer { name: Name::new(net, address), addressee, mismatches: Mutex::default() }
+        Dialer {
+            name: Name::new(net, address),
+            addressee,
+            mismatches: Mutex::default(),
+            trust: net.trust(),
+        }
     }
 
     /// A new connection, on which nothing was sent. The probe uses the settings of `endpoint`.
@@ -73,8 +80,39 @@ impl Dialer {
         }
     }
 
-    async fn dial_at(&self, address: &str, endpoint: &Endpoint) -> io::Result<Stream> {
+    /// Connects over TLS if this node has the secret. Until all nodes do, it may fall back to a clear connection.
+    async fn connect(&self, address: &str) -> io::Result<Stream> {
         let connect = || async { timeout(CONNECT_TIMEOUT, self.name.connect(address)).await? };
+        let (mut stream, Posture { stage, held }) = (connect().await?, self.trust.now());
+        if let Some(held) = held {
+            let zone = self.addressee.as_ref().map(|addressee| addressee.az.as_str());
+            let secured =
+                Box::pin(timeout(PROBE_TIMEOUT, secure::connect(stream, zone, &self.trust, &held)))
+                    .await;
+            match secured? {
+                Err(_) if stage == Stage::Open => stream = connect().await?,
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    return Err(self.stranger(&error));
+                }
+                secured => return secured,
+            }
+        }
+        Ok(stream.until(self.trust.when(|posture| posture.stage != Stage::Open)))
+    }
+
+    fn stranger(&self, error: &io::Error) -> io::Error {
+        let why = format!(
+            "{} has another cluster secret or none, or is of another zone ({error})",
+            self.name.as_str()
+        );
+        if let Some(times) = self.mismatches.lock().again(Instant::now()) {
+            tracing::warn!(times, "{why}: dropped the connection");
+        }
+        io::Error::other(why)
+    }
+
+    async fn dial_at(&self, address: &str, endpoint: &Endpoint) -> io::Result<Stream> {
+        let connect = || self.connect(address);
         let Some(addressee) = &self.addressee else { return connect().await };
         let (stream, second) = futures::try_join!(connect(), connect())?;
         let found = match timeout(PROBE_TIMEOUT, probe(second, endpoint, addressee.request()))

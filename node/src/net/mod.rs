@@ -13,6 +13,7 @@ mod memory;
 mod name;
 mod peers;
 mod repeated;
+mod secure;
 mod tcp;
 #[cfg(test)]
 mod tests;
@@ -28,9 +29,11 @@ use std::task::{Context, Poll};
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::trust::Trust;
+
 pub use acceptor::Door;
 pub use admission::{Admission, Port};
-pub use caller::{Caller, zone_of_agent};
+pub use caller::{Caller, Transport, zone_of_agent};
 #[cfg(test)]
 pub(crate) use memory::{MemoryNet, MemoryPort};
 pub use name::KnownNames;
@@ -38,6 +41,7 @@ pub use peers::{
     BULK_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, PeerChannel, Peers, channel, peer_channel,
 };
 pub use repeated::Repeated;
+pub use secure::{Greeter, SecuredNet};
 pub use tcp::TcpNet;
 pub use tls::Tls;
 #[cfg(not(planted))]
@@ -67,6 +71,11 @@ pub trait Net: Send + Sync + 'static {
     /// How many connections and files the process may have open at a time.
     fn descriptors_max(&self) -> usize {
         usize::MAX
+    }
+
+    /// Whether connections to peers use TLS, and with which certificates.
+    fn trust(&self) -> Trust {
+        Trust::default()
     }
 }
 
@@ -102,6 +111,15 @@ impl Stream {
     pub fn from_caller(inner: impl Duplex, caller: Caller) -> Stream {
         Stream { inner: Box::new(inner), caller, eviction: None, unread: Vec::new() }
     }
+
+    /// Closes it when `end` resolves, unless an earlier reason does.
+    fn until(mut self, end: BoxFuture<'static, ()>) -> Stream {
+        self.eviction = Some(match self.eviction.take() {
+            Some(earlier) => Box::pin(async { drop(futures::future::select(earlier, end).await) }),
+            None => end,
+        });
+        self
+    }
 }
 
 impl AsyncRead for Stream {
@@ -111,7 +129,7 @@ impl AsyncRead for Stream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.eviction.as_mut().is_some_and(|eviction| eviction.as_mut().poll(cx).is_ready()) {
-            self.eviction = None;
+            self.eviction = Some(Box::pin(std::future::ready(())));
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         if !self.unread.is_empty() {

@@ -14,7 +14,7 @@ use super::Stream;
 use super::repeated::Repeated;
 
 /// The type of the TLS record that opens a handshake.
-const TLS_HANDSHAKE: u8 = 22;
+pub(super) const TLS_HANDSHAKE: u8 = 22;
 /// How HTTP/2 without TLS begins.
 const HTTP2_PREFACE: &[u8] = b"PRI ";
 /// A rejected request is read for this long, because closing a socket with unread data resets the
@@ -66,7 +66,7 @@ impl Signpost {
         let mut first = [0; HTTP2_PREFACE.len()];
         let length = stream.read(&mut first).await.ok().filter(|length| *length > 0)?;
         let Some(spoken) = mistake(&first[..length], expected) else {
-            stream.unread = first[..length].to_vec();
+            stream.unread.splice(..0, first[..length].iter().copied());
             return Some(stream);
         };
         let body = wrong_port_body(&self.direct(spoken, expected, Some(from)));

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tristream_proto::domain::{GroupId, NodeId, TokenKey};
 
 use super::readiness;
+use crate::access::Guard;
 use crate::ages::Ages;
 use crate::clock::steps;
 use crate::config::Config;
@@ -33,6 +34,7 @@ use crate::reshard;
 use crate::retention;
 use crate::router::{Keys, MoveMetrics, Router, ShardMetrics};
 use crate::rpc;
+use crate::securing::Keeper;
 use crate::services::kinesis::Api;
 use crate::shard::Shards;
 use crate::tasks::{Kind, Tasks};
@@ -62,6 +64,8 @@ pub(super) struct Boot {
     pub(super) metrics: Arc<Metrics>,
     pub(super) budgets: Budgets,
     pub(super) trust: Trust,
+    pub(super) keeper: Arc<Keeper>,
+    pub(super) guard: Arc<Guard>,
     pub(super) rpc: rpc::Slots,
     pub(super) api: watch::Sender<Option<Arc<Api>>>,
     pub(super) ready: watch::Sender<Result<(), String>>,
@@ -265,6 +269,7 @@ impl Boot {
         );
         let (set, metrics) = (self.config.durability, self.metrics.clone());
         durability::start(set, router.clone(), groups.clone(), metrics, &self.tasks);
+        self.secure(&router).await?;
         self.rpc.router.send_replace(Some(router.clone()));
         let home = (self.config.account.clone(), self.config.region.clone());
         let consumer_groups =

@@ -23,12 +23,13 @@ pub(super) fn attach(
     let server = server.with_console(slot.clone(), boot.rpc.lag.subscribe(), origins);
     let (mut routers, floors) = (boot.rpc.router.subscribe(), boot.floors.clone());
     let (metrics, clock) = (boot.metrics.clone(), boot.world.clock.clone());
-    let tasks = boot.tasks.clone();
+    let (tasks, guard) = (boot.tasks.clone(), boot.guard.clone());
     boot.tasks.spawn(Kind::Helper, async move {
         let router = routers.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
         let (Some(router), Some(floors)) = (router, floors.get()) else { return };
         let (groups, log) = (floors.groups.clone(), floors.log.clone());
-        let parts = Parts { router, groups, log, metrics, clock, net, faults, processes, tasks };
+        let parts =
+            Parts { router, groups, log, metrics, clock, net, faults, processes, guard, tasks };
         slot.get_or_init(|| Console::start(parts));
     });
     server

@@ -7,30 +7,31 @@
 pub(super) mod budget;
 mod control;
 mod forwarded;
+mod put_checks;
 mod subscribe;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
-use tristream_proto::domain::{
-    Effect, GroupId, Incarnation, MapVersion, Record, SequenceNumber, Shard, ShardId, StreamName,
-    limits,
-};
+use tristream_proto::domain::{Incarnation, MapVersion, SequenceNumber, Shard, StreamName, limits};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::tristream_server::{Tristream, TristreamServer};
 
 use self::budget::{Budgeted, Encoded};
+use self::put_checks::{Routed, check_records, explained, find_shard, not_stored};
+use super::access::Grant;
 use super::status;
+use crate::access::{Need, Resource};
 use crate::clock::Clock;
 use crate::memory::Responses;
-use crate::metadata::{Distribution, Stream, StreamMode, StreamStatus};
-use crate::router::{self, NewStream, Router};
-use crate::shard::{self, AppendError};
+use crate::metadata::{Stream, StreamMode, StreamStatus};
+use crate::router::{self, Router};
+use crate::shard;
 use crate::tasks::Tasks;
 
 /// Longest deadline that a client can ask for.
@@ -39,6 +40,12 @@ const DEADLINE_MAX: Duration = Duration::from_secs(30);
 const PUT_MAP_TIME: Duration = Duration::from_secs(1);
 /// How long `DescribeStream` waits until this node has the shard map that the client asks for.
 const DESCRIBE_MAP_TIME: Duration = Duration::from_secs(2);
+
+/// The action of everything that shows records.
+const READ: &str = "kinesis:GetRecords";
+
+/// A call, and the action that it needs on its stream.
+type Right<'a> = (&'a Grant, &'static str);
 
 /// The service.
 #[derive(Clone)]
@@ -96,66 +103,54 @@ impl ClientService {
         })
     }
 
-    async fn stream(&self, router: &Router, name: &str) -> Result<Arc<Stream>, wire::Refusal> {
+    async fn stream(
+        &self,
+        router: &Router,
+        right: Right<'_>,
+        name: &str,
+    ) -> Result<Arc<Stream>, wire::Refusal> {
         let name = self.existing_name(name).await?;
-        found(router.stream_meant(&name).await, &name)
-    }
-
-    async fn create(&self, request: wire::CreateStreamRequest) -> Result<(), wire::Refusal> {
-        let router = self.router()?;
-        let name = stream_name(&request.name)?;
-        let stream = NewStream {
-            name: if self.is_home(&name) { name.at_home() } else { name },
-            shard_count: match request.shard_count {
-                0 => limits::SHARDS_DEFAULT,
-                count => count,
-            },
-            mode: StreamMode::Provisioned,
-            record_bytes_max: limits::RECORD_BYTES_DEFAULT,
-            tags: Default::default(),
-            settings: router.settings_at_first(),
-        };
-        let created = router.create_stream(stream, self.deadline_default).await;
-        created.map_err(|e| status::of_router(&e))
-    }
-
-    async fn delete(&self, request: wire::DeleteStreamRequest) -> Result<(), wire::Refusal> {
-        let (router, stream) = self.newest(&request.name).await?;
-        let deleted = router.delete_stream(&stream, self.deadline_default).await;
-        deleted.map_err(|e| status::of_router(&e))
+        found(right, router.stream_meant(&name).await, &name).await
     }
 
     async fn describe(
         &self,
+        grant: &Grant,
         request: &wire::DescribeStreamRequest,
     ) -> Result<(wire::Stream, Vec<wire::NodeAddress>), wire::Refusal> {
         let (router, name) = (self.router()?, self.existing_name(&request.name).await?);
         let version = MapVersion(request.map_version_min);
-        let stream = found(router.stream_since(&name, version, DESCRIBE_MAP_TIME).await, &name)?;
+        let stream = router.stream_since(&name, version, DESCRIBE_MAP_TIME).await;
+        let stream = found((grant, "kinesis:ListShards"), stream, &name).await?;
         Ok((describe(&router, &stream), nodes(&router)))
     }
 
     async fn receipt(
         &self,
+        grant: &Grant,
         request: wire::GetReceiptRequest,
     ) -> Result<Option<wire::RecordReceipt>, wire::Refusal> {
         let router = self.router()?;
         let number = request.sequence_number.parse::<SequenceNumber>();
         let number = number.map_err(|error| status::refusal(Kind::Invalid, error))?;
-        let mut stream = self.stream(&router, &request.stream).await?;
+        let mut stream = self.stream(&router, (grant, READ), &request.stream).await?;
         if stream.map.get(number.shard).is_none() {
             // The shard may be newer than this node's map.
-            (_, stream) = self.newest(&request.stream).await?;
+            (_, stream) = self.newest((grant, READ), &request.stream).await?;
         }
         router.receipt(&stream, number).await.map_err(|e| status::of_router(&e))
     }
 
-    async fn answer(&self, put: wire::PutRequest) -> wire::PutResponse {
+    async fn answer(&self, grant: &Grant, put: wire::PutRequest) -> wire::PutResponse {
         let refused = |refusal| wire::PutResponse { refusal: Some(refusal), ..Default::default() };
-        self.store(put).await.unwrap_or_else(refused)
+        self.store(grant, put).await.unwrap_or_else(refused)
     }
 
-    async fn store(&self, request: wire::PutRequest) -> Result<wire::PutResponse, wire::Refusal> {
+    async fn store(
+        &self,
+        grant: &Grant,
+        request: wire::PutRequest,
+    ) -> Result<wire::PutResponse, wire::Refusal> {
         let (router, name) = (self.router()?, self.existing_name(&request.stream).await?);
         let deadline = match request.deadline_ms {
             0 => self.deadline_default,
@@ -164,7 +159,7 @@ impl ClientService {
         let (until, routed) = (Instant::now() + deadline, Routed::from(&request));
         let wait = PUT_MAP_TIME.min(deadline);
         let stream = router.stream_since(&name, routed.map_version, wait).await;
-        let stream = found(stream, &name)?;
+        let stream = found((grant, "kinesis:PutRecords"), stream, &name).await?;
         if let Some(refusal) = another(&router, &stream, &name, routed.incarnation).await {
             return Err(refusal);
         }
@@ -197,7 +192,9 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::CreateStreamRequest>,
     ) -> Result<Response<wire::CreateStreamResponse>, Status> {
-        let refusal = self.create(request.into_inner()).await.err();
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.name, "shardCount": request.shard_count});
+        let refusal = control::audited(&grant, parameters, self.create(&grant, request).await);
         Ok(Response::new(wire::CreateStreamResponse { refusal }))
     }
 
@@ -205,17 +202,32 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::DeleteStreamRequest>,
     ) -> Result<Response<wire::DeleteStreamResponse>, Status> {
-        let refusal = self.delete(request.into_inner()).await.err();
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.name});
+        let refusal = control::audited(&grant, parameters, self.delete(&grant, request).await);
         Ok(Response::new(wire::DeleteStreamResponse { refusal }))
     }
 
     async fn list_streams(
         &self,
-        _request: Request<wire::ListStreamsRequest>,
+        request: Request<wire::ListStreamsRequest>,
     ) -> Result<Response<wire::ListStreamsResponse>, Status> {
+        let grant = Grant::of(&request);
+        let permitted = grant.permit(|| Need::new("kinesis:ListStreams", Resource::Account)).await;
+        permitted.map_err(|refusal| Status::permission_denied(refusal.message))?;
+        let user = grant.call().filter(|it| it.is_enforced()).and_then(|it| it.principal());
+        let is_visible = |stream: &&Arc<Stream>| {
+            let owner = stream.name.scope().map_or(&*self.home.0, |(account, _)| account);
+            user.is_none_or(|user| user.is_root() || user.account == owner)
+        };
         let router = self.router().map_err(|refusal| Status::unavailable(refusal.message))?;
         let view = router.fresh_view().await.view;
-        let streams = view.streams.values().map(|stream| describe(&router, stream)).collect();
+        let streams = view
+            .streams
+            .values()
+            .filter(is_visible)
+            .map(|stream| describe(&router, stream))
+            .collect();
         Ok(Response::new(wire::ListStreamsResponse { streams }))
     }
 
@@ -223,8 +235,8 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::DescribeStreamRequest>,
     ) -> Result<Response<wire::DescribeStreamResponse>, Status> {
-        let request = request.into_inner();
-        let described = self.describe(&request).await;
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let described = self.describe(&grant, &request).await;
         let asked = request.name;
         Ok(Response::new(match described {
             Ok((stream, nodes)) => {
@@ -242,35 +254,43 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::SplitShardRequest>,
     ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
-        Ok(control::answer(self.split(request.into_inner()).await))
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.stream, "shardToSplit": request.shard_index});
+        Ok(control::answer(&grant, parameters, self.split(&grant, request).await))
     }
 
     async fn merge_shards(
         &self,
         request: Request<wire::MergeShardsRequest>,
     ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
-        Ok(control::answer(self.merge(request.into_inner()).await))
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.stream, "shardToMerge": request.shard_index});
+        Ok(control::answer(&grant, parameters, self.merge(&grant, request).await))
     }
 
     async fn update_shard_count(
         &self,
         request: Request<wire::UpdateShardCountRequest>,
     ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
-        Ok(control::answer(self.rescale(request.into_inner()).await))
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.stream, "targetShardCount": request.target});
+        Ok(control::answer(&grant, parameters, self.rescale(&grant, request).await))
     }
 
     async fn update_stream_mode(
         &self,
         request: Request<wire::UpdateStreamModeRequest>,
     ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
-        Ok(control::answer(self.set_mode(request.into_inner()).await))
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.stream, "onDemand": request.on_demand});
+        Ok(control::answer(&grant, parameters, self.set_mode(&grant, request).await))
     }
 
     async fn put(
         &self,
         request: Request<wire::PutRequest>,
     ) -> Result<Response<wire::PutResponse>, Status> {
-        Ok(Response::new(self.answer(request.into_inner()).await))
+        Ok(Response::new(self.answer(&Grant::of(&request), request.into_inner()).await))
     }
 
     async fn subscribe(
@@ -279,7 +299,7 @@ impl Tristream for ClientService {
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let mut response = Response::new(futures::stream::empty());
         let outlet = budget::outlet(&self.budget, request.extensions().get());
-        let events = self.start_subscription(request.into_inner(), outlet);
+        let events = self.start_subscription(Grant::of(&request), request.into_inner(), outlet);
         response.extensions_mut().insert(Encoded::new(events));
         Ok(response)
     }
@@ -288,7 +308,7 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::GetReceiptRequest>,
     ) -> Result<Response<wire::GetReceiptResponse>, Status> {
-        Ok(Response::new(match self.receipt(request.into_inner()).await {
+        Ok(Response::new(match self.receipt(&Grant::of(&request), request.into_inner()).await {
             Ok(receipt) => wire::GetReceiptResponse { receipt, refusal: None },
             Err(refusal) => wire::GetReceiptResponse { receipt: None, refusal: Some(refusal) },
         }))
@@ -320,11 +340,14 @@ fn stored(numbers: &[SequenceNumber]) -> wire::PutResponse {
     }
 }
 
-/// The stream, or the refusal that says why there is none.
-fn found(
+/// The stream, or the refusal that says why there is none. Only a caller that has the right to it learns either.
+async fn found(
+    (grant, action): Right<'_>,
     stream: Result<Option<Arc<Stream>>, router::Error>,
     name: &StreamName,
 ) -> Result<Arc<Stream>, wire::Refusal> {
+    let actual = stream.as_ref().ok().and_then(Option::as_ref).map_or(name, |it| &it.name);
+    grant.permit(|| Need::of_stream(action, actual)).await?;
     stream.map_err(|e| status::of_router(&e))?.ok_or_else(|| status::stream_not_found(name))
 }
 
@@ -377,122 +400,6 @@ fn open_here(router: &Router, shard: &Shard) -> Result<shard::Handle, wire::Refu
     router.local_shard(shard.group).filter(|replica| !replica.is_learner()).ok_or_else(|| {
         status::not_leader("the shard is not open on this node", router.leader_of(shard.group))
     })
-}
-
-/// The shard and shard map by which a put was routed.
-struct Routed {
-    incarnation: Incarnation,
-    map_version: MapVersion,
-    shard: ShardId,
-    group: GroupId,
-}
-
-impl From<&wire::PutRequest> for Routed {
-    fn from(request: &wire::PutRequest) -> Self {
-        Routed {
-            incarnation: Incarnation(request.incarnation),
-            map_version: MapVersion(request.map_version),
-            shard: ShardId::from(request.shard_index),
-            group: GroupId(request.group),
-        }
-    }
-}
-
-/// The shard that the put is for, if it still takes records.
-///
-/// An older map than this node's is fine while the shard is open, so a reshard elsewhere in the stream does not
-/// disturb the put. That is safe: a group never serves a second shard, the range of a shard never changes, and a
-/// sealed shard refuses records by itself, whatever this node's map says.
-fn find_shard<'a>(stream: &'a Stream, routed: &Routed) -> Result<&'a Shard, wire::Refusal> {
-    let known = stream.map_version();
-    if routed.incarnation > stream.incarnation || routed.map_version > known {
-        // This node's map is older than the caller's, so the caller must not be sent back to it.
-        return Err(status::refusal(
-            Kind::Unavailable,
-            "the node has not received this shard map yet",
-        ));
-    }
-    if routed.incarnation < stream.incarnation {
-        return Err(status::stale_map("the stream was deleted and re-created", known));
-    }
-    if stream.status == StreamStatus::Deleting {
-        return Err(status::stream_not_found(&stream.name));
-    }
-    match stream.map.get(routed.shard) {
-        Some(shard) if shard.group != routed.group || !shard.is_open() => {
-            Err(status::stale_map("the shard is closed, or belongs to another group", known))
-        }
-        Some(shard) => Ok(shard),
-        None => Err(status::stale_map("the stream has no such shard", known)),
-    }
-}
-
-/// The refusal for a put that the shard did not store.
-fn not_stored(stream: &Stream, error: &AppendError) -> wire::Refusal {
-    match error {
-        // `stream`'s map has the shard as open, so only a later map names its children.
-        AppendError::Sealed => status::stale_map(error, MapVersion(stream.map_version().0 + 1)),
-        error => status::of_append(error),
-    }
-}
-
-/// Names in a refusal that a missing majority causes who does not answer.
-fn explained(router: &Router, refusal: wire::Refusal) -> wire::Refusal {
-    let effect = match refusal.kind() {
-        Kind::Unavailable | Kind::NotLeader => Effect::None,
-        Kind::Unknown => Effect::Unknown,
-        _ => return refusal,
-    };
-    match router.fate(effect, "stored") {
-        Some(message) => wire::Refusal { message, ..refusal },
-        None => refusal,
-    }
-}
-
-/// Checks that all records may be stored in `shard`.
-fn check_records(
-    stream: &Stream,
-    shard: &Shard,
-    records: Vec<wire::Record>,
-) -> Result<Vec<Record>, wire::Refusal> {
-    let invalid = |what: String| Err(status::refusal(Kind::Invalid, what));
-    if records.is_empty() || records.len() > limits::PUT_RECORDS_COUNT_MAX {
-        let max = limits::PUT_RECORDS_COUNT_MAX;
-        return invalid(format!("a put must have 1 to {max} records, not {}", records.len()));
-    }
-    let records = records
-        .into_iter()
-        .map(Record::try_from)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| status::refusal(Kind::Invalid, error))?;
-    let (mut bytes, mut origins) = (0, HashSet::with_capacity(records.len()));
-    for record in &records {
-        let is_keyless = record.partition_key.as_str().is_empty();
-        if is_keyless && stream.settings.distribution != Distribution::Auto {
-            return invalid(format!("a record of stream {} needs a partition key", stream.name));
-        }
-        if record.bytes() > stream.record_bytes_max {
-            return invalid(format!(
-                "a record has {} bytes with its key, and stream {} accepts at most {}",
-                record.bytes(),
-                stream.name,
-                stream.record_bytes_max
-            ));
-        }
-        bytes += record.bytes();
-        if !shard.range.contains(record.hash_key()) {
-            let why = "a record's hash key is not in the shard's range";
-            return Err(status::stale_map(why, stream.map_version()));
-        }
-        if record.origin.is_some_and(|origin| !origins.insert(origin)) {
-            return invalid(format!("two records have the same origin: {:?}", record.origin));
-        }
-    }
-    if bytes > limits::PUT_RECORDS_BYTES_MAX {
-        let max = limits::PUT_RECORDS_BYTES_MAX;
-        return invalid(format!("a put must have at most {max} bytes, not {bytes}"));
-    }
-    Ok(records)
 }
 
 fn describe(router: &Router, stream: &Stream) -> wire::Stream {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use serde_json::json;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tristream_proto::domain::{SequenceNumber, ShardId, Timestamp};
@@ -10,6 +11,7 @@ use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::seek_group_request::To;
 use tristream_proto::wire::{self, GroupAdminResponse, GroupLag};
 
+use super::access::Grant;
 use super::status;
 use crate::consumer_groups::lag::{Destination, Lag};
 use crate::router::Error;
@@ -37,21 +39,36 @@ impl GroupAdmin for GroupAdminService {
     }
 
     async fn seek_group(&self, request: Request<wire::SeekGroupRequest>) -> Reply {
+        let audit = auditor(&request, request.get_ref().group.as_ref());
         let wire::SeekGroupRequest { group, shard_index, to } = request.into_inner();
         let seek = async {
             let (group, shard) = (group.unwrap_or_default(), shard_index.map(ShardId::from));
             Ok(of_groups(vec![self.lag()?.seek(&group, shard, destination(to)?).await?]))
         };
-        Ok(respond(seek.await))
+        Ok(audit(respond(seek.await)))
     }
 
     async fn delete_group(&self, request: Request<wire::DeleteGroupRequest>) -> Reply {
+        let audit = auditor(&request, request.get_ref().group.as_ref());
         let wire::DeleteGroupRequest { group, force } = request.into_inner();
         let delete = async {
             let deleted_tables = self.lag()?.delete(&group.unwrap_or_default(), force).await?;
             Ok(GroupAdminResponse { deleted_tables, ..GroupAdminResponse::default() })
         };
-        Ok(respond(delete.await))
+        Ok(audit(respond(delete.await)))
+    }
+}
+
+/// Audits the response to a change of a group.
+fn auditor<T>(
+    request: &Request<T>,
+    group: Option<&wire::GroupSelector>,
+) -> impl FnOnce(Response<GroupAdminResponse>) -> Response<GroupAdminResponse> + use<T> {
+    let parameters = group.map(|it| json!({"group": it.name, "streamName": it.stream}));
+    let grant = Grant::of(request);
+    move |response| {
+        grant.finish(parameters.unwrap_or_default(), response.get_ref().refusal.as_ref());
+        response
     }
 }
 

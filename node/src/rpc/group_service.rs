@@ -12,7 +12,9 @@ use tonic::{Request, Response, Status, Streaming};
 use tristream_proto::domain::{Incarnation, ReadFrom, SequenceNumber, ShardId, Timestamp};
 use tristream_proto::wire::{self, consumer_groups_server, group_join, step_request};
 
+use super::access::Grant;
 use super::status;
+use crate::access::{Need, Part, Resource};
 use crate::consumer_groups::{
     Assignment, Bounds, ConsumerGroups, Held, Member, Refusal, SILENCE_MAX, Step,
 };
@@ -37,7 +39,7 @@ impl GroupService {
         groups.ok_or_else(|| Error::Unavailable("this node is not serving requests yet".to_owned()))
     }
 
-    async fn serve(self, mut pings: Streaming<wire::MemberPing>, events: Events) {
+    async fn serve(self, grant: Grant, mut pings: Streaming<wire::MemberPing>, events: Events) {
         let Ok(Ok(Some(first))) = timeout(SILENCE_MAX, pings.message()).await else { return };
         let alive = async {
             while let Ok(Ok(Some(_))) = timeout(SILENCE_MAX, pings.message()).await {
@@ -45,12 +47,19 @@ impl GroupService {
             }
         };
         let session = async {
-            let Err(refusal) = Box::pin(self.push(first.join.unwrap_or_default(), &events)).await;
-            let refusal = match refusal {
-                Refusal::NotLeader(leader) => {
-                    status::not_leader("this node does not lead the tables", leader)
-                }
-                Refusal::Failed(error) => refusal_of(&error),
+            let join = first.join.unwrap_or_default();
+            let refusal = match permit(&grant, &join.stream, join.incarnation, &join.group).await {
+                Err(refusal) => refusal,
+                Ok(need) => tokio::select! {
+                    biased;
+                    Err(refusal) = Box::pin(self.push(join, &events)) => match refusal {
+                        Refusal::NotLeader(leader) => {
+                            status::not_leader("this node does not lead the tables", leader)
+                        }
+                        Refusal::Failed(error) => refusal_of(&error),
+                    },
+                    refusal = grant.revocation(need) => refusal,
+                },
             };
             let event = wire::MemberEvent { assignment: None, refusal: Some(refusal) };
             let _ = events.send(Ok(event)).await;
@@ -102,7 +111,8 @@ impl consumer_groups_server::ConsumerGroups for GroupService {
         request: Request<Streaming<wire::MemberPing>>,
     ) -> Result<Response<Self::JoinStream>, Status> {
         let (events, receiver) = mpsc::channel(2);
-        self.tasks.spawn(Kind::Connection, self.clone().serve(request.into_inner(), events));
+        let session = self.clone().serve(Grant::of(&request), request.into_inner(), events);
+        self.tasks.spawn(Kind::Connection, session);
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
@@ -110,13 +120,43 @@ impl consumer_groups_server::ConsumerGroups for GroupService {
         &self,
         request: Request<wire::StepRequest>,
     ) -> Result<Response<wire::StepResponse>, Status> {
-        Ok(Response::new(match self.take_step(request.into_inner()).await {
+        let (grant, step) = (Grant::of(&request), request.into_inner());
+        if let Err(refusal) = permit(&grant, &step.stream, step.incarnation, &step.group).await {
+            return Ok(Response::new(wire::StepResponse {
+                is_fenced: false,
+                refusal: Some(refusal),
+            }));
+        }
+        Ok(Response::new(match self.take_step(step).await {
             Ok(is_accepted) => wire::StepResponse { is_fenced: !is_accepted, refusal: None },
             Err(error) => {
                 wire::StepResponse { is_fenced: false, refusal: Some(refusal_of(&error)) }
             }
         }))
     }
+}
+
+/// Refuses a caller that may not use a group. The incarnation decides which stream that is, whatever name comes with it.
+async fn permit(
+    grant: &Grant,
+    stream: &str,
+    incarnation: u64,
+    group: &str,
+) -> Result<Need, wire::Refusal> {
+    let mut name = stream.parse().map_err(|error| refusal_of(&invalid(error)))?;
+    let mut is_known = true;
+    if let Some(call) = grant.call().filter(|call| call.is_checked()) {
+        match call.guard().name_of(&name, Incarnation(incarnation)).await {
+            Some(known) => name = known,
+            None => is_known = !call.is_enforced(),
+        }
+    }
+    let need = Need::new(
+        "tristream:UseGroup",
+        Resource::Stream(name.clone(), Part::Group(group.to_owned())),
+    );
+    grant.permit(|| need.clone()).await?;
+    if is_known { Ok(need) } else { Err(status::stream_not_found(&name)) }
 }
 
 /// The client names the kind of an error itself, so the message must not.

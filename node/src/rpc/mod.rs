@@ -3,6 +3,7 @@
 //! Owns the translation between wire messages and domain types. Must not decide anything. The port is open before the
 //! floors below run: until then every service answers UNAVAILABLE.
 
+mod access;
 mod backup_service;
 pub mod client_service;
 mod gate;
@@ -13,6 +14,8 @@ mod misdirected;
 mod operator_service;
 pub mod peer_service;
 pub mod raft_service;
+#[cfg(not(planted))]
+mod security_service;
 pub mod status;
 #[cfg(test)]
 mod tests;
@@ -36,21 +39,26 @@ use tristream_proto::wire::consumer_groups_server::ConsumerGroupsServer;
 use tristream_proto::wire::group_admin_server::GroupAdminServer;
 use tristream_proto::wire::operator_server::OperatorServer;
 use tristream_proto::wire::raft_server::RaftServer;
+#[cfg(not(planted))]
+use tristream_proto::wire::security_server::SecurityServer;
 
+use crate::access::Guard;
 use crate::consumer_groups::ConsumerGroups;
 #[cfg(not(planted))]
 use crate::consumer_groups::lag::Lag;
+use crate::entropy::Entropy;
 use crate::faults::Faults;
 use crate::founding::SelfPortrait;
 use crate::memory::Responses;
-use crate::net::{
-    BULK_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, Caller, Door, Protocol, WriteTimeout, zone_of_agent,
-};
+use crate::net::{BULK_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, Caller, Door, Greeter, WriteTimeout};
 use crate::raft::Inbound;
 use crate::router::Router;
+use crate::securing::Securing;
 use crate::tasks::{Kind, Tasks};
+use crate::trust::Stage;
 use crate::world::World;
 
+use access::Guarded;
 use backup_service::BackupService;
 use client_service::budget::Budgeted;
 use group_service::GroupService;
@@ -86,6 +94,8 @@ pub struct Slots {
     pub router: watch::Sender<Option<Router>>,
     /// For the service of consumer groups.
     pub groups: watch::Sender<Option<ConsumerGroups>>,
+    /// For the calls that secure the cluster.
+    pub securing: watch::Sender<Option<Securing>>,
 }
 
 /// The services of the port.
@@ -98,6 +108,10 @@ pub struct Services {
     operator: OperatorService,
     groups: GroupService,
     backup: Budgeted<BackupServer<BackupService>>,
+    guard: Arc<Guard>,
+    entropy: Arc<dyn Entropy>,
+    #[cfg_attr(planted, expect(dead_code, reason = "there is no console"))]
+    tls_port: Option<u16>,
 }
 
 impl Services {
@@ -105,6 +119,11 @@ impl Services {
     pub fn at_home(mut self, account: &str, region: &str) -> Services {
         self.client.home = Arc::new((account.to_owned(), region.to_owned()));
         self
+    }
+
+    /// Admits calls by `guard`. `tls_port` is the port that a link to the console may name.
+    pub fn guarded(self, guard: Arc<Guard>, tls_port: Option<u16>) -> Services {
+        Services { guard, tls_port, ..self }
     }
 }
 
@@ -121,6 +140,7 @@ pub fn services(
     let (lag, lag_rx) = watch::channel(None);
     let (router, router_rx) = watch::channel(None);
     let (groups, groups_rx) = watch::channel(None);
+    let (securing, securing_rx) = watch::channel(None);
     let client = ClientService::new(
         router_rx.clone(),
         tasks.clone(),
@@ -135,8 +155,11 @@ pub fn services(
         operator: OperatorService(router_rx.clone()),
         groups: GroupService { groups: groups_rx, tasks: tasks.clone() },
         backup: Budgeted { inner: BackupServer::new(BackupService(router_rx.clone())), budget },
-        peer: PeerService::new(portrait, router_rx, client.clone()),
+        peer: PeerService::new(portrait, router_rx, securing_rx, client.clone()),
         client,
+        guard: Guard::open(),
+        entropy: world.entropy.clone(),
+        tls_port: None,
     };
     let slots = Slots {
         inbound,
@@ -144,6 +167,7 @@ pub fn services(
         lag,
         router,
         groups,
+        securing,
     };
     (services, slots)
 }
@@ -161,7 +185,14 @@ pub fn serve(
         others.iter().filter(|other| is_host_name(other)).cloned().collect();
     let signpost = door.signpost();
     let screen = move |inner| Screen { inner, signpost: signpost.clone(), others: others.clone() };
-    let Services { raft, peer, client, operator, groups, backup, .. } = services;
+    let Services { raft, peer, client, operator, groups, backup, guard, entropy, .. } = services;
+    let trust = guard.parts.trust.clone();
+    let greeter = Arc::new(Greeter { trust: trust.clone(), signpost: door.signpost(), entropy });
+    #[cfg(not(planted))]
+    let security = security_service::SecurityService {
+        securing: peer.securing.clone(),
+        tls_port: services.tls_port,
+    };
     let groups = ConsumerGroupsServer::new(groups)
         .max_decoding_message_size(group_service::REQUEST_BYTES_MAX);
     let raft = RaftServer::new(raft)
@@ -176,9 +207,10 @@ pub fn serve(
         .max_concurrent_streams(CALLS_MAX)
         // Callers give up many calls at once while this node is busy. By default the 21st would close their connection.
         .http2_max_pending_accept_reset_streams(Some(CALLS_MAX as usize))
-        .layer(InterceptorLayer::new(admit))
+        .layer(InterceptorLayer::new(move |request| admit(request, trust.stage())))
         .layer(option_layer(faults.map(gate::Gate::new)))
         .layer(layer_fn(screen))
+        .layer(layer_fn(move |inner| Guarded { inner, guard: guard.clone() }))
         .add_service(raft)
         .add_service(peer.into_server())
         .add_service(client.into_server())
@@ -187,10 +219,14 @@ pub fn serve(
         .add_service(OperatorServer::new(operator));
     #[cfg(not(planted))]
     let server = server
+        .add_service(
+            SecurityServer::new(security)
+                .max_decoding_message_size(security_service::REQUEST_BYTES_MAX),
+        )
         .add_service(GroupAdminServer::new(group_admin_service::GroupAdminService(services.lag)));
-    let checks = futures::stream::unfold(door, |door| async move {
-        let ((stream, from), signpost) = (door.next().await, door.signpost());
-        Some((async move { signpost.check(stream, Protocol::Grpc, from).await }, door))
+    let checks = futures::stream::unfold((door, greeter), |(door, greeter)| async move {
+        let ((stream, from), own) = (door.next().await, greeter.clone());
+        Some((async move { own.greet(stream, from).await }, (door, greeter)))
     });
     // The door bounds how many connections wait for their first bytes, and for how long.
     let checked = checks.buffer_unordered(usize::MAX).filter_map(ready);
@@ -204,12 +240,11 @@ pub fn serve(
     });
 }
 
-/// Refuses a client that came while clients had all their connections. A peer shows itself by its agent.
-fn admit(request: Request<()>) -> Result<Request<()>, Status> {
+/// Refuses a client that came while clients had all their connections.
+fn admit(request: Request<()>, stage: Stage) -> Result<Request<()>, Status> {
     let agent = request.metadata().get("user-agent").and_then(|agent| agent.to_str().ok());
-    let is_peer = agent.and_then(zone_of_agent).is_some();
     match request.extensions().get::<Caller>() {
-        Some(caller) if !caller.may_stay(is_peer) => {
+        Some(caller) if !caller.may_stay(access::is_node(agent, caller, stage)) => {
             Err(Status::unavailable("the node's client connection limit is reached"))
         }
         _ => Ok(request),

@@ -1,10 +1,12 @@
 //! The gRPC service by which an operator maintains the cluster: drains, and the rate of moves.
 
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tristream_proto::wire;
 use tristream_proto::wire::operator_server::Operator;
 
+use super::access::Grant;
 use super::status;
 use crate::router::{self, Router};
 
@@ -18,8 +20,13 @@ impl OperatorService {
     }
 }
 
-fn respond(result: Result<(), router::Error>) -> Result<Response<wire::OperatorResponse>, Status> {
+fn respond(
+    grant: &Grant,
+    parameters: Value,
+    result: Result<(), router::Error>,
+) -> Result<Response<wire::OperatorResponse>, Status> {
     let refusal = result.err().map(|error| status::of_router(&error));
+    grant.finish(parameters, refusal.as_ref());
     Ok(Response::new(wire::OperatorResponse { refusal }))
 }
 
@@ -29,14 +36,20 @@ impl Operator for OperatorService {
         &self,
         request: Request<wire::DrainRequest>,
     ) -> Result<Response<wire::OperatorResponse>, Status> {
-        respond(self.router()?.drain(request.into_inner()).await)
+        let (grant, drain) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"node": drain.node, "seconds": drain.seconds});
+        respond(&grant, parameters, self.router()?.drain(drain).await)
     }
 
     async fn set_move_rate(
         &self,
         request: Request<wire::SetMoveRateRequest>,
     ) -> Result<Response<wire::OperatorResponse>, Status> {
-        let rate = Some(request.into_inner().bytes_per_second).filter(|rate| *rate > 0);
-        respond(self.router()?.set_move_rate(rate).await)
+        let rate = Some(request.get_ref().bytes_per_second).filter(|rate| *rate > 0);
+        respond(
+            &Grant::of(&request),
+            json!({"bytesPerSecond": rate}),
+            self.router()?.set_move_rate(rate).await,
+        )
     }
 }

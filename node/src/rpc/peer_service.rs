@@ -18,10 +18,12 @@ use tristream_proto::wire;
 use tristream_proto::wire::peer_server::{Peer, PeerServer};
 use tristream_proto::wire::refusal::Kind;
 
+use super::access::Grant;
 use super::{ClientService, status};
 use crate::founding::SelfPortrait;
 use crate::raft::ProposeError;
 use crate::router::{Claim, Router};
+use crate::securing::Securing;
 
 /// Deadline for the quorum that confirms a peer's read barrier.
 const BARRIER_TIME: Duration = Duration::from_millis(500);
@@ -36,6 +38,7 @@ const NOT_YET: &str = "this node is not serving requests yet";
 pub struct PeerService {
     portrait: SelfPortrait,
     router: watch::Receiver<Option<Router>>,
+    pub(super) securing: watch::Receiver<Option<Securing>>,
     puts: ClientService,
 }
 
@@ -44,9 +47,10 @@ impl PeerService {
     pub fn new(
         portrait: SelfPortrait,
         router: watch::Receiver<Option<Router>>,
+        securing: watch::Receiver<Option<Securing>>,
         puts: ClientService,
     ) -> PeerService {
-        PeerService { portrait, router, puts }
+        PeerService { portrait, router, securing, puts }
     }
 
     /// The service as tonic wants it, with our message limits.
@@ -172,14 +176,19 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::ProbeRequest>,
     ) -> Result<Response<wire::ProbeResponse>, Status> {
-        Ok(Response::new(self.portrait.respond(request.into_inner()).await))
+        // What a caller claims to remember can stop this node, so it counts only from a node.
+        let is_client = Grant::of(&request).call().is_some_and(|call| call.is_enforced());
+        let request = if is_client { Default::default() } else { request.into_inner() };
+        Ok(Response::new(self.portrait.respond(request).await))
     }
 
     async fn get_posture(
         &self,
-        _: Request<wire::GetPostureRequest>,
+        request: Request<wire::GetPostureRequest>,
     ) -> Result<Response<wire::Posture>, Status> {
-        Err(Status::unavailable(NOT_YET))
+        let securing =
+            self.securing.borrow().clone().ok_or_else(|| Status::unavailable(NOT_YET))?;
+        Ok(Response::new(securing.posture(request.into_inner()).await))
     }
 
     async fn join(

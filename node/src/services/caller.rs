@@ -1,13 +1,14 @@
 //! Who sends a request, and which call it is an attempt of.
 //!
-//! The node does not verify signatures: the credential only selects the account and the region, and distinguishes
-//! callers. Must not know what a service does with them.
+//! A verified key fixes the account. On an open cluster the credential only selects the account and the region, and
+//! distinguishes callers. Must not know what a service does with them.
 
 use http::request::Parts;
 use tristream_aws::request::{self, Credential};
 use tristream_proto::domain::{is_account, is_region};
 
 use super::kinesis::Api;
+use crate::access;
 
 /// Stands for every caller with temporary credentials. No access key ID has a slash.
 const TEMPORARY: &str = "/temporary";
@@ -26,6 +27,10 @@ pub struct Caller<'a> {
     pub signer: &'a str,
     /// The ID that the client sends with every attempt of this call.
     pub call_id: Option<&'a str>,
+    /// The ARN of a verified caller.
+    pub arn: Option<&'a str>,
+    /// The account that a signed header names. Only the root key may act in another than its own.
+    pub(super) named_account: Option<&'a str>,
 }
 
 impl<'a> Caller<'a> {
@@ -34,6 +39,7 @@ impl<'a> Caller<'a> {
         let credential = Credential::of(parts);
         let key = credential.map_or("", |credential| credential.access_key);
         let region = credential.and_then(|credential| credential.region);
+        let named = parts.headers.get(tristream_proto::sigv4::ACCOUNT_HEADER);
         let (own_account, own_region) =
             cluster.map_or(("", ""), |api| (&*api.account, &*api.region));
         Caller {
@@ -41,7 +47,17 @@ impl<'a> Caller<'a> {
             region: region.filter(|region| is_region(region)).unwrap_or(own_region),
             signer: if request::has_session_token(parts) { TEMPORARY } else { key },
             call_id: request::invocation_id(&parts.headers),
+            arn: None,
+            named_account: named.and_then(|it| it.to_str().ok()).filter(|it| is_account(it)),
         }
+    }
+
+    /// The caller as far as `call` has verified it.
+    pub(super) fn of_call(self, call: &'a access::Call) -> Caller<'a> {
+        let Some(principal) = call.principal() else { return self };
+        let account =
+            self.named_account.filter(|_| principal.is_root()).unwrap_or(&principal.account);
+        Caller { account, arn: Some(&principal.arn), ..self }
     }
 }
 

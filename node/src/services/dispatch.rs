@@ -7,11 +7,14 @@
 
 use bytes::Bytes;
 use http::request::Parts;
-use http::{Method, Response};
+use http::{Method, Response, StatusCode};
 use tristream_aws::request::{self, Credential};
 use tristream_aws::{Exception, Model, Protocol, echo, query};
 
-use super::{Caller, Context, Done, Handler, NO_OPERATION, Operation, Request, Service, kinesis};
+use super::{
+    Caller, Context, Done, Handler, NO_OPERATION, Operation, Permission, Request, Service, kinesis,
+};
+use crate::access::{Call, Need, Resource};
 
 /// Stands for the service of a form until its body is read, and afterwards if no service claims it.
 static ANY_FORM: Service =
@@ -69,7 +72,7 @@ impl<'a> Destination<'a> {
     pub async fn serve(self, context: &Context<'_>, body: Bytes) -> Done {
         let Destination { parts, operation, .. } = self;
         let caller = Caller::of(parts, context.api.as_deref());
-        let request = Request { context, caller, operation, parts, body };
+        let request = Request { context, caller, operation, parts, body, id: self.request_id };
         match self.service.handler {
             Handler::Custom { serve, .. } => serve(request).await,
             Handler::Table(_) => Box::pin(self.serve_from_table(request)).await,
@@ -90,7 +93,7 @@ impl<'a> Destination<'a> {
         let name = action.as_deref().or(self.operation);
         let operation = self.service.operations().iter().find(|it| Some(it.name) == name);
         let response = match (&body, operation) {
-            (Ok(body), Some(operation)) => self.run(operation, &request, body).await,
+            (Ok(body), Some(operation)) => self.admit_and_run(operation, &request, body).await,
             (Ok(_), None) => Err(self.service.unknown_operation(name)),
             (Err(exception), _) => Err(exception.clone()),
         };
@@ -101,10 +104,36 @@ impl<'a> Destination<'a> {
         }
     }
 
+    async fn admit_and_run(
+        &self,
+        operation: &Operation,
+        request: &Request<'_>,
+        body: &[u8],
+    ) -> Result<Response<Bytes>, Exception> {
+        let (Permission::AnyKey(class) | Permission::OnAccount(_, class)) = operation.permission;
+        let admit = async {
+            let call = request.admit(&self.service.model, operation.name, class).await?;
+            if let Permission::OnAccount(action, _) = operation.permission {
+                call.permit(&[Need::new(action, Resource::Account)]).await?;
+            }
+            Ok(call)
+        };
+        // Services of the Query protocol refuse with 403, in whichever protocol they are called.
+        let call = admit.await.map_err(|refusal: Exception| {
+            let is_forbidden =
+                self.service.model.speaks(Protocol::Query) && refusal.status.is_client_error();
+            if is_forbidden { refusal.with_status(StatusCode::FORBIDDEN) } else { refusal }
+        })?;
+        let response = self.run(operation, request, &call, body).await;
+        call.finish(|| serde_json::Value::Null, response.as_ref().err().map(|it| it.name));
+        response
+    }
+
     async fn run(
         &self,
         operation: &Operation,
         request: &Request<'_>,
+        call: &Call,
         body: &[u8],
     ) -> Result<Response<Bytes>, Exception> {
         let model = &self.service.model;
@@ -116,7 +145,7 @@ impl<'a> Destination<'a> {
         if operation.needs_cluster {
             request.context.cluster()?;
         }
-        let output = (operation.run)(request.context, request.caller, input).await?;
+        let output = (operation.run)(request.context, request.caller.of_call(call), input).await?;
         let mut response =
             model.success(self.protocol, operation.name, output.as_ref(), self.request_id);
         if let Some(route) = route {

@@ -22,7 +22,9 @@ pub mod sts;
 
 pub use caller::Caller;
 pub use dispatch::Destination;
-pub use service::{Context, Done, Handler, NO_OPERATION, Operation, Outcome, Request, Service};
+pub use service::{
+    Context, Done, Handler, NO_OPERATION, Operation, Outcome, Permission, Request, Service,
+};
 
 /// All services.
 pub static SERVICES: &[&Service] =

@@ -12,6 +12,7 @@ use tristream_aws::{Exception, Members, Model};
 
 use super::Caller;
 use super::kinesis::Api;
+use crate::access::{Attempt, Call, Class, Guard, Proof, Remote};
 use crate::metrics::Metrics;
 use crate::router::AWAITS_VERSION;
 
@@ -44,18 +45,28 @@ pub type Outcome = Result<Option<Members>, Exception>;
 
 type Run = for<'a> fn(&'a Context<'a>, Caller<'a>, Members) -> BoxFuture<'a, Outcome>;
 
+/// What an operation requires of its caller on a secured cluster, and how it is audited.
+#[derive(Clone, Copy, Debug)]
+pub enum Permission {
+    /// Any valid key.
+    AnyKey(Class),
+    /// This action on the caller's account.
+    OnAccount(&'static str, Class),
+}
+
 /// A row in the table of a service.
 pub struct Operation {
     pub(super) name: &'static str,
     pub(super) route: Option<Route>,
+    pub(super) permission: Permission,
     pub(super) needs_cluster: bool,
     pub(super) run: Run,
 }
 
 impl Operation {
     /// An operation that is refused until the node serves its cluster.
-    pub const fn new(name: &'static str, run: Run) -> Operation {
-        Operation { name, route: None, needs_cluster: true, run }
+    pub const fn new(name: &'static str, permission: Permission, run: Run) -> Operation {
+        Operation { name, route: None, permission, needs_cluster: true, run }
     }
 
     /// Serves it at a REST route.
@@ -77,6 +88,10 @@ pub struct Context<'a> {
     pub api: Option<Arc<Api>>,
     /// The node's metrics.
     pub metrics: &'a Metrics,
+    /// Admits calls.
+    pub guard: &'a Arc<Guard>,
+    /// The other end of the connection.
+    pub remote: Remote,
 }
 
 impl Context<'_> {
@@ -95,7 +110,7 @@ impl Context<'_> {
 pub struct Request<'a> {
     /// The node.
     pub context: &'a Context<'a>,
-    /// Who calls.
+    /// Who the request claims to be from.
     pub caller: Caller<'a>,
     /// The operation, if the head of the request names one of this service. It need not exist.
     pub operation: Option<&'a str>,
@@ -103,6 +118,30 @@ pub struct Request<'a> {
     pub parts: &'a Parts,
     /// The body as it was received.
     pub body: Bytes,
+    /// The ID in the response.
+    pub id: &'a str,
+}
+
+impl Request<'_> {
+    /// Verifies the caller. An operation must not run without the result, and [`Caller::of_call`] then says who calls.
+    pub async fn admit(
+        &self,
+        model: &Model,
+        name: &'static str,
+        class: Class,
+    ) -> Result<Call, Exception> {
+        let (parts, remote, service) = (self.parts, self.context.remote, model.signing_name);
+        let attempt =
+            Attempt { parts, remote, request_id: self.id, service, name, class, is_strict: false };
+        let call = self.context.guard.admit(attempt, Proof::Signature(&self.body)).await?;
+        let account = self.caller.of_call(&call).account;
+        match self.caller.named_account.filter(|named| call.is_enforced() && *named != account) {
+            Some(named) => {
+                Err(call.refuse(&format!("This key does not belong to account {named}.")))
+            }
+            None => Ok(call),
+        }
+    }
 }
 
 /// A response, and its labels in the metrics.

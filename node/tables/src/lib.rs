@@ -14,6 +14,7 @@
 //!  rows        ordered rows and drafts                            error
 //! ```
 
+mod access;
 mod capacity;
 mod error;
 mod expression;
@@ -31,6 +32,7 @@ mod value;
 #[cfg(test)]
 mod tests;
 
+pub use access::{Permission, permissions};
 pub use request::{Call, OPERATIONS, Request};
 pub use response::Response;
 pub use rows::{Changes, Direction, Draft, Row, Rows, Scan};

@@ -20,6 +20,10 @@ macro_rules! operations {
         /// The names of the operations that clients may call: those that are served, and those that are refused by name.
         pub const OPERATIONS: &[&str] = &[$(stringify!($name),)* $($(stringify!($other),)*)*];
 
+        pub(crate) fn is_served(operation: &str) -> bool {
+            matches!(operation, $(stringify!($name))|*)
+        }
+
         fn dispatch(call: &Call) -> Result<Request> {
             let feature = match call.operation.as_str() {
                 $(stringify!($name) => return $parse(call),)*

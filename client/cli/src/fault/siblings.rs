@@ -57,6 +57,7 @@ impl Siblings {
             .args(["fault", verb, "--data-dir"])
             .arg(self.folder())
             .args(arguments)
+            .env("TRISTREAM_UP_DIR", self.folder())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

@@ -16,8 +16,6 @@ use tristream_proto::domain::StreamName;
 use super::{WAIT_MAX, WAIT_STEP};
 use crate::http::{Connection, Limits, Port, Region, kinesis};
 
-/// The account that a signed request is meant for.
-const ACCOUNT_HEADER: &str = "x-amz-tristream-account";
 const CONNECT: Limits = Limits::new(Duration::from_secs(5), 0);
 /// How long a call is repeated while the nodes refuse it because of a rate limit or a missing quorum.
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -104,7 +102,8 @@ impl Api {
              SignedHeaders=host, Signature=0"
         );
         let head = kinesis(operation).header(AUTHORIZATION, placeholder);
-        head.header(ACCOUNT_HEADER, account).extension(Region(region.clone()))
+        head.header(tristream_proto::sigv4::ACCOUNT_HEADER, account)
+            .extension(Region(region.clone()))
     }
 
     /// Calls an operation. An error response becomes a [`Refusal`].

@@ -27,6 +27,7 @@ impl Child {
     pub(super) fn spawn(
         place: &Place,
         streams: &InitialStreams,
+        is_secure: bool,
         flag: Option<&str>,
     ) -> anyhow::Result<Child> {
         let log = File::options()
@@ -41,6 +42,7 @@ impl Child {
             .arg("--config")
             .arg(&place.config)
             .args(flag)
+            .args(is_secure.then_some("--secure"))
             .env("NO_COLOR", "1")
             .env("TRISTREAM_NODES_ON_MACHINE", "3")
             .env(streams::VARIABLE, streams.to_string())

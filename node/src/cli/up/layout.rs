@@ -133,7 +133,7 @@ impl Layout {
         Ok((!hosts.is_empty()).then(|| {
             format!(
                 "warning: the nodes listen on {} without authentication, so anyone who can reach \
-                 their ports can read, write and delete streams. Use a trusted network, or \
+                 their ports can read, write and delete streams. Use --secure, a trusted network, or \
                  --listen 127.0.0.1; in a container, publish the ports on 127.0.0.1 instead.",
                 Vec::from_iter(hosts).join(", ")
             )

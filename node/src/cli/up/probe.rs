@@ -1,5 +1,6 @@
 //! Asks nodes whether they are ready: `GET /readyz`.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,13 +8,15 @@ use http::{Request, StatusCode};
 use tokio::time::sleep;
 use tristream_cli::http::{Limits, request};
 
+use crate::cli::security::is_enforced;
+
 /// Pause between two checks of all nodes.
 const STEP: Duration = Duration::from_millis(50);
 const LIMITS: Limits = Limits::new(Duration::from_secs(1), 4096);
 
-/// Returns when all addresses answer 200 in the same check.
-pub(super) async fn all_ready(addresses: &[String]) {
-    while !not_ready(addresses).await.is_empty() {
+/// Returns when all addresses answer 200 in the same check, and the nodes in the `secured` directories enforce.
+pub(super) async fn all_ready(addresses: &[String], secured: &[PathBuf]) {
+    while !not_ready(addresses).await.is_empty() || !secured.iter().all(|dir| is_enforced(dir)) {
         sleep(STEP).await;
     }
 }
@@ -60,7 +63,7 @@ mod tests {
             let late = not_ready(&addresses).await;
             assert_eq!(late.iter().map(|(at, _)| *at).collect::<Vec<_>>(), [1, 2]);
             assert_eq!(late[0].1, "put=no: starting");
-            all_ready(&addresses[..1]).await;
+            all_ready(&addresses[..1], &[]).await;
         };
         tokio::select! {
             () = asked => {}

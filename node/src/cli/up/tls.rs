@@ -136,7 +136,7 @@ fn first_port(first: &Place, wanted: Option<u16>) -> anyhow::Result<u16> {
 }
 
 /// As a word of a shell.
-fn quoted(path: &str) -> String {
+pub(super) fn quoted(path: &str) -> String {
     let is_plain = path.chars().all(|letter| letter.is_alphanumeric() || "/._-+".contains(letter));
     if is_plain { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }

@@ -18,6 +18,7 @@ const FILES: &[(&str, &str)] = files![
     "views.css",
     "main.js",
     "api.js",
+    "session.js",
     "model.js",
     "words.js",
     "dom.js",

@@ -1,13 +1,12 @@
 //! `/console/`: the files of the page, and under `api/` what it asks and orders.
 //!
-//! Invariants: no answer here lets another site read or frame it; every question and change passes the `guard`, and a change
-//! of faults also the rule of `/admin/v1/faults`. Must not know how an answer is gathered.
+//! Invariants: no answer here lets another site read or frame it; every question and change passes the `guard`, or on an
+//! enforced cluster needs a permission, and a change of faults also follows the rule of `/admin/v1/faults`. Must not know how an answer is gathered.
 
 mod files;
 mod guard;
 mod questions;
 
-use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -17,15 +16,19 @@ use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
 use hyper::body::Body;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
+use tristream_security::token::Purpose;
 
-use super::faults::{OFF, error, no_body, told};
+use super::access::{Head, TOKENS, refused};
+use super::faults::{OFF, error, error_code, no_body, told};
 use super::reply::{Answer, answer as reply};
 use super::{Origins, Server, body};
-use crate::console::{Console, Error};
+use crate::access::{Attempt, Class, Need, OBSERVE};
+use crate::console::{Change, Console, Error, FaultRight};
 use crate::consumer_groups::lag::Lag;
 use crate::router;
+use crate::trust::Stage;
 use guard::Guard;
 
 /// Requests to the API that the node works on at a time.
@@ -33,6 +36,7 @@ const REQUESTS_MAX: usize = 32;
 /// Bytes of one order, and so of a record that is put by hand.
 const BODY_BYTES_MAX: usize = 64 << 10;
 const BODY_WAIT: Duration = Duration::from_secs(5);
+const SESSION_LIFE: Duration = Duration::from_secs(12 * 60 * 60);
 
 const HEADERS: [(&str, &str); 4] = [
     (
@@ -81,31 +85,31 @@ impl Site {
         self.guard.check_caller(parts)
     }
 
-    /// Answers a request for the console; `from` is the address of the caller.
-    pub(super) async fn answer<B>(
-        &self,
-        server: &Server,
-        from: IpAddr,
-        parts: &Parts,
-        body: B,
-    ) -> Answer
+    /// Answers a request for the console.
+    pub(super) async fn answer<B>(&self, head: Head<'_>, body: B) -> Answer
     where
         B: Body<Data = Bytes> + Unpin,
     {
+        let Head { server, parts, .. } = head;
         let mut answer = match (&parts.method, parts.uri.path().strip_prefix("/console/")) {
             (&Method::GET | &Method::HEAD, None) => {
                 let mut moved = reply(StatusCode::PERMANENT_REDIRECT, None, "");
                 moved.headers_mut().insert(LOCATION, HeaderValue::from_static("console/"));
                 moved
             }
-            (&Method::GET | &Method::HEAD, Some(path)) => self.get(path, parts).await,
+            (&Method::GET | &Method::HEAD, Some(path)) => {
+                self.get(path, head).await.unwrap_or_else(|refused| refused)
+            }
             (&Method::POST, Some(path @ ("api/change" | "api/fault"))) => {
                 let is_fault = path == "api/fault";
-                match self.refusal(server, from, parts, is_fault) {
+                match self.refusal(head, is_fault) {
                     Some((status, why)) => error(status, &why),
                     None => match body::take(body, BODY_BYTES_MAX, &server.bodies, BODY_WAIT).await
                     {
-                        Ok(body) => self.work(|it| order(it, parts, is_fault, &body)).await,
+                        Ok(body) => self
+                            .order(head, is_fault, &body)
+                            .await
+                            .unwrap_or_else(|refused| refused),
                         Err(refusal) => no_body(refusal),
                     },
                 }
@@ -118,37 +122,68 @@ impl Site {
         answer
     }
 
-    async fn get(&self, path: &str, parts: &Parts) -> Answer {
+    async fn get(&self, path: &str, head: Head<'_>) -> Result<Answer, Answer> {
         let Some(question) = path.strip_prefix("api/") else {
-            return files::get(path).unwrap_or_else(not_found);
+            return files::get(path).ok_or_else(not_found);
         };
-        if let Err(why) = self.guard.check_reader(parts) {
-            return error(StatusCode::FORBIDDEN, &why);
+        let forbidden = |why: String| error(StatusCode::FORBIDDEN, &why);
+        if !is_enforced(head) {
+            self.guard.check_reader(head.parts).map_err(forbidden)?;
         }
+        if question == "session" {
+            return open_session(head).await;
+        }
+        let call = head.observe("GetConsole").await?;
         if question == "token" {
-            return match self.guard.token(parts) {
-                Ok(token) => told(StatusCode::OK, &json!({ "token": token })),
-                Err(why) => error(StatusCode::FORBIDDEN, &why),
+            let token = if call.is_enforced() {
+                ""
+            } else {
+                self.guard.token(head.parts).map_err(forbidden)?
             };
+            return Ok(told(StatusCode::OK, &json!({ "token": token })));
         }
-        let query = parts.uri.query().unwrap_or_default();
+        let query = head.parts.uri.query().unwrap_or_default();
+        call.permit(questions::need(question, query).as_slice())
+            .await
+            .map_err(|it| refused(&it))?;
         let lag = self.lag.borrow().clone();
-        self.work(|console| questions::answer(console, lag, question, query)).await
+        Ok(self.work(|console| questions::answer(console, lag, question, query)).await)
     }
 
-    fn refusal(
-        &self,
-        server: &Server,
-        from: IpAddr,
-        parts: &Parts,
-        is_fault: bool,
-    ) -> Option<(StatusCode, String)> {
-        match (self.guard.check_change(parts), &server.faults) {
-            (Err(why), _) => Some((StatusCode::FORBIDDEN, why)),
-            _ if !is_fault => None,
-            (_, None) => Some((StatusCode::FORBIDDEN, OFF.to_owned())),
-            (_, Some(control)) => control.refusal_of_caller(from, &parts.headers),
+    fn refusal(&self, head: Head<'_>, is_fault: bool) -> Option<(StatusCode, String)> {
+        match (self.guard.check_change(head.parts), &head.server.faults) {
+            (Err(why), _) if !is_enforced(head) => Some((StatusCode::FORBIDDEN, why)),
+            (_, None) if is_fault => Some((StatusCode::FORBIDDEN, OFF.to_owned())),
+            _ => None,
         }
+    }
+
+    async fn order(&self, head: Head<'_>, is_fault: bool, body: &Bytes) -> Result<Answer, Answer> {
+        if let Some(control) = head.server.faults.as_ref().filter(|_| is_fault) {
+            let call = control.admit(head, "ConsoleFault", body).await?;
+            let right = match call.principal() {
+                Some(_) => FaultRight::Key,
+                None => FaultRight::Token(head.parts.headers.get(AUTHORIZATION)),
+            };
+            let fault = async |console: &Arc<Console>| {
+                console.fault(parsed(body)?, right).await.map(|()| told(StatusCode::OK, &json!({})))
+            };
+            let response = self.work(fault).await;
+            call.finish(|| Value::Null, error_code(&response));
+            return Ok(response);
+        }
+        let attempt = head.attempt("ConsoleChange", Class::Change);
+        let call = head.admit(attempt, (Some(body), TOKENS), OBSERVE).await?;
+        let change: Change = parsed(body).map_err(|why| error(status(&why), &why.to_string()))?;
+        let (action, stream) = change.permission();
+        let parameters = json!({"action": action, "streamName": stream});
+        call.permit(&[Need::of_stream(action, stream)]).await.map_err(|it| refused(&it))?;
+        let change = async |console: &Arc<Console>| {
+            Ok(told(StatusCode::OK, &json!({ "number": console.change(change).await? })))
+        };
+        let response = self.work(change).await;
+        call.finish(|| parameters, error_code(&response));
+        Ok(response)
     }
 
     async fn work<'a, F>(&'a self, work: impl FnOnce(&'a Arc<Console>) -> F) -> Answer
@@ -164,18 +199,18 @@ impl Site {
     }
 }
 
-async fn order(
-    console: &Console,
-    parts: &Parts,
-    is_fault: bool,
-    body: &[u8],
-) -> Result<Answer, Error> {
-    if is_fault {
-        console.fault(parsed(body)?, parts.headers.get(AUTHORIZATION)).await?;
-        return Ok(told(StatusCode::OK, &json!({})));
-    }
-    let number = console.change(parsed(body)?).await?;
-    Ok(told(StatusCode::OK, &json!({ "number": number })))
+/// Without cookies, another site can do nothing here that it could not do from anywhere.
+fn is_enforced(head: Head<'_>) -> bool {
+    head.server.guard.parts.trust.stage() == Stage::Enforced
+}
+
+/// Exchanges the token in the link of `tristream console` for that of a session.
+async fn open_session(head: Head<'_>) -> Result<Answer, Answer> {
+    let attempt = Attempt { is_strict: true, ..head.attempt("ConsoleLogin", Class::Change) };
+    let call = head.admit(attempt, (None, &[Purpose::Login]), OBSERVE).await?;
+    let session = call.issue_token(Purpose::Session, SESSION_LIFE).map(|(token, _)| token);
+    call.finish(|| Value::Null, None);
+    Ok(told(StatusCode::OK, &json!({ "session": session })))
 }
 
 fn parsed<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {

@@ -9,11 +9,19 @@ use std::sync::Arc;
 use http::StatusCode;
 use tristream_proto::domain::{ShardId, Timestamp};
 
+use crate::access::Need;
 use crate::console::{Console, Error, Search};
 use crate::consumer_groups::lag::Lag;
 use crate::http::faults::told;
 use crate::http::reply::Answer;
 use crate::router;
+
+/// What a question needs in addition to observing. One that names no stream fails later.
+pub(super) fn need(question: &str, query: &str) -> Option<Need> {
+    let shows_records = matches!(question, "keys" | "records" | "receipt");
+    let stream = Query(query).required("stream").ok().filter(|_| shows_records)?;
+    Some(Need::of_stream("kinesis:GetRecords", &stream))
+}
 
 pub(super) async fn answer(
     console: &Arc<Console>,

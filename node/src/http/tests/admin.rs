@@ -165,7 +165,7 @@ mod faults {
                 headers.insert("authorization", http::HeaderValue::from_static(value));
             }
             control
-                .refusal(from.parse::<IpAddr>().unwrap(), &headers)
+                .refusal(from.parse::<IpAddr>().ok(), &headers)
                 .map(|(status, _)| status.as_u16())
         };
         let (shut, open) = (

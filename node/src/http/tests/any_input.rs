@@ -123,7 +123,12 @@ fn answer(api: &Arc<Api>, request: Request<Full<Bytes>>) -> (u16, Bytes) {
     let (parts, body): (Parts, _) = request.into_parts();
     RUNTIME.block_on(async {
         let body = body.collect().await.unwrap().to_bytes();
-        let context = Context { api: Some(api.clone()), metrics: &METRICS };
+        let context = Context {
+            api: Some(api.clone()),
+            metrics: &METRICS,
+            guard: &crate::access::Guard::open(),
+            remote: Default::default(),
+        };
         let response = Destination::of(SERVICES, &parts, "").serve(&context, body).await.response;
         (response.status().as_u16(), response.into_body())
     })

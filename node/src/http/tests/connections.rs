@@ -147,7 +147,7 @@ async fn early(head: http::request::Builder, stalls: bool) -> (u16, usize) {
     let server = Server::new(api, ready, Arc::new(Metrics::new()), Arc::new(OsEntropy), limits);
     let taken = Arc::new(AtomicUsize::new(0));
     let body = Sent { chunks: 9, taken: taken.clone(), stalls };
-    let answer = serve(&server, [127, 0, 0, 1].into(), head.body(body).unwrap()).await;
+    let answer = serve(&server, Default::default(), head.body(body).unwrap()).await;
     (answer.status().as_u16(), taken.load(Ordering::Relaxed))
 }
 

@@ -15,16 +15,20 @@ static THINGS: Service = Service {
         .with_query("1", "things"),
     handler: Handler::Table(OPERATIONS),
 };
-const OPERATIONS: &[Operation] =
-    &[
-        Operation::new("Update", |_, caller, input| Box::pin(update(caller, input)))
-            .at(Route::new("PUT", "/v1/things/{Id}", StatusCode::ACCEPTED)),
-        Operation::new("Panic", |_, _, _| panic!("on purpose")).at(Route::new(
-            "GET",
-            "/v1/panic",
-            StatusCode::OK,
-        )),
-    ];
+const OPERATIONS: &[Operation] = &[
+    Operation::new(
+        "Update",
+        crate::services::Permission::AnyKey(crate::access::Class::Read),
+        |_, caller, input| Box::pin(update(caller, input)),
+    )
+    .at(Route::new("PUT", "/v1/things/{Id}", StatusCode::ACCEPTED)),
+    Operation::new(
+        "Panic",
+        crate::services::Permission::AnyKey(crate::access::Class::Read),
+        |_, _, _| panic!("on purpose"),
+    )
+    .at(Route::new("GET", "/v1/panic", StatusCode::OK)),
+];
 static SERVICES: &[&Service] = &[&kinesis::SERVICE, &cloudwatch::SERVICE, &sts::SERVICE, &THINGS];
 
 async fn update(caller: Caller<'_>, mut input: Members) -> Outcome {

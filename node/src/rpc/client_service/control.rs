@@ -1,25 +1,61 @@
-//! The control calls of native clients: split, merge, number of shards, mode.
+//! The control calls of native clients: create, delete, split, merge, number of shards, mode.
 //!
 //! Invariant: a change uses a confirmed view, which has every change that was answered before. Must not decide what
 //! may be changed: the metadata group does.
 
 use std::sync::Arc;
 
-use tristream_proto::domain::{HashKey, ShardId};
+use serde_json::Value;
+use tristream_proto::domain::{HashKey, ShardId, limits};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
 
-use super::ClientService;
+use super::{ClientService, Grant, Right, stream_name};
+use crate::access::Need;
 use crate::metadata::{Stream, StreamMode};
-use crate::router::Router;
+use crate::router::{NewStream, Router};
 use crate::rpc::status;
 
 impl ClientService {
+    pub(super) async fn create(
+        &self,
+        grant: &Grant,
+        request: wire::CreateStreamRequest,
+    ) -> Result<(), wire::Refusal> {
+        let router = self.router()?;
+        let name = stream_name(&request.name)?;
+        let stream = NewStream {
+            name: if self.is_home(&name) { name.at_home() } else { name },
+            shard_count: match request.shard_count {
+                0 => limits::SHARDS_DEFAULT,
+                count => count,
+            },
+            mode: StreamMode::Provisioned,
+            record_bytes_max: limits::RECORD_BYTES_DEFAULT,
+            tags: Default::default(),
+            settings: router.settings_at_first(),
+        };
+        grant.permit(|| Need::of_stream("kinesis:CreateStream", &stream.name)).await?;
+        let created = router.create_stream(stream, self.deadline_default).await;
+        created.map_err(|e| status::of_router(&e))
+    }
+
+    pub(super) async fn delete(
+        &self,
+        grant: &Grant,
+        request: wire::DeleteStreamRequest,
+    ) -> Result<(), wire::Refusal> {
+        let (router, stream) = self.newest((grant, "kinesis:DeleteStream"), &request.name).await?;
+        let deleted = router.delete_stream(&stream, self.deadline_default).await;
+        deleted.map_err(|e| status::of_router(&e))
+    }
+
     pub(super) async fn split(
         &self,
+        grant: &Grant,
         request: wire::SplitShardRequest,
     ) -> Result<(), wire::Refusal> {
-        let (router, stream) = self.newest(&request.stream).await?;
+        let (router, stream) = self.newest((grant, "kinesis:SplitShard"), &request.stream).await?;
         let id = ShardId::from(request.shard_index);
         let at = match first_key(&request.new_first_hash_key)? {
             Some(key) => key,
@@ -36,9 +72,10 @@ impl ClientService {
 
     pub(super) async fn merge(
         &self,
+        grant: &Grant,
         request: wire::MergeShardsRequest,
     ) -> Result<(), wire::Refusal> {
-        let (router, stream) = self.newest(&request.stream).await?;
+        let (router, stream) = self.newest((grant, "kinesis:MergeShards"), &request.stream).await?;
         let [shard, adjacent] = [request.shard_index, request.adjacent_index].map(ShardId::from);
         let merged = router.merge_shards(&stream, shard, adjacent, self.deadline_default).await;
         merged.map_err(|e| status::of_router(&e))
@@ -46,12 +83,14 @@ impl ClientService {
 
     pub(super) async fn rescale(
         &self,
+        grant: &Grant,
         request: wire::UpdateShardCountRequest,
     ) -> Result<(), wire::Refusal> {
         if request.target == 0 {
             return Err(status::refusal(Kind::Invalid, "a stream must have at least one shard"));
         }
-        let (router, stream) = self.newest(&request.stream).await?;
+        let (router, stream) =
+            self.newest((grant, "kinesis:UpdateShardCount"), &request.stream).await?;
         let target = request.target;
         let scaled = router.update_shard_count(&stream, target, self.deadline_default).await;
         scaled.map_err(|e| status::of_router(&e))
@@ -59,9 +98,11 @@ impl ClientService {
 
     pub(super) async fn set_mode(
         &self,
+        grant: &Grant,
         request: wire::UpdateStreamModeRequest,
     ) -> Result<(), wire::Refusal> {
-        let (router, stream) = self.newest(&request.stream).await?;
+        let (router, stream) =
+            self.newest((grant, "kinesis:UpdateStreamMode"), &request.stream).await?;
         let mode = match request.on_demand {
             true => StreamMode::OnDemand,
             false => StreamMode::Provisioned,
@@ -74,19 +115,36 @@ impl ClientService {
     }
 
     /// The stream from a confirmed view, as a change needs it.
-    pub(super) async fn newest(&self, name: &str) -> Result<(Router, Arc<Stream>), wire::Refusal> {
+    pub(super) async fn newest(
+        &self,
+        right: Right<'_>,
+        name: &str,
+    ) -> Result<(Router, Arc<Stream>), wire::Refusal> {
         let (router, name) = (self.router()?, self.existing_name(name).await?);
         let view = router.confirmed_view().await;
-        let stream = super::found(view.map(|view| view.stream_meant(&name).cloned()), &name)?;
+        let stream =
+            super::found(right, view.map(|view| view.stream_meant(&name).cloned()), &name).await?;
         Ok((router, stream))
     }
 }
 
 /// The answer to a change.
 pub(super) fn answer(
+    grant: &Grant,
+    parameters: Value,
     done: Result<(), wire::Refusal>,
 ) -> tonic::Response<wire::ChangeStreamResponse> {
-    tonic::Response::new(wire::ChangeStreamResponse { refusal: done.err() })
+    tonic::Response::new(wire::ChangeStreamResponse { refusal: audited(grant, parameters, done) })
+}
+
+/// Audits the outcome of a change, and returns its refusal.
+pub(super) fn audited(
+    grant: &Grant,
+    parameters: Value,
+    done: Result<(), wire::Refusal>,
+) -> Option<wire::Refusal> {
+    grant.finish(parameters, done.as_ref().err());
+    done.err()
 }
 
 /// The first key of the second child, if the client named one.

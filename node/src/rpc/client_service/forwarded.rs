@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use tristream_proto::wire;
 
-use super::ClientService;
+use super::{ClientService, Grant};
 
 /// Puts of one stream at a time. Further ones wait on the wire.
 const AT_ONCE_MAX: usize = 4_096;
@@ -38,7 +38,7 @@ impl ClientService {
             async move {
                 Ok(wire::ForwardedAnswer {
                     id,
-                    answer: Some(service.answer(put.unwrap_or_default()).await),
+                    answer: Some(service.answer(&Grant::default(), put.unwrap_or_default()).await),
                 })
             }
         };

@@ -19,7 +19,8 @@ use tristream_proto::domain::{
 use tristream_proto::wire::{self, refusal::Kind, subscribe_request::From as WireFrom};
 
 use super::budget::Events;
-use super::{ClientService, open_here};
+use super::{ClientService, Grant, READ, open_here};
+use crate::access::Need;
 use crate::clock::Clock;
 use crate::memory::Outlet;
 use crate::metadata::{Stream, StreamStatus, View};
@@ -38,13 +39,14 @@ const SHARD_TIME: Duration = Duration::from_secs(1);
 impl ClientService {
     pub(super) fn start_subscription(
         &self,
+        grant: Grant,
         request: wire::SubscribeRequest,
         outlet: Outlet,
     ) -> mpsc::Receiver<Bytes> {
         let (events, receiver) = Events::new(outlet);
         let service = self.clone();
         self.tasks.spawn(TaskKind::Connection, async move {
-            if let Err(refusal) = service.serve(request, &events).await {
+            if let Err(refusal) = service.serve(&grant, request, &events).await {
                 let event = wire::SubscribeEvent { refusal: Some(refusal), ..Default::default() };
                 // Fails only if the subscriber is gone.
                 let _ = events.send(event).await;
@@ -56,11 +58,13 @@ impl ClientService {
     /// Returns `Ok` when the subscription is complete or the subscriber is gone.
     async fn serve(
         &self,
+        grant: &Grant,
         request: wire::SubscribeRequest,
         events: &Events,
     ) -> Result<(), wire::Refusal> {
         let router = self.router()?;
-        let stream = self.stream(&router, &request.stream).await?;
+        let stream = self.stream(&router, (grant, READ), &request.stream).await?;
+        let revocation = grant.revocation(Need::of_stream(READ, &stream.name));
         let id = ShardId::from(request.shard_index);
         let stream = with_shard(&router, &stream, id).await?;
         let shard = match find_shard(&stream, id) {
@@ -79,7 +83,12 @@ impl ClientService {
         };
         let (shard, clock, views) = (shard.clone(), self.clock.clone(), router.watch_view());
         let feed = Feed::new(stream, shard.id, handle.clone(), views, position, PORTION_BYTES);
-        Pusher { shard, handle, clock }.run(feed, events).await
+        let pusher = Pusher { shard, handle, clock };
+        tokio::select! {
+            biased;
+            refusal = revocation => Err(refusal),
+            ended = pusher.run(feed, events) => ended,
+        }
     }
 }
 

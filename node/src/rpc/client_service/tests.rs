@@ -1,7 +1,10 @@
 //! Tests what the service for native clients refuses, and with which refusal.
 
 use super::*;
-use tristream_proto::domain::{CallId, HashKey, HashKeyRange, Origin, ShardMap, Timestamp};
+use crate::shard::AppendError;
+use tristream_proto::domain::{
+    CallId, GroupId, HashKey, HashKeyRange, Origin, ShardId, ShardMap, Timestamp,
+};
 
 fn stream(version: u64) -> Stream {
     let shard = |(i, range): (usize, HashKeyRange)| Shard {
@@ -164,7 +167,8 @@ async fn before_the_node_has_joined_everything_is_unavailable() {
     let status = service.cluster_status(Request::new(wire::ClusterStatusRequest {})).await;
     assert_eq!(status.expect_err("no router").code(), tonic::Code::Unavailable);
     let outlet = budget::outlet(&service.budget, None);
-    let mut events = service.start_subscription(wire::SubscribeRequest::default(), outlet);
+    let mut events =
+        service.start_subscription(Grant::default(), wire::SubscribeRequest::default(), outlet);
     let event = events.recv().await.expect("an event");
     let event: wire::SubscribeEvent = prost::Message::decode(&event[5..]).expect("a message");
     assert_eq!(event.refusal.expect("refused").kind(), Kind::Unavailable);

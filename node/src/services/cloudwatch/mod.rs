@@ -5,7 +5,8 @@ mod put_metric_data;
 
 use tristream_aws::{Model, Protocol};
 
-use super::{Handler, Operation, Service};
+use super::{Handler, Operation, Permission, Service};
+use crate::access::Class;
 
 /// AWS accepts 1 MB, compressed or not.
 const BODY_BYTES_MAX: usize = 4 << 20;
@@ -23,7 +24,9 @@ pub static SERVICE: Service = Service {
 
 const PROTOCOLS: &[Protocol] = &[Protocol::Query, Protocol::Json10, Protocol::RpcV2Cbor];
 
-const OPERATIONS: &[Operation] = &[Operation::new("PutMetricData", |context, _, input| {
+const PUT: Permission = Permission::OnAccount("cloudwatch:PutMetricData", Class::Data);
+
+const OPERATIONS: &[Operation] = &[Operation::new("PutMetricData", PUT, |context, _, input| {
     Box::pin(put_metric_data::run(context.metrics, input))
 })
 .without_cluster()];

@@ -4,6 +4,7 @@
 //! Invariant: `Address::resolve` gives a legal name of the caller's account and region. Must not know
 //! whether the stream exists.
 
+use super::access::{Named, plain_in};
 use super::validate::{Checks, NAME, STREAM_ARN};
 use super::{Api, Error, Members, Name};
 
@@ -41,6 +42,11 @@ impl Address {
     pub(super) fn check(&self, checks: &mut Checks) {
         checks.text("streamName", self.name.as_deref(), NAME);
         checks.text("streamARN", self.arn.as_deref(), STREAM_ARN);
+    }
+
+    /// What its permissions depend on.
+    pub(super) fn named(&self) -> Named {
+        Named::of_address(self.name.as_deref(), self.arn.as_deref())
     }
 
     /// Whether the request has a `StreamName`.
@@ -85,7 +91,7 @@ pub(super) fn name_in(api: &Api, arn: &str) -> Result<String, Error> {
     let region = parts.next().unwrap_or_default();
     let account = parts.next().unwrap_or_default();
     let resource = parts.next().unwrap_or_default();
-    let stream = resource.strip_prefix("stream/").unwrap_or(resource).to_owned();
+    let stream = plain_in(resource).to_owned();
     if account != api.account || region != api.region {
         return Err(Error::StreamNotFound { stream, account: account.to_owned() });
     }

@@ -11,7 +11,7 @@
 //!
 //! 1. Write `OPERATION.rs`, whose `run` takes the members, checks them, and calls `Api::streams`. A new kind of error is
 //!    a variant in `error.rs` with a row in `exception.rs`.
-//! 2. Declare the module in this file, and complete its row in `OPERATIONS`.
+//! 2. Declare the module in this file, and complete its row in `OPERATIONS`, whose `Target` says what policies see.
 //! 3. Change its row in `docs/reference/kinesis-api.md`, which `tests.rs` compares with the table, and update
 //!    `docs/reference/limits.md`.
 //! 4. Test it over a socket in `http/tests/`, with the streams of `fake.rs`, and with an AWS SDK and a cluster in
@@ -29,6 +29,7 @@
 //! To offer it in the native client too, change `proto/v1/client.proto`, `rpc/client_service.rs`,
 //! `client/src/client/control.rs` and the `stream` command.
 
+mod access;
 mod address;
 mod aws_sequence_number;
 mod call;
@@ -111,6 +112,7 @@ use tristream_proto::domain::limits::HTTP_BODY_BYTES_MAX;
 use tristream_proto::domain::{Incarnation, ShardId, TokenKey};
 
 use self::Work::{NotYet, OfCall, Plain};
+use self::access::Target;
 use self::named::Stream;
 use super::{Handler, Service};
 use crate::clock::Clock;
@@ -202,6 +204,7 @@ type RunCall = for<'a> fn(&'a Api, Members, Call) -> BoxFuture<'a, Result<Reply,
 #[derive(Clone, Copy)]
 pub struct Operation {
     name: &'static str,
+    target: Target,
     work: Work,
 }
 
@@ -217,71 +220,71 @@ enum Work {
 
 /// All operations of the model. The search is linear, so the puts come first.
 #[rustfmt::skip]
-const OPERATIONS: &[(&str, Work)] = &[
-    ("PutRecord", OfCall(|api, input, call| Box::pin(put_record::run(api, input, call)))),
-    ("PutRecords", OfCall(|api, input, call| Box::pin(put_records::run(api, input, call)))),
-    ("AddTagsToStream", Plain(|api, input| Box::pin(add_tags_to_stream::run(api, input)))),
-    ("CreateStream", Plain(|api, input| Box::pin(create_stream::run(api, input)))),
-    ("DecreaseStreamRetentionPeriod", Plain(|api, input| Box::pin(decrease_stream_retention_period::run(api, input)))),
-    ("DeleteResourcePolicy", Plain(|api, input| Box::pin(delete_resource_policy::run(api, input)))),
-    ("DeleteStream", Plain(|api, input| Box::pin(delete_stream::run(api, input)))),
-    ("DeregisterStreamConsumer", Plain(|api, input| Box::pin(deregister_stream_consumer::run(api, input)))),
-    ("DescribeAccountSettings", Plain(|api, input| Box::pin(describe_account_settings::run(api, input)))),
-    ("DescribeLimits", Plain(|api, input| Box::pin(describe_limits::run(api, input)))),
-    ("DescribeStream", Plain(|api, input| Box::pin(describe_stream::run(api, input)))),
-    ("DescribeStreamConsumer", Plain(|api, input| Box::pin(describe_stream_consumer::run(api, input)))),
-    ("DescribeStreamSummary", Plain(|api, input| Box::pin(describe_stream_summary::run(api, input)))),
-    ("DisableEnhancedMonitoring", Plain(|api, input| Box::pin(disable_enhanced_monitoring::run(api, input)))),
-    ("EnableEnhancedMonitoring", Plain(|api, input| Box::pin(enable_enhanced_monitoring::run(api, input)))),
-    ("GetRecords", Plain(|api, input| Box::pin(get_records::run(api, input)))),
-    ("GetResourcePolicy", Plain(|api, input| Box::pin(get_resource_policy::run(api, input)))),
-    ("GetShardIterator", Plain(|api, input| Box::pin(get_shard_iterator::run(api, input)))),
-    ("IncreaseStreamRetentionPeriod", Plain(|api, input| Box::pin(increase_stream_retention_period::run(api, input)))),
-    ("ListShards", Plain(|api, input| Box::pin(list_shards::run(api, input)))),
-    ("ListStreamConsumers", Plain(|api, input| Box::pin(list_stream_consumers::run(api, input)))),
-    ("ListStreams", Plain(|api, input| Box::pin(list_streams::run(api, input)))),
-    ("ListTagsForResource", Plain(|api, input| Box::pin(list_tags_for_resource::run(api, input)))),
-    ("ListTagsForStream", Plain(|api, input| Box::pin(list_tags_for_stream::run(api, input)))),
-    ("MergeShards", Plain(|api, input| Box::pin(merge_shards::run(api, input)))),
-    ("PutResourcePolicy", Plain(|api, input| Box::pin(put_resource_policy::run(api, input)))),
-    ("RegisterStreamConsumer", Plain(|api, input| Box::pin(register_stream_consumer::run(api, input)))),
-    ("RemoveTagsFromStream", Plain(|api, input| Box::pin(remove_tags_from_stream::run(api, input)))),
-    ("SplitShard", Plain(|api, input| Box::pin(split_shard::run(api, input)))),
-    ("StartStreamEncryption", Plain(|api, input| Box::pin(start_stream_encryption::run(api, input)))),
-    ("StopStreamEncryption", Plain(|api, input| Box::pin(stop_stream_encryption::run(api, input)))),
-    ("SubscribeToShard", Plain(|api, input| Box::pin(subscribe_to_shard::run(api, input)))),
-    ("TagResource", Plain(|api, input| Box::pin(tag_resource::run(api, input)))),
-    ("UntagResource", Plain(|api, input| Box::pin(untag_resource::run(api, input)))),
-    ("UpdateAccountSettings", Plain(|api, input| Box::pin(update_account_settings::run(api, input)))),
-    ("UpdateMaxRecordSize", Plain(|api, input| Box::pin(update_max_record_size::run(api, input)))),
-    ("UpdateShardCount", Plain(|api, input| Box::pin(update_shard_count::run(api, input)))),
-    ("UpdateStreamMode", Plain(|api, input| Box::pin(update_stream_mode::run(api, input)))),
-    ("UpdateStreamRecordDistributionStrategy", Plain(|api, input| Box::pin(update_stream_record_distribution_strategy::run(api, input)))),
-    ("UpdateStreamWarmThroughput", Plain(|api, input| Box::pin(update_stream_warm_throughput::run(api, input)))),
-    ("AcknowledgeDeadLetterQueueRecords", NotYet),
-    ("AcknowledgeQueueRecords", NotYet),
-    ("CreateChannel", NotYet),
-    ("CreateQueue", NotYet),
-    ("DeleteChannel", NotYet),
-    ("DeleteQueue", NotYet),
-    ("DescribeChannel", NotYet),
-    ("DescribeQueue", NotYet),
-    ("ListChannels", NotYet),
-    ("ListQueues", NotYet),
-    ("ReceiveDeadLetterQueueRecords", NotYet),
-    ("ReceiveQueueRecords", NotYet),
-    ("RestoreDeadLetterQueueRecords", NotYet),
-    ("UpdateChannel", NotYet),
-    ("UpdateDeadLetterQueueRecordsVisibility", NotYet),
-    ("UpdateQueue", NotYet),
-    ("UpdateQueueRecordsVisibility", NotYet),
+const OPERATIONS: &[(&str, Target, Work)] = &[
+    ("PutRecord", Target::Stream, OfCall(|api, input, call| Box::pin(put_record::run(api, input, call)))),
+    ("PutRecords", Target::Stream, OfCall(|api, input, call| Box::pin(put_records::run(api, input, call)))),
+    ("AddTagsToStream", Target::Stream, Plain(|api, input| Box::pin(add_tags_to_stream::run(api, input)))),
+    ("CreateStream", Target::NewStream, Plain(|api, input| Box::pin(create_stream::run(api, input)))),
+    ("DecreaseStreamRetentionPeriod", Target::Stream, Plain(|api, input| Box::pin(decrease_stream_retention_period::run(api, input)))),
+    ("DeleteResourcePolicy", Target::Resource, Plain(|api, input| Box::pin(delete_resource_policy::run(api, input)))),
+    ("DeleteStream", Target::Stream, Plain(|api, input| Box::pin(delete_stream::run(api, input)))),
+    ("DeregisterStreamConsumer", Target::Consumer, Plain(|api, input| Box::pin(deregister_stream_consumer::run(api, input)))),
+    ("DescribeAccountSettings", Target::Account, Plain(|api, input| Box::pin(describe_account_settings::run(api, input)))),
+    ("DescribeLimits", Target::Account, Plain(|api, input| Box::pin(describe_limits::run(api, input)))),
+    ("DescribeStream", Target::Stream, Plain(|api, input| Box::pin(describe_stream::run(api, input)))),
+    ("DescribeStreamConsumer", Target::Consumer, Plain(|api, input| Box::pin(describe_stream_consumer::run(api, input)))),
+    ("DescribeStreamSummary", Target::Stream, Plain(|api, input| Box::pin(describe_stream_summary::run(api, input)))),
+    ("DisableEnhancedMonitoring", Target::Stream, Plain(|api, input| Box::pin(disable_enhanced_monitoring::run(api, input)))),
+    ("EnableEnhancedMonitoring", Target::Stream, Plain(|api, input| Box::pin(enable_enhanced_monitoring::run(api, input)))),
+    ("GetRecords", Target::Iterator, Plain(|api, input| Box::pin(get_records::run(api, input)))),
+    ("GetResourcePolicy", Target::Resource, Plain(|api, input| Box::pin(get_resource_policy::run(api, input)))),
+    ("GetShardIterator", Target::Stream, Plain(|api, input| Box::pin(get_shard_iterator::run(api, input)))),
+    ("IncreaseStreamRetentionPeriod", Target::Stream, Plain(|api, input| Box::pin(increase_stream_retention_period::run(api, input)))),
+    ("ListShards", Target::Pages, Plain(|api, input| Box::pin(list_shards::run(api, input)))),
+    ("ListStreamConsumers", Target::Pages, Plain(|api, input| Box::pin(list_stream_consumers::run(api, input)))),
+    ("ListStreams", Target::Account, Plain(|api, input| Box::pin(list_streams::run(api, input)))),
+    ("ListTagsForResource", Target::Resource, Plain(|api, input| Box::pin(list_tags_for_resource::run(api, input)))),
+    ("ListTagsForStream", Target::Stream, Plain(|api, input| Box::pin(list_tags_for_stream::run(api, input)))),
+    ("MergeShards", Target::Stream, Plain(|api, input| Box::pin(merge_shards::run(api, input)))),
+    ("PutResourcePolicy", Target::Resource, Plain(|api, input| Box::pin(put_resource_policy::run(api, input)))),
+    ("RegisterStreamConsumer", Target::Stream, Plain(|api, input| Box::pin(register_stream_consumer::run(api, input)))),
+    ("RemoveTagsFromStream", Target::Stream, Plain(|api, input| Box::pin(remove_tags_from_stream::run(api, input)))),
+    ("SplitShard", Target::Stream, Plain(|api, input| Box::pin(split_shard::run(api, input)))),
+    ("StartStreamEncryption", Target::Stream, Plain(|api, input| Box::pin(start_stream_encryption::run(api, input)))),
+    ("StopStreamEncryption", Target::Stream, Plain(|api, input| Box::pin(stop_stream_encryption::run(api, input)))),
+    ("SubscribeToShard", Target::Consumer, Plain(|api, input| Box::pin(subscribe_to_shard::run(api, input)))),
+    ("TagResource", Target::Resource, Plain(|api, input| Box::pin(tag_resource::run(api, input)))),
+    ("UntagResource", Target::Resource, Plain(|api, input| Box::pin(untag_resource::run(api, input)))),
+    ("UpdateAccountSettings", Target::Account, Plain(|api, input| Box::pin(update_account_settings::run(api, input)))),
+    ("UpdateMaxRecordSize", Target::Stream, Plain(|api, input| Box::pin(update_max_record_size::run(api, input)))),
+    ("UpdateShardCount", Target::Stream, Plain(|api, input| Box::pin(update_shard_count::run(api, input)))),
+    ("UpdateStreamMode", Target::Stream, Plain(|api, input| Box::pin(update_stream_mode::run(api, input)))),
+    ("UpdateStreamRecordDistributionStrategy", Target::Stream, Plain(|api, input| Box::pin(update_stream_record_distribution_strategy::run(api, input)))),
+    ("UpdateStreamWarmThroughput", Target::Stream, Plain(|api, input| Box::pin(update_stream_warm_throughput::run(api, input)))),
+    ("AcknowledgeDeadLetterQueueRecords", Target::Account, NotYet),
+    ("AcknowledgeQueueRecords", Target::Account, NotYet),
+    ("CreateChannel", Target::Account, NotYet),
+    ("CreateQueue", Target::Account, NotYet),
+    ("DeleteChannel", Target::Account, NotYet),
+    ("DeleteQueue", Target::Account, NotYet),
+    ("DescribeChannel", Target::Account, NotYet),
+    ("DescribeQueue", Target::Account, NotYet),
+    ("ListChannels", Target::Account, NotYet),
+    ("ListQueues", Target::Account, NotYet),
+    ("ReceiveDeadLetterQueueRecords", Target::Account, NotYet),
+    ("ReceiveQueueRecords", Target::Account, NotYet),
+    ("RestoreDeadLetterQueueRecords", Target::Account, NotYet),
+    ("UpdateChannel", Target::Account, NotYet),
+    ("UpdateDeadLetterQueueRecordsVisibility", Target::Account, NotYet),
+    ("UpdateQueue", Target::Account, NotYet),
+    ("UpdateQueueRecordsVisibility", Target::Account, NotYet),
 ];
 
 impl Operation {
     /// The operation of this name, if the model has one.
     pub fn named(name: &str) -> Option<Operation> {
-        let &(name, work) = OPERATIONS.iter().find(|(known, _)| *known == name)?;
-        Some(Operation { name, work })
+        let &(name, target, work) = OPERATIONS.iter().find(|(known, ..)| *known == name)?;
+        Some(Operation { name, target, work })
     }
 
     /// Its name in the model.

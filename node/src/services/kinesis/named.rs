@@ -16,6 +16,7 @@ use tristream_proto::domain::{
 };
 
 use super::{Api, Value};
+use crate::access::{Part, Resource};
 use crate::metadata::{self, Settings, StreamMode, View};
 use crate::router::{self, Fresh, NewStream};
 
@@ -64,6 +65,17 @@ impl Name {
     /// The stream of this name as this node knows it, or as a quorum does if this node knows none.
     pub(super) async fn look_up(&self, api: &Api) -> Result<Option<Stream>, router::Error> {
         Ok(api.streams.stream(&self.0).await?.map(Stream::from))
+    }
+
+    /// The stream that this name leads to, as policies know it.
+    pub(super) fn resource(&self, view: &View, part: Part) -> Resource {
+        Resource::Stream(view.stream(&self.0).map_or(&self.0, |stream| &stream.name).clone(), part)
+    }
+
+    /// Whether callers of `account` find the stream by its name. `home` is the cluster's own account.
+    pub(super) fn is_within(&self, view: &View, account: &str, home: &str) -> bool {
+        self.0.scope().map_or(home, |(owner, _)| owner) == account
+            || view.stream(&self.0).is_some_and(|stream| !stream.settings.regional)
     }
 
     /// The request to create a stream of this name.

@@ -39,15 +39,32 @@ pub(super) fn open<T: DeserializeOwned>(
     operation: &str,
     token: &str,
 ) -> Result<T, Error> {
+    let sealed: Sealed<T> = unseal(api, operation, token)?;
+    if api.clock.now().since(sealed.issued) > LIFE {
+        return Err(Error::PageTokenExpired { issued: sealed.issued });
+    }
+    Ok(sealed.place)
+}
+
+/// The same, however long ago.
+pub(super) fn peek<T: DeserializeOwned>(
+    api: &Api,
+    operation: &str,
+    token: &str,
+) -> Result<T, Error> {
+    unseal(api, operation, token).map(|sealed| sealed.place)
+}
+
+fn unseal<T: DeserializeOwned>(
+    api: &Api,
+    operation: &str,
+    token: &str,
+) -> Result<Sealed<T>, Error> {
     let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| Error::InvalidPageToken)?;
     let at = bytes.len().checked_sub(CODE_BYTES).ok_or(Error::InvalidPageToken)?;
     let (body, code) = bytes.split_at(at);
     if !api.token_key.verify(operation, body, code) {
         return Err(Error::InvalidPageToken);
     }
-    let sealed: Sealed<T> = serde_json::from_slice(body).map_err(|_| Error::InvalidPageToken)?;
-    if api.clock.now().since(sealed.issued) > LIFE {
-        return Err(Error::PageTokenExpired { issued: sealed.issued });
-    }
-    Ok(sealed.place)
+    serde_json::from_slice(body).map_err(|_| Error::InvalidPageToken)
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tristream_proto::domain::limits::{PUT_RECORDS_COUNT_MAX, RECORD_DATA_BYTES_CEILING};
 use tristream_proto::domain::{HashKey, PartitionKey, Record, ShardId};
 
+use super::access::Named;
 use super::address::Address;
 use super::validate::{Checks, HASH_KEY, Text};
 use super::{Api, Call, Error, Members, Reply, Stream, put_record, put_records};
@@ -56,6 +57,11 @@ impl Put {
             data.len() <= RECORD_DATA_BYTES_CEILING && explicit_hash_key.is_none_or(is_canonical);
         let explicit_hash_key = explicit_hash_key.map(str::parse).transpose().ok()?;
         is_legal.then_some(Record { partition_key, explicit_hash_key, data, origin: None })
+    }
+
+    /// What its permissions depend on.
+    pub(super) fn named(&self) -> Named {
+        self.address.named()
     }
 
     /// Stores the records, and answers as the operation does.

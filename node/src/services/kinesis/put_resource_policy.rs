@@ -1,14 +1,17 @@
-//! PutResourcePolicy: keeps a policy for a stream or consumer, word by word. Nothing obeys it: the node does not check who
-//! calls.
+//! PutResourcePolicy: keeps a policy for a stream or consumer, word by word.
+//!
+//! A secured cluster refuses a policy that it cannot evaluate. An open one accepts it, and it admits nobody.
 
 use serde_json::Value as Json;
 use tristream_proto::domain::limits::POLICY_BYTES_MAX;
+use tristream_security::policy::{Kind, Policy};
 
 use super::consumers::check_active;
 use super::resource::ResourceArn;
 use super::validate::Checks;
 use super::{Api, Error, Members, Reply};
 use crate::metadata::Change;
+use crate::trust::Stage;
 
 /// Sets the policy of a stream or consumer.
 pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
@@ -25,7 +28,12 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         check_active(api, consumer, &format!("stream {} and", resource.stream.name))?;
     }
     let policy = policy.unwrap_or_default();
-    check_form(&policy).map_err(|why| {
+    let is_secured = api.streams.watch_view().borrow().security.stage() != Stage::Open;
+    let evaluable = |()| match Policy::parse(&policy, Kind::Resource) {
+        Err(error) if is_secured => Err(error.to_string().trim_end_matches('.').to_owned()),
+        _ => Ok(()),
+    };
+    check_form(&policy).and_then(evaluable).map_err(|why| {
         Error::InvalidArgument(format!("Policy is not a resource policy: {why}."))
     })?;
     let change = Change::Policy { consumer: resource.consumer_id(), text: Some(policy) };

@@ -5,11 +5,13 @@
 //! indicate no service.
 
 use bytes::Bytes;
+use futures::StreamExt;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use tristream_aws::request::{content_type, target};
 use tristream_aws::{Exception, Members, Protocol, event_stream};
 
+use super::access::Named;
 use super::{Call, MODEL, Operation, Put, Reply, put_body};
 use crate::services::{Done, NO_OPERATION, Request};
 
@@ -23,26 +25,39 @@ const ONLY_IN_JSON: &str = "SubscribeToShard";
 
 /// Serves a POST.
 pub async fn serve(request: Request<'_>) -> Done {
-    let Request { context, caller, operation, parts, body } = request;
-    let known = operation.and_then(Operation::named);
+    let known = request.operation.and_then(Operation::named);
     let name = known.map_or(NO_OPERATION, Operation::name);
-    let (operation, protocol, input) = match parse(&parts.headers, known, &body) {
+    let (operation, protocol, input) = match parse(&request.parts.headers, known, &request.body) {
         Ok(parsed) => parsed,
         Err(refused) => return refused.done(name),
     };
-    let api = match context.cluster() {
-        Ok(api) => api.within(caller.account, caller.region),
+    let named = match &input {
+        Input::Members(members) => Named::of(members),
+        Input::Put(put) => put.named(),
+    };
+    let permit = async {
+        let admitted = request.admit(&MODEL, name, operation.class()).await?;
+        let (cluster, caller) = (request.context.cluster()?, request.caller.of_call(&admitted));
+        let own = cluster.within(caller.account, caller.region);
+        let (api, needs) = named.permit(operation, &admitted, cluster, own).await?;
+        Ok((admitted, api, needs))
+    };
+    let (admitted, api, needs) = match permit.await {
+        Ok(permitted) => permitted,
         Err(exception) => return Refused::Exception(exception, protocol).done(name),
     };
-    let call = Call::new(caller, body);
+    let call = Call::new(request.caller, request.body);
     let reply = match input {
         Input::Members(members) => operation.run(&api, members, call).await,
         Input::Put(put) => put.run(&api, call).await,
     };
+    admitted.finish(|| named.parameters(), reply.as_ref().err().map(|it| Exception::from(it).name));
     match reply {
         Ok(Reply { events: Some(events), .. }) => {
             let head = response(StatusCode::OK, Some(event_stream::CONTENT_TYPE), Bytes::new());
-            Done { events: Some(events.into_messages()), ..Done::new(head, name, "ok") }
+            // The client subscribes again, and then learns what it lacks.
+            let events = events.into_messages().take_until(admitted.revocation(needs)).boxed();
+            Done { events: Some(events), ..Done::new(head, name, "ok") }
         }
         Ok(reply) => {
             let body = reply.output.map(|output| protocol.encode(&output)).unwrap_or_default();

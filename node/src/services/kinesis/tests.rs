@@ -24,8 +24,8 @@ const MODEL: &str = "
 ";
 
 fn answered() -> BTreeSet<&'static str> {
-    let supported = OPERATIONS.iter().filter(|(_, work)| !matches!(work, Work::NotYet));
-    supported.map(|(name, _)| *name).collect()
+    let supported = OPERATIONS.iter().filter(|(.., work)| !matches!(work, Work::NotYet));
+    supported.map(|(name, ..)| *name).collect()
 }
 
 /// The rows under the heading "Operations": `| NAME | yes | ...` or `| NAME | no | ...`.
@@ -45,7 +45,7 @@ fn rows(page: &str) -> BTreeMap<&str, bool> {
 #[test]
 fn every_operation_of_the_model_is_known() {
     let model: BTreeSet<&str> = MODEL.split_whitespace().collect();
-    let known: Vec<&str> = OPERATIONS.iter().map(|(name, _)| *name).collect();
+    let known: Vec<&str> = OPERATIONS.iter().map(|(name, ..)| *name).collect();
     assert_eq!(known.len(), model.len(), "an operation has two rows, or none");
     assert_eq!(known.into_iter().collect::<BTreeSet<_>>(), model);
 }

@@ -6,7 +6,8 @@ mod get_caller_identity;
 
 use tristream_aws::{Model, Protocol};
 
-use super::{Handler, Operation, Service};
+use super::{Handler, Operation, Permission, Service};
+use crate::access::Class;
 
 /// STS.
 pub static SERVICE: Service = Service {
@@ -15,6 +16,7 @@ pub static SERVICE: Service = Service {
     handler: Handler::Table(OPERATIONS),
 };
 
-const OPERATIONS: &[Operation] = &[Operation::new("GetCallerIdentity", |_, caller, _| {
-    Box::pin(get_caller_identity::run(caller))
-})];
+const OPERATIONS: &[Operation] =
+    &[Operation::new("GetCallerIdentity", Permission::AnyKey(Class::Read), |_, caller, _| {
+        Box::pin(get_caller_identity::run(caller))
+    })];

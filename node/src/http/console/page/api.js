@@ -1,16 +1,19 @@
 // Questions and orders to the node that served this page. The page talks to no other.
 
+import { ADVICE, credentials } from './session.js';
+
 const QUESTION_MS = 5_000;
 const ORDER_MS = 30_000;
 
 /** A failure has a `status` if the node answered. */
 async function send(path, options, limit, silence) {
-  const answer = await fetch(`api/${path}`, { ...options, signal: AbortSignal.timeout(limit) }).catch(() => {
+  const headers = { ...await credentials(), ...options.headers };
+  const answer = await fetch(`api/${path}`, { ...options, headers, signal: AbortSignal.timeout(limit) }).catch(() => {
     throw new Error(silence);
   });
   if (answer.ok) return answer.json();
   const { error = `HTTP status ${answer.status}` } = await answer.json().catch(() => ({}));
-  throw Object.assign(new Error(error), { status: answer.status });
+  throw Object.assign(new Error(answer.headers.has('www-authenticate') ? ADVICE : error), { status: answer.status });
 }
 
 /** A query without the values that are absent. */

@@ -27,7 +27,7 @@ function shown() {
 
 function drawLost() {
   document.querySelector('main').classList.toggle('stale', Boolean(lost));
-  if (!lost || !cluster) return fill('lost', lost ? `Nothing to show yet: ${lost.message}. Retrying.` : '');
+  if (!lost || !cluster) return fill('lost', lost ? `Nothing to show yet: ${lost.message}.${lost.status === 401 ? '' : ' Retrying.'}` : '');
   const [one, other] = cluster.zones.filter((zone) => zone !== cluster.me).map(({ name, kinesis }) => link(`http://${kinesis}/console/${location.hash}`, name));
   return fill('lost', `This view was last updated at ${clock(cluster.now)}. It comes from ${cluster.me.name}, and ${lost.message}. Wait, or open the console on `, one, ' or ', other, '.');
 }

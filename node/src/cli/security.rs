@@ -1,0 +1,93 @@
+//! The flags of `tristream node` that concern security, and where a node finds its secret.
+//!
+//! Invariant: no secret is created for a data directory that has had one.
+
+use std::path::{Path, PathBuf};
+
+use clap::builder::FalseyValueParser;
+use tristream_cli::secrets;
+use tristream_proto::domain::StreamName;
+
+use crate::config::Config;
+use crate::securing;
+
+/// The secrets directory of `tristream up`, beside the directories of its nodes.
+pub(super) const UP_SECRETS: &str = "secrets";
+/// The variables of `--secure` and `--secrets`.
+pub(super) const SECURE_VARIABLE: &str = "TRISTREAM_SECURE";
+const SECRETS_VARIABLE: &str = "TRISTREAM_SECRETS";
+
+/// The flags.
+#[derive(Debug, Default, clap::Args)]
+pub(super) struct SecurityFlags {
+    /// Secure the cluster for good, once all nodes have the secret. Also applies with --config.
+    #[arg(long, env = SECURE_VARIABLE, value_parser = FalseyValueParser::new())]
+    secure: bool,
+    /// File with the cluster secret. The node reloads it when it changes. By default, `secret` in
+    /// --secrets or else in the data directory.
+    #[arg(long, env = "TRISTREAM_SECRET_FILE", value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Secrets directory that all nodes share. With --secure, the first node creates the secret,
+    /// the root key and ca.pem there.
+    #[arg(long, env = SECRETS_VARIABLE, value_name = "DIR")]
+    secrets: Option<PathBuf>,
+    /// Proxy (address or CIDR block) whose X-Forwarded-For and X-Forwarded-Proto count. Repeat the
+    /// flag, or separate proxies with commas. Also applies with --config.
+    #[arg(long, env = "TRISTREAM_TRUSTED_PROXIES", value_name = "CIDR", value_delimiter = ',')]
+    trusted_proxy: Vec<String>,
+    /// Also audit puts, reads and the calls of monitors. Also applies with --config.
+    #[arg(long, env = "TRISTREAM_AUDIT_DATA_CALLS", value_parser = FalseyValueParser::new())]
+    audit_data_calls: bool,
+    /// Copy the audit log into this stream. Also applies with --config.
+    #[arg(long, env = "TRISTREAM_AUDIT_STREAM", value_name = "STREAM")]
+    audit_stream: Option<StreamName>,
+}
+
+impl SecurityFlags {
+    /// Adds the flags to the settings. Those that name the secret do not apply to a settings file.
+    pub(super) fn apply(&self, config: &mut Config, is_from_file: bool) -> anyhow::Result<()> {
+        config.secure |= self.secure;
+        config.audit_data_calls |= self.audit_data_calls;
+        config.audit_stream = self.audit_stream.clone().or(config.audit_stream.take());
+        config
+            .trusted_proxies
+            .extend(self.trusted_proxy.iter().filter(|it| !it.is_empty()).cloned());
+        if !is_from_file {
+            let shared = self.secrets.as_ref().filter(|_| self.secret_file.is_none());
+            config.secret_file =
+                shared.map(|dir| dir.join(secrets::SECRET)).or(self.secret_file.clone());
+            if let Some(dir) = shared.filter(|_| config.secure) {
+                ensure(dir, [&*config.data_dir])?;
+            }
+        }
+        config.validate()
+    }
+}
+
+/// Creates a secret in `dir`, unless one of the nodes has had one. If that is lost, the node says so.
+pub(super) fn ensure<'a>(
+    dir: &Path,
+    nodes: impl IntoIterator<Item = &'a Path>,
+) -> anyhow::Result<()> {
+    let was_secured = nodes.into_iter().any(|node| node.join(securing::FILE).exists());
+    if !was_secured || dir.join(secrets::SECRET).exists() {
+        secrets::ensure(dir)?;
+    }
+    Ok(())
+}
+
+/// The secret file of a node that is laid out as `tristream up` does it. Its settings do not name the file, because an
+/// older binary would refuse them.
+pub(super) fn secret_file_of_up(folder: &Path, config: &Config) -> Option<PathBuf> {
+    let folder = std::path::absolute(Path::new(".").join(folder)).ok()?;
+    let is_of_up = config.data_dir == Path::new(".") && *folder.file_name()? == *config.az;
+    let has_own = folder.join(secrets::SECRET).exists();
+    Some(folder.parent()?.join(UP_SECRETS).join(secrets::SECRET)).filter(|_| is_of_up && !has_own)
+}
+
+/// Whether the node in this directory has saved that its cluster is enforced.
+pub(super) fn is_enforced(data_dir: &Path) -> bool {
+    let text = std::fs::read_to_string(data_dir.join(securing::FILE)).unwrap_or_default();
+    toml::from_str::<securing::Saved>(&text)
+        .is_ok_and(|it| it.stage == Some(crate::trust::Stage::Enforced))
+}
