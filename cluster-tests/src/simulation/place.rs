@@ -312,6 +312,11 @@ impl Place {
             on_demand_window_seconds: ON_DEMAND_WINDOW_SECONDS,
             enable_faults: false,
             fault_token: None,
+            secure: false,
+            secret_file: None,
+            trusted_proxies: vec![],
+            audit_data_calls: false,
+            audit_stream: None,
             kms_endpoint: None,
             cluster_version_max: if self.is_older() {
                 cluster_version::FIRST
