@@ -24,12 +24,21 @@ pub use event::{Class, Event, Identity, Refusal};
 
 /// Repeats are summed over this time.
 pub const SUM_EVERY: Duration = Duration::from_secs(60);
-/// The most kinds of repeating events in that time. Further ones are dropped.
+/// The most kinds of repeating events in that time. Further ones are dropped, and those of callers without a key already
+/// at half as many.
 const KINDS_MAX: usize = 4_096;
 /// Lines that wait for the file. Half of the room is left to changes.
 const QUEUE_LINES: usize = 4 * KINDS_MAX;
 /// The most kinds of refusals that `tristream secure` shows for a node.
 const RECENT_MAX: usize = 100;
+
+/// A line of the log, without its newline.
+pub struct Line {
+    /// The event as JSON.
+    pub text: String,
+    /// Whether the caller was refused for want of a valid key. Anyone can cause such lines, so they have their own files.
+    pub is_unauthenticated: bool,
+}
 
 /// The audit log of a node. The default records nothing but the recent refusals.
 #[derive(Clone, Default)]
@@ -37,7 +46,7 @@ pub struct Audit(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    lines: Option<mpsc::Sender<String>>,
+    lines: Option<mpsc::Sender<Line>>,
     has_data_calls: bool,
     dropped: Counter,
     /// By kind: the most recent repeat of an event that has been written, and the number of repeats.
@@ -47,7 +56,7 @@ struct Inner {
 
 impl Audit {
     /// A log and its lines. It counts the events that it has no room for in `dropped`.
-    pub fn new(has_data_calls: bool, dropped: Counter) -> (Audit, mpsc::Receiver<String>) {
+    pub fn new(has_data_calls: bool, dropped: Counter) -> (Audit, mpsc::Receiver<Line>) {
         let (lines, receiver) = mpsc::channel(QUEUE_LINES);
         let inner = Inner { lines: Some(lines), has_data_calls, dropped, ..Inner::default() };
         (Audit(Arc::new(inner)), receiver)
@@ -59,7 +68,8 @@ impl Audit {
     }
 
     /// Records an event.
-    pub fn record(&self, event: Event) {
+    pub fn record(&self, mut event: Event) {
+        event.cut();
         if let Some(refused) = event.summary() {
             self.remember(refused);
         }
@@ -73,7 +83,7 @@ impl Audit {
         if let Some(repeat) = repeats.get_mut(&kind) {
             let count = repeat.as_ref().map_or(0, |(_, count)| *count);
             *repeat = Some((event, count + 1));
-        } else if repeats.len() < KINDS_MAX {
+        } else if repeats.len() < KINDS_MAX >> usize::from(event.is_unauthenticated()) {
             repeats.insert(kind, None);
             drop(repeats);
             self.write(&event, 1, QUEUE_LINES / 2);
@@ -122,7 +132,9 @@ impl Audit {
     /// Queues a line that stands for `count` events, if that leaves room for `reserve` others.
     fn write(&self, event: &Event, count: u64, reserve: usize) {
         let lines = self.0.lines.as_ref().filter(|lines| lines.capacity() > reserve);
-        if lines.is_none_or(|lines| lines.try_send(event.line(count)).is_err()) {
+        let line =
+            || Line { text: event.line(count), is_unauthenticated: event.is_unauthenticated() };
+        if lines.is_none_or(|lines| lines.try_send(line()).is_err()) {
             self.0.dropped.inc_by(count);
         }
     }

@@ -90,10 +90,11 @@ impl Node {
             Ports { kinesis: kinesis.port(), tls: tls.map(|tls| tls.port()), peer: peer.port() };
         let (folder, identity) =
             Folder::open(world.disk.clone(), &*world.entropy, &config.data_dir, &config.az).await?;
+        let is_new = identity.founding.is_none();
         let (portrait, arrival) = boot::arrive(&config, &world, &folder, identity).await?;
         let (zone, secret_file) = (config.az.clone(), config.secret_file.clone());
         let settings = securing::Settings { zone, secret_file, secure: config.secure };
-        let (folder, is_new) = (Arc::new(folder), portrait.identity().founding.is_none());
+        let folder = Arc::new(folder);
         let keeper = Keeper::open(
             settings,
             (folder.clone(), is_new),

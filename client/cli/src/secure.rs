@@ -23,6 +23,9 @@ use crate::{screen, secrets, when};
 /// The time between two descriptions while the command waits.
 const STEP: Duration = Duration::from_millis(400);
 
+/// The file that marks a secrets directory whose secret has reached all nodes.
+const IN_USE: &str = "in-use";
+
 const HELP: &str = "\
 Without a flag, the cluster refuses all calls without a valid key from then on. This cannot be
 undone. No node restarts, and the command can be repeated after an interruption.
@@ -76,6 +79,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         };
         rules::check(goal, &state, known.as_ref())?;
         state = args.reach(goal, &dir, &state).await?;
+        let text = "All nodes of a cluster have this secret, so it is never again sent to an unverified node.\n";
+        // The directory may be read-only, if someone else has put the secret there.
+        let _ = std::fs::write(dir.join(IN_USE), text);
         advice = report::next_steps(goal, &state, &dir);
     }
     screen::line(match args.json {
@@ -98,7 +104,12 @@ impl Args {
         };
         let access = known.map_or_else(|| endpoints.access(), |it| root_access(it).map(Some))?;
         let mut described = ask(access).await;
-        if known.is_some() && described.as_ref().is_err_and(|error| error.is_unreachable()) {
+        // Whoever sits on the network could pretend that a secured cluster is open, in order to be sent its secret.
+        let is_in_use = endpoints.secrets_dir().is_some_and(|dir| dir.join(IN_USE).exists());
+        if known.is_some()
+            && !is_in_use
+            && described.as_ref().is_err_and(|error| error.is_unreachable())
+        {
             let clear = ask(None).await.ok().filter(|state| state.stage() == Stage::Open);
             described = clear.map_or(described, Ok);
         }

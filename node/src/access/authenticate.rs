@@ -127,15 +127,21 @@ impl Guard {
         match self.holder_of(id, secrets, &self.view()).filter(is_current) {
             Some(principal) => Ok(principal),
             None if is_confirmed => Err(unknown_key()),
-            None => Err(Exception::unavailable().with_message(
-                "The node cannot verify the access key, because it reaches no majority. The request had no \
-                 effect. Try again.",
-            )),
+            None => Err(unconfirmed()),
+        }
+    }
+
+    /// Whether a principal still has the key with which it was verified. A stand-in has none to lose.
+    pub(super) fn still_holds(&self, principal: &Principal, view: &View) -> bool {
+        let id = &principal.access_key;
+        match principal.holder {
+            Holder::User(_) => id.is_empty() || view.security.directory.keys.contains_key(id),
+            _ => self.parts.trust.now().secrets().and_then(|it| derived(id, it)).is_some(),
         }
     }
 
     /// The principal that has this key now.
-    pub(super) fn holder_of(&self, id: &str, secrets: &Secrets, view: &View) -> Option<Principal> {
+    fn holder_of(&self, id: &str, secrets: &Secrets, view: &View) -> Option<Principal> {
         let directory = &view.security.directory;
         let (holder, account, user) = match directory.keys.get(id) {
             Some(key) => {
@@ -166,6 +172,12 @@ impl Guard {
         })?;
         String::from_utf8(secret).map_err(|_| Exception::internal())
     }
+}
+
+/// The error for a request that this node would refuse, although newer metadata may allow it.
+pub(super) fn unconfirmed() -> Exception {
+    let why = "The node reaches no majority, so it cannot verify this request, which had no effect. Try again.";
+    Exception::unavailable().with_message(why)
 }
 
 /// The holder of a key that derives from one of the secrets, and that secret.

@@ -10,11 +10,12 @@ use http::{HeaderValue, StatusCode};
 use serde_json::Value;
 use tristream_aws::Exception;
 use tristream_aws::request::Credential;
+use tristream_aws::signature::unknown_key;
 use tristream_proto::domain::Timestamp;
 use tristream_proto::sigv4;
 use tristream_security::token::{Purpose, Token};
 
-use super::authenticate::{Holder, Principal, Proof};
+use super::authenticate::{Holder, Principal, Proof, unconfirmed};
 use super::need::Denial;
 use super::{Class, Guard, Need, Remote};
 use crate::audit::{Event, Identity, Refusal};
@@ -78,7 +79,7 @@ impl Guard {
         if call.stage == Stage::Open {
             return Ok(call);
         }
-        let is_final = call.is_enforced();
+        let is_final = call.stage == Stage::Enforced;
         let verified = match proof {
             Proof::Native if !attempt.remote.is_over_tls => Err(Exception::new("TlsRequired")
                 .with_message(
@@ -111,7 +112,8 @@ impl Guard {
         };
         let trail = (stage != Stage::Open || self.parts.audit.wants(class)).then(|| {
             let credential = Credential::of(parts);
-            let key = credential.map(|it| it.access_key);
+            // A slash in a misplaced secret shifts the scope.
+            let key = credential.filter(|it| it.service == Some(service)).map(|it| it.access_key);
             Box::new(Trail {
                 access_key: key.filter(|it| it.len() <= AUDITED_KEY_BYTES_MAX).map(str::to_owned),
                 region: credential.and_then(|it| it.region).map(str::to_owned),
@@ -136,9 +138,9 @@ impl Call {
         &self.guard
     }
 
-    /// Whether [`Call::permit`] can refuse it.
+    /// Whether [`Call::permit`] can refuse it. This can become true while the call waits for its message.
     pub fn is_enforced(&self) -> bool {
-        self.stage == Stage::Enforced
+        self.stage == Stage::Enforced || self.guard.parts.trust.stage() == Stage::Enforced
     }
 
     /// Whether [`Call::permit`] looks at its needs at all.
@@ -154,6 +156,9 @@ impl Call {
     /// Refuses the call unless the policies allow all of its needs. During the trial it only audits that.
     pub async fn permit(&self, needs: &[Need]) -> Result<(), Exception> {
         match (&self.principal, self.is_enforced()) {
+            (Some(principal), true) if !self.guard.still_holds(principal, &self.guard.view()) => {
+                Err(self.refuse(unknown_key().text().unwrap_or_default()))
+            }
             (Some(principal), true) => self.demand(principal, needs).await,
             (Some(principal), false) => {
                 if let Some((need, denial)) = self.first_denial(principal, needs) {
@@ -192,8 +197,7 @@ impl Call {
             loop {
                 let posture = postures.borrow_and_update().clone();
                 let view = views.borrow_and_update().clone();
-                let holder = |secrets| call.guard.holder_of(&principal.access_key, secrets, &view);
-                let is_lost = posture.secrets().and_then(holder).is_none()
+                let is_lost = !call.guard.still_holds(&principal, &view)
                     || call.first_denial(&principal, &needs).is_some();
                 if is_lost && posture.stage == Stage::Enforced {
                     return;
@@ -234,8 +238,12 @@ impl Call {
             return Ok(());
         }
         // Another node may have just confirmed the policy, the tag or the stream that allows it.
-        self.guard.confirm().await;
-        self.first_denial(principal, needs).map_or(Ok(()), |(need, it)| Err(self.deny(need, it)))
+        let is_confirmed = self.guard.confirm().await || self.principal.is_none();
+        match self.first_denial(principal, needs) {
+            None => Ok(()),
+            Some((need, denial)) if is_confirmed => Err(self.deny(need, denial)),
+            Some(_) => Err(unconfirmed()),
+        }
     }
 
     fn first_denial<'a>(

@@ -21,6 +21,20 @@ pub const ADMIN: &str = "tristream:Admin";
 /// Injecting faults, on nodes that allow them.
 pub const FAULTS: &str = "tristream:Faults";
 
+/// The actions that a resource policy can grant to another account.
+const SHARED: [&str; 10] = [
+    "kinesis:DescribeStream",
+    "kinesis:DescribeStreamConsumer",
+    "kinesis:DescribeStreamSummary",
+    "kinesis:GetRecords",
+    "kinesis:GetShardIterator",
+    "kinesis:ListShards",
+    "kinesis:PutRecord",
+    "kinesis:PutRecords",
+    "kinesis:SubscribeToShard",
+    "tristream:UseGroup",
+];
+
 /// What a call acts on.
 #[derive(Clone, Debug)]
 pub enum Resource {
@@ -73,6 +87,21 @@ impl Need {
     pub fn of_stream(action: &'static str, name: &StreamName) -> Need {
         Need::new(action, Resource::Stream(name.clone(), Part::Whole))
     }
+
+    /// Whether a text exceeds what any operation accepts. Requests are validated only later, and matching patterns
+    /// against such texts could take minutes.
+    fn is_oversized(&self) -> bool {
+        let is_longer = |text: &str, chars_max| text.chars().nth(chars_max).is_some();
+        let name = match &self.resource {
+            Resource::Other(name)
+            | Resource::Stream(_, Part::Consumer(name) | Part::Group(name)) => name,
+            _ => "",
+        };
+        is_longer(name, 1_024)
+            || self.tag_keys.len() > 200
+            || self.tag_keys.iter().any(|key| is_longer(key, 128))
+            || self.tags.values().any(|value| is_longer(value, 256))
+    }
 }
 
 /// Why a need is not met.
@@ -106,6 +135,11 @@ impl Guard {
             Holder::Node => Some(action == OBSERVE || action == FAULTS),
             Holder::User(_) => None,
         };
+        if need.is_oversized() {
+            let message =
+                "The request has a name or a tag that is too long, or too many tags.".to_owned();
+            return Err(Denial { message, resource: "*".to_owned() });
+        }
         self.evaluate(view, (principal, remote), need, &|request, identity, resource| {
             let decision = match fixed {
                 Some(true) => Decision::Allow,
@@ -158,7 +192,9 @@ impl Guard {
         };
         let identity = user.map(|user| directory.policies_of(user)).unwrap_or_default();
         let resource = self.describe(view, &principal.account, &need.resource);
-        let policy = resource.policy.map(|text| self.parsed(text));
+        let may_grant = resource.owner == principal.account
+            || SHARED.iter().any(|it| it.eq_ignore_ascii_case(&need.action));
+        let policy = resource.policy.filter(|_| may_grant).map(|text| self.parsed(text));
         let no_tags = BTreeMap::new();
         let request = Request {
             principal_arn: &principal.arn,

@@ -79,6 +79,18 @@ pub struct Event {
 }
 
 impl Event {
+    /// Cuts the texts that come from the request's body, because the event may wait in memory for a minute.
+    pub(super) fn cut(&mut self) {
+        tidy(&mut self.parameters);
+        if let Some(Refusal { message, resource, .. }) = &mut self.refusal {
+            resource.iter_mut().chain([message]).for_each(shorten);
+        }
+    }
+
+    pub(super) fn is_unauthenticated(&self) -> bool {
+        self.refusal.is_some() && self.identity.arn.is_none()
+    }
+
     /// Its line, without the newline. The line stands for `count` events of its kind.
     pub(super) fn line(&self, count: u64) -> String {
         let Identity { kind, arn, access_key } = &self.identity;
@@ -158,8 +170,14 @@ fn tidy(value: &mut Value) {
             members.values_mut().for_each(tidy);
         }
         Value::Array(items) => items.iter_mut().for_each(tidy),
-        Value::String(text) => text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX)),
+        Value::String(text) => shorten(text),
         _ => {}
+    }
+}
+
+fn shorten(text: &mut String) {
+    if text.len() > TEXT_BYTES_MAX {
+        *text = cut(text, TEXT_BYTES_MAX).to_owned();
     }
 }
 

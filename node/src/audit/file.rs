@@ -1,4 +1,4 @@
-//! Appends the lines of the audit log to `audit.jsonl`, and rotates that file.
+//! Appends the lines of the audit log to `audit.jsonl` or `unauthenticated.jsonl`, and rotates these files.
 //!
 //! Invariants: the files take a bounded amount of space, and trouble with them never stops the node.
 
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{Audit, SUM_EVERY};
+use super::{Audit, Line, SUM_EVERY};
 use crate::metrics::Metrics;
 
 /// A file is rotated when it has this size, and this many old ones are kept.
@@ -26,7 +26,7 @@ pub struct Writer {
     /// The log.
     pub audit: Audit,
     /// Its lines.
-    pub lines: mpsc::Receiver<String>,
+    pub lines: mpsc::Receiver<Line>,
     /// The directory of the files.
     pub dir: PathBuf,
     /// Receives each line too.
@@ -53,12 +53,20 @@ impl Writer {
         self.write(rest).await;
     }
 
-    async fn write(&self, batch: Vec<String>) {
+    async fn write(&self, lines: Vec<Line>) {
+        let (unauthenticated, others) = lines.into_iter().partition(|it| it.is_unauthenticated);
+        self.write_to("audit", others).await;
+        self.write_to("unauthenticated", unauthenticated).await;
+    }
+
+    async fn write_to(&self, name: &'static str, lines: Vec<Line>) {
+        let batch: Vec<String> = lines.into_iter().map(|line| line.text).collect();
         if batch.is_empty() {
             return;
         }
         let (dir, text, count) = (self.dir.clone(), batch.join("\n") + "\n", batch.len() as u64);
-        let written = tokio::task::spawn_blocking(move || append(&dir, &text, FILE_BYTES)).await;
+        let written =
+            tokio::task::spawn_blocking(move || append(&dir, name, &text, FILE_BYTES)).await;
         match written.unwrap_or_else(|error| Err(error.into())) {
             Ok(()) => self.metrics.warnings().clear(SUBJECT),
             Err(error) => {
@@ -75,10 +83,10 @@ impl Writer {
 }
 
 /// Opens the file for each batch, so that an operator may move it away at any time.
-pub(super) fn append(dir: &Path, text: &str, file_bytes: u64) -> io::Result<()> {
+pub(super) fn append(dir: &Path, name: &str, text: &str, file_bytes: u64) -> io::Result<()> {
     let path = |age: u32| match age {
-        0 => dir.join("audit.jsonl"),
-        _ => dir.join(format!("audit.{age}.jsonl")),
+        0 => dir.join(format!("{name}.jsonl")),
+        _ => dir.join(format!("{name}.{age}.jsonl")),
     };
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),

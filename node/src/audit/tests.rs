@@ -30,9 +30,9 @@ fn refused(stream: usize) -> Event {
     Event { error_code: Some("AccessDeniedException"), refusal, ..change(stream) }
 }
 
-fn taken(lines: &mut mpsc::Receiver<String>) -> Vec<Value> {
+fn taken(lines: &mut mpsc::Receiver<Line>) -> Vec<Value> {
     let lines = std::iter::from_fn(|| lines.try_recv().ok());
-    lines.map(|line| serde_json::from_str(&line).unwrap()).collect()
+    lines.map(|line| serde_json::from_str(&line.text).unwrap()).collect()
 }
 
 #[test]
@@ -77,12 +77,24 @@ fn files_are_rotated_and_a_torn_line_stays_apart() {
     let dir = tempfile::tempdir().unwrap();
     let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
     for line in 0..20 {
-        file::append(dir.path(), &format!("line {line}\n"), 1).unwrap();
+        file::append(dir.path(), "audit", &format!("line {line}\n"), 1).unwrap();
     }
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 8);
     assert_eq!([read("audit.jsonl"), read("audit.7.jsonl")], ["line 19\n", "line 12\n"]);
 
-    file::append(dir.path(), "{\"torn", 100).unwrap();
-    file::append(dir.path(), "{}\n", 100).unwrap();
+    file::append(dir.path(), "audit", "{\"torn", 100).unwrap();
+    file::append(dir.path(), "audit", "{}\n", 100).unwrap();
     assert_eq!(read("audit.jsonl"), "line 19\n{\"torn\n{}\n");
+}
+
+#[test]
+fn an_event_that_waits_holds_no_long_text() {
+    let (audit, _lines) = Audit::new(false, Counter::default());
+    for _ in 0..2 {
+        audit
+            .record(Event { parameters: json!({"streamName": "s".repeat(1 << 20)}), ..refused(0) });
+    }
+    let repeats = audit.0.repeats.lock();
+    let (event, _) = repeats.values().flatten().next().unwrap();
+    assert!(matches!(&event.parameters["streamName"], Value::String(it) if it.capacity() <= 512));
 }

@@ -65,6 +65,7 @@ async fn ready(server: &Server, query: &str) -> Answer {
 /// Why this node does not vote in every group or does not keep up; `None` if it does both.
 async fn not_whole(server: &Server) -> Option<String> {
     let Some(api) = server.api.borrow().clone() else { return Some("is starting".to_owned()) };
+    let _permit = server.whole_checks.acquire().await;
     let earlier = api.streams.cluster_status().await;
     // An idle node needs no second status.
     shortfall(&earlier, &earlier, earlier.collected_by)?;

@@ -106,6 +106,8 @@ pub struct Server {
     pub(super) bodies: Arc<Semaphore>,
     /// Permits: requests that may still begin.
     pub(super) requests: Semaphore,
+    /// Permits: checks of `/readyz?whole`, which anyone may ask for, and which query all nodes.
+    pub(super) whole_checks: Semaphore,
     /// Subscriptions.
     pub(super) event_streams: EventStreams,
     /// `None` unless the node was started to allow faults.
@@ -149,6 +151,7 @@ impl Server {
             limits,
             bodies,
             requests,
+            whole_checks: Semaphore::new(4),
             event_streams,
             faults: None,
             #[cfg(not(planted))]

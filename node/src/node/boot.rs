@@ -380,6 +380,9 @@ impl Boot {
         };
         founding::join_or_found(folder, portrait, &self.arrival, &others, &*world.entropy, waits)
             .await?;
+        if matches!(self.arrival, Arrival::Rejoin(_)) {
+            self.keeper.forget_stage().await?;
+        }
         let _ = self.ready.send_replace(Err(readiness::STARTING.to_owned()));
         let roster = Roster::new(self.members()?);
         let members = roster.now();

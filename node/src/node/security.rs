@@ -29,8 +29,12 @@ impl Boot {
             Box::pin(async move { router.fresh_view().await.is_confirmed })
         });
         self.guard.attach(Metadata { views, confirm });
-        let securing =
-            self.keeper.clone().start(router.clone(), self.guard.clone(), &self.tasks).await?;
+        let is_restored = self.portrait.identity().founding.is_some_and(|it| it.is_restored);
+        let securing = self
+            .keeper
+            .clone()
+            .start(router.clone(), self.guard.clone(), is_restored, &self.tasks)
+            .await?;
         self.rpc.securing.send_replace(Some(securing));
         Ok(())
     }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use futures::future::{BoxFuture, Either, pending};
 use http::header::USER_AGENT;
 use http::{Request, Response};
+use http_body_util::{BodyExt, Full, Limited};
 use serde_json::Value;
 use tonic::Status;
 use tonic::body::Body;
@@ -23,6 +24,9 @@ use crate::access::Class::{Change, Data, Read};
 use crate::access::{ADMIN, Attempt, Call, Class, Guard, Need, OBSERVE, Proof, Remote};
 use crate::net::{Caller, Transport, zone_of_agent};
 use crate::trust::Stage;
+
+/// The largest request of a method that does not decide by its message. One of them has a policy.
+const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
 /// Who may call a method, in addition to nodes.
 #[derive(Clone, Copy)]
@@ -92,7 +96,11 @@ impl Grant {
     pub(super) async fn permit(&self, need: impl FnOnce() -> Need) -> Result<(), wire::Refusal> {
         let Some(call) = self.call().filter(|call| call.is_checked()) else { return Ok(()) };
         let permitted = Box::pin(call.permit(&[need()])).await;
-        permitted.map_err(|it| status::refusal(Kind::Denied, it.text().unwrap_or_default()))
+        permitted.map_err(|error| {
+            let kind =
+                if error.status.is_server_error() { Kind::Unavailable } else { Kind::Denied };
+            status::refusal(kind, error.text().unwrap_or_default())
+        })
     }
 
     /// Resolves when a call that goes on has lost its key or this permission.
@@ -115,10 +123,14 @@ impl Grant {
     }
 }
 
-/// Whether a request comes from a node. Until the cluster is enforced, nodes may connect without a certificate.
+/// Whether a request comes from a node. Until the cluster is enforced, nodes may connect in the clear, and
+/// then all such connections are closed.
 pub(super) fn is_node(agent: Option<&str>, caller: &Caller, stage: Stage) -> bool {
-    caller.transport == Transport::Node
-        || (stage != Stage::Enforced && agent.and_then(zone_of_agent).is_some())
+    match caller.transport {
+        Transport::Node => true,
+        Transport::Tls => false,
+        Transport::Clear => stage != Stage::Enforced && agent.and_then(zone_of_agent).is_some(),
+    }
 }
 
 /// Passes on the calls that the guard admits.
@@ -160,8 +172,8 @@ where
             let (mut parts, body) = request.into_parts();
             let remote =
                 Remote { ip: caller.from, is_over_tls: caller.transport != Transport::Clear };
-            match admit(&guard, &parts, remote, method, is_strict).await {
-                Ok(call) => {
+            match admit(&guard, (&parts, body), remote, method, is_strict).await {
+                Ok((call, body)) => {
                     parts.extensions.insert(Grant(Some(Arc::new(call))));
                     inner.call(Request::from_parts(parts, body)).await
                 }
@@ -173,26 +185,35 @@ where
 
 async fn admit(
     guard: &Arc<Guard>,
-    parts: &http::request::Parts,
+    (parts, mut body): (&http::request::Parts, Body),
     remote: Remote,
     (path, rule, class): (&'static str, Rule, Class),
     is_strict: bool,
-) -> Result<Call, Exception> {
+) -> Result<(Call, Body), Exception> {
     let name = path.split_once('/').map_or(path, |(_, name)| name);
     let attempt =
         Attempt { parts, remote, request_id: "", service: NATIVE_SERVICE, name, class, is_strict };
     let call = guard.admit(attempt, Proof::Native).await?;
     match rule {
-        Rule::Nobody if call.is_enforced() => {
+        Rule::Nobody if call.is_enforced() || remote.is_over_tls => {
             return Err(call.refuse("Only nodes may call this method."));
         }
-        Action(action) => call.permit(&[Need::of_cluster(action)]).await?,
-        Rule::Nobody | AnyKey | ByMessage => {}
+        Rule::Nobody | ByMessage => {}
+        Action(_) | AnyKey => {
+            // The message comes first, so that a caller cannot hold it back until after a revocation.
+            let message = Limited::new(body, MESSAGE_BYTES_MAX).collect().await;
+            let too_large =
+                |_| Exception::too_large().with_message("the request is incomplete or too large");
+            body = Body::new(Full::new(message.map_err(too_large)?.to_bytes()));
+            let need =
+                if let Action(action) = rule { Some(Need::of_cluster(action)) } else { None };
+            call.permit(need.as_slice()).await?;
+        }
     }
     if class != Change {
         call.finish(|| Value::Null, None);
     }
-    Ok(call)
+    Ok((call, body))
 }
 
 /// The status of a call that was not admitted.
@@ -200,6 +221,7 @@ pub(super) fn status_of(exception: &Exception) -> Status {
     let message = exception.text().unwrap_or(exception.name);
     match exception.name {
         _ if exception.status.is_server_error() => Status::unavailable(message),
+        "RequestEntityTooLargeException" => Status::invalid_argument(message),
         "AccessDeniedException" => Status::permission_denied(message),
         _ => Status::unauthenticated(message),
     }

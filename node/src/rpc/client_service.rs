@@ -214,7 +214,10 @@ impl Tristream for ClientService {
     ) -> Result<Response<wire::ListStreamsResponse>, Status> {
         let grant = Grant::of(&request);
         let permitted = grant.permit(|| Need::new("kinesis:ListStreams", Resource::Account)).await;
-        permitted.map_err(|refusal| Status::permission_denied(refusal.message))?;
+        permitted.map_err(|refusal| match refusal.kind() {
+            Kind::Denied => Status::permission_denied(refusal.message),
+            _ => Status::unavailable(refusal.message),
+        })?;
         let user = grant.call().filter(|it| it.is_enforced()).and_then(|it| it.principal());
         let is_visible = |stream: &&Arc<Stream>| {
             let owner = stream.name.scope().map_or(&*self.home.0, |(account, _)| account);
@@ -347,7 +350,16 @@ async fn found(
     name: &StreamName,
 ) -> Result<Arc<Stream>, wire::Refusal> {
     let actual = stream.as_ref().ok().and_then(Option::as_ref).map_or(name, |it| &it.name);
-    grant.permit(|| Need::of_stream(action, actual)).await?;
+    match grant.permit(|| Need::of_stream(action, actual)).await {
+        // The message would reveal that another account or region has a stream of this name.
+        Err(refusal) if refusal.kind() == Kind::Denied && actual != name => {
+            let why =
+                format!("The caller is not authorized to perform: {action} on stream: {name}");
+            grant.permit(|| Need::of_stream(action, name)).await?;
+            return Err(status::refusal(Kind::Denied, why));
+        }
+        permitted => permitted?,
+    }
     stream.map_err(|e| status::of_router(&e))?.ok_or_else(|| status::stream_not_found(name))
 }
 

@@ -219,10 +219,7 @@ pub fn serve(
         .add_service(OperatorServer::new(operator));
     #[cfg(not(planted))]
     let server = server
-        .add_service(
-            SecurityServer::new(security)
-                .max_decoding_message_size(security_service::REQUEST_BYTES_MAX),
-        )
+        .add_service(SecurityServer::new(security))
         .add_service(GroupAdminServer::new(group_admin_service::GroupAdminService(services.lag)));
     let checks = futures::stream::unfold((door, greeter), |(door, greeter)| async move {
         let ((stream, from), own) = (door.next().await, greeter.clone());

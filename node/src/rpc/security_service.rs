@@ -15,12 +15,11 @@ use tristream_security::token::Purpose;
 
 use super::access::{Grant, status_of};
 use super::status;
+use crate::access::Need;
 use crate::net::{Caller, Transport};
 use crate::router::Error;
 use crate::securing::Securing;
 
-/// The largest request, which has a policy.
-pub(super) const REQUEST_BYTES_MAX: usize = 256 << 10;
 const LOGIN_LIFE: Duration = Duration::from_secs(60);
 const TOKEN_SECONDS_MAX: u64 = 3_660 * 24 * 3_600;
 
@@ -88,7 +87,15 @@ impl Security for SecurityService {
             .into_inner()
             .change
             .ok_or_else(|| Status::invalid_argument("no change is named"))?;
-        let mut parameters = parameters(&change);
+        let (action, mut parameters) = described(&change);
+        // As at AWS, a policy that allows everything but IAM lets nobody change their own rights.
+        if let Err(refusal) = grant.permit(|| Need::of_cluster(action)).await {
+            return Ok(Response::new(wire::ChangeAccessResponse {
+                refusal: Some(refusal),
+                ..Default::default()
+            }));
+        }
+        parameters["action"] = json!(action);
         let response = securing.change_access(change).await.unwrap_or_else(|error| {
             wire::ChangeAccessResponse { refusal: Some(refusal_of(error)), ..Default::default() }
         });
@@ -175,25 +182,23 @@ fn verified<T>(request: &Request<T>) -> Result<Grant, Status> {
     }
 }
 
-fn parameters(change: &Change) -> Value {
+/// The IAM action of a change, and its parameters.
+fn described(change: &Change) -> (&'static str, Value) {
+    let both = |it: &wire::Attachment| json!({"userName": it.user, "policyName": it.policy});
     match change {
         Change::CreateUser(it) => {
-            json!({"change": "CreateUser", "userName": it.name, "account": it.account})
+            ("iam:CreateUser", json!({"userName": it.name, "account": it.account}))
         }
-        Change::DeleteUser(name) => json!({"change": "DeleteUser", "userName": name}),
-        Change::CreateKey(user) => json!({"change": "CreateKey", "userName": user}),
+        Change::DeleteUser(name) => ("iam:DeleteUser", json!({"userName": name})),
+        Change::CreateKey(user) => ("iam:CreateAccessKey", json!({"userName": user})),
         // A longer text may be a secret in the wrong place.
         Change::RevokeKey(id) => {
-            json!({"change": "RevokeKey", "accessKeyId": (id.len() <= 32).then_some(id)})
+            ("iam:DeleteAccessKey", json!({"accessKeyId": (id.len() <= 32).then_some(id)}))
         }
-        Change::PutPolicy(it) => json!({"change": "PutPolicy", "policyName": it.name}),
-        Change::DeletePolicy(name) => json!({"change": "DeletePolicy", "policyName": name}),
-        Change::Attach(it) => {
-            json!({"change": "Attach", "userName": it.user, "policyName": it.policy})
-        }
-        Change::Detach(it) => {
-            json!({"change": "Detach", "userName": it.user, "policyName": it.policy})
-        }
+        Change::PutPolicy(it) => ("iam:CreatePolicy", json!({"policyName": it.name})),
+        Change::DeletePolicy(name) => ("iam:DeletePolicy", json!({"policyName": name})),
+        Change::Attach(it) => ("iam:AttachUserPolicy", both(it)),
+        Change::Detach(it) => ("iam:DetachUserPolicy", both(it)),
     }
 }
 

@@ -159,7 +159,9 @@ impl Securing {
             )));
         }
         let resource = match resource.as_str() {
-            "*" if action.to_ascii_lowercase().starts_with("tristream:") => Resource::Cluster,
+            "*" if action.starts_with("tristream:") || action.starts_with("iam:") => {
+                Resource::Cluster
+            }
             "*" => Resource::Account,
             text => self.resource(text, account).ok_or_else(|| {
                 Error::Invalid(format!(

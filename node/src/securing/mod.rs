@@ -81,7 +81,7 @@ impl Keeper {
              -hex 32` can make",
             file.path.display()
         );
-        let stage = match is_new {
+        let stage = match is_new && saved.stage <= Some(Stage::Open) {
             true => secrets.is_none().then_some(Stage::Open),
             false => saved.check(secrets.as_ref(), &file.path).map(|()| saved.stage)?,
         };
@@ -91,15 +91,27 @@ impl Keeper {
         Ok(keeper)
     }
 
+    /// Enforces until the metadata say otherwise, because the directory's data were set aside and its stage may be as old.
+    pub async fn forget_stage(&self) -> anyhow::Result<()> {
+        let (mut saved, secrets) = (self.saved.lock().await, self.trust.now().secrets().cloned());
+        match secrets {
+            Some(_) if saved.stage != Some(Stage::Enforced) => {
+                self.put_in_force(&mut saved, None, secrets).await
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Follows the metadata from now on. When this returns, the stage of the node's current view is in force.
     pub async fn start(
         self: Arc<Keeper>,
         router: Router,
         guard: Arc<Guard>,
+        is_restored: bool,
         tasks: &Tasks,
     ) -> anyhow::Result<Securing> {
         self.follow(&router.view(), false).await?;
-        let securing = Securing { keeper: self, router, guard };
+        let securing = Securing { keeper: self, router, guard, is_restored };
         let (follower, failing) = (securing.clone(), tasks.clone());
         tasks.spawn(Kind::Boot, async move {
             let error = follower.follow_views().await;
@@ -216,6 +228,8 @@ pub struct Securing {
     keeper: Arc<Keeper>,
     router: Router,
     guard: Arc<Guard>,
+    /// Whether the cluster began with restored metadata.
+    is_restored: bool,
 }
 
 impl Securing {
@@ -295,11 +309,13 @@ impl Securing {
         nonce
     }
 
-    /// Whether this node joined a cluster whose stage it does not know yet. A founder with a secret founds an enforced one.
+    /// Whether this node joined or restored a cluster whose stage it does not know yet. A founder with a secret founds an enforced one.
     async fn is_guessing(&self) -> bool {
         let members = self.router.members();
         let is_unknown = self.keeper.saved.lock().await.stage.is_none();
-        is_unknown && members.is_successor(members.me) && !self.keeper.settings.secure
+        is_unknown
+            && (members.is_successor(members.me) || self.is_restored)
+            && !self.keeper.settings.secure
     }
 
     /// Returns only if the node must stop.

@@ -115,6 +115,12 @@ impl Condition {
             let tags = tags.iter().filter(|(key, _)| name.matches_ignoring_case(key));
             self.test(tags.map(|(_, value)| Value::Text(value)), denies)
         };
+        // The node does not supply the tags of tables, so a condition on them fails closed.
+        let is_on_tags =
+            matches!(self.key, Key::ResourceTag(_) | Key::RequestTag(_) | Key::TagKeys);
+        if is_on_tags && request.action.starts_with("dynamodb:") {
+            return denies;
+        }
         let value = match &self.key {
             Key::SourceIp => request.source_ip.map(|it| Value::Address(it.to_canonical())),
             Key::SecureTransport => Some(Value::Bool(request.is_over_tls)),

@@ -167,7 +167,7 @@ impl Named {
             Some(Ok(stream)) => {
                 mentions.push(Mention { stream, part: Part::Whole, is_in_token: true })
             }
-            // The operation reports this in its turn, but only to a caller who may use the whole account.
+            // This token names no stream whose permission could be checked.
             Some(Err(error)) if call.is_enforced() && mentions.is_empty() => {
                 return Err((&error).into());
             }
@@ -229,14 +229,15 @@ fn needs(operation: Operation, mut resources: Vec<Resource>, input: &mut Members
     }
     let mut needs: Vec<Need> =
         resources.into_iter().map(|resource| Need { resource, ..need.clone() }).collect();
-    if let Some(first) = needs.first().filter(|first| !first.tags.is_empty()).cloned() {
-        match (operation.name, &first.resource, input.text("ConsumerName")) {
+    let consumer = input.text("ConsumerName").ok().flatten();
+    for need in needs.clone().into_iter().filter(|need| !need.tags.is_empty()) {
+        match (operation.name, &need.resource, consumer.clone()) {
             ("CreateStream", ..) => {
-                needs.push(Need { action: "kinesis:AddTagsToStream".into(), ..first })
+                needs.push(Need { action: "kinesis:AddTagsToStream".into(), ..need })
             }
-            ("RegisterStreamConsumer", Resource::Stream(stream, _), Ok(Some(name))) => {
+            ("RegisterStreamConsumer", Resource::Stream(stream, _), Some(name)) => {
                 let resource = Resource::Stream(stream.clone(), Part::Consumer(name));
-                needs.push(Need { action: "kinesis:TagResource".into(), resource, ..first });
+                needs.push(Need { action: "kinesis:TagResource".into(), resource, ..need });
             }
             _ => {}
         }

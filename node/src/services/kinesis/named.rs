@@ -156,7 +156,7 @@ impl Api {
     pub(super) fn own_streams(&self, view: &View) -> Vec<Stream> {
         let is_own = |stream: &&Arc<metadata::Stream>| match stream.name.scope() {
             Some((account, region)) => account == self.account && region == self.region,
-            None => self.is_home || !stream.settings.regional,
+            None => self.is_home || !(stream.settings.regional || view.security.is_enforced),
         };
         view.streams.values().filter(is_own).cloned().map(Stream::from).collect()
     }
