@@ -33,7 +33,7 @@ COPY node node
 RUN touch proto/build.rs proto/src/lib.rs client/src/lib.rs client/cli/src/lib.rs node/src/lib.rs \
         node/aws/src/lib.rs node/security/src/lib.rs node/tables/src/lib.rs node/src/main.rs \
     && cargo build --profile "$PROFILE" --locked -p tristream-node \
-    && install -D "target/$PROFILE/tristream" /out/tristream
+    && install -D target/*/tristream /out/tristream
 
 FROM debian:bookworm-slim AS runtime
 RUN useradd --system --uid 10001 --user-group --create-home --home-dir /var/lib/tristream tristream \

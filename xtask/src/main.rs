@@ -13,7 +13,12 @@ type Step = (&'static str, &'static [&'static str], Option<(&'static str, &'stat
 const CHECK: [Step; 4] = [
     ("format", &["fmt", "--all", "--check"], None),
     ("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"], None),
-    ("docs", &["doc", "--workspace", "--no-deps"], Some(("RUSTDOCFLAGS", "-D warnings"))),
+    // That crate has the sources of the node once more.
+    (
+        "docs",
+        &["doc", "--workspace", "--exclude", "tristream-planted", "--no-deps"],
+        Some(("RUSTDOCFLAGS", "-D warnings")),
+    ),
     ("house rules", &["test", "--quiet", "--workspace", "--test", "house"], None),
 ];
 const TESTS: Step = ("tests", &["test", "--workspace"], None);
