@@ -108,7 +108,7 @@ impl Args {
         let is_in_use = endpoints.secrets_dir().is_some_and(|dir| dir.join(IN_USE).exists());
         if known.is_some()
             && !is_in_use
-            && described.as_ref().is_err_and(|error| error.is_unreachable())
+            && described.as_ref().is_err_and(|error| !error.is_denied())
         {
             let clear = ask(None).await.ok().filter(|state| state.stage() == Stage::Open);
             described = clear.map_or(described, Ok);
