@@ -29,6 +29,13 @@ pub struct Wrapped {
     value: String,
 }
 
+impl Wrapped {
+    /// The ID of the oldest secret that opens it.
+    pub fn secret_id(&self) -> &str {
+        &self.secret
+    }
+}
+
 /// The cluster's current secret and its predecessors, as the metadata stores them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {

@@ -18,10 +18,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tristream_proto::domain::{SequenceNumber, Shard};
 use tristream_proto::wire;
 
-use super::keys::CACHE_TIME;
+use super::keys::{CACHE_TIME, MANAGED_KEY};
 use super::{Error, Router};
 use crate::kms::KeyError;
-use crate::metadata::{Change, Stream, StreamStatus, View};
+use crate::metadata::{Change, StoredKey, Stream, StreamStatus, View};
 use crate::trust::Stage;
 
 /// Pauses between two looks at the fences, by a start and by the leaders, and between two attempts of the metadata leader.
@@ -132,7 +132,15 @@ impl Router {
         deadline: Duration,
     ) -> Result<u32, Error> {
         self.check_peers_use_tls().await?;
-        let key = self.inner.keys.create(stream, &key_id).await?;
+        let key = match self.inner.keys.create(stream, &key_id).await {
+            // Nobody is there to be told, and until the stream has a key its records are stored in the clear.
+            Err(error) if is_automatic => {
+                let key = self.inner.keys.create(stream, MANAGED_KEY).await?;
+                tracing::warn!(stream = %stream.name, %error, "KMS gave no data key, so only the cluster secret protects the new one");
+                key
+            }
+            key => key?,
+        };
         // A shard that is created later begins with the newest key, so that one stays.
         let (keys, epoch) = (&stream.settings.data_keys, key.epoch);
         let is_unused = |epoch: &u32| {
@@ -215,16 +223,23 @@ impl Router {
             has_confirmed.store(true, Ordering::Release);
         }
         let stopping: Vec<_> = alive(view).filter(|stream| is_stopping(stream)).cloned().collect();
+        let exposed: Vec<_> =
+            alive(view).filter(|stream| has_key_of_former_secret(stream, view)).collect();
         if self.inner.metadata.watch_leader().borrow().ready_here {
             self.end_periods(&stopping).await;
-            for stream in noted.iter().filter(|stream| stream.status == StreamStatus::Active) {
+            for stream in
+                noted.iter().chain(&exposed).filter(|stream| stream.status == StreamStatus::Active)
+            {
                 let key_id = stream.settings.encryption_key.clone().unwrap_or_default();
                 if let Err(error) = self.add_key(stream, key_id, true, STEP_TIME).await {
                     tracing::info!(stream = %stream.name, %error, "cannot create a data key; retrying");
                 }
             }
         }
-        noted.is_empty() && stopping.is_empty() && has_confirmed.load(Ordering::Acquire)
+        noted.is_empty()
+            && exposed.is_empty()
+            && stopping.is_empty()
+            && has_confirmed.load(Ordering::Acquire)
     }
 
     fn warn_of(&self, noted: &[&Arc<Stream>], has_secret: bool) {
@@ -254,6 +269,17 @@ fn with_keys(view: &View) -> impl Iterator<Item = &Arc<Stream>> {
 
 fn is_only_noted(stream: &Stream) -> bool {
     stream.settings.encryption_key.is_some() && stream.settings.data_keys.period.is_none()
+}
+
+/// Whether a secret that was replaced, perhaps because it leaked, still opens the records that are put now.
+fn has_key_of_former_secret(stream: &Stream, view: &View) -> bool {
+    let keys = &stream.settings.data_keys;
+    let is_exposed = |key: &StoredKey| {
+        !key.is_from_kms && view.security.secret_id() != Some(key.wrapped.secret_id())
+    };
+    stream.settings.encryption_key.is_some()
+        && keys.period.is_some()
+        && keys.get(keys.newest()).is_some_and(is_exposed)
 }
 
 fn is_stopping(stream: &Arc<Stream>) -> bool {

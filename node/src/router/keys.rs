@@ -26,7 +26,7 @@ const FAILURE_TIME: Duration = Duration::from_secs(1);
 /// How long a reader waits for a key that its replica uses and the metadata has not delivered yet.
 const VIEW_TIME: Duration = Duration::from_millis(500);
 /// AWS lets only Kinesis itself use this key, so the cluster secret stands in for it.
-const MANAGED_KEY: &str = "alias/aws/kinesis";
+pub(super) const MANAGED_KEY: &str = "alias/aws/kinesis";
 
 /// The data keys on this node.
 pub struct Keys {
@@ -161,6 +161,12 @@ impl Keys {
                 break stream;
             }
         };
+        // While KMS fails, only one caller waits for it, so readers do not hold what other streams need.
+        if let Some(failure @ Err(_)) =
+            slot.get(CACHE_TIME).filter(|_| slot.turn.try_lock().is_err())
+        {
+            return failure;
+        }
         let _turn = slot.turn.lock().await;
         if let Some(result) = slot.get(Duration::ZERO) {
             return result;

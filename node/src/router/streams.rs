@@ -16,6 +16,7 @@ use crate::metadata::{
     self, Change, Command, Consumer, Outcome, Settings, Stream, StreamMode, StreamStatus, View,
 };
 use crate::raft::ProposeError;
+use crate::trust::Stage;
 
 /// How long a read of the metadata waits for a confirmed view. After that the local view must do.
 const FRESH_TIME: Duration = Duration::from_millis(500);
@@ -179,6 +180,12 @@ impl Router {
         match change {
             Change::Encryption { key } if self.view().security.lineage.is_some() => {
                 Box::pin(self.change_encryption(stream, key, deadline)).await
+            }
+            // Merely noting it would store records in the clear on a cluster that was founded secured.
+            Change::Encryption { key: Some(_) } if self.inner.keys.stage() > Stage::Open => {
+                Err(Error::Unavailable(
+                    "not all nodes have confirmed the cluster secret yet".to_owned(),
+                ))
             }
             change => self.apply_change(stream, change, deadline).await,
         }
