@@ -12,8 +12,11 @@ pub(super) fn environment(cluster: &Cluster, zone: &str) -> anyhow::Result<Vec<(
     let path = binary::workspace_root().join("docker-compose.yml");
     let mut text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     let dir = |name: &str| cluster.data_dir().join(name).display().to_string();
+    let is_secure = cluster.up_arguments.iter().any(|argument| argument == "--secure");
     for (theirs, ours) in [
         ("/var/lib/tristream-tls", dir("tls")),
+        ("/var/lib/tristream-secrets", dir("secrets")),
+        ("${TRISTREAM_SECURE:-}", if is_secure { "1" } else { "" }.to_owned()),
         ("/var/lib/tristream", dir(zone)),
         ("0.0.0.0:4567", cluster.kinesis(zone)?),
         ("0.0.0.0:5567", cluster.peer(zone)?),

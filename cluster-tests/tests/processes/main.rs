@@ -22,6 +22,7 @@ mod released;
 mod replacement;
 mod reshard_churn;
 mod reshard_soak;
+mod security;
 #[cfg(target_os = "linux")]
 mod slow_readers;
 mod stored;

@@ -56,7 +56,8 @@ pub enum Permission {
 
 /// A row in the table of a service.
 pub struct Operation {
-    pub(super) name: &'static str,
+    /// Its name in the service's model.
+    pub name: &'static str,
     pub(super) route: Option<Route>,
     pub(super) permission: Permission,
     pub(super) needs_cluster: bool,

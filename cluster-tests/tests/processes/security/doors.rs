@@ -1,0 +1,307 @@
+//! Every operation of every service, every gRPC method and every route refuses every kind of stranger, and audits it.
+//!
+//! The operations and methods come from the sources, so a new one is tested as soon as it exists.
+
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
+use futures::{StreamExt, stream};
+use prost::Message;
+use tristream_cluster_tests::binary;
+use tristream_node::services::{Handler, SERVICES};
+use tristream_proto::wire;
+
+use super::requests::{Grpc, Http, Signer, kinesis, once};
+use super::*;
+
+/// What any valid key may call.
+const FOR_ANY_KEY: [&str; 3] = ["GetCallerIdentity", "Probe", "IssueToken"];
+/// The operations of Kinesis that have no stream, and those that are not implemented and so have no known resource.
+const OF_THE_ACCOUNT: [&str; 5] =
+    ["AccountSettings", "DescribeLimits", "ListStreams", "Queue", "Channel"];
+
+struct Door {
+    /// Its `eventName`.
+    name: String,
+    request: Request,
+    /// Whether a key that is limited to the stream or table in the request may use it.
+    is_of_stream: bool,
+}
+
+enum Request {
+    Http(Http),
+    Grpc(String, Vec<u8>),
+}
+
+/// A stream, and what requests need to name it.
+struct Named {
+    stream: &'static str,
+    iterator: Value,
+    incarnation: u64,
+}
+
+fn source(path: &str) -> String {
+    std::fs::read_to_string(binary::workspace_root().join(path)).unwrap()
+}
+
+/// The texts between `start` and `end` at the beginning of lines.
+fn declared(text: &str, start: &str, end: &str) -> Vec<String> {
+    let found = text.lines().filter_map(|line| line.trim().strip_prefix(start)?.split_once(end));
+    found.map(|(name, _)| name.to_owned()).collect()
+}
+
+fn aws_doors(named: &Named) -> Vec<Door> {
+    let (stream, stream_arn) = (named.stream, arn(HOME, named.stream));
+    let door = |name: &str, request, is_of_stream| Door {
+        name: name.to_owned(),
+        request: Request::Http(request),
+        is_of_stream,
+    };
+    let mut doors = Vec::new();
+    for service in SERVICES {
+        match (service.model.signing_name, &service.handler) {
+            ("kinesis", _) => {
+                let body = json!({
+                    "StreamName": stream, "StreamARN": stream_arn, "ResourceARN": stream_arn, "ShardIterator": named.iterator,
+                    "ConsumerARN": format!("{stream_arn}/consumer/c:1"),
+                });
+                for name in
+                    declared(&source("node/src/services/kinesis/mod.rs"), "(\"", "\", Target::")
+                {
+                    let is_of_stream = !OF_THE_ACCOUNT.iter().any(|word| name.contains(word));
+                    doors.push(door(&name, Http::kinesis(&name, &body), is_of_stream));
+                }
+                // Valid puts take a shorter path.
+                let record = json!({"PartitionKey": "secret-key", "Data": "c2VjcmV0LWRhdGE="});
+                let many = json!({"StreamName": stream, "Records": [record]});
+                let mut one = record;
+                one["StreamARN"] = json!(stream_arn);
+                doors.push(door("PutRecord", Http::kinesis("PutRecord", &one), true));
+                doors.push(door("PutRecords", Http::kinesis("PutRecords", &many), true));
+            }
+            ("dynamodb", _) => {
+                let table = json!({"TableName": stream});
+                let body = json!({
+                    "TableName": stream, "ResourceArn": format!("arn:aws:dynamodb:us-east-1:{HOME}:table/{stream}"),
+                    "RequestItems": {stream: []}, "TransactItems": [{"Put": table}, {"Get": table}],
+                });
+                let operations = source("node/tables/src/request.rs");
+                for name in tristream_tables::OPERATIONS {
+                    let target = Some(format!("DynamoDB_20120810.{name}"));
+                    let request = Http::aws(
+                        "dynamodb",
+                        "application/x-amz-json-1.0",
+                        target,
+                        body.to_string(),
+                    );
+                    let is_served = operations.contains(&format!(" {name} => "));
+                    doors.push(door(
+                        name,
+                        request,
+                        is_served && !["ListTables", "DescribeLimits"].contains(name),
+                    ));
+                }
+            }
+            (signing_name, Handler::Table(operations)) if service.model.version.is_some() => {
+                for operation in *operations {
+                    let form = format!(
+                        "Action={}&Version={}",
+                        operation.name,
+                        service.model.version.unwrap()
+                    );
+                    let request =
+                        Http::aws(signing_name, "application/x-www-form-urlencoded", None, form);
+                    doors.push(door(operation.name, request, false));
+                }
+            }
+            (name, _) => panic!("this test does not know how to call the service {name}"),
+        }
+    }
+    doors
+}
+
+fn grpc_doors(named: &Named) -> Vec<Door> {
+    let (stream, incarnation, group) = (named.stream.to_owned(), named.incarnation, "g".to_owned());
+    let mut doors = Vec::new();
+    for file in std::fs::read_dir(binary::workspace_root().join("proto/v1")).unwrap() {
+        let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
+        for service in text.split("\nservice ").skip(1) {
+            let (service, methods) =
+                (service.split(' ').next().unwrap(), declared(service, "rpc ", "("));
+            for method in methods {
+                let (stream, group) = (stream.clone(), group.clone());
+                let message = match (service, method.as_str()) {
+                    ("ConsumerGroups", "Join") => {
+                        let join =
+                            wire::GroupJoin { stream, incarnation, group, ..Default::default() };
+                        wire::MemberPing { join: Some(join) }.encode_to_vec()
+                    }
+                    ("ConsumerGroups", _) => {
+                        wire::StepRequest { stream, incarnation, group, ..Default::default() }
+                            .encode_to_vec()
+                    }
+                    ("Tristream", "UpdateShardCount") => {
+                        wire::UpdateShardCountRequest { stream, target: 1 }.encode_to_vec()
+                    }
+                    ("Tristream", "GetReceipt") => {
+                        let sequence_number =
+                            "49681522575974109793815451343644029618751467316905508882".to_owned();
+                        wire::GetReceiptRequest { stream, sequence_number }.encode_to_vec()
+                    }
+                    // All other requests that name a stream have it as their first field.
+                    ("Tristream", _) => wire::DeleteStreamRequest { name: stream }.encode_to_vec(),
+                    _ => Vec::new(),
+                };
+                let is_for_nodes = ["Raft", "Peer"].contains(&service) && method != "Probe";
+                doors.push(Door {
+                    name: if is_for_nodes { "NodeCall".to_owned() } else { method.clone() },
+                    is_of_stream: ["Tristream", "ConsumerGroups"].contains(&service)
+                        && !["ListStreams", "ClusterStatus"].contains(&method.as_str()),
+                    request: Request::Grpc(format!("{service}/{method}"), message),
+                });
+            }
+        }
+    }
+    doors
+}
+
+fn page_doors(named: &Named) -> Vec<Door> {
+    let put =
+        json!({"stream": named.stream, "do": "put", "key": "secret-key", "data": "secret-data"})
+            .to_string();
+    let mut pages = vec![
+        ("GetMetrics", Http::page("GET", "/metrics", "")),
+        ("GetCluster", Http::page("GET", "/admin/v1/cluster", "")),
+        ("ListFaults", Http::page("GET", "/admin/v1/faults", "")),
+        ("InjectFault", Http::page("POST", "/admin/v1/faults", "{}")),
+        ("HealFaults", Http::page("DELETE", "/admin/v1/faults", "")),
+        ("HealFaults", Http::page("DELETE", "/admin/v1/faults/1", "")),
+        ("ConsoleLogin", Http::page("GET", "/console/api/session", "")),
+        ("ConsoleChange", Http::page("POST", "/console/api/change", &put)),
+        ("ConsoleFault", Http::page("POST", "/console/api/fault", r#"{"do":"heal"}"#)),
+    ];
+    let questions = declared(&source("node/src/http/console/questions.rs"), "\"", "\" =>");
+    assert!(questions.len() >= 8, "{questions:?}");
+    for question in questions.iter().map(String::as_str).chain(["token"]) {
+        let path = format!("/console/api/{question}?stream={}", named.stream);
+        pages.push(("GetConsole", Http::page("GET", &path, "")));
+    }
+    let door = |(name, page): (&str, _)| Door {
+        name: name.to_owned(),
+        request: Request::Http(page),
+        is_of_stream: false,
+    };
+    pages.into_iter().map(door).collect()
+}
+
+async fn doors(cluster: &Cluster, stream: &'static str) -> Result<Vec<Door>> {
+    run(cluster, &format!("stream create {stream} --shards 1 --wait")).await?;
+    let key = root(cluster);
+    let start = json!({"StreamName": stream, "ShardId": "shardId-000000000000", "ShardIteratorType": "LATEST"});
+    let iterator = kinesis(cluster, Signer::Key(&key), "GetShardIterator", start).await.unwrap()["ShardIterator"].take();
+    let incarnation = native(cluster, &key)?.describe_stream(&stream.parse()?).await?.incarnation.0;
+    let named = Named { stream, iterator, incarnation };
+    let mut doors: Vec<Door> =
+        [aws_doors, grpc_doors, page_doors].iter().flat_map(|doors| doors(&named)).collect();
+    doors.sort_by_key(|door| door.name == "DeleteStream");
+    Ok(doors)
+}
+
+/// What the node says, and whether it refuses.
+async fn knock(
+    cluster: &Cluster,
+    grpc: &Grpc,
+    door: &Door,
+    signer: Signer<'_>,
+) -> Result<(String, bool)> {
+    Ok(match &door.request {
+        Request::Http(request) => {
+            let response = request.send(&cluster.addresses()[0], signer).await?;
+            let text = String::from_utf8_lossy(&response.body).into_owned();
+            (format!("{} {text}", response.status), (400..=403).contains(&response.status))
+        }
+        Request::Grpc(method, message) => {
+            let rest = stream::pending().take(usize::from(method == "ConsumerGroups/Join"));
+            let said = grpc.call(method, signer, once(message.clone()).chain(rest).boxed()).await?;
+            (said, true)
+        }
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
+    let mut options = secured::options(true);
+    options.up_arguments.push("--enable-faults".to_owned());
+    let mut cluster = Cluster::start(options).await?;
+    let (of_target, of_other) = (doors(&cluster, "target").await?, doors(&cluster, "other").await?);
+    let valid = user(&cluster, "admin", allow("*", "*")).await?;
+    let revoked = another_key(&cluster, "admin").await?;
+    let listed = kinesis(&cluster, Signer::Key(&revoked), "ListStreams", json!({})).await.unwrap();
+    assert_eq!(listed["StreamNames"], json!(["other", "target"]));
+    run(&cluster, &format!("key revoke {}", revoked.access_key_id)).await?;
+    let wrong = Credentials { secret_access_key: "a guess".to_owned(), ..valid.clone() };
+    let own = [arn(HOME, "other*"), format!("arn:aws:dynamodb:us-east-1:{HOME}:table/other")];
+    let other = user(&cluster, "other", allow("*", json!(own))).await?;
+
+    let (grpc, mut expected) = (Grpc::over_tls(&cluster).await?, BTreeMap::new());
+    assert!(of_target.len() > 180, "only {} doors", of_target.len());
+    for door in &of_target {
+        let denial =
+            if door.name == "NodeCall" { "Only nodes" } else { "is not authorized to perform" };
+        let mut strangers = vec![
+            (Signer::Nobody, "Missing Authentication Token"),
+            (Signer::Key(&wrong), "signature we calculated does not match"),
+            (Signer::Key(&revoked), "security token included in the request is invalid"),
+            (Signer::Old(&valid), "Signature expired"),
+            (Signer::Changed(&valid), "signature we calculated does not match"),
+            (Signer::Key(&other), denial),
+        ];
+        strangers.truncate(if FOR_ANY_KEY.contains(&door.name.as_str()) { 5 } else { 6 });
+        let knocks = strangers.iter().map(|(signer, _)| knock(&cluster, &grpc, door, *signer));
+        for ((said, is_refusal), (signer, reason)) in
+            try_join_all(knocks).await?.into_iter().zip(&strangers)
+        {
+            assert!(is_refusal && said.contains(reason), "{} with {signer:?}: {said}", door.name);
+            *expected.entry(door.name.clone()).or_insert(0) += 1;
+        }
+    }
+    // The last key was refused for its stream, and not for everything.
+    for door in of_other.iter().filter(|door| door.is_of_stream) {
+        let (said, _) = knock(&cluster, &grpc, door, Signer::Key(&other)).await?;
+        assert!(!said.contains("not authorized"), "{} on its own stream: {said}", door.name);
+    }
+    for path in ["/healthz", "/readyz", "/console/", "/console/main.js"] {
+        assert_eq!(
+            Http::page("GET", path, "").send(&cluster.addresses()[0], Signer::Nobody).await?.status,
+            200
+        );
+    }
+
+    // The node writes its sums when it stops.
+    drop(grpc);
+    cluster.stop().await?;
+    let read =
+        |name: &str| std::fs::read_to_string(cluster.data_dir().join("az-a/audit").join(name));
+    let log = read("audit.jsonl")? + &read("unauthenticated.jsonl")?;
+    let mut audited = BTreeMap::new();
+    for line in log.lines().filter(|line| line.contains("errorMessage")) {
+        let event: Value = serde_json::from_str(line)?;
+        assert_eq!(event["sourceIPAddress"], "127.0.0.1");
+        let count = event["additionalEventData"]["count"].as_u64().unwrap();
+        *audited.entry(event["eventName"].as_str().unwrap().to_owned()).or_insert(0) += count;
+    }
+    assert_eq!(audited, expected);
+    println!("{} doors, {} refusals", of_target.len(), expected.values().sum::<u64>());
+    let secrets =
+        [&valid, &revoked, &other, &root(&cluster)].map(|key| key.secret_access_key.clone());
+    for secret in secrets.iter().map(String::as_str).chain([
+        "secret-key",
+        "secret-data",
+        "c2VjcmV0",
+        "AAAAAAAAAA",
+        "Signature=",
+    ]) {
+        assert!(!log.contains(secret), "the audit log has {secret}");
+    }
+    Ok(())
+}
