@@ -113,6 +113,13 @@ impl View {
         leaders
     }
 
+    /// Whether the replicas of the zone's node lack next to nothing.
+    pub fn has_caught_up(&self, zone: &str) -> bool {
+        let replicas = self.groups.iter().flat_map(|group| &group.replicas);
+        let mut own = replicas.filter(|replica| self.az(replica.node) == Some(zone));
+        own.all(|replica| replica.lag <= LAG_MAX)
+    }
+
     /// The AZ of a node, unless it was replaced.
     pub fn az(&self, node: u64) -> Option<&str> {
         self.nodes.iter().find(|known| known.id == node).map(|known| known.az.as_str())
@@ -228,10 +235,7 @@ const LAG_MAX: u64 = 20;
 /// Waits until the replicas of the zone's node lack next to nothing.
 pub async fn wait_caught_up(kinesis: &str, zone: &str, limit: Duration) -> anyhow::Result<()> {
     wait(&format!("{zone} to catch up"), limit, async || {
-        let view = view(kinesis).await?;
-        let replicas = view.groups.iter().flat_map(|group| &group.replicas);
-        let mut own = replicas.filter(|replica| view.az(replica.node) == Some(zone));
-        Ok(own.all(|replica| replica.lag <= LAG_MAX).then_some(()))
+        Ok(view(kinesis).await?.has_caught_up(zone).then_some(()))
     })
     .await
 }

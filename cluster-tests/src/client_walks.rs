@@ -10,12 +10,16 @@
 //! | installing them below `target/clients` | `client_walks/kit.rs` |
 //! | the scenarios of the KCL workers, each on a cluster of its own | `client_walks/kcl.rs` |
 //! | one walk as a process | `client_walks/process.rs` |
+//! | what each client may do on a secured cluster | `client_walks/rights.rs` |
+//! | its user there, and the check of the audit logs | `client_walks/login.rs` |
 //! | the walk of the AWS SDK for Rust | `client_walks/rust_sdk.rs` |
 
 pub mod catalog;
 pub mod kcl;
 mod kit;
+mod login;
 mod process;
+pub mod rights;
 pub mod rust_sdk;
 
 use std::time::Duration;
@@ -23,9 +27,10 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde::Serialize;
 
-use crate::admin;
-use crate::processes::{Cluster, Options, ZONES};
+use crate::processes::{Cluster, ZONES};
+use crate::{admin, secured};
 use catalog::Client;
+use login::Login;
 use process::{Servers, Walked};
 
 /// For a killed node to come back on a busy machine.
@@ -38,6 +43,8 @@ pub struct Settings {
     pub clients: Vec<String>,
     /// Each client walks once, through the nodes in turn. Slow clients run only if they are named.
     pub quick: bool,
+    /// The clusters are secured, and each client uses TLS and a user with the least privilege.
+    pub secure: bool,
 }
 
 /// How one walk ended.
@@ -125,7 +132,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         progress(&format!("{} through {}: {:?} {why}", row.client, row.node, row.outcome));
         rows.push(row);
     };
-    let mut cluster = Cluster::start(Options::default()).await?;
+    let mut cluster = Cluster::start(secured::options(settings.secure)).await?;
     for (client, ways) in ready.iter().filter(|(client, _)| client.kcl.is_none()) {
         for way in ways {
             report(walk(&mut cluster, client, *way).await?);
@@ -133,7 +140,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     }
     cluster.stop().await?;
     for (client, scenario) in ready.iter().filter_map(|(client, _)| Some((client, client.kcl?))) {
-        let (walked, node) = kcl::run(client, scenario).await?;
+        let (walked, node) = kcl::run(client, scenario, settings.secure).await?;
         report(row(client, node, walked));
     }
     Ok(Report { rows })
@@ -160,29 +167,39 @@ fn not_tried(client: &Client, outcome: Outcome, why: String) -> Row {
 async fn walk(cluster: &mut Cluster, client: &'static Client, way: Way) -> anyhow::Result<Row> {
     let address = cluster.kinesis(way.zone)?;
     let tls = cluster.tls(way.zone)?;
+    if tls.is_none() && secured::secrets_dir(cluster).is_some() {
+        bail!("the nodes have no TLS port");
+    }
     if client.tls && tls.is_none() {
         return Ok(not_tried(client, Outcome::Skipped, "the nodes have no TLS port".to_owned()));
     }
-    let servers = Servers { node: &address, tls: tls.as_deref() };
     let stream = format!("{}-{}-{}", client.name, way.zone, if way.kill { "kill" } else { "calm" });
+    let login = Login::create(cluster, client, &stream).await?;
+    let servers = Servers { node: &address, tls: tls.as_deref(), login: login.as_ref() };
     let mut killed = None;
     // The client goes on at once, while the other nodes take over.
     let halfway = async || {
         if way.kill {
-            let zone = leader_elsewhere(&address, &stream, way.zone).await?;
+            let zone = leader_elsewhere(cluster, &stream, way.zone).await?;
             cluster.strike(zone)?;
             killed = Some(zone);
         }
         Ok(())
     };
-    let walked = process::walk(client, &servers, &stream, halfway).await;
+    let mut walked = process::walk(client, &servers, &stream, halfway).await;
     let mut node = way.zone.to_owned();
     if let Some(zone) = killed {
         node = format!("{node}, leader in {zone} killed");
         cluster.wait_gone(zone).await?;
         cluster.restart(zone)?;
         cluster.wait_ready(zone).await?;
-        admin::wait_caught_up(&address, zone, RECOVERY_LIMIT).await?;
+        admin::wait(&format!("{zone} to catch up"), RECOVERY_LIMIT, async || {
+            Ok(secured::view(cluster, way.zone).await?.has_caught_up(zone).then_some(()))
+        })
+        .await?;
+    }
+    if let Some(login) = &login {
+        walked.add(login.check_audit(cluster).await);
     }
     Ok(row(client, node, walked))
 }
@@ -199,8 +216,12 @@ fn row(client: &Client, node: String, walked: Walked) -> Row {
 }
 
 /// A zone that leads a shard of the stream and is not `own`, through which the client talks.
-async fn leader_elsewhere(address: &str, stream: &str, own: &str) -> anyhow::Result<&'static str> {
-    let view = admin::view(address).await?;
+async fn leader_elsewhere(
+    cluster: &Cluster,
+    stream: &str,
+    own: &str,
+) -> anyhow::Result<&'static str> {
+    let view = secured::view(cluster, own).await?;
     let leaders = view.leaders(stream);
     let mut leaders = leaders.iter().filter_map(|(_, zone)| zone.as_deref());
     let other = leaders.find(|zone| *zone != own).context("one node leads all shards")?;
@@ -227,7 +248,9 @@ mod tests {
 
     #[test]
     fn an_unknown_client_is_refused_by_name() {
-        let only = |name: &str| chosen(&Settings { clients: vec![name.to_owned()], quick: false });
+        let only = |name: &str| {
+            chosen(&Settings { clients: vec![name.to_owned()], ..Settings::default() })
+        };
         assert!(only("boto4").unwrap_err().to_string().contains("boto4"));
         assert_eq!(only("boto3").unwrap().len(), 1);
     }
@@ -235,7 +258,7 @@ mod tests {
     #[test]
     fn a_quick_run_includes_a_slow_client_only_if_it_is_named() {
         let includes = |clients: Vec<String>, quick| {
-            let chosen = chosen(&Settings { clients, quick }).unwrap();
+            let chosen = chosen(&Settings { clients, quick, secure: false }).unwrap();
             chosen.iter().any(|client| client.name == "kcl-1")
         };
         assert!(!includes(Vec::new(), true));

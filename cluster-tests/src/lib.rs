@@ -61,6 +61,7 @@
 //! | the state of the cluster, and waiting for one | `admin.rs` |
 //! | the AWS SDK and the AWS CLI for a node | `sdk.rs`, `aws_cli.rs` |
 //! | one HTTP request; one subscription over HTTP | `raw_http.rs`, `event_stream.rs` |
+//! | the root key, the users and the audit logs of a secured cluster | `secured.rs` |
 //! | a table of leases | `leases.rs` |
 //! | the program `tristream` of this build | `binary.rs` |
 //! | a command with a time limit | `command.rs` |
@@ -101,6 +102,7 @@ pub mod replace;
 pub mod response_cutter;
 pub mod scenario;
 pub mod sdk;
+pub mod secured;
 #[cfg(target_os = "linux")]
 pub mod simulation;
 pub mod slow_readers;

@@ -1,12 +1,15 @@
 //! The AWS SDK for Rust, configured for a node of a test cluster.
 
+mod tls;
+
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use aws_sdk_kinesis::Client;
 use aws_sdk_kinesis::config::retry::RetryConfig;
 use aws_sdk_kinesis::config::timeout::TimeoutConfig;
-use aws_sdk_kinesis::config::{BehaviorVersion, Config, Credentials, Region};
+use aws_sdk_kinesis::config::{BehaviorVersion, Builder, Config, Credentials, Region};
 use aws_sdk_kinesis::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_kinesis::types::{Record, ShardIteratorType, StreamStatus};
 use bytes::Bytes;
@@ -23,11 +26,29 @@ const EMPTY_ANSWERS_MAX: u32 = 100;
 /// A client of the node at `address` (host:port). `attempts` is how often one call may be sent in all: 1 where a
 /// test counts attempts itself, the SDK's usual 3 elsewhere.
 pub fn client(address: &str, attempts: u32) -> Client {
-    let config = Config::builder()
+    Client::from_conf(config(&format!("http://{address}"), "test", "test", attempts).build())
+}
+
+/// A client of the node at `url` that signs with `key`. For an `https` URL, `authority` is the PEM file that it trusts.
+pub fn client_with(
+    url: &str,
+    key: &tristream_client::Credentials,
+    authority: Option<&Path>,
+    attempts: u32,
+) -> anyhow::Result<Client> {
+    let mut config = config(url, &key.access_key_id, &key.secret_access_key, attempts);
+    if let Some(authority) = authority {
+        config = config.http_client(tls::http_client(authority)?);
+    }
+    Ok(Client::from_conf(config.build()))
+}
+
+fn config(url: &str, key_id: &str, secret: &str, attempts: u32) -> Builder {
+    Config::builder()
         .behavior_version(BehaviorVersion::latest())
         .region(Region::new("us-east-1"))
-        .credentials_provider(Credentials::new("test", "test", None, None, "static"))
-        .endpoint_url(format!("http://{address}"))
+        .credentials_provider(Credentials::new(key_id, secret, None, None, "static"))
+        .endpoint_url(url)
         .http_client(aws_smithy_http_client::Builder::new().build_http())
         .retry_config(RetryConfig::standard().with_max_attempts(attempts))
         .timeout_config(
@@ -36,8 +57,6 @@ pub fn client(address: &str, attempts: u32) -> Client {
                 .operation_attempt_timeout(Duration::from_secs(15))
                 .build(),
         )
-        .build();
-    Client::from_conf(config)
 }
 
 /// The exception's name in a failed call's answer; none if no answer came.

@@ -4,6 +4,7 @@
 //! name as its last argument, unless it is a KCL worker.
 
 use super::kcl::Scenario;
+use super::rights::{self, Actions, Rights};
 
 /// What several clients of one language share: a folder of `cluster-tests/clients`, copied to `target/clients`.
 #[derive(Debug)]
@@ -31,6 +32,8 @@ pub struct Client {
     pub quick: bool,
     /// Whether it speaks TLS only.
     pub tls: bool,
+    /// What its user may do on a secured cluster.
+    pub rights: Rights,
 }
 
 const PYTHON: Kit = Kit {
@@ -107,25 +110,50 @@ pub(super) const fn client(
     kit: &'static Kit,
     walk: &'static [&'static str],
 ) -> Client {
-    Client { name, kit: Some(kit), walk, kcl: None, quick: true, tls: false }
+    let rights = Rights::Listed(rights::SDK);
+    Client { name, kit: Some(kit), walk, kcl: None, quick: true, tls: false, rights }
+}
+
+impl Client {
+    const fn using(self, actions: Actions) -> Client {
+        Client { rights: Rights::Listed(actions), ..self }
+    }
 }
 
 const fn worker(name: &'static str, kit: &'static Kit, walk: &'static [&'static str]) -> Client {
-    Client { kcl: Some(Scenario::Failover), quick: false, ..client(name, kit, walk) }
+    Client {
+        kcl: Some(Scenario::Failover),
+        quick: false,
+        rights: Rights::Consumer,
+        ..client(name, kit, walk)
+    }
 }
 
 /// All clients.
 pub const CLIENTS: &[Client] = &[
-    client("aws-cli", &PYTHON, &["bash", "aws_cli_walk.sh"]),
-    client("boto3", &PYTHON, &["venv/bin/python", "boto3_walk.py"]),
+    client("aws-cli", &PYTHON, &["bash", "aws_cli_walk.sh"]).using(rights::AWS_CLI),
+    client("boto3", &PYTHON, &["venv/bin/python", "boto3_walk.py"]).using(rights::BOTO3),
     client("javascript", &JAVASCRIPT, &["node", "walk.mjs"]),
     client("go", &GO, &["./walk"]),
     client("aiobotocore", &PYTHON, &["venv/bin/python", "aiobotocore_walk.py"]),
-    client("java", &JAVA, &["java", "-cp", CLASSES, "Walk", "blocking"]),
+    client("java", &JAVA, &["java", "-cp", CLASSES, "Walk", "blocking"])
+        .using(rights::JAVA_BLOCKING),
     client("java-async", &JAVA, &["java", "-cp", CLASSES, "Walk", "async"]),
-    Client { name: "rust", kit: None, walk: &["walk-rust"], kcl: None, quick: true, tls: false },
-    Client { tls: true, ..client("kpl", &JAVA, &["java", "-cp", CLASSES, "Producer"]) },
-    client("opentofu", &OPENTOFU, &["bash", "walk.sh"]),
+    Client {
+        name: "rust",
+        kit: None,
+        walk: &["walk-rust"],
+        kcl: None,
+        quick: true,
+        tls: false,
+        rights: Rights::Listed(rights::RUST),
+    },
+    Client {
+        tls: true,
+        rights: Rights::Producer(rights::AROUND_KPL),
+        ..client("kpl", &JAVA, &["java", "-cp", CLASSES, "Producer"])
+    },
+    client("opentofu", &OPENTOFU, &["bash", "walk.sh"]).using(rights::OPENTOFU),
     Client { quick: true, ..worker("kcl", &JAVA, POLLING) },
     Client { quick: true, ..worker("kcl-fan-out", &JAVA, FAN_OUT) },
     worker("kcl-2", &KCL_2, FAN_OUT),

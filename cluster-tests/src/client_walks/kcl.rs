@@ -11,14 +11,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::catalog::Client;
-use super::process::Walked;
+use super::login::Login;
+use super::process::{Servers, Walked};
 use super::rust_sdk::Walk;
-use crate::processes::{Cluster, Options, PROCESS_LIMIT, ZONES};
-use crate::{admin, command, sdk};
+use crate::processes::{Cluster, PROCESS_LIMIT, ZONES};
+use crate::{admin, command, sdk, secured};
 use worker::Worker;
 
 /// The stream that every worker reads.
 const STREAM: &str = "orders";
+/// The application of every worker, which also names its lease table.
+pub(super) const APPLICATION: &str = "billing";
 /// The node that the workers and the puts use. The first leader of the tables is usually in the first zone.
 const WORKER_ZONE: &str = ZONES[1];
 /// The KCL's default lease duration, which all workers keep, plus the time that they need to notice an expired lease.
@@ -38,40 +41,58 @@ pub enum Scenario {
 }
 
 /// Runs the scenario. Also returns what the report says about the nodes.
-pub(super) async fn run(client: &Client, scenario: Scenario) -> anyhow::Result<(Walked, String)> {
+pub(super) async fn run(
+    client: &Client,
+    scenario: Scenario,
+    is_secure: bool,
+) -> anyhow::Result<(Walked, String)> {
     let begun = Instant::now();
-    let cluster = Cluster::start(Options::default()).await?;
-    let mut run = Run { client, cluster, step: "start", nodes: WORKER_ZONE.to_owned() };
+    let cluster = Cluster::start(secured::options(is_secure)).await?;
+    let login = Login::create(&cluster, client, STREAM).await?;
+    let mut run = Run { client, cluster, login, step: "start", nodes: WORKER_ZONE.to_owned() };
     let ended = match scenario {
         Scenario::Failover => Box::pin(run.failover()).await,
         Scenario::Restore => Box::pin(run.restore()).await,
     };
+    let audited = run.check_audit().await;
     run.cluster.kill_all().await?;
-    let walked = Walked {
+    let mut walked = Walked {
         version: worker::version(client).unwrap_or_default(),
         skipped: Vec::new(),
         failure: ended.err().map(|error| format!("{}: {error:#}", run.step)),
         took: begun.elapsed(),
     };
+    walked.add(audited);
     Ok((walked, run.nodes))
 }
 
 struct Run<'a> {
     client: &'a Client,
     cluster: Cluster,
+    /// The workers' user, if the cluster is secured.
+    login: Option<Login>,
     /// The current step, which a failure names.
     step: &'static str,
     nodes: String,
 }
 
 impl Run<'_> {
-    async fn failover(&mut self) -> anyhow::Result<()> {
-        let node = self.cluster.kinesis(WORKER_ZONE)?;
+    fn start_worker(&self, role: &str) -> anyhow::Result<Worker> {
+        let (node, tls) = (self.cluster.kinesis(WORKER_ZONE)?, self.cluster.tls(WORKER_ZONE)?);
+        let servers = Servers { node: &node, tls: tls.as_deref(), login: self.login.as_ref() };
+        Worker::start(self.client, &servers, role)
+    }
 
+    async fn check_audit(&self) -> anyhow::Result<()> {
+        let Some(login) = &self.login else { return Ok(()) };
+        login.check_audit(&self.cluster).await
+    }
+
+    async fn failover(&mut self) -> anyhow::Result<()> {
         self.step = "read the first records";
-        let mut stream = Walk::create(&node, STREAM).await?;
+        let mut stream = Walk::create(secured::sdk(&self.cluster, WORKER_ZONE)?, STREAM).await?;
         stream.put("first").await?;
-        let mut worker = Worker::start(self.client, &node, "worker")?;
+        let mut worker = self.start_worker("worker")?;
         worker.wait_checkpointed(&stream.sent).await?;
 
         self.step = "read while the tables' leader is killed";
@@ -100,18 +121,17 @@ impl Run<'_> {
     }
 
     async fn restore(&mut self) -> anyhow::Result<()> {
-        let node = self.cluster.kinesis(WORKER_ZONE)?;
-
         self.step = "read before the backup";
-        let mut stream = Walk::create(&node, STREAM).await?;
+        let mut stream = Walk::create(secured::sdk(&self.cluster, WORKER_ZONE)?, STREAM).await?;
         stream.put("first").await?;
         stream.split().await?;
         stream.put("second").await?;
-        let mut worker = Worker::start(self.client, &node, "worker")?;
+        let mut worker = self.start_worker("worker")?;
         worker.wait_checkpointed(&stream.sent).await?;
         // As in a backup of a running application, the leases and the leader's lock still have an owner.
         worker.kill().await?;
         stream.sent.clear();
+        self.check_audit().await?;
 
         self.step = "back up and restore";
         stream.put("not read before the backup").await?;
@@ -119,16 +139,24 @@ impl Run<'_> {
         command::stdout(self.cluster.tristream("backup").arg(backup.path()), PROCESS_LIMIT).await?;
         self.cluster.kill_all().await?;
         let data = self.cluster.data_dir();
-        std::fs::remove_dir_all(&data)?;
         let mut restore = self.cluster.tristream("restore");
+        let secret = tempfile::NamedTempFile::new()?;
+        if let Some(secrets) = secured::secrets_dir(&self.cluster) {
+            std::fs::copy(secrets.join("secret"), secret.path())?;
+            restore.arg("--secret-file").arg(secret.path());
+        }
+        std::fs::remove_dir_all(&data)?;
         command::stdout(restore.arg(backup.path()).arg("--data-dir").arg(data), PROCESS_LIMIT)
             .await?;
         self.cluster.up().await?;
+        if let Some(login) = &self.login {
+            login.import_authority().await?;
+        }
         self.nodes = format!("{WORKER_ZONE}, restored from a backup");
 
         self.step = "continue from the checkpoints";
         stream.put("after the restore").await?;
-        let mut worker = Worker::start(self.client, &node, "successor")?;
+        let mut worker = self.start_worker("successor")?;
         worker.wait_checkpointed(&stream.sent).await?;
         stream.put("last").await?;
         worker.wait_checkpointed(&stream.sent).await?;
@@ -140,22 +168,21 @@ impl Run<'_> {
     /// The zone that leads the tables. If that is the worker's node, it is paused until another has taken over, because
     /// a worker cannot survive the loss of its only endpoint.
     async fn leader_elsewhere(&self) -> anyhow::Result<&'static str> {
-        let observer = self.cluster.kinesis(ZONES[0])?;
-        let leader = tables_leader(&observer, None).await?;
+        let leader = tables_leader(&self.cluster, None).await?;
         if leader != WORKER_ZONE {
             return Ok(leader);
         }
         self.cluster.pause(WORKER_ZONE)?;
-        let successor = tables_leader(&observer, Some(WORKER_ZONE)).await;
+        let successor = tables_leader(&self.cluster, Some(WORKER_ZONE)).await;
         self.cluster.resume(WORKER_ZONE)?;
         successor
     }
 }
 
 /// Waits until a zone other than `not` leads the tables, and returns it.
-async fn tables_leader(node: &str, not: Option<&str>) -> anyhow::Result<&'static str> {
+async fn tables_leader(cluster: &Cluster, not: Option<&str>) -> anyhow::Result<&'static str> {
     admin::wait(&format!("a leader of the tables that is not {not:?}"), PROCESS_LIMIT, async || {
-        let view = admin::view(node).await?;
+        let view = secured::view(cluster, ZONES[0]).await?;
         let leader = view.tables.as_ref().and_then(|tables| view.az(tables.leader?));
         Ok(ZONES.into_iter().find(|zone| Some(*zone) == leader && leader != not))
     })

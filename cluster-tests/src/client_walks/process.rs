@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::catalog::Client;
 use super::kit;
+use super::login::Login;
 use crate::command;
 
 /// For one walk on a busy machine.
@@ -34,6 +35,8 @@ pub(super) struct Servers<'a> {
     pub(super) node: &'a str,
     /// The node's TLS port, if it has one.
     pub(super) tls: Option<&'a str>,
+    /// The client's user, if the cluster is secured. The client then gets only the TLS port.
+    pub(super) login: Option<&'a Login>,
 }
 
 /// What became of a walk.
@@ -46,6 +49,16 @@ pub(super) struct Walked {
     /// The step that went wrong, and how.
     pub(super) failure: Option<String>,
     pub(super) took: Duration,
+}
+
+impl Walked {
+    /// Adds the result of a later check.
+    pub(super) fn add(&mut self, checked: anyhow::Result<()>) {
+        if let Err(error) = checked {
+            let step = self.failure.take().map(|step| step + "\n").unwrap_or_default();
+            self.failure = Some(format!("{step}{error:#}"));
+        }
+    }
 }
 
 /// Runs the walk of `client` against a node. `halfway` is called when the walk has put half of its
@@ -153,7 +166,8 @@ pub(super) fn command(
 
 fn environment(servers: &Servers<'_>, home: &Path) -> Vec<(&'static str, String)> {
     let home = home.display();
-    vec![
+    let tls_url = format!("https://{}", servers.tls.unwrap_or(servers.node));
+    let mut variables = vec![
         ("HOME", home.to_string()),
         ("LANG", "C.UTF-8".to_owned()),
         ("AWS_ACCESS_KEY_ID", "test".to_owned()),
@@ -165,8 +179,14 @@ fn environment(servers: &Servers<'_>, home: &Path) -> Vec<(&'static str, String)
         ("AWS_SHARED_CREDENTIALS_FILE", format!("{home}/no-credentials")),
         ("AWS_ENDPOINT_URL", format!("http://{}", servers.node)),
         ("JAVA_TOOL_OPTIONS", JAVA_OPTIONS.to_owned()),
-        ("WALK_TLS_URL", format!("https://{}", servers.tls.unwrap_or(servers.node))),
-    ]
+        ("WALK_TLS_URL", tls_url.clone()),
+    ];
+    if let Some(login) = servers.login {
+        // A later value replaces an earlier one.
+        variables.push(("AWS_ENDPOINT_URL", tls_url));
+        variables.extend(login.environment(JAVA_OPTIONS));
+    }
+    variables
 }
 
 #[cfg(test)]
@@ -180,7 +200,7 @@ mod tests {
         let words: &'static [&'static str] = Vec::leak(vec!["bash", "-c", script]);
         let client = catalog::client("bash", &KIT, words);
         std::fs::create_dir_all(kit::folder(&KIT)).unwrap();
-        let servers = Servers { node: "127.0.0.1:9", tls: None };
+        let servers = Servers { node: "127.0.0.1:9", tls: None, login: None };
         walk(&client, &servers, "s", async || Ok(())).await
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -11,6 +12,7 @@ use aws_sdk_kinesis::types::{
     ConsumerStatus, PutRecordsRequestEntry, Record, ShardIteratorType, StartingPosition,
     SubscribeToShardEventStream,
 };
+use tristream_client::Credentials;
 
 use crate::{admin, sdk};
 
@@ -32,13 +34,11 @@ pub(super) struct Walk<'a> {
 
 /// The whole walk. Says its steps on standard output, and reads a line from standard input halfway.
 pub async fn walk(stream: &str) -> anyhow::Result<()> {
-    let endpoint = std::env::var("AWS_ENDPOINT_URL").context("AWS_ENDPOINT_URL")?;
-    let address = endpoint.strip_prefix("http://").context("no http:// endpoint")?;
+    let kinesis = connect()?;
     say(&format!("version {}", aws_sdk_kinesis::meta::PKG_VERSION))?;
 
     say("step create a stream")?;
-    let mut walk = Walk::create(address, stream).await?;
-    let kinesis = walk.kinesis.clone();
+    let mut walk = Walk::create(kinesis.clone(), stream).await?;
 
     say("step put records")?;
     walk.put("first").await?;
@@ -86,10 +86,20 @@ pub async fn walk(stream: &str) -> anyhow::Result<()> {
     sdk::delete_stream(&kinesis, stream).await
 }
 
+/// The client that the environment describes.
+fn connect() -> anyhow::Result<Client> {
+    let variable = |name: &'static str| std::env::var(name).context(name);
+    let key = Credentials {
+        access_key_id: variable("AWS_ACCESS_KEY_ID")?,
+        secret_access_key: variable("AWS_SECRET_ACCESS_KEY")?,
+    };
+    let authority = std::env::var_os("AWS_CA_BUNDLE").map(PathBuf::from);
+    sdk::client_with(&variable("AWS_ENDPOINT_URL")?, &key, authority.as_deref(), ATTEMPTS)
+}
+
 impl<'a> Walk<'a> {
-    /// Creates a stream of three shards through the node at `address` (host:port).
-    pub(super) async fn create(address: &str, stream: &'a str) -> anyhow::Result<Walk<'a>> {
-        let kinesis = sdk::client(address, ATTEMPTS);
+    /// Creates a stream of three shards.
+    pub(super) async fn create(kinesis: Client, stream: &'a str) -> anyhow::Result<Walk<'a>> {
         sdk::create_stream(&kinesis, stream, 3).await?;
         Ok(Walk { kinesis, stream, sent: Records::new() })
     }

@@ -26,6 +26,10 @@ pub(super) struct Arguments {
     /// Let each client walk once, through the nodes in turn, and omit the slower KCL runs unless they are named.
     #[arg(long)]
     quick: bool,
+    /// Secure the cluster, and give each client TLS and a user with the least privilege. A refusal in the audit log fails
+    /// the client.
+    #[arg(long)]
+    secure: bool,
     /// Print one JSON report instead of a table; progress goes to standard error.
     #[arg(long)]
     json: bool,
@@ -39,7 +43,11 @@ pub(super) struct WalkRust {
 
 /// Runs it. Gives whether no walk failed.
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
-    let settings = Settings { clients: arguments.client.clone(), quick: arguments.quick };
+    let settings = Settings {
+        clients: arguments.client.clone(),
+        quick: arguments.quick,
+        secure: arguments.secure,
+    };
     let runtime = tokio::runtime::Runtime::new()?;
     let report = runtime.block_on(watched(&settings))?;
     super::print(arguments.json, &report, in_words)?;

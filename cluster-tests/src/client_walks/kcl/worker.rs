@@ -38,13 +38,17 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Starts the client's worker with `node` (host:port) as its only endpoint. `role` names its log file.
-    pub(super) fn start(client: &Client, node: &str, role: &str) -> anyhow::Result<Worker> {
+    /// Starts the client's worker with one node as its only endpoint. `role` names its log file.
+    pub(super) fn start(
+        client: &Client,
+        servers: &Servers<'_>,
+        role: &str,
+    ) -> anyhow::Result<Worker> {
         let home = tempfile::Builder::new().prefix("tristream-walk-").tempdir()?;
         let kit = client.kit.context("a worker needs a kit")?;
         let log = kit::folder(kit).join(format!("{}-{role}.log", client.name));
         let file = Arc::new(File::create(&log)?);
-        let mut command = process::command(client, &Servers { node, tls: None }, home.path())?;
+        let mut command = process::command(client, servers, home.path())?;
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = command.kill_on_drop(true).spawn().context("cannot be started")?;
 

@@ -6,6 +6,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
+import software.amazon.awssdk.auth.credentials.AwsBasicCredentials;
+import software.amazon.awssdk.auth.credentials.StaticCredentialsProvider;
 import software.amazon.awssdk.services.kinesis.KinesisClient;
 import software.amazon.awssdk.services.kinesis.model.HashKeyRange;
 import software.amazon.awssdk.services.kinesis.model.Shard;
@@ -17,7 +19,7 @@ import software.amazon.kinesis.retrieval.KinesisClientRecord;
 
 /**
  * Lets the Kinesis Producer Library put records, which it gathers into larger ones. Its native daemon speaks TLS only:
- * WALK_TLS_URL names the node's TLS port.
+ * WALK_TLS_URL names the node's TLS port. On a secured cluster it verifies the certificate, and has a key of its own.
  */
 public final class Producer {
     static final URI TLS = URI.create(System.getenv("WALK_TLS_URL"));
@@ -50,12 +52,18 @@ public final class Producer {
     }
 
     static KinesisProducerConfiguration settings() {
-        return new KinesisProducerConfiguration()
+        var settings = new KinesisProducerConfiguration()
                 .setRegion(System.getenv("AWS_REGION"))
                 .setKinesisEndpoint(TLS.getHost()).setKinesisPort(TLS.getPort())
                 .setCloudwatchEndpoint(TLS.getHost()).setCloudwatchPort(TLS.getPort())
-                .setMetricsLevel("detailed").setMetricsUploadDelay(1000)
-                .setVerifyCertificate(false);
+                .setMetricsLevel("detailed").setMetricsUploadDelay(1000);
+        String keyId = System.getenv("WALK_PRODUCER_KEY_ID");
+        if (keyId == null) {
+            return settings.setVerifyCertificate(false);
+        }
+        var key = AwsBasicCredentials.create(keyId, System.getenv("WALK_PRODUCER_SECRET"));
+        return settings.setCredentialsProvider(StaticCredentialsProvider.create(key))
+                .setCaCertFile(System.getenv("AWS_CA_BUNDLE"));
     }
 
     /** Puts two records of each key, which the library may gather into one; the second once the first is stored. */
