@@ -34,6 +34,7 @@ pub(super) struct Entry {
     pub(super) is_repair: bool,
     pub(super) head: Range<usize>,
     pub(super) payload: Range<usize>,
+    group: u64,
     index: u64,
     is_command: bool,
     crc: u32,
@@ -66,18 +67,21 @@ fn entry(bytes: &[u8], head: usize) -> Option<Entry> {
         is_repair: tag == TAG_REPAIR,
         head: head..head + HEAD,
         payload: payload..payload + len,
+        group: u64_at(bytes, head + 8)?,
         index: u64_at(bytes, head + 16)?,
         is_command: *bytes.get(head + 1)? == KIND_COMMAND,
         crc: u32_at(bytes, head + 52)?,
     })
 }
 
-/// A record in an entry.
+/// A record in an entry, or a whole batch until it is decrypted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Copy {
     /// Of the entry, and its place there.
     pub(super) at: RecordPosition,
     pub(super) data: Bytes,
+    /// The entry's group, if it is encrypted.
+    pub(super) encrypted_in: Option<u64>,
 }
 
 impl Entry {
@@ -88,13 +92,16 @@ impl Entry {
         if !self.is_command || whole.and_then(<[u8]>::first) != Some(&TAG_APPEND) {
             return Vec::new();
         }
-        // The metadata group has other commands.
-        let batch = Batch::decode(bytes.slice(self.payload.start + 1..self.payload.end));
-        let records = batch.map(|batch| batch.records).unwrap_or_default();
+        let batch = bytes.slice(self.payload.start + 1..self.payload.end);
         let at = |position| RecordPosition { index: self.index, position };
+        if matches!(Batch::envelope(&batch), Ok(Some(_))) {
+            return vec![Copy { at: at(0), data: batch, encrypted_in: Some(self.group) }];
+        }
+        // The metadata group has other commands.
+        let records = Batch::decode(batch).map(|batch| batch.records).unwrap_or_default();
         (0..)
             .zip(records)
-            .map(|(place, record)| Copy { at: at(place), data: record.data })
+            .map(|(place, record)| Copy { at: at(place), data: record.data, encrypted_in: None })
             .collect()
     }
 }
@@ -157,6 +164,7 @@ mod tests {
         let copy = |position, data: &'static str| Copy {
             at: RecordPosition { index: 30, position },
             data: Bytes::from_static(data.as_bytes()),
+            encrypted_in: None,
         };
         let of = |bytes: &[u8]| found.entries[0].copies(&Bytes::copy_from_slice(bytes));
         assert_eq!(of(&bytes), [copy(0, "a"), copy(1, "b")]);

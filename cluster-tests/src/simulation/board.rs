@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
@@ -15,6 +15,7 @@ use tristream_client::domain::{HashKey, StreamName};
 use tristream_client::recording::Note;
 
 use super::blocks::Copy;
+use super::encryption::Secrecy;
 use crate::history::{
     Begun, Event, History, Hope, Position, RecordId, SequenceNumber, ShardSeen, Source, Tip,
 };
@@ -64,6 +65,7 @@ pub(super) struct Board {
     /// Shards at the beginning.
     pub(super) shard_count: u32,
     state: Mutex<State>,
+    secrecy: Mutex<Secrecy>,
 }
 
 struct State {
@@ -105,7 +107,16 @@ impl Board {
         };
         let shard_count = 1 + (seed % 4) as u32;
         let stream = STREAM.parse()?;
-        Ok(Arc::new(Board { stream, shard_count, state: Mutex::new(state) }))
+        Ok(Arc::new(Board {
+            stream,
+            shard_count,
+            state: Mutex::new(state),
+            secrecy: Mutex::default(),
+        }))
+    }
+
+    pub(super) fn secrecy(&self) -> MutexGuard<'_, Secrecy> {
+        self.secrecy.lock()
     }
 
     /// Whether records expire.
@@ -312,6 +323,7 @@ impl Board {
         let mut state = self.state.lock();
         if let Some(id) = state.history.find(&copy.data) {
             state.history.note_copy(zone, id, copy.at);
+            self.secrecy().note(zone, id, copy);
         }
     }
 

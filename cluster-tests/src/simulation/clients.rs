@@ -51,7 +51,9 @@ fn client_over(
 ) -> Result<Client, Error> {
     let connect = move |address: String| {
         let wrap = wrap.clone();
-        async move { Ok::<_, io::Error>(wrap(Box::new(SimulatedNet.connect(&address).await?))) }
+        async move {
+            Ok::<_, io::Error>(wrap(Box::new(SimulatedNet::default().connect(&address).await?)))
+        }
     };
     let options = Options {
         deadline: DEADLINE,

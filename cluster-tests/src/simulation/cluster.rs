@@ -18,6 +18,7 @@ use turmoil::Sim;
 use super::blocks::Copy;
 use super::board::Board;
 use super::census::Observer;
+use super::encryption::Decryptor;
 use super::fault::Fault;
 use super::inject::{SOON_MS, STOP_MAX_MS};
 use super::onlooker::Onlooker;
@@ -83,6 +84,7 @@ pub(super) struct Cluster {
     pub(super) places: Vec<Arc<Place>>,
     pub(super) random: SmallRng,
     tell: Tell,
+    pub(super) decryptor: Arc<Decryptor>,
     latency_max: Duration,
     pub(super) sync_max: Duration,
     pub(super) now: u64,
@@ -135,6 +137,7 @@ impl Cluster {
             places: Vec::new(),
             random,
             tell,
+            decryptor: Arc::default(),
             latency_max,
             sync_max,
             now: 0,
@@ -160,6 +163,7 @@ impl Cluster {
         let disk = self.watch(node, disk);
         let place = Arc::new(Place::new(node, seed, log, retention_seconds, disk));
         self.places.push(place.clone());
+        self.decryptor.places.lock().push(Arc::downgrade(&place));
         self.add_host(AZS[node], place);
     }
 
@@ -175,13 +179,18 @@ impl Cluster {
 
     /// The disk of this node, or one that is put in its place.
     pub(super) fn watch(&self, node: usize, disk: SimulatedDisk) -> WatchedDisk {
-        let tell = self.tell.clone();
-        WatchedDisk::new(disk, Arc::new(move |copy| tell(AZS[node], copy)))
+        let (tell, decryptor) = (self.tell.clone(), self.decryptor.clone());
+        let tell =
+            move |copy: &_| decryptor.records(copy).iter().for_each(|it| tell(AZS[node], it));
+        WatchedDisk::new(disk, Arc::new(tell))
     }
 
     /// What each node's disk keeps, by zone.
     pub(super) fn kept(&self) -> impl Iterator<Item = (&'static str, Vec<Copy>)> {
-        AZS.into_iter().zip(self.places.iter().map(|place| place.watched().kept()))
+        let records = |place: &Arc<Place>| {
+            place.watched().kept().iter().flat_map(|copy| self.decryptor.records(copy)).collect()
+        };
+        AZS.into_iter().zip(self.places.iter().map(records))
     }
 
     /// Adds all clients, on one host: every host costs time in every tick. Clients are cut off and delayed together.

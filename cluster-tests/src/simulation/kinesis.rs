@@ -132,7 +132,13 @@ async fn put(
             Err(Silence::NotConnected) => attempt > 1,
         };
         if !doubtful || attempt == ATTEMPTS {
+            let json = answer.as_ref().ok().and_then(|answer| answer.json().ok());
             let mut outcomes = outcomes(answer, batch.len(), records)?;
+            if json.is_some_and(|json| json["EncryptionType"] == "KMS") {
+                let all = batch.iter().zip(&outcomes);
+                let acked = all.filter(|(_, outcome)| matches!(outcome, Outcome::Acked(_)));
+                board.secrecy().claimed.extend(acked.map(|((id, ..), _)| *id));
+            }
             // An earlier attempt may have stored the records, even if this one did not.
             if attempt > 1 {
                 for outcome in &mut outcomes {

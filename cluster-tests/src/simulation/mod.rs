@@ -36,6 +36,7 @@
 //! | splits and merges shards | `resharder.rs` |
 //! | watches each node's list of shards | `surveyor.rs` |
 //! | changes retention, sizes, tags and consumers | `tuner.rs` |
+//! | starts, rotates and stops encryption, and checks the disks | `encryption.rs` |
 //! | notes leaders and faults for a recording | `onlooker.rs` |
 //! | the log of a run, as a hash | `trace.rs` |
 
@@ -46,6 +47,7 @@ mod clients;
 mod cluster;
 mod crowd;
 mod dynamodb;
+mod encryption;
 mod fan_out;
 mod fault;
 mod inject;

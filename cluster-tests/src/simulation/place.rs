@@ -17,6 +17,7 @@ use tristream_node::metrics::Metrics;
 use tristream_node::node::Window;
 use tristream_node::{Node, World};
 
+use super::encryption::SECRET_FILE;
 use super::traps::Traps;
 use super::watched::WatchedDisk;
 use super::world::{SeededEntropy, SimulatedClock, SimulatedNet};
@@ -26,7 +27,7 @@ pub(super) const AZS: [&str; 3] = ["az-a", "az-b", "az-c"];
 const PEER_PORT: u16 = 5567;
 /// The window of the load of on-demand streams: shorter than a run, so that shards are also merged again.
 const ON_DEMAND_WINDOW_SECONDS: u64 = 10;
-const DATA_DIR: &str = "/data";
+pub(super) const DATA_DIR: &str = "/data";
 /// The reserve of free space on a disk.
 pub(super) const RESERVE_BYTES: u64 = 64 << 20;
 /// The folder of a node's log.
@@ -68,6 +69,8 @@ pub(super) struct Place {
     begins_older: OnceLock<()>,
     /// The default, unless it is set before the first start.
     pub(super) durability: OnceLock<Durability>,
+    /// The disk with the secret file, if the node has that setting.
+    pub(super) secrets: OnceLock<SimulatedDisk>,
     pub(super) clock: Arc<SimulatedClock>,
     pub(super) stop: Notify,
     /// The failpoints of its processes.
@@ -127,6 +130,7 @@ impl Place {
             disks,
             begins_older,
             durability: OnceLock::new(),
+            secrets: OnceLock::new(),
             clock,
             stop,
             traps: Arc::default(),
@@ -138,7 +142,8 @@ impl Place {
 
     /// Another machine with the same settings and this disk.
     pub(super) fn twin(&self, seed: u64, disk: WatchedDisk) -> Place {
-        Place::new(self.node, seed, self.log.clone(), self.retention_seconds, disk)
+        let twin = Place::new(self.node, seed, self.log.clone(), self.retention_seconds, disk);
+        Place { secrets: self.secrets.clone(), ..twin }
     }
 
     /// Shows what the running process knows.
@@ -229,9 +234,12 @@ impl Place {
     }
 
     async fn run(&self, life: u64) -> Ended {
+        let mut disk = self.watched().restarted();
+        disk.secrets = self.secrets.get().cloned();
+        let secured = disk.secrets.is_some().then(|| disk.disk.clone());
         let world = World {
-            disk: Arc::new(self.watched().restarted()),
-            net: Arc::new(SimulatedNet),
+            disk: Arc::new(disk),
+            net: Arc::new(SimulatedNet { secured }),
             clock: self.clock.clone(),
             entropy: SeededEntropy::new(
                 self.seed.wrapping_mul(1_000_003).wrapping_add(life * 3 + self.node as u64),
@@ -313,7 +321,7 @@ impl Place {
             enable_faults: false,
             fault_token: None,
             secure: false,
-            secret_file: None,
+            secret_file: self.secrets.get().map(|_| SECRET_FILE.into()),
             trusted_proxies: vec![],
             audit_data_calls: false,
             audit_stream: None,

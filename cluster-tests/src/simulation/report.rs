@@ -34,7 +34,7 @@ pub struct Report {
 }
 
 /// Events that a sweep must show, besides a fault of each kind.
-const MUST_HAPPEN: [&str; 42] = [
+const MUST_HAPPEN: [&str; 46] = [
     "acked_records",
     "terms",
     "elections",
@@ -75,6 +75,10 @@ const MUST_HAPPEN: [&str; 42] = [
     "table_conditions_failed",
     "table_logs_purged",
     "table_snapshots",
+    "encrypted_batches",
+    "encryption_rotations",
+    "encryption_stops",
+    "records_called_encrypted",
     "group_commits",
     "group_commits_when_deposed",
 ];

@@ -17,6 +17,7 @@ use rand::{Rng, SeedableRng};
 use tracing::Level;
 use tristream_client::domain::Durability;
 use tristream_client::recording::Note;
+use tristream_node::disk::SimulatedDisk;
 
 use super::blocks::Copy;
 use super::board::{Board, Phase, STREAM};
@@ -30,7 +31,7 @@ use super::report::Report;
 use super::script::Workload;
 use super::trace::Trace;
 use super::{
-    crowd, fan_out, iterator_client, kinesis, members, operator, resharder, surveyor,
+    crowd, encryption, fan_out, iterator_client, kinesis, members, operator, resharder, surveyor,
     table_clients, tuner,
 };
 use crate::history::{self, History, Hope, RecordId};
@@ -57,6 +58,8 @@ const SERVED_MAX_MS: u64 = 30_000;
 const SERVED: &str = "the tables and consumer groups served";
 /// Every group has three complete voters within this time of the audit.
 const CENSUS_MAX_MS: u64 = 10_000;
+/// How long faults wait for encryption to start, in the seeds in which they do.
+const ENCRYPTED_MAX_MS: u64 = 10_000;
 const PRODUCERS: u64 = 2;
 /// Stories that are told of one promise.
 const STORIES_MAX: usize = 2;
@@ -109,10 +112,16 @@ pub fn older_nodes(seed: u64) -> Vec<usize> {
     }
 }
 
-/// The clients of a seed besides those of streams: a table in every seed, and a consumer group in one of two.
+/// The clients of a seed besides those of streams: a table in every seed, a consumer group in one of two, and
+/// encryption in one of three.
 pub fn workloads(seed: u64) -> Vec<Workload> {
     let has_group = SmallRng::seed_from_u64(seed ^ 0x6209).random();
-    [Workload::Table].into_iter().chain(Some(Workload::Group).filter(|_| has_group)).collect()
+    let all = [
+        (Workload::Table, true),
+        (Workload::Group, has_group),
+        (Workload::Encryption, seed.is_multiple_of(3)),
+    ];
+    all.into_iter().filter_map(|(workload, runs)| runs.then_some(workload)).collect()
 }
 
 /// Runs it. Once per process: see `simulation`.
@@ -145,6 +154,10 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     for place in &cluster.places {
         place.durability.get_or_init(|| level);
     }
+    if settings.workloads.contains(&Workload::Encryption) {
+        let mount = SimulatedDisk::new();
+        cluster.places.iter().for_each(|place| drop(place.secrets.set(mount.clone())));
+    }
     let is_watched = settings.history.is_some() || settings.durability.is_some();
     cluster.onlooker = is_watched.then(Onlooker::default);
     cluster.add_clients(all_clients(settings, &board));
@@ -156,6 +169,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     }
     violations.append(&mut cluster.violations);
     violations.append(&mut panics.lock());
+    violations.extend(board.secrecy().violations());
     // Only a planted bug lets a disk lose what it had synced.
     if settings.plant.is_none() && trace.lost_memories() > 0 {
         violations.push("a node was said to have lost memory, and had not".to_owned());
@@ -174,6 +188,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     };
     let mut coverage = cluster.coverage();
     coverage.extend(board.counts());
+    coverage.extend(board.secrecy().coverage());
     coverage.extend(losses.iter().map(|it| ("lost_records".to_owned(), it.lost as u64)));
     coverage.insert("older_programs".to_owned(), settings.older.len() as u64);
     coverage.insert("leader_moves".to_owned(), trace.leader_moves());
@@ -221,6 +236,7 @@ fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
     all.extend(settings.workloads.iter().map(|workload| match workload {
         Workload::Table => table_clients::run(seed, board.clone()).boxed_local(),
         Workload::Group => members::run(seed, board.clone()).boxed_local(),
+        Workload::Encryption => encryption::run(seed, board.clone()).boxed_local(),
     }));
     all
 }
@@ -236,6 +252,13 @@ fn phases(
     let formed = |_: &Cluster| board.phase() == Phase::Storm;
     if !until(cluster, FORMING_MAX_MS, board, formed)? {
         return Err(format!("no cluster and stream within {FORMING_MAX_MS} ms"));
+    }
+    if let Some(mount) = cluster.places[0].secrets.get() {
+        encryption::write_secret(mount).map_err(|error| format!("no secret file: {error}"))?;
+        // In the other seeds the cluster is secured under faults.
+        if settings.seed.is_multiple_of(2) && settings.older.is_empty() {
+            until(cluster, ENCRYPTED_MAX_MS, board, |_| board.secrecy().from.is_some())?;
+        }
     }
     if settings.plant == Some(Plant::DisksLie) {
         cluster.let_disks_lie();
@@ -325,6 +348,10 @@ fn step(cluster: &mut Cluster, board: &Board) -> Result<(), String> {
     }
     cluster.step(board).map_err(|error| format!("the simulation stopped: {error}"))?;
     cluster.look(board);
+    if cluster.places[0].secrets.get().is_some() {
+        let has_secret = cluster.decryptor.learn();
+        board.secrecy().has_secret |= has_secret;
+    }
     Ok(())
 }
 

@@ -58,6 +58,8 @@ pub enum Workload {
     Table,
     /// Members of a native consumer group.
     Group,
+    /// An operator who gives the nodes a secret, and starts, rotates and stops encryption.
+    Encryption,
 }
 
 impl Script {

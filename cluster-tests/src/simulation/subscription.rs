@@ -30,7 +30,7 @@ impl Subscription {
         shard_index: u32,
         from: WireFrom,
     ) -> anyhow::Result<Subscription> {
-        let net: Arc<dyn Net> = Arc::new(SimulatedNet);
+        let net: Arc<dyn Net> = Arc::new(SimulatedNet::default());
         let mut stub = TristreamClient::new(channel(&net, &peer_address(node), 16 << 20)?)
             .max_decoding_message_size(64 << 20);
         let (stream, from) = (board.stream.to_string(), Some(from));

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tristream_node::disk::{Disk, File, Open, SimulatedDisk, Space};
 
 use super::blocks::{self, Copy};
+use super::encryption::SECRET_FILE;
 use super::place::LOG_DIR;
 
 /// Gets each copy when it is synced.
@@ -26,6 +27,8 @@ pub(super) type Tell = Arc<dyn Fn(&Copy) + Send + Sync>;
 pub(super) struct WatchedDisk {
     /// The disk itself. All faults except power losses are injected here.
     pub(super) disk: SimulatedDisk,
+    /// The disk with the secret file.
+    pub(super) secrets: Option<SimulatedDisk>,
     watch: Arc<Watch>,
 }
 
@@ -45,12 +48,16 @@ struct Unsynced {
 
 impl WatchedDisk {
     pub(super) fn new(disk: SimulatedDisk, tell: Tell) -> WatchedDisk {
-        WatchedDisk { disk, watch: Arc::new(Watch { unsynced: Mutex::default(), tell }) }
+        WatchedDisk {
+            disk,
+            secrets: None,
+            watch: Arc::new(Watch { unsynced: Mutex::default(), tell }),
+        }
     }
 
     /// For the process that starts after a crash.
     pub(super) fn restarted(&self) -> WatchedDisk {
-        WatchedDisk { disk: self.disk.restarted(), watch: self.watch.clone() }
+        WatchedDisk { disk: self.disk.restarted(), ..self.clone() }
     }
 
     /// Cuts the power: [`SimulatedDisk::power_loss`].
@@ -112,6 +119,9 @@ impl Disk for WatchedDisk {
     }
 
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
+        if let Some(secrets) = self.secrets.as_ref().filter(|_| path == Path::new(SECRET_FILE)) {
+            return secrets.open(path, how);
+        }
         let file = self.disk.open(path, how)?;
         let unsynced = self.watch.of(path);
         Ok(Arc::new(WatchedFile { file, unsynced, tell: self.watch.tell.clone() }))

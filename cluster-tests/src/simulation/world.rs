@@ -4,6 +4,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -13,20 +14,41 @@ use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 use tristream_client::domain::Timestamp;
 use tristream_node::clock::Clock;
+use tristream_node::disk::SimulatedDisk;
 use tristream_node::entropy::Entropy;
 use tristream_node::net::{Listener, Net, Stream};
+use tristream_node::securing;
 use turmoil::net::{TcpListener, TcpStream};
 
-/// turmoil's network, as the current host sees it.
-pub(super) struct SimulatedNet;
+use super::cluster::CLIENTS;
+use super::place::DATA_DIR;
 
-struct PutClient(TcpListener);
+/// turmoil's network, as the current host sees it.
+#[derive(Clone, Default)]
+pub(super) struct SimulatedNet {
+    /// The disk of a node that may find a secret.
+    pub(super) secured: Option<SimulatedDisk>,
+}
+
+impl SimulatedNet {
+    /// A new node that has the secret demands keys until it has learned its cluster's stage. Simulated clients have no
+    /// keys, so they are kept away from it, as a load balancer would.
+    fn turns_away(&self, from: SocketAddr) -> bool {
+        let file =
+            |disk: &SimulatedDisk| disk.synced(&Path::new(DATA_DIR).join(securing::FILE)).ok();
+        let saved = self.secured.as_ref().and_then(file);
+        let saved = saved.and_then(|bytes| toml::from_slice::<securing::Saved>(&bytes).ok());
+        saved.is_some_and(|saved| saved.stage.is_none()) && from.ip() == turmoil::lookup(CLIENTS)
+    }
+}
+
+struct PutClient(TcpListener, SimulatedNet);
 
 impl Net for SimulatedNet {
     fn bind<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let listener = TcpListener::bind(addr).await?;
-            Ok(Box::new(PutClient(listener)) as Box<dyn Listener>)
+            Ok(Box::new(PutClient(listener, self.clone())) as Box<dyn Listener>)
         })
     }
 
@@ -38,8 +60,12 @@ impl Net for SimulatedNet {
 impl Listener for PutClient {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Stream, SocketAddr)>> {
         Box::pin(async move {
-            let (stream, from) = self.0.accept().await?;
-            Ok((Stream::new(stream), from))
+            loop {
+                let (stream, from) = self.0.accept().await?;
+                if !self.1.turns_away(from) {
+                    return Ok((Stream::new(stream), from));
+                }
+            }
         })
     }
 
