@@ -31,6 +31,8 @@ pub struct Options {
     pub ports: Option<(u16, u16)>,
     /// Further arguments of `tristream up`.
     pub up_arguments: Vec<String>,
+    /// Environment variables of `tristream up` and its nodes.
+    pub variables: Vec<(&'static str, &'static str)>,
     /// Run each node by itself with the variables of `docker-compose.yml`, instead of `tristream up`.
     pub as_compose: bool,
 }
@@ -40,6 +42,7 @@ pub struct Options {
 pub struct Cluster {
     binary: PathBuf,
     up_arguments: Vec<String>,
+    variables: Vec<(&'static str, &'static str)>,
     as_compose: bool,
     folder: tempfile::TempDir,
     kinesis_port: u16,
@@ -67,6 +70,7 @@ impl Cluster {
         let mut cluster = Cluster {
             binary,
             up_arguments: options.up_arguments,
+            variables: options.variables,
             as_compose: options.as_compose,
             folder,
             kinesis_port,
@@ -120,6 +124,7 @@ impl Cluster {
             .args(["--port", &self.kinesis_port.to_string()])
             .args(["--peer-port", &self.peer_port.to_string()])
             .args(&self.up_arguments)
+            .envs(self.variables.iter().copied())
             .stdin(Stdio::null())
             .stdout(File::create(&out)?)
             .stderr(File::options().create(true).append(true).open(&err)?);

@@ -9,6 +9,7 @@ mod chaos;
 mod console;
 mod cut_answers;
 mod durability;
+mod encryption;
 mod failover;
 mod faults;
 mod group_members;

@@ -10,6 +10,7 @@ use anyhow::{Context, ensure};
 use tristream_cli::{screen, secrets};
 use tristream_security::Secrets;
 
+use super::security::UP_SECRETS;
 use crate::clock::{Clock, SystemClock};
 use crate::restore::{self, RestoredShard};
 
@@ -55,7 +56,7 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let given = args.data_dir.unwrap_or_else(|| "tristream-data".into());
     let secrets = args.secret_file.as_deref().map(read_secrets).transpose()?;
-    let up_secrets = args.az.is_none().then(|| given.join("secrets"));
+    let up_secrets = args.az.is_none().then(|| given.join(UP_SECRETS));
     if let (Some(secrets), Some(dir)) = (&secrets, &up_secrets) {
         let is_free = !dir.join(secrets::SECRET).exists() || read_secrets(dir)? == *secrets;
         ensure!(is_free, "{} holds another secret: move it away", dir.display());
