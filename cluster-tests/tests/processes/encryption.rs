@@ -185,6 +185,18 @@ async fn encrypted_records_are_in_no_file_and_are_restored_only_with_the_secret(
     run(&cluster, "secure --rotate").await?;
     run(&cluster, "secure --retire").await?;
     std::fs::copy(secret_file(&cluster), &secret)?;
+    let newest = tristream_cli::secrets::read(&secret)?.newest().id().to_owned();
+    let new_key = format!(r#""wrapped":{{"secret":"{newest}""#);
+    tristream_cluster_tests::admin::wait(
+        "a data key that the old secret cannot open",
+        PROCESS_LIMIT,
+        async || {
+            let mut files = Vec::new();
+            contents(&cluster.data_dir().join("az-a/log"), &mut files)?;
+            Ok(files.iter().find_map(|file| memchr::memmem::find(file, new_key.as_bytes())))
+        },
+    )
+    .await?;
     cluster.stop().await?;
     cluster.up().await?;
     put_everywhere(&cluster, "restarted", true, &mut expected).await?;
