@@ -187,6 +187,7 @@ mod tests {
         (any::<(u64, String, u64)>(), shards).prop_map(|((run, cluster, begun), shards)| {
             let (begun, metadata) = (Timestamp(begun), file(0, CHECKPOINT));
             Manifest {
+                secret_id: None,
                 format: FORMAT,
                 run,
                 cluster,
