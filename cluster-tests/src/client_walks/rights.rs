@@ -75,7 +75,7 @@ pub(super) const AROUND_KPL: Actions = Actions {
 pub(super) const OPENTOFU: Actions = Actions {
     stream: &["CreateStream DescribeStreamSummary AddTagsToStream RemoveTagsFromStream \
         ListTagsForStream IncreaseStreamRetentionPeriod UpdateShardCount RegisterStreamConsumer \
-        TagResource DeleteStream"],
+        DeleteStream"],
     consumer: "DescribeStreamConsumer ListTagsForResource TagResource UntagResource \
         DeregisterStreamConsumer",
     account: "DescribeLimits",

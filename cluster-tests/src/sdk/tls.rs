@@ -57,7 +57,7 @@ async fn send(tls: TlsConnector, request: HttpRequest) -> anyhow::Result<HttpRes
     let stream = tls.connect(ServerName::try_from(address.host().to_owned())?, stream).await?;
     let (mut sender, connection) =
         http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-    // It ends when the response has been read or dropped.
+    #[allow(clippy::disallowed_methods, reason = "it ends when the response is read or dropped")]
     tokio::spawn(connection);
     Ok(sender.send_request(request).await?.map(SdkBody::from_body_1_x).try_into()?)
 }
