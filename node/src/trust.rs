@@ -48,6 +48,8 @@ pub struct Posture {
     pub stage: Stage,
     /// `None` on a node without a secret.
     pub held: Option<Arc<Held>>,
+    /// Whether the node enforces only because it does not know the cluster's stage yet.
+    pub is_provisional: bool,
 }
 
 impl Posture {

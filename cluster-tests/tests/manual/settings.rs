@@ -19,7 +19,7 @@ use super::page::{Page, Table, pages};
 /// Flags of these commands are on the page; of all others only the variables.
 const NODE_COMMANDS: [&str; 2] = ["node", "up"];
 /// Variables that every process has, or that cargo sets.
-const NOT_OURS: [&str; 4] = ["AWS_ENDPOINT_URL", "CARGO", "PATH", "TERM"];
+const NOT_OURS: [&str; 6] = ["AWS_ENDPOINT_URL", "CARGO", "CARGO_HOME", "HOME", "PATH", "TERM"];
 
 /// The keys of the settings file, as `log.segment_bytes`, and whether each may have no value at all.
 fn keys() -> BTreeMap<String, bool> {
@@ -73,7 +73,7 @@ impl<'de> Deserializer<'de> for Trace<'_> {
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         self.note();
-        visitor.visit_str("")
+        visitor.visit_str("text")
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

@@ -93,6 +93,11 @@ impl Guard {
             Err(exception) if exception.status.is_server_error() && is_final => {
                 return Err(exception);
             }
+            // During a trial, the other nodes would serve this request.
+            Err(_) if self.parts.trust.now().is_provisional && !matches!(proof, Proof::Native) => {
+                return Err(Exception::unavailable()
+                    .with_message("The node is still joining its cluster. Try again."));
+            }
             Err(exception) => {
                 call.audit_refusal(&exception, format!("{}:{}", call.service, call.name), None);
                 if is_final {

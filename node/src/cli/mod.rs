@@ -38,9 +38,9 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run a cluster of three nodes on this machine.
-    Up(up::Args),
+    Up(Box<up::Args>),
     /// Run one node.
-    Node(node::Args),
+    Node(Box<node::Args>),
     #[command(flatten)]
     Client(tristream_cli::Command),
     /// Begin a new cluster from a backup, or from one surviving data directory.
@@ -60,8 +60,8 @@ impl Command {
 
     async fn run(self) -> anyhow::Result<ExitCode> {
         match self {
-            Command::Up(args) => up::run(args).await,
-            Command::Node(args) => node::run(args).await,
+            Command::Up(args) => up::run(*args).await,
+            Command::Node(args) => node::run(*args).await,
             Command::Client(command) => command.run().await,
             Command::Restore(args) => restore::run(args).await,
             Command::Completions(args) => completions::run(&args),

@@ -83,7 +83,7 @@ impl Dialer {
     /// Connects over TLS if this node has the secret. Until all nodes do, it may fall back to a clear connection.
     async fn connect(&self, address: &str) -> io::Result<Stream> {
         let connect = || async { timeout(CONNECT_TIMEOUT, self.name.connect(address)).await? };
-        let (mut stream, Posture { stage, held }) = (connect().await?, self.trust.now());
+        let (mut stream, Posture { stage, held, .. }) = (connect().await?, self.trust.now());
         if let Some(held) = held {
             let zone = self.addressee.as_ref().map(|addressee| addressee.az.as_str());
             let secured =

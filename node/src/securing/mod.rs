@@ -198,6 +198,7 @@ impl Keeper {
         });
         let at_least = if saved.stage.is_some() { self.trust.stage() } else { Stage::Open };
         let posture = Posture {
+            is_provisional: stage.is_none(),
             stage: stage.unwrap_or(Stage::Enforced).max(at_least),
             held: held.transpose()?,
         };
@@ -247,10 +248,11 @@ impl Securing {
             stage: wire::Stage::from(stage.unwrap_or(Stage::Enforced)).into(),
             secret_ids: secrets,
             applied,
-            refusals: request
-                .with_refusals
-                .then(|| self.guard.parts.audit.refusals())
-                .unwrap_or_default(),
+            refusals: if request.with_refusals {
+                self.guard.parts.audit.refusals()
+            } else {
+                Vec::new()
+            },
         }
     }
 
