@@ -6,9 +6,11 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tristream_security::authority::{self, NodeTls};
 use tristream_security::{SECRET_BYTES, Secret};
@@ -21,6 +23,8 @@ use crate::trust::{Held, Posture, Stage, Trust};
 
 /// The type, version and length of a TLS record.
 const RECORD_HEAD_BYTES: usize = 5;
+/// How long the rest of the first record may take.
+const RECORD_TIME: Duration = Duration::from_millis(800);
 
 /// A network whose connections to peers follow a [`Trust`].
 pub struct SecuredNet(pub Arc<dyn Net>, pub Trust);
@@ -125,9 +129,14 @@ async fn wants_tls(stream: &mut Stream) -> io::Result<bool> {
         [TLS_HANDSHAKE, _, _, high, low, ..] => {
             read.len() < RECORD_HEAD_BYTES + usize::from(u16::from_be_bytes([*high, *low]))
         }
-        _ => read.first().is_none_or(|first| *first == TLS_HANDSHAKE),
+        _ => read.first() == Some(&TLS_HANDSHAKE),
     };
-    while is_incomplete(&read) && stream.read_buf(&mut read).await? > 0 {}
+    stream.read_buf(&mut read).await?;
+    let rest = async {
+        while is_incomplete(&read) && stream.read_buf(&mut read).await? > 0 {}
+        io::Result::Ok(())
+    };
+    timeout(RECORD_TIME, rest).await.unwrap_or(Ok(()))?;
     let domain = authority::DOMAIN.as_bytes();
     let is_ours =
         read.first() == Some(&TLS_HANDSHAKE) && read.windows(domain.len()).any(|it| it == domain);

@@ -174,7 +174,10 @@ impl Site {
         }
         let attempt = head.attempt("ConsoleChange", Class::Change);
         let call = head.admit(attempt, (Some(body), TOKENS), OBSERVE).await?;
-        let change: Change = parsed(body).map_err(|why| error(status(&why), &why.to_string()))?;
+        let change: Change = match parsed(body) {
+            Ok(change) => change,
+            Err(invalid) => return Err(self.work(|_| std::future::ready(Err(invalid))).await),
+        };
         let (action, stream) = change.permission();
         let parameters = json!({"action": action, "streamName": stream});
         call.permit(&[Need::of_stream(action, stream)]).await.map_err(|it| refused(&it))?;
