@@ -94,9 +94,11 @@ impl Guard {
                 return Err(exception);
             }
             // During a trial, the other nodes would serve this request.
-            Err(_) if self.parts.trust.now().is_provisional && !matches!(proof, Proof::Native) => {
-                return Err(Exception::unavailable()
-                    .with_message("The node is still joining its cluster. Try again."));
+            Err(exception) if self.parts.trust.now().is_provisional => {
+                let why = exception.text().unwrap_or(exception.name);
+                return Err(Exception::unavailable().with_message(format!(
+                    "The node is still joining its cluster. Try again. It would refuse now: {why}"
+                )));
             }
             Err(exception) => {
                 call.audit_refusal(&exception, format!("{}:{}", call.service, call.name), None);
