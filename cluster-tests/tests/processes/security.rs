@@ -1,5 +1,7 @@
 //! Secured clusters: every door, accounts and policies, the conversion of a running cluster, and its secret.
 
+#![allow(clippy::unwrap_used)]
+
 mod conversion;
 mod doors;
 mod policies;
