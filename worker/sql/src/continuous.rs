@@ -1,0 +1,161 @@
+//! Connects a job to a cluster and to DuckDB: its cursor, its spool file and its output stream.
+//!
+//! Invariant: `publish` returns only after every result is stored. Must not know in which order a window's steps run.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use tristream_cli::when;
+use tristream_client::{Client, Commit, Cursor, Position, Start};
+use tristream_proto::domain::limits::{BATCH_BYTES_TARGET, BATCH_RECORDS_MAX};
+use tristream_proto::domain::{HashKeyRange, Record, StoredRecord, StreamName, Timestamp};
+
+use crate::columns::{Column, Columns};
+use crate::duckdb::DuckDb;
+use crate::job::{self, Effects, Note, Window};
+use crate::results::Results;
+use crate::source::{Patience, Remote, Sink};
+use crate::spool::Spool;
+use crate::{Args, notice};
+
+/// How many different notices about records are printed.
+const NOTICES_MAX: usize = 100;
+/// A timer does not count the time for which the machine is suspended, so the clock is read again this often.
+const SLEEP_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) async fn run(
+    args: &Args,
+    duckdb: DuckDb,
+    length: Duration,
+    into: &StreamName,
+    group: &str,
+) -> anyhow::Result<()> {
+    let client = args.endpoints.client()?;
+    let patience = || Patience::new(&args.endpoints, true);
+    let mut source = Remote::open(client.clone(), &args.stream, patience()).await?;
+    let mut patience = patience();
+    let output = patience.describe(&client, into).await?;
+    ensure!(output.name != source.stream.name, "--into must not be the stream that is read");
+    let cursor = loop {
+        let claim = client.cursor(&args.stream, group, args.from.unwrap_or(Start::Latest)).await;
+        if let Some(cursor) = patience.check(claim).await? {
+            break cursor;
+        }
+    };
+    let stored = (Note::parse(&cursor.note, cursor.generation)?, cursor.positions.clone());
+    let results = Results {
+        incarnation: source.stream.incarnation,
+        group,
+        instance: cursor.instance,
+        generation: cursor.generation,
+        key: args.key.as_deref(),
+    };
+    let every = when::lasting(length.as_secs());
+    notice(format!("querying {} in windows of {every} into {into}; stop with Ctrl-C", args.stream));
+    let (known, spool, said) = (vec![], None, BTreeSet::new());
+    let mut live =
+        Live { args, into, client, cursor, patience, duckdb, results, known, spool, said };
+    Box::pin(job::run(&mut source, &mut live, stored, length)).await
+}
+
+struct Live<'a> {
+    args: &'a Args,
+    into: &'a StreamName,
+    client: Client,
+    cursor: Cursor,
+    patience: Patience<'a>,
+    duckdb: DuckDb,
+    results: Results<'a>,
+    /// The columns of earlier windows.
+    known: Vec<Column>,
+    /// The records of the current window, once it has any.
+    spool: Option<Spool>,
+    said: BTreeSet<String>,
+}
+
+impl Live<'_> {
+    async fn query_and_put(&mut self, spool: &mut Spool, window: Window) -> anyhow::Result<()> {
+        let (mut batch, mut bytes) = (vec![], 0);
+        for (row, number) in self.duckdb.rows(spool, &self.args.query, true).await?.zip(0..) {
+            let record = self.results.record(window, number, &row?)?;
+            bytes += record.bytes();
+            batch.push(record);
+            if bytes >= BATCH_BYTES_TARGET || batch.len() >= BATCH_RECORDS_MAX {
+                self.put(std::mem::take(&mut batch)).await?;
+                bytes = 0;
+            }
+        }
+        self.put(batch).await
+    }
+
+    async fn put(&mut self, mut records: Vec<Record>) -> anyhow::Result<()> {
+        while !records.is_empty() {
+            let outcomes = self.client.put_batch(self.into, records.clone()).await;
+            let mut failed = outcomes.iter().map(Result::is_err);
+            records.retain(|_| failed.next().unwrap_or(true));
+            let outcome = outcomes.into_iter().try_for_each(|outcome| outcome.map(drop));
+            self.patience.check(outcome).await.context("cannot put a result")?;
+        }
+        Ok(())
+    }
+}
+
+impl Sink for Live<'_> {
+    fn take(&mut self, records: &[StoredRecord], range: HashKeyRange) -> anyhow::Result<()> {
+        let spool = match self.spool.take() {
+            Some(spool) => spool,
+            None => {
+                let known = self.args.column.iter().chain(&self.known);
+                Spool::new(Columns::new(&self.args.query, known))?
+            }
+        };
+        self.spool.insert(spool).take(records, range)
+    }
+}
+
+impl Effects for Live<'_> {
+    async fn wait(&mut self, until: Timestamp) -> Timestamp {
+        loop {
+            let now = when::now();
+            if now >= until {
+                return now;
+            }
+            tokio::time::sleep(until.since(now).min(SLEEP_MAX)).await;
+        }
+    }
+
+    async fn store(&mut self, moves: &[Position], note: &Note) -> anyhow::Result<()> {
+        let note = serde_json::to_string(note)?;
+        loop {
+            match self.patience.check(self.cursor.store(moves, &note).await).await? {
+                Some(Commit::Done) => return Ok(()),
+                Some(_) => bail!(
+                    "another process has taken over the group {}, or an operator has changed it",
+                    self.results.group
+                ),
+                None => {}
+            }
+        }
+    }
+
+    async fn publish(&mut self, window: Window) -> anyhow::Result<Vec<Column>> {
+        let Some(mut spool) = self.spool.take().filter(|spool| spool.records > 0) else {
+            return Ok(self.known.clone());
+        };
+        for text in spool.notices() {
+            if self.said.len() < NOTICES_MAX && self.said.insert(text.clone()) {
+                notice(text);
+            }
+        }
+        self.query_and_put(&mut spool, window).await.with_context(|| {
+            let start = when::show(Timestamp(window.start));
+            format!("stopped at the window of {start}, which the next start repeats")
+        })?;
+        Ok(spool.columns.mentioned())
+    }
+
+    fn remember(&mut self, columns: &[Column]) {
+        self.known = columns.to_vec();
+    }
+}

@@ -1,0 +1,112 @@
+//! Runs the user's DuckDB binary on a spool file.
+//!
+//! Invariant: DuckDB reads no `~/.duckdbrc`, downloads no extension by itself, and spills only into the spool's
+//! directory. Paths and field names reach it only as quoted text. Must not know streams.
+
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use tokio::process::Command;
+use tristream_cli::screen;
+
+use crate::spool::Spool;
+
+const INSTALL: &str = "install it with `pip install duckdb-cli` or from https://duckdb.org/install, \
+                       or specify the binary with --duckdb";
+
+/// A DuckDB binary that starts.
+pub(crate) struct DuckDb(PathBuf);
+
+impl DuckDb {
+    pub(crate) async fn find(path: &Path) -> anyhow::Result<DuckDb> {
+        let mut command = Command::new(path);
+        let output = command.arg("-version").stdin(Stdio::null()).kill_on_drop(true).output().await;
+        let failure = |why| anyhow!("cannot run DuckDB as `{}`: {why}; {INSTALL}", path.display());
+        let status = output.map_err(|error| failure(error.to_string()))?.status;
+        ensure!(status.success(), failure(status.to_string()));
+        Ok(DuckDb(path.to_owned()))
+    }
+
+    /// Prints the result as a table.
+    pub(crate) async fn print(&self, spool: &mut Spool, query: &str) -> anyhow::Result<()> {
+        self.run(spool, &format!(".maxrows -1\n{query}\n;"), Stdio::inherit()).await
+    }
+
+    /// The rows of the result as JSON objects. With `is_repeatable`, the same records give the same rows in the same
+    /// order: one thread fixes the order of sums and lists, and the rows are sorted.
+    pub(crate) async fn rows(
+        &self,
+        spool: &mut Spool,
+        query: &str,
+        is_repeatable: bool,
+    ) -> anyhow::Result<impl Iterator<Item = io::Result<String>> + use<>> {
+        let query = query.trim_end_matches(|it: char| it == ';' || it.is_whitespace());
+        let (setting, order) =
+            if is_repeatable { ("SET threads = 1;", "ORDER BY ALL") } else { ("", "") };
+        let path = spool.path("result.json");
+        let target = literal(&path);
+        let copy = format!("COPY (SELECT * FROM (\n{query}\n) {order}) TO {target} (FORMAT json);");
+        self.run(spool, &format!("{setting}\n{copy}"), Stdio::null()).await?;
+        let file = File::open(&path).context("DuckDB wrote no result: is the query complete?")?;
+        Ok(BufReader::new(file).lines().map(|line| line.map(finite)))
+    }
+
+    async fn run(&self, spool: &mut Spool, statements: &str, out: Stdio) -> anyhow::Result<()> {
+        let (path, spill) = (spool.path("query.sql"), literal(&spool.path("spill")));
+        let script = format!(
+            "SET autoinstall_known_extensions = false;\nSET temp_directory = {spill};\n{}\n\
+             {statements}\n",
+            spool.view()?
+        );
+        fs::write(&path, script).with_context(|| format!("cannot write {path}"))?;
+        let mut command = Command::new(&self.0);
+        command.args(["-batch", "-bail", "-init", "/dev/null"]).env("TZ", "UTC").kill_on_drop(true);
+        command.stdin(File::open(&path)?).stdout(out).stderr(Stdio::piped());
+        let output = command.spawn().context("cannot start DuckDB")?.wait_with_output().await?;
+        if output.status.success() {
+            return Ok(());
+        }
+        // The message may quote records. DuckDB's hints are about its own flags.
+        let message = String::from_utf8_lossy(&output.stderr);
+        let lines = message.trim().lines().filter(|line| !line.starts_with("hint: -"));
+        let mut message = lines.map(screen::harmless).collect::<Vec<_>>().join("\n");
+        if message.contains("Referenced column") || message.contains("does not have a column") {
+            message +=
+                "\nIf no record has had this field yet, declare it with --column 'NAME TYPE'.";
+        }
+        bail!("the query failed in DuckDB ({}):\n{message}", output.status)
+    }
+}
+
+/// A string literal of SQL.
+pub(crate) fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// Replaces the `NaN` and `Infinity` that DuckDB writes, which are not JSON, with null.
+fn finite(row: String) -> String {
+    if !row.contains("NaN") && !row.contains("Infinity") {
+        return row;
+    }
+    let (mut result, mut rest) = (String::new(), row.as_str());
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    while let Some(next) = rest.chars().next() {
+        let word = ["NaN", "Infinity", "-Infinity"].iter().find_map(|it| rest.strip_prefix(it));
+        if let Some(after) = word.filter(|_| !is_quoted) {
+            result += "null";
+            rest = after;
+            continue;
+        }
+        is_quoted ^= next == '"' && !is_escaped;
+        is_escaped = next == '\\' && !is_escaped;
+        result.push(next);
+        rest = &rest[next.len_utf8()..];
+    }
+    result
+}

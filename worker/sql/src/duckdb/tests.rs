@@ -1,0 +1,149 @@
+//! Runs queries in a real DuckDB, which is `$TRISTREAM_DUCKDB` or on `PATH`.
+
+use serde_json::{Value, json};
+use tristream_proto::domain::{
+    HashKeyRange, PartitionKey, SequenceNumber, ShardId, StoredRecord, Timestamp,
+};
+
+use super::*;
+use crate::columns::{Column, Columns};
+use crate::source::Sink;
+
+async fn duckdb() -> Option<DuckDb> {
+    let path = std::env::var_os("TRISTREAM_DUCKDB").unwrap_or("duckdb".into());
+    DuckDb::find(Path::new(&path)).await.inspect_err(|error| println!("SKIPPED: {error}")).ok()
+}
+
+fn spool(query: &str, known: &[Column], records: &[impl AsRef<[u8]>]) -> Spool {
+    let record = |(data, counter): (&[u8], u64)| StoredRecord {
+        sequence_number: SequenceNumber {
+            counter,
+            ..SequenceNumber::start_of(ShardId::from(0), 1)
+        },
+        arrival: Timestamp(1_795_255_200_123),
+        partition_key: PartitionKey::new("k\"").unwrap(),
+        data: data.to_vec().into(),
+    };
+    let records: Vec<_> = records.iter().map(AsRef::as_ref).zip(1..).map(record).collect();
+    let mut spool = Spool::new(Columns::new(query, known)).unwrap();
+    spool.take(&records, HashKeyRange::uniform(1)[0]).unwrap();
+    spool
+}
+
+async fn rows(duckdb: &DuckDb, spool: &mut Spool, query: &str) -> Value {
+    let rows = duckdb.rows(spool, query, true).await.unwrap();
+    rows.map(|row| serde_json::from_str::<Value>(&row.unwrap()).unwrap()).collect()
+}
+
+#[tokio::test]
+async fn odd_records_neither_fail_nor_vanish() {
+    let Some(duckdb) = duckdb().await else { return };
+    let records: [&[u8]; 10] = [
+        b"{\"n\":\r\n1}",
+        b"\xef\xbb\xbf{\"n\":2.5,\"n\":2.5}",
+        br#"{"n":4,"":"\u0000"}"#,
+        br#"{"n":"oops"}"#,
+        br#"{"n":[1]}"#,
+        br#"{"n":"\ud800"}"#,
+        br#"{"n":"#,
+        b"[1]",
+        b"",
+        b"\xff\x00",
+    ];
+    let query = "SELECT sum(n) AS n, count(*) AS all, list(coalesce(_data, _data_base64)) AS rest \
+                 FROM records; ";
+    let mut spool = spool(query, &[], &records);
+    let mut rest = vec![Value::Null, Value::Null];
+    rest.extend(records[2..9].iter().map(|it| Value::from(str::from_utf8(it).unwrap())));
+    rest.push("/wA=".into());
+    assert_eq!(
+        rows(&duckdb, &mut spool, query).await,
+        json!([{"n": 7.5, "all": 10, "rest": rest}])
+    );
+    assert_eq!(spool.notices().len(), 2);
+}
+
+#[tokio::test]
+async fn fields_of_any_name_are_columns() {
+    let Some(duckdb) = duckdb().await else { return };
+    let records = [
+        r#"{"_shard":1,"id":18446744073709551615,"a/b~'\";*":true,"0":"x","o":{"p":[5]}}"#,
+        r#"{"ID":2,"fields":"f","data":"d","key":null,"arrival":3}"#,
+    ];
+    let query = "SELECT * EXCLUDE (_sequence_number, _data_base64), o.p[0]::INT AS p FROM records";
+    let mut spool = spool(query, &[], &records);
+    let mut rows = rows(&duckdb, &mut spool, query).await.as_array().unwrap().clone();
+    rows.iter_mut().for_each(|row| row.as_object_mut().unwrap().retain(|_, it| !it.is_null()));
+    let with_metadata = |mut row: Value| {
+        row["_arrival"] = "2026-11-21 10:00:00.123".into();
+        row["_partition_key"] = "k\"".into();
+        row["_shard"] = "shardId-000000000000".into();
+        row["_subsequence_number"] = 0.into();
+        row
+    };
+    let first = json!({"_shard_1": 1, "id": u64::MAX, "a/b~'\";*": true, "0": "x", "o": {"p": [5]}, "p": 5});
+    let second = json!({"ID_1": 2, "fields": "f", "data": "d", "arrival": 3});
+    assert_eq!(rows, [first, second].map(with_metadata));
+}
+
+#[tokio::test]
+async fn remembered_and_declared_columns_exist_in_every_window() {
+    let Some(duckdb) = duckdb().await else { return };
+    let query = "SELECT sum(amount) AS a, max(code) AS c, count(_data) AS d FROM records -- sums";
+    let mut first = spool(query, &[], &[r#"{"amount":1,"unused":1}"#]);
+    let error = duckdb.rows(&mut first, query, true).await.err().unwrap().to_string();
+    assert!(error.contains("\"code\"") && error.contains("--column"), "{error}");
+    let mut known = first.columns.mentioned();
+    assert_eq!(known.len(), 1);
+    known.push(Column::declared("code DECIMAL(4, 1)").unwrap());
+    for (record, expected) in [
+        ("{}", json!({"a": null, "c": null, "d": 0})),
+        (r#"{"amount":"none"}"#, json!({"a": null, "c": null, "d": 1})),
+        (r#"{"amount":0.5,"code":"2.5"}"#, json!({"a": 0.5, "c": 2.5, "d": 0})),
+        (r#"{"code":"x"}"#, json!({"a": null, "c": null, "d": 1})),
+    ] {
+        let mut spool = spool(query, &known, &[record]);
+        assert_eq!(rows(&duckdb, &mut spool, query).await, json!([expected]), "{record}");
+    }
+}
+
+#[tokio::test]
+async fn large_and_wide_records_are_read() {
+    let Some(duckdb) = duckdb().await else { return };
+    let fields: Vec<String> = (0..2_000).map(|index| format!("\"f{index}\":{index}")).collect();
+    let records = [format!("{{{}}}", fields.join(",")), "\u{1}".repeat(3 << 20)];
+    let query = "SELECT f999, length(_data) > 0 AS kept FROM records";
+    let rows = rows(&duckdb, &mut spool(query, &[], &records), query).await;
+    assert_eq!(rows, json!([{"f999": 999, "kept": true}, {"f999": null, "kept": true}]));
+}
+
+#[tokio::test]
+async fn a_missing_binary_comes_with_advice() {
+    let error = DuckDb::find(Path::new("/nonexistent/duckdb")).await.err().unwrap();
+    assert!(error.to_string().contains("pip install duckdb-cli"));
+}
+
+#[test]
+fn the_directory_is_private_and_temporary_and_keeps_a_reserve() {
+    use std::os::unix::fs::PermissionsExt;
+    let spool = spool("", &[], &["{}"]);
+    let directory = spool.path("");
+    assert_eq!(fs::metadata(&directory).unwrap().permissions().mode() & 0o777, 0o700);
+    assert!(spool.check_disk(u64::MAX).unwrap_err().to_string().contains("TMPDIR"));
+    drop(spool);
+    assert!(!Path::new(&directory).exists());
+}
+
+#[test]
+fn numbers_that_json_lacks_become_null() {
+    let row = r#"{"NaN":NaN,"é\"Infinity\\":[-Infinity,Infinity,-1]}"#;
+    assert_eq!(finite(row.to_owned()), r#"{"NaN":null,"é\"Infinity\\":[null,null,-1]}"#);
+}
+
+#[test]
+fn a_declaration_needs_a_name_and_a_type() {
+    assert!(Column::declared("\"unit price\" DOUBLE").is_ok());
+    for bad in ["", "amount", "amount ", "\"amount DOUBLE", "\"\" INT"] {
+        assert!(Column::declared(bad).is_err(), "{bad}");
+    }
+}

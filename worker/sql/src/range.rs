@@ -1,0 +1,66 @@
+//! One query over a range of arrival time.
+//!
+//! Invariant: the query runs only after the whole range was read. Must not know groups or windows.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish};
+use tristream_cli::{screen, when};
+use tristream_client::Start;
+use tristream_proto::domain::{HashKeyRange, StoredRecord};
+
+use crate::columns::Columns;
+use crate::duckdb::DuckDb;
+use crate::shards::Shards;
+use crate::source::{Patience, Remote, Sink, read_all};
+use crate::spool::Spool;
+use crate::{Args, notice};
+
+/// A range without an end stops at each shard's tip. If producers outpace the reader, it stops this long after now,
+/// which allows for a clock that is behind those of the nodes.
+const OVERRUN: Duration = Duration::from_secs(60);
+
+pub(crate) async fn run(args: &Args, duckdb: DuckDb) -> anyhow::Result<()> {
+    let from = args.from.unwrap_or(Start::TrimHorizon);
+    let end = args.to.unwrap_or_else(|| when::now().after(OVERRUN));
+    match from {
+        Start::Latest => bail!("--from latest needs --window: specify a time, such as --from 1h"),
+        Start::Timestamp(time) => ensure!(time < end, "--from must be before --to, or before now"),
+        _ => {}
+    }
+    let patience = Patience::new(&args.endpoints, false);
+    let mut source = Remote::open(args.endpoints.client()?, &args.stream, patience).await?;
+    let mut shards = Shards::new(&source.stream.map, BTreeMap::new(), from);
+    let mut spool = Spool::new(Columns::new(&args.query, &args.column))?;
+    let bar = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+    read_all(&mut source, &mut shards, (end, end), &mut Progress(&mut spool, bar)).await?;
+    if spool.records == 0 {
+        notice("the range has no records");
+    }
+    spool.notices().into_iter().for_each(notice);
+    if !args.json {
+        return duckdb.print(&mut spool, &args.query).await;
+    }
+    for row in duckdb.rows(&mut spool, &args.query, false).await? {
+        screen::line(row?)?;
+        // Lets a stop signal through.
+        tokio::task::consume_budget().await;
+    }
+    Ok(())
+}
+
+/// Shows how much was read, if standard error is a terminal.
+struct Progress<'a>(&'a mut Spool, ProgressBar);
+
+impl Sink for Progress<'_> {
+    fn take(&mut self, records: &[StoredRecord], range: HashKeyRange) -> anyhow::Result<()> {
+        let Progress(spool, bar) = self;
+        spool.take(records, range)?;
+        let (records, bytes) = (HumanCount(spool.records), HumanBytes(spool.bytes));
+        bar.set_message(format!("read {records} records ({bytes} on disk)"));
+        bar.tick();
+        Ok(())
+    }
+}

@@ -1,0 +1,214 @@
+//! Reads the shards of a stream up to a limit, one after the other, so that a repeat has the same order.
+//!
+//! Invariant: no subscription outlives a call of `read_shard`. A heartbeat that waited in a buffer can therefore never
+//! pass for news about the tip, and the first event of a new subscription reports the tip without a wait. Must not
+//! know what happens to the records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::ensure;
+use tokio::time::sleep;
+use tristream_cli::endpoints::{Endpoints, explain};
+use tristream_client::{Client, Error, Event, Start, StreamDescription, Subscription};
+use tristream_proto::domain::{
+    HashKeyRange, Retry, ShardId, ShardMap, StoredRecord, StreamName, Timestamp,
+};
+
+use crate::notice;
+use crate::shards::{Limit, Shards, Step};
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How often nodes may refuse a shard that is in the map: they may lag.
+const REFUSALS_MAX: u32 = 5;
+
+/// A stream, real or simulated.
+pub(crate) trait Source {
+    async fn map(&mut self) -> anyhow::Result<ShardMap>;
+    /// The next event of the open subscription, or the first of a new one at `start`. `None` if the shard has expired.
+    async fn read(&mut self, shard: ShardId, start: Start) -> anyhow::Result<Option<Event>>;
+    /// Closes the subscription.
+    fn close(&mut self);
+}
+
+/// Takes the records that were read.
+pub(crate) trait Sink {
+    fn take(&mut self, records: &[StoredRecord], range: HashKeyRange) -> anyhow::Result<()>;
+}
+
+/// Reads all records that arrived before `end`. The time `asked` is not before `end`, and counts as having passed.
+/// Returns their number.
+pub(crate) async fn read_all(
+    source: &mut impl Source,
+    shards: &mut Shards,
+    (end, asked): (Timestamp, Timestamp),
+    sink: &mut impl Sink,
+) -> anyhow::Result<usize> {
+    let (mut last, mut count) = (None, 0);
+    while let Some(shard) = shards.after(last) {
+        count += read_shard(source, shards, shard, (Limit::Time(end), asked), sink).await?;
+        last = Some(shard);
+    }
+    Ok(count)
+}
+
+/// Reads one shard up to a limit, and returns the number of records.
+pub(crate) async fn read_shard(
+    source: &mut impl Source,
+    shards: &mut Shards,
+    shard: ShardId,
+    (limit, asked): (Limit, Timestamp),
+    sink: &mut impl Sink,
+) -> anyhow::Result<usize> {
+    let mut count = 0;
+    loop {
+        match shards.step(shard, limit) {
+            Step::Take(records, range) => {
+                count += records.len();
+                sink.take(&records, range)?;
+            }
+            Step::Read(start) => match source.read(shard, start).await? {
+                Some(event) => shards.receive(event, asked),
+                None => shards.expire(shard, &source.map().await?),
+            },
+            Step::Done => {
+                source.close();
+                return Ok(count);
+            }
+        }
+    }
+}
+
+/// Decides whether an error is retried, and reports each outage once.
+pub(crate) struct Patience<'a> {
+    endpoints: &'a Endpoints,
+    is_patient: bool,
+    has_warned: bool,
+}
+
+impl Patience<'_> {
+    pub(crate) fn new(endpoints: &Endpoints, is_patient: bool) -> Patience<'_> {
+        Patience { endpoints, is_patient, has_warned: false }
+    }
+
+    /// Returns the value of a success, or `None` after a pause if the call should be repeated.
+    pub(crate) async fn check<T>(&mut self, result: Result<T, Error>) -> anyhow::Result<Option<T>> {
+        match result {
+            Ok(value) => {
+                if std::mem::take(&mut self.has_warned) {
+                    notice("the cluster is available again");
+                }
+                Ok(Some(value))
+            }
+            Err(error) if self.is_patient && error.retry() != Retry::Never => {
+                if !std::mem::replace(&mut self.has_warned, true) {
+                    let error = explain(error, self.endpoints);
+                    notice(format!("{error}; still trying, stop with Ctrl-C"));
+                }
+                sleep(RETRY_PAUSE).await;
+                Ok(None)
+            }
+            Err(error) => Err(explain(error, self.endpoints)),
+        }
+    }
+
+    pub(crate) async fn describe(
+        &mut self,
+        client: &Client,
+        name: &StreamName,
+    ) -> anyhow::Result<Arc<StreamDescription>> {
+        loop {
+            if let Some(stream) = self.check(client.describe_stream(name).await).await? {
+                return Ok(stream);
+            }
+        }
+    }
+}
+
+/// A stream of a cluster.
+pub(crate) struct Remote<'a> {
+    pub(crate) stream: Arc<StreamDescription>,
+    client: Client,
+    patience: Patience<'a>,
+    subscription: Option<Subscription>,
+    is_stale: bool,
+}
+
+impl<'a> Remote<'a> {
+    pub(crate) async fn open(
+        client: Client,
+        name: &StreamName,
+        mut patience: Patience<'a>,
+    ) -> anyhow::Result<Remote<'a>> {
+        let stream = patience.describe(&client, name).await?;
+        Ok(Remote { stream, client, patience, subscription: None, is_stale: false })
+    }
+
+    async fn attempt(&mut self, shard: ShardId, start: Start) -> Result<Event, Error> {
+        let mut subscription = match self.subscription.take() {
+            Some(subscription) => subscription,
+            None => self.client.subscribe(&self.stream.name, shard, start).await?,
+        };
+        let event = subscription.next().await?;
+        self.subscription = Some(subscription);
+        event.ok_or_else(|| Error::Protocol(format!("{shard} was read beyond its end")))
+    }
+
+    /// A range query accepts the tip of a node without a quorum, with a warning. A window waits for a leader.
+    async fn judge(&mut self, mut event: Event) -> anyhow::Result<Event> {
+        let is_stale = event.stale && event.millis_behind == 0 && event.end.is_none();
+        let is_news = !std::mem::replace(&mut self.is_stale, is_stale);
+        if is_stale && self.patience.is_patient {
+            if is_news {
+                notice(format!("{} has no leader: its windows wait for one", event.shard));
+            }
+            // This node may be cut off. A new description names the leader.
+            self.close();
+            sleep(RETRY_PAUSE).await;
+            self.map().await?;
+        } else if is_stale {
+            notice(format!("{} has no leader: newer records may be missing", event.shard));
+            event.stale = false;
+        }
+        Ok(event)
+    }
+}
+
+impl Source for Remote<'_> {
+    async fn map(&mut self) -> anyhow::Result<ShardMap> {
+        let name = &self.stream.name;
+        let now = self.patience.describe(&self.client, name).await?;
+        ensure!(now.incarnation == self.stream.incarnation, "{name} was deleted and re-created");
+        Ok(now.map.clone())
+    }
+
+    async fn read(&mut self, shard: ShardId, start: Start) -> anyhow::Result<Option<Event>> {
+        let mut refusals = 0;
+        loop {
+            match self.attempt(shard, start).await {
+                Err(error @ Error::Invalid(_)) if !error.is_denied() && refusals < REFUSALS_MAX => {
+                    let map = self.map().await?;
+                    // A map that is merely too old for the shard has an open ancestor of it, with a lower ID.
+                    let is_known = self.stream.map.get(shard).is_some();
+                    let is_newer = map.version() > self.stream.map.version();
+                    let is_past = (is_known && is_newer) || map.open().all(|it| it.id > shard);
+                    if map.get(shard).is_none() && is_past {
+                        notice(format!("{shard} expired before it was read to its end"));
+                        return Ok(None);
+                    }
+                    refusals += 1;
+                    sleep(RETRY_PAUSE).await;
+                }
+                result => {
+                    if let Some(event) = self.patience.check(result).await? {
+                        return self.judge(event).await.map(Some);
+                    }
+                }
+            }
+        }
+    }
+
+    fn close(&mut self) {
+        self.subscription = None;
+    }
+}
