@@ -1,0 +1,317 @@
+//! The settings of the agent, from the command line or from `agent.json`.
+//!
+//! Invariant: a [`Flow`] is valid, and no key is ignored without a notice. No default names a host other than this one.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use http::Uri;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+use tristream_proto::domain::{PartitionKey, StreamName};
+use tristream_proto::sigv4::Credentials;
+
+use crate::batch::{self, BYTES_MAX, Keys, RECORD_BYTES_MAX, RECORDS_MAX};
+use crate::convert::{self, Step};
+use crate::split::Splitter;
+
+/// The buffer age of the command line's flow.
+const SHORT_AGE_MILLIS: u64 = 200;
+
+#[derive(Debug, Default)]
+pub(crate) struct Config {
+    pub(crate) flows: Vec<Flow>,
+    pub(crate) kinesis: Option<Uri>,
+    pub(crate) firehose: Option<Uri>,
+    pub(crate) credentials: Option<Credentials>,
+    /// Keys that mean something only on AWS.
+    pub(crate) ignored: Vec<String>,
+}
+
+/// A set of files, and where their records go.
+#[derive(Clone, Debug)]
+pub(crate) struct Flow {
+    /// An absolute glob pattern.
+    pub(crate) pattern: String,
+    pub(crate) destination: Destination,
+    pub(crate) position: Position,
+    pub(crate) age_max: Duration,
+    pub(crate) poll: Duration,
+    pub(crate) splitter: Splitter,
+    pub(crate) steps: Vec<Step>,
+    pub(crate) batch: batch::Rules,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Destination {
+    Stream(StreamName),
+    Delivery(String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Deserialize)]
+pub(crate) enum Position {
+    #[serde(rename = "START_OF_FILE")]
+    Start,
+    #[serde(rename = "END_OF_FILE")]
+    End,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(crate) enum KeyOption {
+    /// Spread the records over all shards.
+    Random,
+    /// Use a hash of the record.
+    Deterministic,
+    /// Use one key, the pattern or --key, so that all lines stay in order.
+    File,
+}
+
+impl Config {
+    /// Parses `agent.json`. Relative patterns begin in the directory `here`.
+    pub(crate) fn parse(text: &str, here: &Path) -> anyhow::Result<Config> {
+        let mut top = Object::new(serde_json::from_str(text)?)?;
+        let is_ignored = |key: &&String| {
+            ["cloudwatch.", "assumeRole", "sts.endpoint"].iter().any(|it| key.starts_with(it))
+        };
+        let ignored: Vec<String> = top.0.keys().filter(is_ignored).cloned().collect();
+        top.0.retain(|key, _| !ignored.contains(key));
+        let credentials = match (top.text("awsAccessKeyId")?, top.text("awsSecretAccessKey")?) {
+            (Some(access_key_id), Some(secret_access_key)) => {
+                Some(Credentials { access_key_id, secret_access_key })
+            }
+            (None, None) => None,
+            _ => bail!("only one of awsAccessKeyId and awsSecretAccessKey is set"),
+        };
+        let (kinesis, firehose) = (top.url("kinesis.endpoint")?, top.url("firehose.endpoint")?);
+        let listed: Vec<Value> = top.take("flows")?.unwrap_or_default();
+        top.finish()?;
+        ensure!(!listed.is_empty(), "`flows` must list at least one flow");
+        let (mut flows, mut names) = (vec![], BTreeSet::new());
+        for (number, flow) in (1..).zip(listed) {
+            let flow = Flow::parse(flow, here).with_context(|| format!("flow {number}"))?;
+            ensure!(names.insert(flow.name()), "flow {number} repeats a pattern and destination");
+            flows.push(flow);
+        }
+        Ok(Config { flows, kinesis, firehose, credentials, ignored })
+    }
+}
+
+impl Flow {
+    /// The flow of `tristream agent STREAM GLOB`. Like those of `put`, its records have no line ending.
+    pub(crate) fn short(
+        stream: &StreamName,
+        glob: &str,
+        position: Position,
+        (option, key): (KeyOption, Option<String>),
+        here: &Path,
+    ) -> anyhow::Result<Flow> {
+        let flow = json!({
+            "filePattern": glob,
+            "kinesisStream": stream.to_string(),
+            "maxBufferAgeMillis": SHORT_AGE_MILLIS,
+        });
+        let mut flow = Flow { position, ..Flow::parse(flow, here)? };
+        flow.batch.keys = keys(option, key, &flow.pattern)?;
+        (flow.batch.ending, flow.batch.truncated_ending) = ("", String::new());
+        Ok(flow)
+    }
+
+    /// Identifies the flow's checkpoint.
+    pub(crate) fn name(&self) -> String {
+        format!("{} to {}", self.pattern, self.destination)
+    }
+
+    pub(crate) fn parse(flow: Value, here: &Path) -> anyhow::Result<Flow> {
+        let mut flow = Object::new(flow)?;
+        let mut pattern = flow.text("filePattern")?.context("filePattern is required")?;
+        if !pattern.starts_with('/') {
+            let here = glob::Pattern::escape(&here.to_string_lossy());
+            pattern =
+                format!("{}/{}", here.trim_end_matches('/'), pattern.trim_start_matches("./"));
+        }
+        glob::glob(&pattern)
+            .map_err(|error| anyhow!("invalid pattern {pattern}: {}", error.msg))?;
+        let destination = match (flow.text("kinesisStream")?, flow.text("deliveryStream")?) {
+            (Some(name), None) => Destination::Stream(name.parse()?),
+            (None, Some(name)) => Destination::Delivery(name),
+            _ => bail!("exactly one of kinesisStream and deliveryStream is required"),
+        };
+        let option = flow.take("partitionKeyOption")?.unwrap_or(KeyOption::Random);
+        let truncated_ending = flow.take("truncatedRecordTerminator")?.unwrap_or("\n".to_owned());
+        ensure!(truncated_ending.len() <= 1024, "truncatedRecordTerminator is too long");
+        let batch = batch::Rules {
+            keys: keys(option, flow.take("partitionKey")?, &pattern)?,
+            records_max: flow.number("maxBufferSizeRecords", RECORDS_MAX, 1..=RECORDS_MAX)?,
+            bytes_max: flow.number("maxBufferSizeBytes", BYTES_MAX, 1..=BYTES_MAX)?,
+            aggregate_bytes: flow.number("aggregatedRecordSizeBytes", 0, 0..=1 << 20)?,
+            ending: "\n",
+            truncated_ending,
+        };
+        let start = flow.text("multiLineStartPattern")?.map(|it| convert::regex(&it));
+        let splitter = Splitter {
+            start: start.transpose().context("multiLineStartPattern")?,
+            header_lines: flow.number("skipHeaderLines", 0, 0..=1_000_000)?,
+            record_bytes_max: RECORD_BYTES_MAX,
+        };
+        let steps: Vec<Value> = flow.take("dataProcessingOptions")?.unwrap_or_default();
+        let steps: anyhow::Result<_> = steps.into_iter().map(step).collect();
+        let steps = steps.context("dataProcessingOptions")?;
+        let position = flow.take("initialPosition")?.unwrap_or(Position::End);
+        let mut millis = |key, default| {
+            flow.number(key, default, 1..=900_000).map(|it| Duration::from_millis(it as u64))
+        };
+        let age_max = millis("maxBufferAgeMillis", 60_000)?;
+        let poll = millis("minTimeBetweenFilePollsMillis", 100)?;
+        flow.finish()?;
+        Ok(Flow { pattern, destination, position, age_max, poll, splitter, steps, batch })
+    }
+}
+
+impl std::fmt::Display for Destination {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Destination::Stream(name) => write!(f, "stream {name}"),
+            Destination::Delivery(name) => write!(f, "delivery {name}"),
+        }
+    }
+}
+
+fn keys(option: KeyOption, key: Option<String>, pattern: &str) -> anyhow::Result<Keys> {
+    let key = match (key, option) {
+        (Some(key), _) => key,
+        (None, KeyOption::Random) => return Ok(Keys::Random),
+        (None, KeyOption::Deterministic) => return Ok(Keys::OfData),
+        (None, KeyOption::File) => pattern.chars().take(256).collect(),
+    };
+    ensure!(PartitionKey::new(&key).is_some(), "a partition key has 1 to 256 characters");
+    Ok(Keys::Fixed(key))
+}
+
+fn step(option: Value) -> anyhow::Result<Step> {
+    let mut option = Object::new(option)?;
+    let step = match option.text("optionName")?.unwrap_or_default().as_str() {
+        "SINGLELINE" => Step::SingleLine,
+        "CSVTOJSON" => Step::Csv {
+            names: option.take("customFieldNames")?.context("CSVTOJSON needs customFieldNames")?,
+            delimiter: match option.text("delimiter")?.as_deref() {
+                // The Kinesis Agent's manual writes a tab like this.
+                Some(r"\t") => "\t".to_owned(),
+                delimiter => delimiter.unwrap_or(",").to_owned(),
+            },
+        },
+        "LOGTOJSON" => Step::log(
+            option.text("logFormat")?.as_deref(),
+            option.text("matchPattern")?.as_deref(),
+            option.take("customFieldNames")?,
+        )?,
+        other => bail!("optionName must be SINGLELINE, CSVTOJSON or LOGTOJSON, not {other:?}"),
+    };
+    option.finish().map(|()| step)
+}
+
+/// A JSON object whose keys are taken one by one, so that an error can name its key.
+struct Object(Map<String, Value>);
+
+impl Object {
+    fn new(value: Value) -> anyhow::Result<Object> {
+        let Value::Object(members) = value else { bail!("a JSON object is expected") };
+        Ok(Object(members))
+    }
+
+    fn take<T: DeserializeOwned>(&mut self, key: &str) -> anyhow::Result<Option<T>> {
+        let value = self.0.remove(key).unwrap_or_default();
+        serde_json::from_value(value).map_err(|error| anyhow!("{key}: {error}"))
+    }
+
+    /// An empty string is the same as none.
+    fn text(&mut self, key: &str) -> anyhow::Result<Option<String>> {
+        Ok(self.take::<String>(key)?.filter(|text| !text.is_empty()))
+    }
+
+    /// A number may be quoted.
+    fn number(
+        &mut self,
+        key: &str,
+        default: usize,
+        range: RangeInclusive<usize>,
+    ) -> anyhow::Result<usize> {
+        let Some(value) = self.take::<Value>(key)? else { return Ok(default) };
+        let number = value.to_string().trim_matches('"').parse().ok();
+        number.filter(|number| range.contains(number)).with_context(|| {
+            format!("{key} must be from {} to {}, not {value}", range.start(), range.end())
+        })
+    }
+
+    /// A bare host name means HTTPS.
+    fn url(&mut self, key: &str) -> anyhow::Result<Option<Uri>> {
+        let Some(text) = self.text(key)? else { return Ok(None) };
+        let text = if text.contains("://") { text } else { format!("https://{text}") };
+        let url = text.parse::<Uri>().ok();
+        let url = url.filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
+        url.map(Some).with_context(|| format!("{key} must be a URL such as http://127.0.0.1:4567"))
+    }
+
+    fn finish(self) -> anyhow::Result<()> {
+        self.0.keys().next().map_or(Ok(()), |key| Err(anyhow!("unknown key {key:?}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn parse(top: &str, flow: &str) -> Result<Config, String> {
+        let text =
+            format!(r#"{{{top} "flows": [{{{flow} "filePattern": "a*", "kinesisStream": "s"}}]}}"#);
+        Config::parse(&text, Path::new("/[x]")).map_err(|error| format!("{error:#}"))
+    }
+
+    #[test]
+    fn the_defaults_are_those_of_the_kinesis_agent() {
+        let top = r#""cloudwatch.emitMetrics": true, "kinesis.endpoint": "","#;
+        let config = parse(top, r#""skipHeaderLines": "2","#).unwrap();
+        assert_eq!((config.ignored, config.kinesis), (vec!["cloudwatch.emitMetrics".into()], None));
+        let flow = &config.flows[0];
+        assert_eq!((flow.pattern.as_str(), flow.position), ("/[[]x[]]/a*", Position::End));
+        assert_eq!((flow.age_max.as_secs(), flow.batch.records_max), (60, 500));
+        assert_eq!(flow.splitter.header_lines, 2);
+    }
+
+    #[test]
+    fn an_error_names_its_key() {
+        for (top, flow, expected) in [
+            (r#""flow": 1,"#, "", r#"unknown key "flow""#),
+            (r#""awsAccessKeyId": "a","#, "", "only one of"),
+            (r#""firehose.endpoint": "ftp://a","#, "", "firehose.endpoint must"),
+            ("", r#""maxBufferAge": 1,"#, r#"flow 1: unknown key "maxBufferAge""#),
+            ("", r#""maxBufferSizeRecords": 501,"#, "from 1 to 500"),
+            ("", r#""deliveryStream": "d","#, "exactly one"),
+            ("", r#""partitionKey": "","#, "1 to 256"),
+            ("", r#""initialPosition": "START","#, "START_OF_FILE"),
+            ("", r#""multiLineStartPattern": "(?!a)","#, "look-around"),
+            ("", r#""dataProcessingOptions": [{"optionName": "CSVTOJSON"}],"#, "customFieldNames"),
+        ] {
+            let error = parse(top, flow).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(crate::seeded(128))]
+        #[test]
+        fn any_value_is_accepted_or_named(
+            key in "maxBufferSizeBytes|skipHeaderLines|multiLineStartPattern|dataProcessingOptions",
+            value in r#"-?[1-9][0-9]{0,22}|"[a-z(\[*0-9]{0,5}"|null|\[\{\}\]"#,
+        ) {
+            if let Err(error) = parse("", &format!(r#""{key}": {value},"#)) {
+                prop_assert!(error.contains(&key), "{error}");
+            }
+        }
+    }
+}

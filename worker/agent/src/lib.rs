@@ -1,0 +1,183 @@
+//! `tristream agent`: follows log files through rotation and restarts, and stores their lines as records.
+//!
+//! ```text
+//!  files --> tail --> split --> convert --> batch --> state --> sink        one `flow` drives them
+//!  (which)  (bytes)  (records)  (to JSON)   (id)     (fsync)   (until stored)
+//! ```
+//!
+//! Invariants: a batch is durable before it is sent, so a repeat has the same id and records, and the cluster stores it
+//! once. Whatever is skipped or lost is counted and reported. `split`, `convert`, `batch` and `config` do no I/O.
+
+mod batch;
+mod config;
+mod convert;
+mod files;
+mod flow;
+mod metrics;
+mod sink;
+mod split;
+mod state;
+mod tail;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use sha2::{Digest, Sha256};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tristream_cli::endpoints::Endpoints;
+use tristream_cli::stop_signals::StopSignals;
+use tristream_cli::{screen, text_file};
+use tristream_proto::domain::StreamName;
+
+use config::{Config, KeyOption, Position};
+
+/// How long the agent goes on sending after a signal.
+const STOP_TIME: Duration = Duration::from_secs(5);
+
+const HELP: &str = "\
+Each line is a record, without its line ending. Quote the pattern, and let it match the rotated
+files too. The agent resumes where it stopped, also after a crash, and stores each line once. Lines
+with the same partition key stay in order.
+
+Examples:
+  tristream agent logs '/var/log/nginx/access.log*'
+  tristream agent logs 'app.log*' --key web-1 --state /var/lib/tristream-agent
+  tristream agent logs 'archive/*.log' --once
+  tristream agent --config agent.json --metrics 127.0.0.1:9464";
+
+/// Arguments of `tristream agent`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = HELP)]
+pub struct Args {
+    #[command(flatten)]
+    endpoints: Endpoints,
+    /// Name of the stream.
+    #[arg(required_unless_present = "config")]
+    stream: Option<StreamName>,
+    /// The files to follow, as a quoted pattern with *, ?, [...] or **.
+    #[arg(required_unless_present = "config")]
+    glob: Option<String>,
+    /// Read the flows from a file in the format of the Kinesis Agent's agent.json.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["stream", "from", "partition_key", "key"])]
+    config: Option<PathBuf>,
+    /// Directory for checkpoints. By default, one in ~/.local/state/tristream/agent for this stream
+    /// and pattern, or for this configuration file.
+    #[arg(long, value_name = "DIR", env = "TRISTREAM_AGENT_STATE")]
+    state: Option<PathBuf>,
+    /// Where to begin in the files that exist at the first start.
+    #[arg(long, value_enum, default_value = "start")]
+    from: Position,
+    /// How to choose partition keys.
+    #[arg(long, value_enum, default_value = "random")]
+    partition_key: KeyOption,
+    /// Partition key of every record, which keeps all lines in order.
+    #[arg(long)]
+    key: Option<String>,
+    /// Serve /metrics at this address (host:port).
+    #[arg(long, value_name = "ADDRESS")]
+    metrics: Option<String>,
+    /// Exit when everything is sent.
+    #[arg(long)]
+    once: bool,
+}
+
+/// Runs the agent until a signal arrives or, with `--once`, until everything is sent.
+pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let (config, name) = args.configuration()?;
+    let directory = state::Directory::lock(args.state_directory(&name)?).await?;
+    let mut signals = StopSignals::listen()?;
+    let (stop, stopped) = watch::channel(false);
+    let ((registry, metrics), mut flows) = (metrics::register(&config.flows), vec![]);
+    for (settings, metrics) in config.flows.iter().zip(metrics) {
+        let sink = sink::Sink::new(&config, &settings.destination, &args.endpoints)?;
+        flows.push((flow::Flow::open(settings.clone(), &directory, metrics)?, sink));
+    }
+    let mut server = JoinSet::new();
+    if let Some(address) = &args.metrics {
+        let listener = TcpListener::bind(address).await;
+        let listener = listener.with_context(|| format!("cannot serve metrics at {address}"))?;
+        notice(format!("metrics are at http://{}/metrics", listener.local_addr()?));
+        server.spawn(metrics::serve(listener, registry));
+    }
+    notice(format!("checkpoints are in {}", directory.path.display()));
+    let mut running = JoinSet::new();
+    for (flow, sink) in flows {
+        let (once, stopped) = (args.once, stopped.clone());
+        running.spawn(async move { Box::pin(flow.run(&sink, once, stopped)).await });
+    }
+    tokio::select! {
+        ended = join(&mut running) => return ended.map(|()| ExitCode::SUCCESS),
+        () = signals.next() => stop.send_replace(true),
+    };
+    match tokio::time::timeout(STOP_TIME, join(&mut running)).await {
+        Ok(ended) => ended?,
+        Err(_) => notice("a batch is not acknowledged; the next start sends it again"),
+    }
+    Ok(if args.once { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+async fn join(flows: &mut JoinSet<anyhow::Result<()>>) -> anyhow::Result<()> {
+    while let Some(ended) = flows.join_next().await {
+        ended??;
+    }
+    Ok(())
+}
+
+impl Args {
+    /// The configuration, and the text from which the default state directory is named.
+    fn configuration(&self) -> anyhow::Result<(Config, String)> {
+        let here = std::env::current_dir().context("cannot find the current directory")?;
+        if let Some(path) = &self.config {
+            let config = Config::parse(&text_file::read(path)?, &here);
+            let config = config.with_context(|| format!("cannot use {}", path.display()))?;
+            config.ignored.iter().for_each(|key| notice(format!("the setting {key} is ignored")));
+            return Ok((config, here.join(path).display().to_string()));
+        }
+        let (stream, glob) = self.stream.as_ref().zip(self.glob.as_ref()).context("no pattern")?;
+        ensure!(
+            self.key.is_none() || self.partition_key != KeyOption::Deterministic,
+            "--key cannot be used with --partition-key deterministic"
+        );
+        let key = (self.partition_key, self.key.clone());
+        let flow = config::Flow::short(stream, glob, self.from, key, &here)?;
+        let name = flow.name();
+        Ok((Config { flows: vec![flow], ..Config::default() }, name))
+    }
+
+    fn state_directory(&self, name: &str) -> anyhow::Result<PathBuf> {
+        if let Some(path) = &self.state {
+            return Ok(std::path::absolute(path)?);
+        }
+        let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+        let base =
+            variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
+        let base = base.context("HOME is not set: specify a directory with --state")?;
+        Ok(base.join("tristream/agent").join(short_hash(name.as_bytes())))
+    }
+}
+
+/// Writes a line to standard error.
+fn notice(text: impl AsRef<str>) {
+    screen::say(format!("tristream: {}", screen::harmless(text.as_ref())));
+}
+
+/// The first 64 bits of SHA-256, in hexadecimal.
+fn short_hash(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The configuration of property tests, which generate the same cases in every run.
+#[cfg(test)]
+fn seeded(cases: u32) -> proptest::test_runner::Config {
+    let rng_seed = proptest::test_runner::RngSeed::Fixed(1);
+    proptest::test_runner::Config {
+        rng_seed,
+        cases,
+        failure_persistence: None,
+        ..Default::default()
+    }
+}

@@ -1,0 +1,131 @@
+//! The counters of each flow, and the listener that serves them at `/metrics`.
+//!
+//! Invariant: the number of connections and the duration of each are bounded.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+use crate::config;
+
+const CONNECTIONS_MAX: usize = 16;
+const CONNECTION_TIME: Duration = Duration::from_secs(10);
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Declares each metric once: its name is that of its field.
+macro_rules! metrics {
+    ($($name:ident: $kind:ident = $help:literal,)*) => {
+        /// The metrics of one flow.
+        #[derive(Clone, Default)]
+        pub(crate) struct Metrics {
+            $(#[doc = $help] pub(crate) $name: $kind,)*
+        }
+
+        impl Families {
+            fn new(registry: &mut Registry) -> Families {
+                let families = Families::default();
+                $(registry.register(stringify!($name), $help, families.$name.clone());)*
+                families
+            }
+
+            fn labeled(&self, labels: &Labels) -> Metrics {
+                Metrics { $($name: self.$name.get_or_create(labels).clone(),)* }
+            }
+        }
+
+        /// The metrics of all flows.
+        #[derive(Default)]
+        struct Families {
+            $($name: Family<Labels, $kind>,)*
+        }
+    };
+}
+
+type Labels = [(&'static str, String); 2];
+
+metrics! {
+    sent_records: Counter = "Records that were acknowledged",
+    sent_bytes: Counter = "Bytes of their data",
+    send_errors: Counter = "Attempts to send a batch that failed",
+    read_errors: Counter = "Times that a file or directory became unreadable",
+    skipped_records: Counter = "Records that could not be converted",
+    truncated_records: Counter = "Records that were too long",
+    repaired_records: Counter = "Converted records in which invalid UTF-8 was replaced",
+    skipped_files: Counter = "Files that are compressed or not text",
+    truncated_files: Counter = "Files that were truncated without a recognized copy",
+    lost_bytes: Counter = "Bytes that were seen, but disappeared before they were read",
+    unread_bytes: Gauge = "Bytes that are still to be read",
+    files: Gauge = "Files that are followed",
+}
+
+/// A registry, and the metrics of each flow in it.
+pub(crate) fn register(flows: &[config::Flow]) -> (Registry, Vec<Metrics>) {
+    let mut registry = Registry::with_prefix("tristream_agent");
+    let families = Families::new(&mut registry);
+    // The encoder does not escape label values.
+    let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+    let metrics = flows.iter().map(|flow| {
+        let destination = escape(&flow.destination.to_string());
+        families.labeled(&[("pattern", escape(&flow.pattern)), ("destination", destination)])
+    });
+    (registry, metrics.collect())
+}
+
+impl Metrics {
+    /// The totals, for the end of a run.
+    pub(crate) fn summary(&self) -> String {
+        let mut text = format!("records sent: {}", self.sent_records.get());
+        for (what, count) in [
+            ("records skipped", self.skipped_records.get()),
+            ("records truncated", self.truncated_records.get()),
+            ("files skipped", self.skipped_files.get()),
+            ("bytes lost", self.lost_bytes.get()),
+        ] {
+            if count > 0 {
+                text += &format!(", {what}: {count}");
+            }
+        }
+        text
+    }
+}
+
+pub(crate) async fn serve(listener: TcpListener, registry: Registry) {
+    let (registry, mut connections) = (Arc::new(registry), JoinSet::new());
+    loop {
+        if connections.len() >= CONNECTIONS_MAX {
+            connections.join_next().await;
+        }
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let registry = registry.clone();
+        let service = service_fn(move |request: Request<Incoming>| {
+            let mut response = Response::new(String::new());
+            if request.uri().path() == "/metrics" && encode(response.body_mut(), &registry).is_ok()
+            {
+                response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(OPEN_METRICS));
+            } else {
+                *response.status_mut() = StatusCode::NOT_FOUND;
+            }
+            std::future::ready(Ok::<_, Infallible>(response))
+        });
+        let connection =
+            http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
+        connections.spawn(tokio::time::timeout(CONNECTION_TIME, connection));
+    }
+}
