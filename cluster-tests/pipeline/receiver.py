@@ -1,0 +1,63 @@
+"""An HTTP endpoint and a Splunk collector in one server. The path chooses the behavior."""
+
+import base64
+import gzip
+import json
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
+
+
+class Mock(ThreadingHTTPServer):
+    """Holds its port from the start, but refuses connections until `open` is called."""
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler, bind_and_activate=False)
+        self.socket.bind(self.server_address)
+        self.port = self.socket.getsockname()[1]
+        self.url, self.requests = f"http://127.0.0.1:{self.port}", []
+
+    def open(self):
+        self.server_activate()
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def seen(self, prefix):
+        return [request for request in self.requests if request.path.startswith(prefix)]
+
+    def rows(self, prefix):
+        """The records of Firehose's HTTP requests. Repeats of a request count once."""
+        bodies = {b["requestId"]: b for b in (json.loads(r.body) for r in self.seen(prefix))}
+        records = [record for body in bodies.values() for record in body["records"]]
+        return [json.loads(base64.b64decode(record["data"])) for record in records]
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if self.headers.get("Content-Encoding") == "gzip":
+            body = gzip.decompress(body)
+        path = self.path.split("?")[0]
+        earlier = len(self.server.seen(path))
+        self.server.requests.append(SimpleNamespace(path=path, headers=self.headers, body=body))
+        status, answer = 200, {"requestId": self.headers.get("X-Amz-Firehose-Request-Id")}
+        if "/redirect" in path:
+            status = 307
+        elif "/broken" in path or ("/flaky" in path and not earlier):
+            status = 500
+        elif path.endswith("/collector/ack"):
+            answer = {"acks": {str(ack): earlier > 0 for ack in json.loads(body)["acks"]}}
+        elif "/collector/" in path:
+            answer = {"text": "Success", "code": 0, "ackId": earlier}
+        data = json.dumps({"timestamp": 1, **answer}).encode()
+        self.send_response(status)
+        if status == 307:
+            self.send_header("Location", f"{self.server.url}/http/elsewhere")
+        self.send_header("Content-Type", "application/json")
+        self.send_header("Content-Length", str(len(data)))
+        self.end_headers()
+        self.wfile.write(data)
+
+    do_GET = do_POST
+
+    def log_message(self, *_):
+        pass
