@@ -105,8 +105,14 @@ impl Files {
                 at += 1;
                 continue;
             }
-            if self.may_be_copy(at, now) {
-                return Pass::Waiting;
+            match self.original_of(at, now) {
+                Some(original) if original < at => return Pass::Waiting,
+                // Both were found at the same time. The copy must wait behind its original.
+                Some(original) => {
+                    self.tails[at..=original].rotate_right(1);
+                    continue;
+                }
+                None => {}
             }
             let tail = &mut self.tails[at];
             let just_rotated = tail.rotated.is_some_and(|it| now < it + ROTATED_WAIT_MILLIS);
@@ -235,13 +241,17 @@ impl Files {
         lose(&self.metrics, &original, "was truncated");
     }
 
-    /// Whether a file may be the copy that `copytruncate` makes before it truncates the original.
-    fn may_be_copy(&self, at: usize, now: u64) -> bool {
+    /// The rank of the original, if a file may be the copy that `copytruncate` makes before it truncates.
+    fn original_of(&self, at: usize, now: u64) -> Option<usize> {
         let tail = &self.tails[at];
-        let is_original = |older: &Tail| older.rotated.is_none() && tail.is_copy_of(&older.cursor);
-        tail.cursor.place.offset == 0
-            && now < (tail.changed + QUIET_MILLIS).min(tail.found + COPY_WAIT_MILLIS)
-            && self.tails[..at].iter().any(is_original)
+        let until = (tail.changed + QUIET_MILLIS).min(tail.found + COPY_WAIT_MILLIS);
+        if tail.cursor.place.offset > 0 || now >= until {
+            return None;
+        }
+        self.tails.iter().enumerate().position(|(rank, other)| {
+            let is_older = rank < at || other.cursor.identity < tail.cursor.identity;
+            is_older && other.rotated.is_none() && tail.is_copy_of(&other.cursor)
+        })
     }
 
     fn report(&mut self, path: &Path, error: &io::Error) {

@@ -190,6 +190,23 @@ fn a_copy_that_is_seen_before_the_truncation_is_not_sent_again() {
 }
 
 #[test]
+fn a_restart_between_copy_and_truncation_repeats_nothing() {
+    let mut world = World::new("log*");
+    world.append("log", "a\n");
+    let mut flow = world.start();
+    assert_eq!(world.drain(&mut flow, 0), ["a"]);
+    world.rotate(true);
+    world.append("log", "b\n");
+    // The copy is created in a later tick of the file system's clock than its original.
+    std::thread::sleep(Duration::from_millis(20));
+    world.append("log-copy", "b\n");
+    let mut flow = world.start();
+    assert_eq!(world.drain(&mut flow, 0), ["b"]);
+    fs::write(world.path("log"), "c\n").unwrap();
+    assert_eq!(world.drain(&mut flow, 100_000), ["c"]);
+}
+
+#[test]
 fn what_is_skipped_cut_or_lost_is_counted() {
     let mut world = World::new("log*");
     world.append("log.2.gz", b"\x1f\x8b\x08\nzip\n");
