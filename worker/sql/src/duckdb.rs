@@ -7,7 +7,7 @@
 mod tests;
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -35,7 +35,9 @@ impl DuckDb {
 
     /// Prints the result as a table.
     pub(crate) async fn print(&self, spool: &mut Spool, query: &str) -> anyhow::Result<()> {
-        self.run(spool, &format!(".maxrows -1\n{query}\n;"), Stdio::inherit()).await
+        let is_plain = !io::stdout().is_terminal() || screen::colours_refused();
+        let style = if is_plain { ".highlight off\n" } else { "" };
+        self.run(spool, &format!("{style}.maxrows -1\n{query}\n;"), Stdio::inherit()).await
     }
 
     /// The rows of the result as JSON objects. With `is_repeatable`, the same records give the same rows in the same
