@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "v1/backup.proto",
         "v1/groups.proto",
         "v1/security.proto",
+        "v1/jobs.proto",
     ];
     for file in files {
         println!("cargo:rerun-if-changed={file}");
@@ -18,7 +19,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, ["."])?;
     let mut builder = tonic_prost_build::configure().bytes(".");
     // These are shown as JSON with the names of their fields.
-    for message in ["RecordReceipt", "Ack", "ZoneCopy", "MoveStatus", "GroupLag", "ShardLag"] {
+    let shown = ["RecordReceipt", "Ack", "ZoneCopy", "MoveStatus", "GroupLag", "ShardLag"];
+    let of_jobs = ["JobStatus", "JobReport", "JobError", "BlockingRecord"];
+    for message in shown.into_iter().chain(of_jobs) {
         let path = format!(".tristream.v1.{message}");
         builder = builder.message_attribute(path, "#[derive(serde::Serialize)]");
     }

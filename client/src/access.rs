@@ -19,7 +19,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme
 use tokio_rustls::TlsConnector;
 use tonic::body::Body;
 use tonic::codegen::StdError;
-use tonic::codegen::http::{Request, Response, Uri};
+use tonic::codegen::http::{HeaderValue, Request, Response, Uri};
 use tonic::transport::{Channel, Endpoint};
 use tower::{Service, ServiceExt};
 use tristream_proto::domain::Timestamp;
@@ -38,6 +38,7 @@ const REGION: &str = "native";
 pub struct Access {
     tls: TlsConnector,
     credentials: Arc<Credentials>,
+    role: Option<HeaderValue>,
 }
 
 impl Access {
@@ -57,6 +58,12 @@ impl Access {
     #[doc(hidden)]
     pub fn unverified(credentials: Credentials) -> Result<Access, Error> {
         Access::verified_by(Arc::new(AnyCertificate), credentials)
+    }
+
+    /// The same key, acting with the permissions of the role `name`. The key needs `sts:AssumeRole`.
+    pub fn with_role(self, name: &str) -> Result<Access, Error> {
+        let invalid = |_| Error::Invalid(format!("{name:?} is not the name of a role"));
+        Ok(Access { role: Some(HeaderValue::from_str(name).map_err(invalid)?), ..self })
     }
 
     /// The key that signs the calls.
@@ -79,7 +86,7 @@ impl Access {
             .with_custom_certificate_verifier(verifier)
             .with_no_client_auth();
         config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Access { tls: Arc::new(config).into(), credentials: Arc::new(credentials) })
+        Ok(Access { tls: Arc::new(config).into(), credentials: Arc::new(credentials), role: None })
     }
 
     /// Performs the TLS handshake.
@@ -110,6 +117,9 @@ impl Access {
         let mut uri = origin.clone().into_parts();
         uri.path_and_query = parts.uri.path_and_query().cloned();
         parts.uri = Uri::from_parts(uri)?;
+        if let Some(role) = &self.role {
+            parts.headers.insert(sigv4::ROLE_HEADER, role.clone());
+        }
         let now = Timestamp(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?);
         sigv4::sign(&mut parts, NATIVE_PAYLOAD, &self.credentials, (REGION, NATIVE_SERVICE), now)?;
         Ok(Request::from_parts(parts, body))

@@ -8,6 +8,7 @@ mod group_admin;
 mod operator;
 mod receipt;
 mod security;
+mod worker;
 
 use std::future::Future;
 use std::sync::Arc;

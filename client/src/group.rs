@@ -67,7 +67,7 @@ impl Default for GroupOptions {
 
 impl GroupOptions {
     /// Checks the settings, and returns the start.
-    fn check(&self) -> Result<wire::group_join::Start, Error> {
+    pub(crate) fn check(&self) -> Result<wire::group_join::Start, Error> {
         use wire::group_join::Start as Wire;
         let invalid = |what: &str| Err(Error::Invalid(what.to_owned()));
         if self.batch_records_max == 0 || self.batch_bytes_max == 0 {

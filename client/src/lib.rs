@@ -12,6 +12,7 @@
 //! ```
 //!
 //! `group` reads the shards that the cluster assigns to a member of a consumer group, each through a subscription.
+//! `cursor` keeps the positions of a consumer that reads all shards together.
 //! `access` encrypts the connections to a secured cluster, and signs the calls.
 //! `aggregate` unpacks the aggregated records of the Kinesis Producer Library for all kinds of reader.
 //!
@@ -26,6 +27,7 @@ mod client;
 mod connections;
 mod connector;
 mod consumer;
+mod cursor;
 mod error;
 mod group;
 mod lanes;
@@ -47,6 +49,7 @@ pub use aggregate::{Aggregate, InvalidAggregate, UnpackedEvent, UserRecord};
 pub use client::{Client, StreamSummary};
 pub use connector::{Connection, Connector};
 pub use consumer::Consumer;
+pub use cursor::{Cursor, Position};
 pub use error::Error;
 pub use group::{Batch, BatchId, Commit, GroupOptions, Member};
 pub use map_cache::{StreamDescription, StreamStatus};

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use tristream_cluster_tests::binary::workspace_root;
 
 /// The layer whose modules may import all others.
-const TOP_LAYER: u32 = 7;
+const TOP_LAYER: u32 = 8;
 /// Lines of a file. Consider a split at 400.
 const FILE_LINES_MAX: usize = 600;
 /// Files that may be longer, and how long. Limits are only lowered, and entries only removed.
@@ -28,7 +28,7 @@ struct Source {
 fn sources(extension: &str) -> Vec<Source> {
     let root = workspace_root();
     let mut found = Vec::new();
-    for folder in ["proto", "client", "node", "cluster-tests", "xtask", "docs"] {
+    for folder in ["proto", "client", "node", "worker", "cluster-tests", "xtask", "docs"] {
         collect(&root, &root.join(folder), extension, &mut found);
     }
     found
@@ -282,7 +282,7 @@ mod each_rule_detects_violations {
 
     const DIAGRAM: &str = "\
 //! ```text
-//!  layer 7  main  cli         may import every layer
+//!  layer 8  main  cli         may import every layer
 //!  layer 2  router   placement                  a | b
 //!  layer 1  log                                 c
 //!  layer 0  world disk     d
@@ -294,7 +294,7 @@ mod each_rule_detects_violations {
         let layers = layers(DIAGRAM);
         let layer = |name: &str| layers.get(name).copied();
         assert_eq!(layers.len(), 7);
-        assert_eq!((layer("cli"), layer("placement"), layer("disk")), (Some(7), Some(2), Some(0)));
+        assert_eq!((layer("cli"), layer("placement"), layer("disk")), (Some(8), Some(2), Some(0)));
     }
 
     #[test]

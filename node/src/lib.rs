@@ -4,15 +4,16 @@
 //! bottom layers may modules import each other. `cluster-tests/tests/house.rs` reads this diagram and enforces it.
 //!
 //! ```text
-//!  layer 7  main  cli  node  config  telemetry         may import every layer
-//!  layer 6  http   rpc                                 bytes <-> domain types; no decisions
-//!  layer 5  services  reshard  moves  retention  restore  upgrade  securing  durability  consumer_groups  console    one directory per AWS service | splits, merges, autoscaling | replicas move to a new node | expiry of records | a new cluster from a backup | the cluster version rises | the cluster is secured | the nodes agree on a level | members share shards | what the console shows and does
+//!  layer 8  main  cli  node  config  telemetry         may import every layer
+//!  layer 7  http   rpc                                 bytes <-> domain types; no decisions
+//!  layer 6  services                                   one directory per AWS service
+//!  layer 5  reshard  moves  retention  restore  upgrade  securing  durability  consumer_groups  console    splits, merges, autoscaling | replicas move to a new node | expiry of records | a new cluster from a backup | the cluster version rises | the cluster is secured | the nodes agree on a level | members share shards, and workers run jobs | what the console shows and does
 //!  layer 4  router   placement   access                finds and calls the leader of a key's shard | opens and balances the groups of this node | who calls, and what they may do
 //!  layer 3  metadata   shard   tables                  the three kinds of Raft group
 //!  layer 2  raft                                       consensus; the only layer that uses `openraft`
 //!  layer 1  log   founding   ages                      the shared segmented log | founding and joining | how old entries are
 //!  layer 0  world disk net clock entropy tasks memory metrics members identity witness trust audit kms failpoint faults quotas warnings planted     the outside world, replaceable in simulation
-//!  crates   tristream_proto::domain  tristream_aws  tristream_tables  tristream_security     types without I/O | the AWS wire protocols | DynamoDB's operations | secrets and policies
+//!  crates   tristream_proto::domain  tristream_aws  tristream_tables  tristream_security  tristream_jobs     types without I/O | the AWS wire protocols | DynamoDB's operations | secrets and policies | deliveries and mappings
 //! ```
 
 // First, so that its macro is known everywhere.

@@ -119,6 +119,8 @@ mod table {
             "The tables run a repeated write again.",
         OldEpochAccepted "old-epoch-accepted"
             "A member of a consumer group moves a shard's position after another one has taken the shard.",
+        EffectBeforeBounds "effect-before-bounds"
+            "A member of a consumer group works on a batch whose bounds are not stored.",
     }
 
     thread_local! {

@@ -25,6 +25,8 @@ pub const NATIVE_SERVER_NAME: &str = "cluster.tristream.internal";
 pub const OWN_REGION: &str = "own_region";
 /// The header that names the account in which the root key acts. It must be signed.
 pub const ACCOUNT_HEADER: &str = "x-amz-tristream-account";
+/// The header that names the role with which a key acts. It must be signed.
+pub const ROLE_HEADER: &str = "x-amz-tristream-role";
 
 /// An access key.
 #[derive(Clone, PartialEq, Eq)]
@@ -101,7 +103,9 @@ pub fn sign(
     names.sort_unstable();
     let names = names.join(";");
     let scope = Scope { date: time.split('T').next().unwrap_or_default(), region, service };
-    let text = string_to_sign(&time, scope, &canonical_request(parts, &names, payload));
+    let path = parts.uri.path();
+    let path = if service == "s3" { path.to_owned() } else { canonical_path(path) };
+    let text = string_to_sign(&time, scope, &canonical_with_path(parts, &path, &names, payload));
     let signature = hex(&SigningKey::new(&credentials.secret_access_key, scope).sign(&text));
     let id = &credentials.access_key_id;
     let mut value = HeaderValue::from_str(&format!(
@@ -131,8 +135,12 @@ pub fn string_to_sign(time: &str, scope: Scope<'_>, canonical_request: &[u8]) ->
 /// The canonical form of a request. `signed_headers` are lowercase names with semicolons between them. HTTP/2's
 /// `:authority` and `Host` stand for each other, and the query's `X-Amz-Signature` is left out.
 pub fn canonical_request(parts: &Parts, signed_headers: &str, payload: &str) -> Vec<u8> {
-    let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
-    let head = format!("{}\n{}\n{}\n", parts.method, canonical_path(path), canonical_query(query));
+    canonical_with_path(parts, &canonical_path(parts.uri.path()), signed_headers, payload)
+}
+
+fn canonical_with_path(parts: &Parts, path: &str, signed_headers: &str, payload: &str) -> Vec<u8> {
+    let query = parts.uri.query().unwrap_or_default();
+    let head = format!("{}\n{path}\n{}\n", parts.method, canonical_query(query));
     let mut out = head.into_bytes();
     out.reserve(512);
     for name in signed_headers.split(';') {
@@ -221,7 +229,8 @@ fn canonical_query(query: &str) -> String {
     pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
 }
 
-fn escape(bytes: &[u8]) -> String {
+/// Escapes everything but the unreserved characters of a URI.
+pub fn escape(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());
     for &byte in bytes {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {

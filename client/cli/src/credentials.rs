@@ -11,7 +11,7 @@ use tristream_proto::sigv4::Credentials;
 use crate::text_file;
 
 /// Finds the key as the AWS CLI does. `variable` reads the environment.
-pub(crate) fn find(variable: impl Fn(&str) -> Option<OsString>) -> anyhow::Result<Credentials> {
+pub fn find(variable: impl Fn(&str) -> Option<OsString>) -> anyhow::Result<Credentials> {
     let variable = |name| variable(name).filter(|value| !value.is_empty());
     let text = |name| variable(name).map(|value| value.to_string_lossy().trim().to_owned());
     match (text("AWS_ACCESS_KEY_ID"), text("AWS_SECRET_ACCESS_KEY")) {
@@ -36,7 +36,7 @@ pub(crate) fn profile(name: &str, key: &Credentials) -> String {
 }
 
 /// The key of one profile. The last value wins, so a new key can be appended to the file.
-fn parse(text: &str, name: &str) -> Option<Credentials> {
+pub fn parse(text: &str, name: &str) -> Option<Credentials> {
     let (mut is_inside, mut id, mut secret) = (false, None, None);
     for line in text.lines() {
         // No key and no name of a user has a character that begins a comment.

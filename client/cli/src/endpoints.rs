@@ -19,7 +19,7 @@ const PICTURE_WITH_LOOKUP_MAX: Duration = Duration::from_secs(10);
 
 /// Addresses of the cluster, and the access to it.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct Endpoints {
+pub struct Endpoints {
     /// Address (host:port) of a node's peer port. Repeat the flag, or separate addresses with
     /// commas; one running node is enough.
     #[arg(
@@ -29,14 +29,14 @@ pub(super) struct Endpoints {
         default_value = "127.0.0.1:5567,127.0.0.1:5568,127.0.0.1:5569",
         global = true
     )]
-    pub(super) endpoints: Vec<String>,
+    pub endpoints: Vec<String>,
     #[command(flatten)]
     flags: access::Flags,
 }
 
 impl Endpoints {
     /// A client with the default deadline, which outlasts a failover.
-    pub(super) fn client(&self) -> anyhow::Result<Client> {
+    pub fn client(&self) -> anyhow::Result<Client> {
         self.connect(Options::default())
     }
 
@@ -62,7 +62,7 @@ impl Endpoints {
 }
 
 /// A client that uses TLS if there is an `access`.
-pub(super) fn connect(
+pub fn connect(
     addresses: &[String],
     options: Options,
     access: Option<Access>,
@@ -74,7 +74,7 @@ pub(super) fn connect(
 }
 
 /// Adds advice to an error: what the user can do next.
-pub(super) fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
+pub fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
     let advice = match &error {
         error if error.is_denied() => endpoints.access_advice(),
         Error::Unavailable(why) if why.contains("certificate") => endpoints.access_advice(),

@@ -1,7 +1,8 @@
 //! `tristream group`: lists KCL applications and native consumer groups with their lag, and moves or deletes their
 //! checkpoints.
 
-mod show;
+pub(crate) mod job;
+pub(crate) mod show;
 
 use std::pin::pin;
 use std::process::ExitCode;
@@ -185,6 +186,7 @@ fn describe(groups: &[GroupLag], json: bool) -> anyhow::Result<()> {
     }
     for (at, group) in groups.iter().enumerate() {
         screen::line(format!("{}{}", if at == 0 { "" } else { "\n" }, show::headline(group)))?;
+        job::lines(group, Colours::of_stdout()).iter().try_for_each(screen::line)?;
         print(&show::shards(group), Colours::of_stdout())?;
         show::missing_stream(group).into_iter().for_each(screen::say);
     }

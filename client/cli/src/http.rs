@@ -2,6 +2,8 @@
 //!
 //! Invariant: every wait and every buffered response has a limit. Must not know what a response means.
 
+mod web;
+
 use std::io;
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ use tristream_client::{Access, Client};
 use tristream_proto::domain::Timestamp;
 use tristream_proto::sigv4::{self, Credentials, NATIVE_SERVICE};
 
+pub use self::web::{FetchError, fetch, tls};
 use crate::when;
 
 const TARGET: &str = "x-amz-target";

@@ -3,14 +3,14 @@
 //! Invariants: output that a program may read goes to standard output, and everything else to standard error. An error
 //! names its cause and says what to do next. This crate does not depend on the node, so the two compile in parallel.
 //!
-//! The public items are those that `tristream node`, `up` and `restore` share with these commands. They are not a stable
+//! The public items are those that the other commands of the binary share with these. They are not a stable
 //! API; applications should use `tristream-client`.
 
 pub mod backup;
 mod bench;
-mod credentials;
+pub mod credentials;
 mod drain;
-mod endpoints;
+pub mod endpoints;
 mod fault;
 mod group;
 pub mod http;
@@ -27,7 +27,7 @@ pub mod stop_signals;
 mod stream;
 mod table;
 mod tail;
-mod text_file;
+pub mod text_file;
 mod waiting;
 pub mod when;
 
@@ -36,6 +36,7 @@ use std::process::ExitCode;
 pub use bench::reported_cpu_seconds;
 pub use fault::{Halt, Siblings};
 pub use stream::InitialStreams;
+pub use tail::StartArg;
 
 /// The name of the binary. Its messages begin with it, to distinguish them from those of other programs.
 pub const NAME: &str = "tristream";

@@ -78,7 +78,7 @@ impl Colours {
 pub(super) const CLEAR: &str = "\x1b[2J\x1b[H";
 
 /// Escapes control characters, so that text from a record cannot control the terminal.
-pub(super) fn harmless(text: &str) -> String {
+pub fn harmless(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         if c.is_control() && c != '\t' {

@@ -1,4 +1,4 @@
-//! The secrets directory: `secret`, and the files that derive from it, `credentials` and `ca.pem`.
+//! The secrets directory: `secret`, and the files that derive from it, `credentials`, `ca.pem` and `worker/`.
 //!
 //! Invariants: only the owner can read them, a reader never sees a partial file, and [`ensure`] never replaces a secret.
 
@@ -20,6 +20,8 @@ pub const SECRET: &str = "secret";
 pub const CREDENTIALS: &str = "credentials";
 /// The name of the file with the certificates that native clients trust.
 pub const AUTHORITY: &str = "ca.pem";
+/// The name of the directory with the `credentials` and `ca.pem` of workers, who must not see the secret.
+pub const WORKER: &str = "worker";
 
 /// Creates the directory and a random secret unless one exists, and updates the derived files. Processes that race all
 /// return the same secret.
@@ -76,7 +78,14 @@ pub(crate) fn pem(secrets: &Secrets) -> anyhow::Result<String> {
 
 fn derive(dir: &Path, secrets: &Secrets) -> anyhow::Result<()> {
     update(dir, CREDENTIALS, &credentials::profile("default", &secrets.newest().root_key()))?;
-    update(dir, AUTHORITY, &pem(secrets)?)
+    update(dir, AUTHORITY, &pem(secrets)?)?;
+    let worker = dir.join(WORKER);
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(&worker);
+    created.with_context(|| format!("cannot create {}", worker.display()))?;
+    // Every node has the oldest secret during a rotation.
+    let key = secrets.all().last().unwrap_or(secrets.newest()).worker_key();
+    update(&worker, AUTHORITY, &pem(secrets)?)?;
+    update(&worker, CREDENTIALS, &credentials::profile("default", &key))
 }
 
 /// Leaves a file alone that has this text, so an up-to-date directory may be read-only.
@@ -119,7 +128,7 @@ mod tests {
         assert!(all.iter().all(|secrets| *secrets == read(&dir.join(SECRET)).unwrap()));
         let mode = |name| fs::metadata(dir.join(name)).unwrap().permissions().mode() & 0o777;
         assert_eq!(["", SECRET, CREDENTIALS, AUTHORITY].map(mode), [0o700, 0o600, 0o600, 0o600]);
-        assert_eq!(fs::read_dir(&dir).unwrap().count(), 3);
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 4);
     }
 
     #[test]

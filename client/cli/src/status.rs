@@ -15,6 +15,7 @@ use tristream_proto::{load, wire};
 
 use super::endpoints::{Endpoints, explain};
 use super::fault::{self, Node};
+use super::group::{job, show::summary_json};
 use super::http::Port;
 use super::screen::{self, CLEAR, Colours};
 use super::table::{Align, Table, WIDTH};
@@ -29,7 +30,7 @@ const FAULTS_MAX: Duration = Duration::from_millis(500);
 const HELP: &str = "\
 The first table shows the nodes. The second shows the Raft group of each shard: its leader, and the
 lag of its replicas in log entries. Below them appear drains, the progress of a node that replaces a
-lost one, nearly full disks, hot keys and injected faults.
+lost one, nearly full disks, hot keys, injected faults, deliveries and mappings.
 
 Examples:
   tristream status
@@ -54,10 +55,18 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     loop {
         let text = match client.cluster_status().await {
             Ok(status) => {
-                let faults = faults(&client, &status).await;
-                match args.json {
-                    true => as_json(&status, &faults).to_string(),
-                    false => show(&status, &faults, Colours::of_stdout()).join("\n"),
+                let (faults, jobs) = tokio::join!(faults(&client, &status), jobs(&client, &status));
+                if args.json {
+                    let mut json = as_json(&status, &faults);
+                    json["jobs"] =
+                        json!(jobs.map(|all| Vec::from_iter(all.iter().map(summary_json))));
+                    json.to_string()
+                } else {
+                    let colours = Colours::of_stdout();
+                    let mut lines = show(&status, &faults, colours);
+                    lines
+                        .extend(jobs.iter().flatten().flat_map(|group| job::lines(group, colours)));
+                    lines.join("\n")
                 }
             }
             // With --watch the command waits until the cluster is back.
@@ -73,6 +82,18 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         tokio::time::sleep(WATCH_STEP).await;
+    }
+}
+
+/// The deliveries and mappings, unless the cluster cannot tell in time.
+async fn jobs(
+    client: &Client,
+    status: &wire::ClusterStatusResponse,
+) -> Option<Vec<wire::GroupLag>> {
+    match status.groups.iter().find(|group| group.group == GroupId::TABLES.0) {
+        Some(tables) if tables.leader == 0 => None,
+        Some(_) => client.job_lags().await.ok(),
+        None => Some(Vec::new()),
     }
 }
 

@@ -78,7 +78,7 @@ pub struct Args {
 
 /// The value of --from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct StartArg(pub(super) Start);
+pub struct StartArg(pub Start);
 
 impl FromStr for StartArg {
     type Err = String;

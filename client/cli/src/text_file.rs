@@ -12,7 +12,7 @@ use crate::put::encoding::{Encoding, detect};
 const BYTES_MAX: u64 = 1 << 20;
 
 /// The text of a file, or of standard input if the path is `-`, with LF as the end of a line.
-pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
+pub fn read(path: &Path) -> anyhow::Result<String> {
     let text = match path == Path::new("-") {
         true => decode(io::stdin()),
         false => File::open(path).map_err(Into::into).and_then(decode),

@@ -7,13 +7,13 @@ use tristream_proto::domain::Timestamp;
 
 /// The current time of this machine.
 #[allow(clippy::disallowed_methods, reason = "commands never run in a simulation")]
-pub(super) fn now() -> Timestamp {
+pub fn now() -> Timestamp {
     Timestamp(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
 }
 
 /// Reads `2026-11-21T10:00:00Z` (also with a fraction, a blank for the T, or the date alone), milliseconds
 /// or seconds since 1970, or an age such as `90s`, `5m`, `2h`, `1d`. `None` when it is none of these.
-pub(super) fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
+pub fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
     let text = text.trim();
     if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
         let number: u64 = text.parse().ok()?;
@@ -40,13 +40,13 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 /// Reads the value of a flag as a time span that is not zero.
-pub(super) fn span(text: &str) -> Result<Duration, String> {
+pub fn span(text: &str) -> Result<Duration, String> {
     let time = duration(text).filter(|time| !time.is_zero());
     time.ok_or_else(|| "expected a whole number with s, m, h or d, such as 10m".to_owned())
 }
 
 /// A number of seconds in the largest unit of which it has at least two.
-pub(super) fn lasting(seconds: u64) -> String {
+pub fn lasting(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7_200 => format!("{} min", (seconds + 30) / 60),
@@ -89,7 +89,7 @@ fn numbers<const N: usize>(text: &str, separator: char, digits: [usize; N]) -> O
 }
 
 /// `2026-11-21T10:00:00.123Z`.
-pub(super) fn show(time: Timestamp) -> String {
+pub fn show(time: Timestamp) -> String {
     let time = i64::try_from(time.0).ok().and_then(DateTime::from_timestamp_millis);
     // `chrono` ends with the year 262,142.
     time.unwrap_or(DateTime::<Utc>::MAX_UTC).to_rfc3339_opts(SecondsFormat::Millis, true)

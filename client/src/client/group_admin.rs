@@ -19,7 +19,17 @@ use crate::subscription::Start;
 impl Client {
     /// The lag of every group in all accounts and regions, without its shards.
     pub async fn group_lags(&self) -> Result<Vec<GroupLag>, Error> {
-        let request = wire::ListGroupLagsRequest {};
+        self.list_lags(wire::ListGroupLagsRequest { only_jobs: false }).await
+    }
+
+    /// The same for the groups of deliveries and mappings, each with its `job`.
+    pub async fn job_lags(&self) -> Result<Vec<GroupLag>, Error> {
+        let mut groups = self.list_lags(wire::ListGroupLagsRequest { only_jobs: true }).await?;
+        groups.retain(|group| group.job.is_some());
+        Ok(groups)
+    }
+
+    async fn list_lags(&self, request: wire::ListGroupLagsRequest) -> Result<Vec<GroupLag>, Error> {
         let response = self.administer(Policy::Always, |mut node| async move {
             node.list_group_lags(request).await
         });

@@ -147,9 +147,9 @@ impl<'a> Signature<'a> {
             Source::Query => None,
         };
         let target = is_sent("x-amz-target").then_some("X-Amz-Target");
-        let account = Some(sigv4::ACCOUNT_HEADER).filter(|name| is_sent(name));
-        if let Some(name) =
-            date.into_iter().chain(target).chain(account).find(|name| !is_signed(name))
+        let own =
+            [sigv4::ACCOUNT_HEADER, sigv4::ROLE_HEADER].into_iter().filter(|name| is_sent(name));
+        if let Some(name) = date.into_iter().chain(target).chain(own).find(|name| !is_signed(name))
         {
             return Err(errors::unsigned(&format!("'{name}'")));
         }

@@ -13,6 +13,8 @@ use tristream_proto::domain::{Timestamp, is_account};
 use crate::Wrapped;
 use crate::policy::{Kind, Policy};
 
+/// A user whose name begins with this is a role, which has no keys.
+pub const ROLE_PREFIX: &str = "role/";
 /// The most users, as in IAM.
 pub const USERS_MAX: usize = 5_000;
 /// The most keys of one user.
@@ -119,7 +121,12 @@ impl Change {
             Change::CreateUser { account, .. } if !is_account(account) => {
                 Err("an account must be 12 digits".to_owned())
             }
-            Change::CreateUser { name, .. } => check_name("user", name, 64),
+            Change::CreateUser { name, .. } => {
+                check_name("user", name.strip_prefix(ROLE_PREFIX).unwrap_or(name), 64)
+            }
+            Change::CreateKey { key, .. } if key.user.starts_with(ROLE_PREFIX) => {
+                Err("a role has no keys: a worker acts with it by its own key".to_owned())
+            }
             Change::PutPolicy { text, .. } if text.len() > POLICY_BYTES_MAX => {
                 Err(format!("a policy must have at most {POLICY_BYTES_MAX} bytes"))
             }

@@ -44,6 +44,11 @@ impl Secret {
         self.access_key("NODE")
     }
 
+    /// The key of workers, which may only fetch jobs and act with roles.
+    pub fn worker_key(&self) -> Credentials {
+        self.access_key("WORK")
+    }
+
     fn access_key(&self, kind: &str) -> Credentials {
         Credentials {
             access_key_id: format!("{kind}{}", self.id.to_uppercase()),

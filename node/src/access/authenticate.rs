@@ -10,7 +10,7 @@ use http::request::Parts;
 use tristream_aws::signature::{Signature, unknown_key};
 use tristream_aws::{Exception, partition, request};
 use tristream_proto::sigv4::{self, SigningKey};
-use tristream_security::directory::Key;
+use tristream_security::directory::{Key, ROLE_PREFIX};
 use tristream_security::token::{Purpose, Token};
 use tristream_security::{Secret, Secrets};
 
@@ -43,6 +43,8 @@ pub struct Principal {
     pub(super) holder: Holder,
     /// Whether its token is only for observing.
     pub(super) only_observes: bool,
+    /// Whether it is a role that a worker acts with.
+    pub(super) runs_jobs: bool,
 }
 
 /// Whose key it is.
@@ -50,6 +52,7 @@ pub struct Principal {
 pub(super) enum Holder {
     Root,
     Node,
+    Worker,
     User(String),
 }
 
@@ -65,6 +68,9 @@ impl Guard {
     pub fn principal_arn(&self, account: &str, user: Option<&str>) -> String {
         let partition = partition::of(&self.parts.region);
         match user {
+            Some(role) if role.starts_with(ROLE_PREFIX) => {
+                format!("arn:{partition}:iam::{account}:{role}")
+            }
             Some(user) => format!("arn:{partition}:iam::{account}:user/{user}"),
             None => format!("arn:{partition}:iam::{account}:root"),
         }
@@ -134,10 +140,9 @@ impl Guard {
     /// Whether a principal still has the key with which it was verified. A stand-in has none to lose.
     pub(super) fn still_holds(&self, principal: &Principal, view: &View) -> bool {
         let id = &principal.access_key;
-        match principal.holder {
-            Holder::User(_) => id.is_empty() || view.security.directory.keys.contains_key(id),
-            _ => self.parts.trust.now().secrets().and_then(|it| derived(id, it)).is_some(),
-        }
+        id.is_empty()
+            || view.security.directory.keys.contains_key(id)
+            || self.parts.trust.now().secrets().and_then(|it| derived(id, it)).is_some()
     }
 
     /// The principal that has this key now.
@@ -151,13 +156,21 @@ impl Guard {
             None => (derived(id, secrets)?.0, &self.parts.account, None),
         };
         let (access_key, arn) = (id.to_owned(), self.principal_arn(account, user));
-        Some(Principal { access_key, account: account.clone(), arn, holder, only_observes: false })
+        Some(Principal {
+            access_key,
+            account: account.clone(),
+            arn,
+            holder,
+            only_observes: false,
+            runs_jobs: false,
+        })
     }
 
     fn secret_of(&self, principal: &Principal, secrets: &Secrets) -> Result<String, Exception> {
         let id = &principal.access_key;
         match derived(id, secrets) {
             Some((Holder::Root, secret)) => return Ok(secret.root_key().secret_access_key),
+            Some((Holder::Worker, secret)) => return Ok(secret.worker_key().secret_access_key),
             Some((_, secret)) => return Ok(secret.node_key().secret_access_key),
             None => {}
         }
@@ -186,6 +199,7 @@ fn derived<'a>(id: &str, secrets: &'a Secrets) -> Option<(Holder, &'a Secret)> {
     let holder = match kind {
         "ROOT" => Holder::Root,
         "NODE" => Holder::Node,
+        "WORK" => Holder::Worker,
         _ => return None,
     };
     Some((holder, secrets.get(&rest.to_ascii_lowercase())?))

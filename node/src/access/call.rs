@@ -13,6 +13,7 @@ use tristream_aws::request::Credential;
 use tristream_aws::signature::unknown_key;
 use tristream_proto::domain::Timestamp;
 use tristream_proto::sigv4;
+use tristream_security::directory::ROLE_PREFIX;
 use tristream_security::token::{Purpose, Token};
 
 use super::authenticate::{Holder, Principal, Proof, unconfirmed};
@@ -87,6 +88,12 @@ impl Guard {
                      key, and a node needs the cluster secret.",
                 )),
             _ => Box::pin(self.authenticate(attempt.parts, attempt.service, proof, is_final)).await,
+        };
+        let verified = match verified {
+            Ok(signer) if matches!(proof, Proof::Native) => {
+                self.assume(attempt.parts, (signer, call.remote)).await
+            }
+            verified => verified,
         };
         match verified {
             Ok(principal) => call.principal = Some(principal),
@@ -292,7 +299,8 @@ impl Call {
             Some(principal) => Identity {
                 kind: match principal.holder {
                     Holder::Root => "Root",
-                    Holder::Node => "AWSService",
+                    Holder::Node | Holder::Worker => "AWSService",
+                    Holder::User(ref name) if name.starts_with(ROLE_PREFIX) => "AssumedRole",
                     Holder::User(_) => "IAMUser",
                 },
                 arn: Some(principal.arn.clone()),
@@ -320,6 +328,6 @@ impl Call {
     }
 }
 
-fn denied(why: &str) -> Exception {
+pub(super) fn denied(why: &str) -> Exception {
     Exception::access_denied().with_status(StatusCode::BAD_REQUEST).with_message(why)
 }

@@ -13,6 +13,7 @@
 mod authenticate;
 mod call;
 mod need;
+mod role;
 mod source;
 
 use std::collections::HashMap;
@@ -36,7 +37,7 @@ use crate::trust::Trust;
 pub use crate::audit::Class;
 pub use authenticate::{Principal, Proof};
 pub use call::{Attempt, Call};
-pub use need::{ADMIN, FAULTS, Need, OBSERVE, Part, Resource};
+pub use need::{ADMIN, FAULTS, Need, OBSERVE, Part, Resource, WORK};
 pub use source::{Remote, parse_networks};
 
 /// The most entries in each cache. A full cache is emptied.

@@ -11,6 +11,7 @@ use tristream_proto::domain::StreamName;
 use tristream_security::policy::{self, Decision, Kind, Policy, Request};
 
 use super::authenticate::{Holder, Principal};
+use super::role::ASSUME;
 use super::{Guard, Remote, cache};
 use crate::metadata::View;
 
@@ -20,6 +21,8 @@ pub const OBSERVE: &str = "tristream:Observe";
 pub const ADMIN: &str = "tristream:Admin";
 /// Injecting faults, on nodes that allow them.
 pub const FAULTS: &str = "tristream:Faults";
+/// Running deliveries and mappings.
+pub const WORK: &str = "tristream:Work";
 
 /// The actions that a resource policy can grant to another account.
 const SHARED: [&str; 10] = [
@@ -133,6 +136,8 @@ impl Guard {
             _ if principal.only_observes && action != OBSERVE => Some(false),
             Holder::Root => return Ok(()),
             Holder::Node => Some(action == OBSERVE || action == FAULTS),
+            Holder::Worker => Some(action == WORK || action == ASSUME),
+            Holder::User(_) if self.is_part_of_job(principal, need) => Some(true),
             Holder::User(_) => None,
         };
         if need.is_oversized() {
@@ -175,6 +180,7 @@ impl Guard {
             arn: self.principal_arn(account, user),
             holder: Holder::User(user.unwrap_or_default().to_owned()),
             only_observes: false,
+            runs_jobs: false,
         }
     }
 
@@ -188,7 +194,7 @@ impl Guard {
         let directory = &view.security.directory;
         let user = match &principal.holder {
             Holder::User(name) => directory.users.get(name),
-            Holder::Root | Holder::Node => None,
+            Holder::Root | Holder::Node | Holder::Worker => None,
         };
         let identity = user.map(|user| directory.policies_of(user)).unwrap_or_default();
         let resource = self.describe(view, &principal.account, &need.resource);
@@ -218,7 +224,13 @@ impl Guard {
         let (name, part) = match of {
             Resource::Account => return bare("*", account),
             Resource::Cluster => return bare("*", &self.parts.account),
-            Resource::Other(arn) => return bare(arn, arn.split(':').nth(4).unwrap_or(account)),
+            Resource::Other(arn) => {
+                // The ARN of a bucket names no account.
+                return bare(
+                    arn,
+                    arn.split(':').nth(4).filter(|it| !it.is_empty()).unwrap_or(account),
+                );
+            }
             Resource::Stream(name, part) => (name, part),
         };
         let (owner, region) = name.scope().unwrap_or((&self.parts.account, &self.parts.region));

@@ -43,6 +43,14 @@ enum Command {
     Node(Box<node::Args>),
     #[command(flatten)]
     Client(tristream_cli::Command),
+    /// Run Firehose deliveries and Lambda event source mappings.
+    Worker(tristream_worker::Args),
+    /// Run a Lambda handler on the records of a stream.
+    Consume(Box<tristream_worker::ConsumeArgs>),
+    /// Query a stream with DuckDB, once or in tumbling windows.
+    Sql(Box<tristream_sql::Args>),
+    /// Tail log files into a stream or a delivery.
+    Agent(Box<tristream_agent::Args>),
     /// Begin a new cluster from a backup, or from one surviving data directory.
     Restore(restore::Args),
     /// Print a shell completion script.
@@ -53,7 +61,7 @@ impl Command {
     /// Nodes tell what they do; the person's tools speak only of trouble.
     fn log_level(&self) -> &'static str {
         match self {
-            Command::Up(_) | Command::Node(_) => "info",
+            Command::Up(_) | Command::Node(_) | Command::Worker(_) => "info",
             _ => "warn",
         }
     }
@@ -63,6 +71,10 @@ impl Command {
             Command::Up(args) => up::run(*args).await,
             Command::Node(args) => node::run(*args).await,
             Command::Client(command) => command.run().await,
+            Command::Worker(args) => Box::pin(tristream_worker::run(args)).await,
+            Command::Consume(args) => Box::pin(tristream_worker::consume(*args)).await,
+            Command::Sql(args) => Box::pin(tristream_sql::run(*args)).await,
+            Command::Agent(args) => Box::pin(tristream_agent::run(*args)).await,
             Command::Restore(args) => restore::run(args).await,
             Command::Completions(args) => completions::run(&args),
         }

@@ -10,6 +10,7 @@ mod layout;
 mod probe;
 mod settings;
 mod tls;
+mod worker;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -64,6 +65,9 @@ killed, its nodes continue: the next `tristream up` prints the command that stop
 
 If one node's directory is missing, a new node replaces it and copies the data from the other two.
 
+A worker runs deliveries and mappings. Its settings are in DIR/worker/worker.toml, by which every
+bucket is a directory in DIR/buckets.
+
 Examples:
   tristream up
   tristream up --stream orders:4 --stream clicks:on-demand
@@ -104,6 +108,9 @@ pub(super) struct Args {
     /// DIR/secrets/credentials.
     #[arg(long, env = security::SECURE_VARIABLE, value_parser = clap::builder::FalseyValueParser::new())]
     secure: bool,
+    /// Start no worker. Without one, deliveries and mappings do not run.
+    #[arg(long)]
+    no_worker: bool,
     /// Restart a node when it dies.
     #[arg(long)]
     respawn: bool,
@@ -145,14 +152,18 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let _pid_file = PidFile::write_up(&layout.dir)
         .with_context(|| format!("cannot write to {}", layout.dir.display()))?;
     let mut revive = signal(SignalKind::user_defined1()).context("cannot listen for SIGUSR1")?;
+    let mut worker = (!args.no_worker).then(|| worker::Worker::prepare(&layout)).transpose()?;
     let mut up =
         Up::start(layout, tls, is_secure, &args.streams.streams(), args.rejoin.as_deref())?;
     let outcome = tokio::select! {
-        outcome = up.watch(args.respawn, &mut revive) => outcome,
+        outcome = up.watch(args.respawn, &mut revive, worker.as_mut()) => outcome,
         () = signals.next() => Ok(()),
     };
     if outcome.is_ok() {
         screen::say("tristream: stopping the nodes");
+    }
+    if let Some(worker) = worker {
+        worker.stop().await;
     }
     up.stop(&mut signals).await;
     outcome?;
@@ -244,9 +255,15 @@ impl Up {
 
     /// Waits until all nodes are ready, prints the `ready` line, and then watches the processes. Returns only with an
     /// error.
-    async fn watch(&mut self, respawn: bool, revive: &mut Signal) -> anyhow::Result<()> {
+    async fn watch(
+        &mut self,
+        respawn: bool,
+        revive: &mut Signal,
+        worker: Option<&mut worker::Worker>,
+    ) -> anyhow::Result<()> {
         self.await_ready().await?;
         self.announce()?;
+        let mut worker = std::pin::pin!(worker::keep_running(worker));
         loop {
             let event = tokio::select! {
                 // Without events all three nodes are dead, until SIGUSR1 starts them again.
@@ -255,7 +272,7 @@ impl Up {
                     self.revive();
                     continue;
                 }
-                else => std::future::pending().await,
+                never = &mut worker => match never {},
             };
             match event {
                 Event::Ended(at, status) => self.ended(at, status, respawn),

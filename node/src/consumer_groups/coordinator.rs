@@ -111,7 +111,8 @@ async fn round(term: &Term, key: &Key, is_grace: bool) -> Result<Outcome, Error>
             writes(key, instance, &group, &stream.map, &plan)
         }
         (Some(stream), None, Some(first)) => {
-            let created = creation::create(term, key, &group, stream, first.start);
+            let creator = (router, term.entropy.u64(), &term.creating);
+            let created = creation::create(creator, key, &group, stream, first.start);
             return Ok(outcome(Box::pin(created).await?));
         }
         (Some(_), None, None) if group != Group::default() => {

@@ -7,7 +7,6 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tristream_proto::domain::{ReadFrom, Shard};
 
 use super::items::{Group, Key, Target};
-use super::sessions::Term;
 use super::{steps, store};
 use crate::metadata::Stream;
 use crate::router::{Error, Router};
@@ -19,19 +18,17 @@ const SEEKS_MAX: usize = 32;
 
 /// Replaces the `remains` of a deleted or incomplete group. Returns `false` if another node interfered.
 pub(super) async fn create(
-    term: &Term,
+    (router, instance, creating): (&Router, u64, &tokio::sync::Mutex<()>),
     key: &Key,
     remains: &Group,
     stream: &Stream,
     start: ReadFrom,
 ) -> Result<bool, Error> {
-    let router = &term.router;
     if !clear(router, key, remains).await? {
         return Ok(false);
     }
-    let instance = term.entropy.u64();
     {
-        let _alone = term.creating.lock().await;
+        let _alone = creating.lock().await;
         store::run(router, steps::create_table(key)).await?;
         if store::count(router, key).await? >= GROUPS_MAX {
             return Err(Error::ChangeLimit(format!(

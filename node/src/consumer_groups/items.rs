@@ -5,6 +5,7 @@
 //! STREAM/INCARNATION/NAME   group                  instance, ready
 //!                           member/ID              none: the item exists while the member lives
 //!                           shardId-000000000007   epoch, generation, position, upto, count, holder, ended
+//!                           cursor                 epoch, generation, step, note: see `cursor.rs`
 //! ```
 //!
 //! A group exists while its `group` item is `ready`. A shard without an item is unread. A stream that is created again
@@ -25,10 +26,12 @@ use crate::router::Error;
 pub const TABLE: &str = "tristream.groups";
 /// The range key of the item that describes the group itself.
 pub(super) const HEAD: &str = "group";
+/// The range key of its cursor.
+pub(super) const CURSOR: &str = "cursor";
 const MEMBER_PREFIX: &str = "member/";
 const NAME_CHARS_MAX: usize = 128;
 /// Items that one transaction changes, beside the group's own item.
-const TRANSACTION_ITEMS: usize = 99;
+pub(super) const TRANSACTION_ITEMS: usize = 99;
 
 /// Identifies a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +59,19 @@ pub struct Group {
     pub members: BTreeSet<String>,
     /// The shards that have an item.
     pub leases: BTreeMap<ShardId, Lease>,
+    /// Its cursor, if one was ever claimed.
+    pub cursor: Option<Cursor>,
+}
+
+/// The item of a cursor.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Cursor {
+    /// Rises with each claim and seek.
+    pub epoch: u64,
+    /// Rises with each seek.
+    pub generation: u64,
+    /// What its owner has last stored.
+    pub note: String,
 }
 
 /// The item of a shard.
@@ -153,6 +169,13 @@ impl Key {
         self.transactions(Some(instance), targets.into_iter().map(update).collect())
     }
 
+    /// The call that must precede a seek if the group has a cursor. It fences the owner.
+    pub fn fence_cursor(&self, group: &Group) -> Vec<Call> {
+        let update = json!({"UpdateExpression": "ADD #epoch :one, #generation :one"});
+        let update = json!({"Update": self.on(CURSOR, update, &json!({":one": number(1)}))});
+        self.transactions(group.instance, Vec::from_iter(group.cursor.as_ref().map(|_| update)))
+    }
+
     /// The calls that delete the group, to be run in order. The first ends its existence, and its members stop. If the
     /// others fail, the tables' leader removes what is left.
     pub fn delete(&self, group: &Group) -> Vec<Call> {
@@ -212,6 +235,11 @@ impl Group {
         let name = text("item")?;
         if name == HEAD {
             (self.instance, self.is_ready) = (Some(number("instance")?), flag("ready"));
+        } else if name == CURSOR {
+            let (generation, note) =
+                (number("generation").unwrap_or(0), text("note").unwrap_or(""));
+            self.cursor =
+                Some(Cursor { epoch: number("epoch")?, generation, note: note.to_owned() });
         } else if let Some(member) = name.strip_prefix(MEMBER_PREFIX) {
             self.members.insert(member.to_owned());
         } else if name.starts_with("shardId-") {
@@ -249,10 +277,11 @@ impl Group {
         self.leases.get(&shard)?.holder.as_deref().filter(|it| self.members.contains(*it))
     }
 
-    /// The range keys of the members and shards.
+    /// The range keys of the members, the shards and the cursor.
     pub(super) fn item_names(&self) -> impl Iterator<Item = String> {
         let members = self.members.iter().map(|member| member_item(member));
-        members.chain(self.leases.keys().map(ShardId::to_string))
+        let cursor = self.cursor.as_ref().map(|_| CURSOR.to_owned());
+        members.chain(self.leases.keys().map(ShardId::to_string)).chain(cursor)
     }
 }
 

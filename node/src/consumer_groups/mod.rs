@@ -28,7 +28,11 @@
 
 mod coordinator;
 mod creation;
+#[cfg(not(planted))]
+pub mod cursor;
 pub mod items;
+#[cfg(not(planted))]
+pub mod jobs;
 #[cfg(not(planted))]
 pub mod lag;
 mod plan;

@@ -46,8 +46,11 @@ impl Step {
         let mut values = json!({":member": text(member), ":epoch": number(epoch)});
         let mut condition = "#holder = :member AND #epoch = :epoch".to_owned();
         let update = match self {
-            Step::Advance { from, to } => {
+            Step::Advance { mut from, mut to } => {
                 check_advance(shard, from, to)?;
+                if planted!(EffectBeforeBounds) {
+                    (from.upto, to.upto) = (None, None);
+                }
                 let (from, has_new) = (from.test("from", &mut values), to.test("to", &mut values));
                 condition += &format!(" AND ({from} OR {has_new})");
                 match to.upto {

@@ -61,7 +61,7 @@ pub async fn write(router: &Router, calls: Vec<Call>) -> Result<bool, Error> {
 }
 
 /// Passes the items of all pages to `add`, which returns `None` for a malformed one.
-async fn read(
+pub(super) async fn read(
     router: &Router,
     (account, region): (&str, &str),
     operation: &str,

@@ -123,6 +123,8 @@ where
         metrics: &server.metrics,
         guard: &server.guard,
         remote,
+        #[cfg(not(planted))]
+        lag: server.console.as_ref().map(|site| &site.lag),
     };
     let Done { response, events, operation, code } = destination.serve(&context, body).await;
     let (answer, code) = match events {

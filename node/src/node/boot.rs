@@ -344,7 +344,9 @@ impl Boot {
         use crate::consumer_groups::lag::{Lag, Parts};
         let (clock, entropy) = (self.world.clock.clone(), self.world.entropy.clone());
         let home = (self.config.account.clone(), self.config.region.clone());
-        let parts = Parts { router, clock, entropy, home, day };
+        let Some(groups) = self.rpc.groups.borrow().clone() else { return };
+        let jobs = crate::consumer_groups::jobs::Jobs::new(groups);
+        let parts = Parts { router, jobs, clock, entropy, home, day };
         self.rpc.lag.send_replace(Some(Lag::start(parts, &self.metrics, &self.tasks)));
     }
 

@@ -437,7 +437,7 @@ fn describe(router: &Router, stream: &Stream) -> wire::Stream {
     }
 }
 
-fn nodes(router: &Router) -> Vec<wire::NodeAddress> {
+pub(super) fn nodes(router: &Router) -> Vec<wire::NodeAddress> {
     let address = |member: &crate::members::Member| wire::NodeAddress {
         node: member.node.0,
         az: member.az.clone(),

@@ -30,8 +30,9 @@ impl GroupAdminService {
 
 #[tonic::async_trait]
 impl GroupAdmin for GroupAdminService {
-    async fn list_group_lags(&self, _: Request<wire::ListGroupLagsRequest>) -> Reply {
-        Ok(respond(async { self.lag()?.list().await.map(of_groups) }.await))
+    async fn list_group_lags(&self, request: Request<wire::ListGroupLagsRequest>) -> Reply {
+        let only_jobs = request.get_ref().only_jobs;
+        Ok(respond(async { self.lag()?.list(only_jobs).await.map(of_groups) }.await))
     }
 
     async fn describe_group_lag(&self, request: Request<wire::GroupSelector>) -> Reply {

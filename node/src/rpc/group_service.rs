@@ -73,12 +73,7 @@ impl GroupService {
     }
 
     async fn push(&self, join: wire::GroupJoin, events: &Events) -> Result<Infallible, Refusal> {
-        let start = match join.start {
-            Some(group_join::Start::TrimHorizon(_)) => ReadFrom::TrimHorizon,
-            Some(group_join::Start::Latest(_)) => ReadFrom::Latest,
-            Some(group_join::Start::AtTimestampMs(time)) => ReadFrom::Time(Timestamp(time)),
-            None => return Err(invalid("the first ping must name a group and its start").into()),
-        };
+        let start = start(&join)?;
         let member = member(&join.stream, join.incarnation, join.group, join.member)?;
         let mut session = self.groups()?.join(member, join.instance, start).await?;
         loop {
@@ -137,7 +132,7 @@ impl consumer_groups_server::ConsumerGroups for GroupService {
 }
 
 /// Refuses a caller that may not use a group. The incarnation decides which stream that is, whatever name comes with it.
-async fn permit(
+pub(super) async fn permit(
     grant: &Grant,
     stream: &str,
     incarnation: u64,
@@ -160,7 +155,7 @@ async fn permit(
 }
 
 /// The client names the kind of an error itself, so the message must not.
-fn refusal_of(error: &Error) -> wire::Refusal {
+pub(super) fn refusal_of(error: &Error) -> wire::Refusal {
     match error {
         Error::StreamNotFound(name) => status::stream_not_found(name),
         Error::Invalid(what) => status::refusal(wire::refusal::Kind::Invalid, what),
@@ -168,13 +163,27 @@ fn refusal_of(error: &Error) -> wire::Refusal {
     }
 }
 
-fn invalid(what: impl ToString) -> Error {
+pub(super) fn invalid(what: impl ToString) -> Error {
     Error::Invalid(what.to_string())
 }
 
-fn member(stream: &str, incarnation: u64, group: String, id: String) -> Result<Member, Error> {
+pub(super) fn member(
+    stream: &str,
+    incarnation: u64,
+    group: String,
+    id: String,
+) -> Result<Member, Error> {
     let stream = stream.parse().map_err(invalid)?;
     Ok(Member { stream, incarnation: Incarnation(incarnation), group, id })
+}
+
+pub(super) fn start(join: &wire::GroupJoin) -> Result<ReadFrom, Error> {
+    match join.start {
+        Some(group_join::Start::TrimHorizon(_)) => Ok(ReadFrom::TrimHorizon),
+        Some(group_join::Start::Latest(_)) => Ok(ReadFrom::Latest),
+        Some(group_join::Start::AtTimestampMs(time)) => Ok(ReadFrom::Time(Timestamp(time))),
+        None => Err(invalid("the first ping must name a group and its start")),
+    }
 }
 
 fn bounds(bounds: &wire::BatchBounds) -> Result<Bounds, Error> {

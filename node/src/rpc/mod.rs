@@ -10,6 +10,8 @@ mod gate;
 #[cfg(not(planted))]
 mod group_admin_service;
 mod group_service;
+#[cfg(not(planted))]
+mod job_service;
 mod misdirected;
 mod operator_service;
 pub mod peer_service;
@@ -41,6 +43,8 @@ use tristream_proto::wire::operator_server::OperatorServer;
 use tristream_proto::wire::raft_server::RaftServer;
 #[cfg(not(planted))]
 use tristream_proto::wire::security_server::SecurityServer;
+#[cfg(not(planted))]
+use tristream_proto::wire::{cursors_server::CursorsServer, workers_server::WorkersServer};
 
 use crate::access::Guard;
 use crate::consumer_groups::ConsumerGroups;
@@ -218,7 +222,12 @@ pub fn serve(
         .add_service(groups)
         .add_service(OperatorServer::new(operator));
     #[cfg(not(planted))]
+    let (jobs, bytes_max) =
+        (job_service::JobService(services.lag.clone()), job_service::REQUEST_BYTES_MAX);
+    #[cfg(not(planted))]
     let server = server
+        .add_service(WorkersServer::new(jobs.clone()).max_decoding_message_size(bytes_max))
+        .add_service(CursorsServer::new(jobs).max_decoding_message_size(bytes_max))
         .add_service(SecurityServer::new(security))
         .add_service(GroupAdminServer::new(group_admin_service::GroupAdminService(services.lag)));
     let checks = futures::stream::unfold((door, greeter), |(door, greeter)| async move {

@@ -14,7 +14,7 @@ use crate::access;
 const TEMPORARY: &str = "/temporary";
 
 /// Who sends a request.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Caller<'a> {
     /// The access key if it has 12 digits, or else the cluster's account.
@@ -29,6 +29,8 @@ pub struct Caller<'a> {
     pub call_id: Option<&'a str>,
     /// The ARN of a verified caller.
     pub arn: Option<&'a str>,
+    /// Its admitted call, for permissions that only the operation can name.
+    pub call: Option<&'a access::Call>,
     /// The account that a signed header names. Only the root key may act in another than its own.
     pub(super) named_account: Option<&'a str>,
 }
@@ -48,16 +50,17 @@ impl<'a> Caller<'a> {
             signer: if request::has_session_token(parts) { TEMPORARY } else { key },
             call_id: request::invocation_id(&parts.headers),
             arn: None,
+            call: None,
             named_account: named.and_then(|it| it.to_str().ok()).filter(|it| is_account(it)),
         }
     }
 
     /// The caller as far as `call` has verified it.
     pub(super) fn of_call(self, call: &'a access::Call) -> Caller<'a> {
-        let Some(principal) = call.principal() else { return self };
+        let Some(principal) = call.principal() else { return Caller { call: Some(call), ..self } };
         let account =
             self.named_account.filter(|_| principal.is_root()).unwrap_or(&principal.account);
-        Caller { account, arn: Some(&principal.arn), ..self }
+        Caller { account, arn: Some(&principal.arn), call: Some(call), ..self }
     }
 }
 

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use tristream_aws::request::{self, Credential};
-use tristream_aws::{Exception, Model, Protocol, echo, query};
+use tristream_aws::rest::Route;
+use tristream_aws::{Exception, Members, Model, Protocol, echo, query};
 
 use super::{
     Caller, Context, Done, Handler, NO_OPERATION, Operation, Permission, Request, Service, kinesis,
@@ -110,7 +111,9 @@ impl<'a> Destination<'a> {
         request: &Request<'_>,
         body: &[u8],
     ) -> Result<Response<Bytes>, Exception> {
-        let (Permission::AnyKey(class) | Permission::OnAccount(_, class)) = operation.permission;
+        let (Permission::AnyKey(class)
+        | Permission::OnAccount(_, class)
+        | Permission::OnResource(_, class, _)) = operation.permission;
         let admit = async {
             let call = request.admit(&self.service.model, operation.name, class).await?;
             if let Permission::OnAccount(action, _) = operation.permission {
@@ -124,9 +127,28 @@ impl<'a> Destination<'a> {
                 self.service.model.speaks(Protocol::Query) && refusal.status.is_client_error();
             if is_forbidden { refusal.with_status(StatusCode::FORBIDDEN) } else { refusal }
         })?;
-        let response = self.run(operation, request, &call, body).await;
-        call.finish(|| serde_json::Value::Null, response.as_ref().err().map(|it| it.name));
+        let (input, mut resource) = (self.input(operation, body), None);
+        if let (Permission::OnResource(action, _, arn), Ok(input)) = (operation.permission, &input)
+        {
+            let arn = resource.insert(arn(request.caller.of_call(&call), input));
+            call.permit(&[Need::new(action, Resource::Other(arn.clone()))]).await?;
+        }
+        let response = async { self.run(operation, request, &call, input?).await }.await;
+        let parameters = || resource.map(|arn| serde_json::json!({"resourceArn": arn})).into();
+        call.finish(parameters, response.as_ref().err().map(|it| it.name));
         response
+    }
+
+    fn route(&self, operation: &Operation) -> Option<Route> {
+        operation.route.filter(|_| self.protocol == Protocol::RestJson)
+    }
+
+    fn input(&self, operation: &Operation, body: &[u8]) -> Result<Members, Exception> {
+        let mut input = self.protocol.decode(body, self.service.model.values_max)?;
+        if let Some(route) = self.route(operation) {
+            route.bind(self.parts, &mut input);
+        }
+        Ok(input)
     }
 
     async fn run(
@@ -134,14 +156,9 @@ impl<'a> Destination<'a> {
         operation: &Operation,
         request: &Request<'_>,
         call: &Call,
-        body: &[u8],
+        input: Members,
     ) -> Result<Response<Bytes>, Exception> {
-        let model = &self.service.model;
-        let route = operation.route.filter(|_| self.protocol == Protocol::RestJson);
-        let mut input = self.protocol.decode(body, model.values_max)?;
-        if let Some(route) = route {
-            route.bind(self.parts, &mut input);
-        }
+        let (model, route) = (&self.service.model, self.route(operation));
         if operation.needs_cluster {
             request.context.cluster()?;
         }

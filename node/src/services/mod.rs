@@ -13,11 +13,17 @@
 
 mod caller;
 mod dispatch;
+#[cfg(not(planted))]
+mod jobs;
 mod service;
 
 pub mod cloudwatch;
 pub mod dynamodb;
+#[cfg(not(planted))]
+pub mod firehose;
 pub mod kinesis;
+#[cfg(not(planted))]
+pub mod lambda;
 pub mod sts;
 
 pub use caller::Caller;
@@ -27,5 +33,13 @@ pub use service::{
 };
 
 /// All services.
-pub static SERVICES: &[&Service] =
-    &[&kinesis::SERVICE, &cloudwatch::SERVICE, &sts::SERVICE, &dynamodb::SERVICE];
+pub static SERVICES: &[&Service] = &[
+    &kinesis::SERVICE,
+    &cloudwatch::SERVICE,
+    &sts::SERVICE,
+    &dynamodb::SERVICE,
+    #[cfg(not(planted))]
+    &firehose::SERVICE,
+    #[cfg(not(planted))]
+    &lambda::SERVICE,
+];

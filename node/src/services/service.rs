@@ -52,6 +52,8 @@ pub enum Permission {
     AnyKey(Class),
     /// This action on the caller's account.
     OnAccount(&'static str, Class),
+    /// This action on the ARN that the input names.
+    OnResource(&'static str, Class, fn(Caller<'_>, &Members) -> String),
 }
 
 /// A row in the table of a service.
@@ -93,6 +95,10 @@ pub struct Context<'a> {
     pub guard: &'a Arc<Guard>,
     /// The other end of the connection.
     pub remote: Remote,
+    /// The way to deliveries and mappings, once the node has joined its cluster.
+    #[cfg(not(planted))]
+    pub lag:
+        Option<&'a tokio::sync::watch::Receiver<Option<Arc<crate::consumer_groups::lag::Lag>>>>,
 }
 
 impl Context<'_> {

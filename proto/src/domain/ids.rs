@@ -151,6 +151,14 @@ impl StreamName {
     }
 }
 
+/// The hidden stream of a DirectPut delivery has this before the name of the delivery.
+pub const DIRECT_PUT_PREFIX: &str = "tristream.firehose.";
+
+/// Whether a consumer group has the kind of name that the groups of deliveries and mappings have.
+pub fn is_job_group(name: &str) -> bool {
+    name.starts_with("firehose.") || name.starts_with("lambda.")
+}
+
 /// Whether the text is an account id: 12 digits.
 pub fn is_account(text: &str) -> bool {
     text.len() == 12 && text.bytes().all(|b| b.is_ascii_digit())

@@ -18,8 +18,8 @@ pub use durability::{Durability, InvalidDurability};
 pub use error::{Effect, Retry};
 pub use hash_key::{HashKey, HashKeyRange, InvalidHashKey};
 pub use ids::{
-    GroupId, Incarnation, InvalidName, MapVersion, NodeId, ShardId, ShardIndex, StreamName,
-    is_account, is_region,
+    DIRECT_PUT_PREFIX, GroupId, Incarnation, InvalidName, MapVersion, NodeId, ShardId, ShardIndex,
+    StreamName, is_account, is_job_group, is_region,
 };
 pub use iterator::{IteratorError, ShardIterator, TokenKey};
 pub use read::{ReadFrom, StoredRecord};

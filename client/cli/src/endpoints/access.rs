@@ -38,7 +38,7 @@ pub(super) struct Flags {
 
 impl Endpoints {
     /// The access to the cluster; `None` if it is presumably open.
-    pub(crate) fn access(&self) -> anyhow::Result<Option<Access>> {
+    pub fn access(&self) -> anyhow::Result<Option<Access>> {
         if let Some(file) = path(self.flags.ca.clone()) {
             let key = credentials::find(|name| std::env::var_os(name)).context(
                 "--ca needs an access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \

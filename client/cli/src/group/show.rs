@@ -29,7 +29,7 @@ pub(super) fn groups(groups: &[GroupLag]) -> Table {
     for group in groups {
         table.row(vec![
             harmless(&group.name),
-            group.kind.clone(),
+            group.job.as_ref().map_or(&group.kind, |job| &job.kind).clone(),
             ending(present(&group.stream).unwrap_or("?"), STREAM_CHARS_MAX),
             group.unfinished_shards.to_string(),
             group.owners.to_string(),
@@ -76,8 +76,8 @@ pub(super) fn missing_stream(group: &GroupLag) -> Option<String> {
     })
 }
 
-pub(super) fn summary_json(group: &GroupLag) -> Value {
-    json!({
+pub(crate) fn summary_json(group: &GroupLag) -> Value {
+    let mut json = json!({
         "name": group.name,
         "kind": group.kind,
         "stream": present(&group.stream),
@@ -87,7 +87,11 @@ pub(super) fn summary_json(group: &GroupLag) -> Value {
         "unknown_shards": group.unknown_shards,
         "lag_ms": group.lag_ms,
         "retention_ms": present(&group.stream).map(|_| group.retention_ms),
-    })
+    });
+    if let Some(job) = &group.job {
+        json["job"] = json!(job);
+    }
+    json
 }
 
 pub(super) fn full_json(group: &GroupLag) -> Value {
@@ -110,7 +114,7 @@ pub(super) fn several(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn highest_lag(group: &GroupLag) -> String {
+pub(super) fn highest_lag(group: &GroupLag) -> String {
     let is_lower_bound = group.unknown_shards > 0 && group.lag_ms.is_some();
     format!("{}{}", if is_lower_bound { ">=" } else { "" }, lag(group.lag_ms))
 }

@@ -60,7 +60,10 @@ impl Lag {
         let stream = group.stream().ok_or_else(|| no_stream(group))?;
         let Plan { moves, crossed } = self.plan(group, stream, shard, to).await?;
         let calls = match &group.source {
-            Source::Native { key, items } => key.seek(items.instance.unwrap_or_default(), &moves),
+            Source::Native { key, items } => {
+                [key.fence_cursor(items), key.seek(items.instance.unwrap_or_default(), &moves)]
+                    .concat()
+            }
             Source::Kcl { table, stream_id } => {
                 let now = self.parts.clock.now();
                 let owner_removed = |id: ShardId| {

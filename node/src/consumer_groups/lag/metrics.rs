@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tristream_proto::domain::GroupId;
 use tristream_proto::wire::GroupLag;
 
-use super::{Lag, share, without_shards};
+use super::{Lag, job_metrics, share, without_shards};
 use crate::tasks::Tasks;
 
 const TICK: Duration = Duration::from_secs(5);
@@ -29,7 +29,11 @@ const GROUPS_MAX: usize = 1_000;
 
 /// The groups that are exported.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Gauges(Arc<Mutex<Vec<GroupLag>>>);
+pub(super) struct Gauges {
+    lags: Arc<Mutex<Vec<GroupLag>>>,
+    /// The groups of jobs, and the time of their measurement.
+    jobs: Arc<Mutex<(Vec<GroupLag>, u64)>>,
+}
 
 pub(super) async fn run(lag: Arc<Lag>, gauges: Gauges, tasks: Tasks) {
     let router = &lag.parts.router;
@@ -43,6 +47,7 @@ pub(super) async fn run(lag: Arc<Lag>, gauges: Gauges, tasks: Tasks) {
         } else if begun >= due {
             let groups = lag.survey(MEASURE_TIME, without_shards).await;
             let groups = groups.inspect_err(|error| tracing::debug!(%error, "cannot measure lag"));
+            gauges.jobs.lock().1 = lag.parts.clock.now().0;
             gauges.set(groups.unwrap_or_default());
             due = Instant::now() + (begun.elapsed() * 20).min(PAUSE_MAX);
         }
@@ -51,19 +56,21 @@ pub(super) async fn run(lag: Arc<Lag>, gauges: Gauges, tasks: Tasks) {
 
 impl Gauges {
     pub(super) fn set(&self, mut groups: Vec<GroupLag>) {
+        self.jobs.lock().0 = groups.iter().filter(|group| group.job.is_some()).cloned().collect();
         groups.retain(|group| group.lag_ms.is_some());
         groups.sort_by(|one, other| share(other).total_cmp(&share(one)));
         // A table can have leases of one stream under several ids, and Prometheus refuses duplicate series.
         let mut seen = std::collections::BTreeSet::new();
         groups.retain(|it| seen.insert((it.name.clone(), it.kind.clone(), it.stream.clone())));
         groups.truncate(GROUPS_MAX);
-        *self.0.lock() = groups;
+        *self.lags.lock() = groups;
     }
 }
 
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let groups = self.0.lock();
+        let (groups, jobs) = (self.lags.lock(), self.jobs.lock());
+        job_metrics::encode(&mut encoder, &jobs.0, jobs.1)?;
         if groups.is_empty() {
             return Ok(());
         }

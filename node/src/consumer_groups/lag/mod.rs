@@ -11,6 +11,7 @@
 
 mod change;
 mod find;
+mod job_metrics;
 mod kcl;
 mod measure;
 mod metrics;
@@ -27,8 +28,10 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
+use tristream_jobs::Job;
 use tristream_proto::wire::{GroupLag, GroupSelector};
 
+use super::jobs::Jobs;
 use crate::clock::Clock;
 use crate::entropy::Entropy;
 use crate::metrics::Metrics;
@@ -51,6 +54,8 @@ const OVERVIEW_TIME_MAX: Duration = Duration::from_secs(4);
 pub struct Parts {
     /// Tables, streams and shards.
     pub router: Router,
+    /// The deliveries and mappings that groups may belong to.
+    pub jobs: Arc<Jobs>,
     /// Gives the age of records.
     pub clock: Arc<dyn Clock>,
     /// Gives writes their ids.
@@ -93,21 +98,29 @@ impl Lag {
         lag
     }
 
-    /// All groups, without their shards.
-    pub async fn list(&self) -> Result<Vec<GroupLag>, Error> {
+    /// The deliveries and mappings.
+    pub fn jobs(&self) -> &Arc<Jobs> {
+        &self.parts.jobs
+    }
+
+    /// All groups, without their shards. With `only_jobs` it may leave out those that belong to no job.
+    pub async fn list(&self, only_jobs: bool) -> Result<Vec<GroupLag>, Error> {
         let _turn = self.reads.acquire().await;
         // The first table may be newer than this node's view.
         self.parts.router.fresh_view().await;
+        if only_jobs && self.jobs().list().await?.is_empty() {
+            return Ok(Vec::new());
+        }
         self.survey(MEASURE_TIME, without_shards).await
     }
 
     /// The selected groups with their shards. There is at least one.
     pub async fn describe(&self, selector: &GroupSelector) -> Result<Vec<GroupLag>, Error> {
         let _turn = self.reads.acquire().await;
-        let groups = self.select(selector).await?;
+        let (groups, mut jobs) = (self.select(selector).await?, self.jobs().list().await?);
         let (mut measured, until) = (Vec::new(), Instant::now() + MEASURE_TIME);
         for group in &groups {
-            measured.push(self.measure(group, until).await);
+            measured.push(self.with_job(self.measure(group, until).await, &mut jobs));
         }
         Ok(measured)
     }
@@ -139,7 +152,9 @@ impl Lag {
         };
         let mut groups = self.survey(MEASURE_TIME / 2, cut).await?;
         let group_count = groups.len();
-        groups.sort_by(|(one, _), (other, _)| share(other).total_cmp(&share(one)));
+        // Jobs come first, because one that fails may have no lag.
+        let rank = |group: &GroupLag| share(group) + f64::from(u8::from(group.job.is_some()));
+        groups.sort_by(|(one, _), (other, _)| rank(other).total_cmp(&rank(one)));
         groups.truncate(OVERVIEW_ROWS_MAX);
         groups.sort_by_cached_key(|(group, _)| (group.name.clone(), group.stream.clone()));
         let expires = Instant::now() + OVERVIEW_AGE_MIN.max(begun.elapsed() * 10);
@@ -149,11 +164,37 @@ impl Lag {
     /// Measures all groups, reading shards for up to `time`, and keeps what `keep` makes of each.
     async fn survey<T>(&self, time: Duration, keep: fn(GroupLag) -> T) -> Result<Vec<T>, Error> {
         let groups = self.find(&find::Filter::default()).await?;
+        let mut jobs = self.jobs().list().await?;
         let (mut measured, until) = (Vec::new(), Instant::now() + time);
         for group in &groups {
-            measured.push(keep(self.measure(group, until).await));
+            measured.push(keep(self.with_job(self.measure(group, until).await, &mut jobs)));
         }
+        // These jobs have no group, for example because their stream was deleted.
+        measured.extend(jobs.iter().map(|job| {
+            let (name, stream, kind) =
+                (self.name_of(job), job.stream.to_string(), "native".to_owned());
+            keep(GroupLag {
+                name,
+                stream,
+                kind,
+                job: Some(self.jobs().status(job)),
+                ..GroupLag::default()
+            })
+        }));
         Ok(measured)
+    }
+
+    /// Adds the status of the group's job, and removes that job from `jobs`.
+    fn with_job(&self, group: GroupLag, jobs: &mut Vec<Job>) -> GroupLag {
+        let is_own =
+            |job: &Job| job.stream.as_str() == group.stream && self.name_of(job) == group.name;
+        let at = jobs.iter().position(is_own).filter(|_| group.kind == "native");
+        GroupLag { job: at.map(|at| self.jobs().status(&jobs.remove(at))), ..group }
+    }
+
+    fn name_of(&self, job: &Job) -> String {
+        let scope = job.stream.scope().map(|(account, region)| format!("{account}/{region}/"));
+        scope.unwrap_or_default() + &job.group()
     }
 
     fn home(&self) -> (&str, &str) {

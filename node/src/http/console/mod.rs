@@ -53,7 +53,7 @@ const HEADERS: [(&str, &str); 4] = [
 pub(super) struct Site {
     /// Empty until the node has joined its cluster.
     console: Arc<OnceLock<Arc<Console>>>,
-    lag: watch::Receiver<Option<Arc<Lag>>>,
+    pub(super) lag: watch::Receiver<Option<Arc<Lag>>>,
     guard: Guard,
     requests: Semaphore,
 }

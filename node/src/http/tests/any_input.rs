@@ -128,6 +128,7 @@ fn answer(api: &Arc<Api>, request: Request<Full<Bytes>>) -> (u16, Bytes) {
             metrics: &METRICS,
             guard: &crate::access::Guard::open(),
             remote: Default::default(),
+            lag: None,
         };
         let response = Destination::of(SERVICES, &parts, "").serve(&context, body).await.response;
         (response.status().as_u16(), response.into_body())

@@ -1,4 +1,4 @@
-// The view of consumers: KCL applications and native groups by their lag, and the shards of the selected one.
+// The view of consumers: KCL applications, native groups, deliveries and mappings by their lag, and the shards of the selected one.
 
 import { ask } from './api.js';
 import { flag, showCommand, tristream } from './command.js';
@@ -18,6 +18,7 @@ const span = (time) => (time === null ? '?' : time === 0 ? '0' : time < SECOND ?
 const highest = ({ lag_ms, unknown_shards }) => `${lag_ms !== null && unknown_shards ? '≥\u00a0' : ''}${span(lag_ms)}`;
 const tone = (one, group) => (share(one, group) > SHARE_MAX ? '.trouble' : '');
 const titled = (title, node) => Object.assign(node, { title });
+const isTroubled = ({ job }) => job && !['running', 'disabled'].includes(job.state);
 
 export async function load() {
   survey = await ask('consumers', { selected: new URLSearchParams(location.hash.split('?')[1]).get('group') });
@@ -25,6 +26,11 @@ export async function load() {
 
 function headline({ groups, group_count }) {
   if (!group_count) return ['There are no consumer groups yet.'];
+  const troubled = groups.find(isTroubled);
+  if (troubled) {
+    const { name, job } = troubled;
+    return [make('span.trouble', `The ${job.kind} `, theirs(name), job.state === 'no worker' ? ' has no worker.' : ` is ${job.state}.`)];
+  }
   const worst = groups.reduce((one, other) => (share(other, other) > share(one, one) ? other : one));
   const total = `There ${group_count === 1 ? 'is' : 'are'} ${several(group_count, 'consumer group')}. `;
   if (!worst.lag_ms) return [total, groups.every((one) => one.lag_ms === 0 && !one.unknown_shards) ? 'Nothing is waiting to be processed.' : ''];
@@ -36,9 +42,9 @@ function groupRow(group) {
   return make(
     keyOf(group) === keyOf(survey.selected) ? 'tr.chosen' : 'tr',
     make('td', titled(group.name, link(address('consumers', { group: keyOf(group) }), theirs(group.name)))),
-    make('td.wide', group.kind === 'kcl' ? 'KCL' : 'native'),
+    make('td.wide', group.job?.kind ?? (group.kind === 'kcl' ? 'KCL' : 'native')),
     titled(group.stream, make(group.stream ? 'td' : 'td.soft', group.stream || 'unknown')),
-    make('td.wide.figure', count(group.owners)),
+    isTroubled(group) ? make('td.wide.figure.trouble', group.job.state) : make('td.wide.figure', count(group.owners)),
     make(`td.figure${tone(group, group)}`, highest(group)),
     make(`td.wide${tone(group, group)}`, make('div', bar(share(group, group)))),
   );
@@ -56,10 +62,23 @@ function shardRow(shard) {
   );
 }
 
-function note({ stream, candidates, unfinished_shards, owners, retention_ms }) {
+function note({ stream, candidates, unfinished_shards, owners, retention_ms, job }) {
+  if (job && !retention_ms) return `It has no checkpoints in ${stream}.`;
   if (candidates.length) return `Its leases fit several streams (${listed(candidates)}), so its lag is unknown. Add --stream to this command.`;
   if (!stream) return 'It has no leases of an existing stream, so its lag is unknown.';
   return `It has ${several(unfinished_shards, 'unfinished shard')} and ${several(owners, 'owner')}. ${stream} keeps records for ${lasting(retention_ms)}.`;
+}
+
+/** The state of a delivery or a mapping, its counts, and what is wrong. */
+function jobLines(group) {
+  const { kind, target, state, report } = group.job;
+  const { delivered, set_aside, filtered, discarded, blocking, last_error: error } = report;
+  const age = (time) => lasting(Math.max(SECOND, Date.now() - time));
+  const counts = `${count(delivered)} delivered, ${count(set_aside)} set aside, ${count(filtered)} filtered, ${count(discarded)} discarded.`;
+  const lines = [make('p', `This ${kind} goes to the `, theirs(target), ` (${state}). Records: ${counts}`)];
+  if (blocking) lines.push(make('p.trouble', `Blocked for ${age(blocking.since_ms)} in `, theirs(blocking.shard), ' at ', theirs(blocking.sequence_number), '.'));
+  if (error) lines.push(make(isTroubled(group) ? 'p.trouble' : 'p', `Last error, ${age(error.time_ms)} ago: `, theirs(`${error.code}: ${error.message}`)));
+  return lines;
 }
 
 const rest = (total, shown, noun) => (total > shown.length ? `These are the ${count(shown.length)} of ${several(total, noun)} that lag most.` : '');
@@ -74,6 +93,7 @@ export function draw() {
   fill('more-groups', rest(survey.group_count, survey.groups, 'group'));
   fill('lag-title', theirs(selected.name));
   fill('lag-note', note(selected));
+  fill('lag-job', ...(selected.job ? jobLines(selected) : []));
   showCommand($('lag-command'), tristream('group show', [selected.name], ...(selected.stream ? [flag('stream', selected.stream)] : [])));
   fill('lag-shards', ...selected.shards.map(shardRow));
   fill('more-shards', rest(survey.shard_count, selected.shards, 'shard'));

@@ -1,0 +1,148 @@
+//! The names that a worker's operator allows. A worker publishes them, nodes refuse a job that names anything else, and the
+//! worker checks again before it runs one.
+//!
+//! Invariant: a catalog has no secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use http::Uri;
+use serde::{Deserialize, Serialize};
+
+use crate::Invalid;
+
+/// The names in a `worker.toml`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Catalog {
+    /// The path of the file, for messages.
+    pub file: String,
+    /// Whether every bucket is allowed.
+    pub any_bucket: bool,
+    /// Buckets.
+    pub buckets: BTreeSet<String>,
+    /// Functions, with their roles.
+    pub functions: BTreeMap<String, Option<String>>,
+    /// URLs by their names. Every path below one is allowed.
+    pub urls: BTreeMap<String, String>,
+    /// Databases, with their tables.
+    pub databases: BTreeMap<String, BTreeSet<String>>,
+    /// The schemas of Parquet files, as `DATABASE.TABLE`.
+    pub schemas: BTreeSet<String>,
+}
+
+/// Something outside the cluster that a job names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Name {
+    /// A bucket.
+    Bucket(String),
+    /// A function.
+    Function(String),
+    /// A URL.
+    Url(String),
+    /// The name of a URL.
+    Domain(String),
+    /// A database, and a table in it.
+    Table(String, String),
+    /// The schema of Parquet files.
+    Schema(String),
+}
+
+impl Catalog {
+    /// Refuses the first name that is not listed, and shows the lines that would list it.
+    pub fn check(&self, names: &[Name]) -> Result<(), Invalid> {
+        let Some(name) = names.iter().find(|name| !self.allows(name)) else { return Ok(()) };
+        let lines = match name {
+            Name::Bucket(name) => {
+                format!("[buckets.{name:?}]\ndirectory = \"/path/of/the/bucket\"")
+            }
+            Name::Function(name) => format!(
+                "[functions.{name:?}]\ncommand = [\"python3\", \"-m\", \"awslambdaric\", \"app.handler\"]"
+            ),
+            Name::Url(url) => format!("[urls.NAME]\nurl = {url:?}"),
+            Name::Domain(name) => format!("[urls.{name:?}]\nurl = \"https://HOST:9200/\""),
+            Name::Table(database, table) => format!(
+                "[databases.{database:?}]\nconnection = \"postgres://USER:PASSWORD@HOST/DATABASE\"\n\
+                 tables = [{table:?}]"
+            ),
+            Name::Schema(name) => {
+                format!("[tables.{name:?}]\ncolumns = [\"NAME string\", \"COUNT bigint\"]")
+            }
+        };
+        let file = &self.file;
+        Err(Invalid(format!("The {name} is not listed in {file}. To allow it, add:\n{lines}")))
+    }
+
+    /// The name of the most specific URL that `url` lies below.
+    pub fn url_for(&self, url: &str) -> Option<&str> {
+        let above = self.urls.iter().filter(|(_, listed)| is_below(url, listed));
+        above.max_by_key(|(_, listed)| listed.len()).map(|(name, _)| name.as_str())
+    }
+
+    fn allows(&self, name: &Name) -> bool {
+        match name {
+            Name::Bucket(name) => self.any_bucket || self.buckets.contains(name),
+            Name::Function(name) => self.functions.contains_key(name),
+            Name::Url(url) => self.url_for(url).is_some(),
+            Name::Domain(name) => self.urls.contains_key(name),
+            Name::Table(database, table) => {
+                self.databases.get(database).is_some_and(|tables| tables.contains(table))
+            }
+            Name::Schema(name) => self.schemas.contains(name),
+        }
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Name::Bucket(name) => write!(f, "bucket {name}"),
+            Name::Function(name) => write!(f, "function {name}"),
+            // A query may hold a secret.
+            Name::Url(url) => write!(f, "URL {}", url.split('?').next().unwrap_or_default()),
+            Name::Domain(name) => write!(f, "domain {name}"),
+            Name::Table(database, table) => write!(f, "table {table} of database {database}"),
+            Name::Schema(name) => write!(f, "schema {name}"),
+        }
+    }
+}
+
+/// Parses a URL whose path no server can resolve to another one. The error completes a sentence.
+pub fn parse_url(text: &str) -> Result<Uri, &'static str> {
+    let url = text.parse::<Uri>().ok().filter(|_| !text.contains('#'));
+    let url = url.filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
+    let url = url.ok_or("must be an http or https URL")?;
+    let authority = url.authority().map_or("", |authority| authority.as_str());
+    if authority.contains('@') {
+        return Err("must not have a user or a password");
+    }
+    let port = authority.rsplit_once(':').filter(|_| !authority.ends_with(']'));
+    if port.is_some_and(|(_, port)| port.parse::<u16>().is_err()) {
+        return Err("has an invalid port");
+    }
+    if url.path().contains(['%', '\\', ';']) || url.path().split('/').any(|part| part == "..") {
+        return Err("must not have `..`, `%`, `;` or a backslash in its path");
+    }
+    Ok(url)
+}
+
+fn is_below(url: &str, listed: &str) -> bool {
+    let (Ok(url), Ok(listed)) = (parse_url(url), parse_url(listed)) else { return false };
+    let origin = |url: &Uri| {
+        let is_tls = url.scheme_str() == Some("https");
+        let port = url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+        (is_tls, url.host().map(str::to_ascii_lowercase), port)
+    };
+    let rest = url.path().strip_prefix(listed.path().trim_end_matches('/'));
+    origin(&url) == origin(&listed) && rest.is_some_and(|it| it.is_empty() || it.starts_with('/'))
+}
+
+/// Whether S3 would accept the name of a bucket. Such a name is also safe as that of a directory.
+pub fn is_bucket(name: &str) -> bool {
+    let is_edge = |c: char| c.is_ascii_alphanumeric();
+    (1..=63).contains(&name.len())
+        && name.chars().all(|c| is_edge(c) || "._-".contains(c))
+        && name.starts_with(is_edge)
+        && name.ends_with(is_edge)
+        && !name.contains("..")
+}

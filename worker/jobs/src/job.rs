@@ -1,0 +1,168 @@
+//! A job as the tables store it. This is a stored format: fields are only added, with a default.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tristream_proto::domain::{StreamName, Timestamp};
+
+use crate::Invalid;
+use crate::catalog::{Catalog, Name};
+use crate::delivery::Delivery;
+use crate::mapping::{Mapping, OnFailure};
+
+/// A delivery or a mapping.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    /// Identifies it in the cluster.
+    pub arn: String,
+    /// The name of a delivery, or the UUID of a mapping.
+    pub name: String,
+    /// The stream that it reads, as the metadata name it.
+    pub stream: StreamName,
+    /// When it was created.
+    pub created: Timestamp,
+    /// When its configuration last changed.
+    pub updated: Timestamp,
+    /// Begins at 1, and rises with each change of its configuration.
+    pub version: u64,
+    /// The ID of the call that last wrote it, by which a retry is recognized.
+    pub call: String,
+    /// Its tags.
+    pub tags: BTreeMap<String, String>,
+    /// Its configuration.
+    #[serde(flatten)]
+    pub kind: Kind,
+}
+
+/// The configuration of a job, with the member names of the API.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum Kind {
+    /// A Firehose delivery.
+    Delivery {
+        /// `KinesisStreamSourceConfiguration`, or null for DirectPut.
+        source: Value,
+        /// One of [`DESTINATIONS`](crate::description::DESTINATIONS).
+        destination: String,
+        /// The configuration of that destination.
+        configuration: Value,
+        /// `DeliveryStreamEncryptionConfigurationInput`, or null.
+        encryption: Value,
+    },
+    /// A Lambda event source mapping.
+    Mapping {
+        /// The input of CreateEventSourceMapping, with all updates.
+        configuration: Value,
+    },
+}
+
+/// What a job does.
+#[derive(Clone, Debug)]
+pub enum Plan {
+    /// It delivers records.
+    Delivery(Box<Delivery>),
+    /// It invokes a function.
+    Mapping(Mapping),
+}
+
+impl Job {
+    /// Checks the configuration, and says what it means.
+    pub fn plan(&self) -> Result<Plan, Invalid> {
+        Ok(match &self.kind {
+            Kind::Delivery { source, destination, configuration, .. } => {
+                Plan::Delivery(Box::new(Delivery::new(source, destination, configuration)?))
+            }
+            Kind::Mapping { configuration } => Plan::Mapping(Mapping::new(configuration)?),
+        })
+    }
+
+    /// The native consumer group that has its checkpoints.
+    pub fn group(&self) -> String {
+        match self.kind {
+            Kind::Delivery { .. } => format!("firehose.{}", self.name),
+            Kind::Mapping { .. } => format!("lambda.{}", self.name),
+        }
+    }
+
+    /// Whether it is a delivery with a hidden stream of its own.
+    pub fn is_direct_put(&self) -> bool {
+        matches!(&self.kind, Kind::Delivery { source, .. } if source.is_null())
+    }
+
+    /// The time of the first records that it reads, or `None` if it begins at its creation.
+    pub fn start(&self) -> Option<Timestamp> {
+        match self.plan() {
+            Ok(Plan::Mapping(mapping)) => mapping.start,
+            _ => self.is_direct_put().then_some(Timestamp(0)),
+        }
+    }
+
+    /// Its region.
+    pub fn region(&self) -> &str {
+        self.arn.split(':').nth(3).unwrap_or_default()
+    }
+
+    /// Its account.
+    pub fn account(&self) -> &str {
+        self.arn.split(':').nth(4).unwrap_or_default()
+    }
+
+    /// An ARN in its partition, region and account.
+    pub fn arn_of(&self, service: &str, resource: &str) -> String {
+        let partition = self.arn.split(':').nth(1).unwrap_or_default();
+        match service {
+            "s3" => format!("arn:{partition}:s3:::{resource}"),
+            "iam" => format!("arn:{partition}:iam::{}:{resource}", self.account()),
+            _ => {
+                format!("arn:{partition}:{service}:{}:{}:{resource}", self.region(), self.account())
+            }
+        }
+    }
+}
+
+impl Plan {
+    /// All that it names. The destination or function comes first.
+    pub fn names(&self) -> Vec<Name> {
+        match self {
+            Plan::Delivery(delivery) => delivery.names(),
+            Plan::Mapping(mapping) => mapping.names(),
+        }
+    }
+
+    /// The role that reads its stream, and the one that does everything else. A mapping has that of its function.
+    pub fn roles<'a>(&'a self, catalog: &'a Catalog) -> Option<(&'a str, &'a str)> {
+        match self {
+            Plan::Delivery(it) => Some((it.source.as_ref().map_or(&it.role, |it| &it.1), &it.role)),
+            Plan::Mapping(it) => catalog.functions.get(&it.function)?.as_deref().map(|it| (it, it)),
+        }
+    }
+
+    /// The actions, each with an ARN, that its second role needs outside the cluster.
+    pub fn permissions(&self, job: &Job) -> Vec<(&'static str, String)> {
+        let put = |bucket: &str, prefix: &str| {
+            ("s3:PutObject", job.arn_of("s3", &format!("{bucket}/{prefix}*")))
+        };
+        match self {
+            Plan::Delivery(delivery) => {
+                let buckets = [&delivery.bucket].into_iter().chain(&delivery.backup);
+                let prefixes = buckets
+                    .flat_map(|it| [&it.prefix, &it.error_prefix].map(|prefix| (it, prefix)));
+                let puts = prefixes.map(|(bucket, prefix)| put(&bucket.name, prefix.fixed_part()));
+                let function =
+                    delivery.transform.iter().map(|it| format!("function:{}", it.function));
+                puts.chain(function.map(|it| ("lambda:InvokeFunction", job.arn_of("lambda", &it))))
+                    .collect()
+            }
+            Plan::Mapping(Mapping { on_failure: Some(OnFailure::Bucket(bucket)), .. }) => {
+                vec![put(bucket, "aws/lambda/")]
+            }
+            Plan::Mapping(_) => Vec::new(),
+        }
+    }
+
+    /// Whether workers run it.
+    pub fn is_enabled(&self) -> bool {
+        !matches!(self, Plan::Mapping(Mapping { is_enabled: false, .. }))
+    }
+}

@@ -1,0 +1,114 @@
+//! The keys and the contents of a delivery's objects.
+//!
+//! Invariant: a key derives from the batch and the configuration alone.
+
+use std::io::Write;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use serde_json::json;
+use tristream_cli::when;
+use tristream_client::{Batch, UserRecord};
+use tristream_jobs::prefix::object_name;
+use tristream_jobs::{Job, delivery};
+
+use super::{Rejected, compute};
+use crate::bucket::Bucket;
+use crate::progress::Trouble;
+use crate::settings::Settings;
+
+/// A bucket, as one delivery uses it.
+pub(super) struct Objects {
+    pub(super) bucket: Bucket,
+    form: delivery::Bucket,
+    name: String,
+    version: u64,
+}
+
+impl Objects {
+    pub(super) fn new(job: &Job, form: delivery::Bucket, settings: &Settings) -> Option<Objects> {
+        Some(Objects {
+            bucket: settings.bucket(&form.name)?,
+            form,
+            name: job.name.clone(),
+            version: job.version,
+        })
+    }
+
+    /// The key of a batch's object. `purpose` distinguishes its backup, which may have the same prefix.
+    pub(super) fn key(&self, batch: &Batch, purpose: &str, extension: &str) -> String {
+        let (time, id) =
+            (batch.records[0].arrival, crate::digest(&format!("{}{purpose}", batch.id)));
+        let extension = self.form.extension.as_deref().unwrap_or(extension);
+        self.form.prefix.expand(time, id, "")
+            + &object_name(&self.name, self.version, time, id)
+            + extension
+    }
+
+    /// The key and the content of an object with the data of these records.
+    pub(super) async fn joined(
+        &self,
+        batch: &Batch,
+        purpose: &str,
+        records: Vec<UserRecord>,
+        delimiter: &[u8],
+    ) -> (String, Bytes) {
+        let (is_gzip, delimiter) = (self.form.is_gzip, delimiter.to_owned());
+        let body = compute(move || {
+            let body = join(&records, &delimiter);
+            if is_gzip { gzip(&body) } else { body }
+        });
+        (self.key(batch, purpose, if is_gzip { ".gz" } else { "" }), body.await.into())
+    }
+
+    /// Writes an error object. A repeat that rejects the same records gives it the same key.
+    pub(super) async fn put_errors(
+        &self,
+        batch: &Batch,
+        kind: &str,
+        rejected: &[Rejected],
+    ) -> Result<(), Trouble> {
+        let (mut identity, mut body, now) =
+            (format!("{} {kind}", batch.id), String::new(), when::now());
+        for Rejected { record, trouble, attempts } in rejected {
+            identity +=
+                &format!(" {}.{}", record.sequence_number.counter, record.subsequence_number);
+            let line = json!({
+                "attemptsMade": attempts,
+                "arrivalTimestamp": record.arrival.0,
+                "errorCode": trouble.code,
+                "errorMessage": trouble.message,
+                "attemptEndingTimestamp": now.0,
+                "rawData": STANDARD.encode(&record.data),
+                "sequenceNumber": record.sequence_number.to_string(),
+                "subSequenceNumber": record.subsequence_number,
+            });
+            body += &format!("{line}\n");
+            tokio::task::coop::consume_budget().await;
+        }
+        let (time, id) = (batch.records[0].arrival, crate::digest(&identity));
+        let key = self.form.error_prefix.expand(time, id, kind)
+            + &object_name(&self.name, self.version, time, id);
+        self.bucket.put(&key, body.into()).await
+    }
+}
+
+/// The data of records, each followed by the delimiter.
+pub(super) fn join(records: &[UserRecord], delimiter: &[u8]) -> Vec<u8> {
+    let mut body =
+        Vec::with_capacity(records.iter().map(|it| it.data.len() + delimiter.len()).sum());
+    for record in records {
+        body.extend_from_slice(&record.data);
+        body.extend_from_slice(delimiter);
+    }
+    body
+}
+
+pub(super) fn gzip(body: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    let compressed = encoder.write_all(body).and_then(|()| encoder.finish());
+    compressed.unwrap_or_else(|error| unreachable!("writing to memory cannot fail: {error}"))
+}

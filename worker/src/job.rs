@@ -1,0 +1,152 @@
+//! Starts one job: checks it against the settings, and joins its group with its role.
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+use tristream_cli::endpoints::connect;
+use tristream_client::domain::StreamName;
+use tristream_client::{Access, Client, Error, GroupOptions, Options, Start};
+use tristream_jobs::mapping::OnFailure;
+use tristream_jobs::{Job, Plan};
+
+use crate::firehose::Firehose;
+use crate::mapping::{self, Handler, Sink, Source};
+use crate::progress::{Progress, Trouble};
+use crate::runner::{self, Work};
+use crate::settings::Settings;
+
+/// The batches of all shards of a job, and those that it reads ahead, have about twice this size.
+const BATCHES_BYTES_MAX: usize = 256 << 20;
+/// What a record counts as at least, because it takes that much memory.
+const RECORD_BYTES_MIN: usize = 64;
+
+/// All that the run of a job depends on. A change restarts the job.
+#[derive(Clone)]
+pub(crate) struct Order {
+    pub(crate) job: Job,
+    /// Why its role may not run it. Empty if it may.
+    pub(crate) denial: String,
+    pub(crate) is_enforced: bool,
+    pub(crate) setup: Arc<Setup>,
+}
+
+/// What the files of a worker say.
+pub(crate) struct Setup {
+    pub(crate) settings: Settings,
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) access: Option<Access>,
+    /// A client with the worker's own key.
+    pub(crate) client: Client,
+}
+
+impl Order {
+    pub(crate) fn is_like(&self, other: &Order) -> bool {
+        let key =
+            |it: &Order| (it.job.created, it.job.version, it.denial.is_empty(), it.is_enforced);
+        key(self) == key(other) && Arc::ptr_eq(&self.setup, &other.setup)
+    }
+
+    /// Runs the job until it is stopped.
+    pub(crate) async fn run(
+        &self,
+        progress: &Progress,
+        stop: &CancellationToken,
+    ) -> Result<(), Trouble> {
+        let (job, settings) = (&self.job, &self.setup.settings);
+        let plan = job.plan().map_err(|why| Trouble::new("Worker.Unsupported", why))?;
+        if !plan.is_enabled() {
+            stop.cancelled().await;
+            return Ok(());
+        }
+        settings
+            .catalog
+            .check(&plan.names())
+            .map_err(|why| Trouble::new("Worker.NotListed", why))?;
+        if !self.denial.is_empty() {
+            return Err(Trouble::new("Role.AccessDenied", &self.denial));
+        }
+        let role = plan.roles(&settings.catalog).map(|(reader, _)| reader.to_owned());
+        let client = self.client(role.as_deref()).map_err(of_cluster)?;
+        let stream = self.own(job.stream.clone());
+        let mut options = GroupOptions::default();
+        options.start = Start::Timestamp(job.start().unwrap_or(job.created));
+        options.member_name = format!("worker-{}", std::process::id());
+        let work = self.work(plan, role, &client, &mut options);
+        let work = work.ok_or_else(|| Trouble::new("Worker.NotListed", "a name is not listed"))?;
+        let join = async {
+            let shards = client.describe_stream(&stream).await?.map.open().count().max(1);
+            options.batch_bytes_max =
+                options.batch_bytes_max.min((BATCHES_BYTES_MAX / shards).max(1 << 20));
+            let records_max = options.batch_bytes_max / RECORD_BYTES_MIN;
+            options.batch_records_max = options.batch_records_max.min(records_max);
+            client.group_with(&stream, &job.group(), options).await
+        };
+        let Some(member) = stop.run_until_cancelled(Box::pin(join)).await else { return Ok(()) };
+        let member = member.map_err(of_cluster)?;
+        progress.set_failing(false);
+        runner::run(member, work, progress, stop.cancelled()).await.map_err(of_cluster)
+    }
+
+    fn work(
+        &self,
+        plan: Plan,
+        role: Option<String>,
+        client: &Client,
+        options: &mut GroupOptions,
+    ) -> Option<Arc<dyn Work>> {
+        let (job, settings) = (&self.job, &self.setup.settings);
+        let mapping = match plan {
+            Plan::Mapping(mapping) => mapping,
+            Plan::Delivery(delivery) => {
+                (options.batch_bytes_max, options.batch_window) =
+                    (delivery.buffer_bytes, delivery.buffer_time);
+                options.batch_records_max = usize::MAX;
+                return Some(Arc::new(Firehose::new(job, *delivery, settings)?));
+            }
+        };
+        (options.batch_records_max, options.batch_window) = (mapping.batch_size, mapping.window);
+        options.batch_bytes_max = mapping::BATCH_BYTES_MAX;
+        let sink = match mapping.on_failure {
+            None => None,
+            Some(OnFailure::Bucket(name)) => Some(Sink::Bucket(settings.bucket(&name)?)),
+            Some(OnFailure::Stream(arn)) => {
+                let name = arn.split('/').nth(1)?.parse().ok()?;
+                Some(Sink::Stream(client.clone(), self.own(name)))
+            }
+        };
+        let role = role.as_ref().unwrap_or(&mapping.function);
+        let source = Source {
+            mapping: job.name.clone(),
+            stream_arn: mapping.source.clone(),
+            region: job.region().to_owned(),
+            role_arn: job.arn_of("iam", &format!("role/{role}")),
+            function_arn: job.arn_of("lambda", &format!("function:{}", mapping.function)),
+        };
+        let function = settings.functions.get(&mapping.function)?.clone();
+        Some(Arc::new(Handler { function, source, rules: mapping.rules, sink }))
+    }
+
+    /// A bare name would also find the stream of another account, once the job's own is deleted.
+    fn own(&self, stream: StreamName) -> StreamName {
+        stream.within(self.job.account(), self.job.region()).unwrap_or(stream)
+    }
+
+    fn client(&self, role: Option<&str>) -> Result<Client, Error> {
+        let Setup { endpoints, access, client, .. } = &*self.setup;
+        match access.clone().zip(role).filter(|_| self.is_enforced) {
+            Some((access, role)) => {
+                connect(endpoints, Options::default(), Some(access.with_role(role)?))
+            }
+            None => Ok(client.clone()),
+        }
+    }
+}
+
+fn of_cluster(error: Error) -> Trouble {
+    let code = match &error {
+        Error::StreamNotFound(_) => "Stream.NotFound",
+        error if error.is_denied() => "Role.AccessDenied",
+        _ => "Cluster.Unavailable",
+    };
+    Trouble::new(code, error)
+}

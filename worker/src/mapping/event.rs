@@ -1,0 +1,98 @@
+//! The JSON of a mapping: the event for a handler, and the document for a failure destination.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use chrono::SecondsFormat;
+use serde_json::{Value, json};
+use tristream_cli::when;
+use tristream_client::UserRecord;
+use tristream_client::domain::Timestamp;
+use tristream_jobs::prefix::{utc, uuid};
+
+use super::rules::Chunk;
+
+/// The names in the events of a mapping.
+pub(crate) struct Source {
+    /// The UUID of the mapping.
+    pub(crate) mapping: String,
+    pub(crate) stream_arn: String,
+    pub(crate) region: String,
+    pub(crate) role_arn: String,
+    pub(crate) function_arn: String,
+}
+
+impl Source {
+    pub(super) fn event(&self, records: &[UserRecord]) -> Bytes {
+        let record = |record: &UserRecord| {
+            let number = record.sequence_number;
+            json!({
+                "kinesis": {
+                    "kinesisSchemaVersion": "1.0",
+                    "partitionKey": record.partition_key.as_str(),
+                    "sequenceNumber": number.to_string(),
+                    "data": STANDARD.encode(&record.data),
+                    "approximateArrivalTimestamp": record.arrival.0 as f64 / 1e3,
+                },
+                "eventSource": "aws:kinesis",
+                "eventVersion": "1.0",
+                "eventID": format!("{}:{number}", number.shard),
+                "eventName": "aws:kinesis:record",
+                "invokeIdentityArn": self.role_arn,
+                "awsRegion": self.region,
+                "eventSourceARN": self.stream_arn,
+            })
+            .to_string()
+        };
+        let records: Vec<String> = records.iter().map(record).collect();
+        format!(r#"{{"Records":[{}]}}"#, records.join(",")).into()
+    }
+
+    /// About how many bytes a record has in an event.
+    pub(super) fn bytes(&self, record: &UserRecord) -> usize {
+        let names = self.stream_arn.len() + self.role_arn.len() + self.region.len();
+        450 + names + record.partition_key.as_str().len() + record.data.len().div_ceil(3) * 4
+    }
+
+    /// Says which records were given up on, and why. `chunk` is not empty.
+    pub(super) fn failure(
+        &self,
+        chunk: &Chunk<'_>,
+        condition: &str,
+        id: u128,
+        has_payload: bool,
+    ) -> Bytes {
+        let (first, last) = (&chunk.records[0], &chunk.records[chunk.records.len() - 1]);
+        let time = |time: Timestamp| utc(time).to_rfc3339_opts(SecondsFormat::Millis, true);
+        let mut document = json!({
+            "requestContext": {
+                "requestId": uuid(id),
+                "functionArn": self.function_arn,
+                "condition": condition,
+                "approximateInvokeCount": chunk.failures,
+            },
+            "responseContext": chunk.trouble.as_ref().map(|trouble| json!({
+                "statusCode": 200,
+                "executedVersion": "$LATEST",
+                "functionError": "Unhandled",
+                "errorCode": trouble.code,
+                "errorMessage": trouble.message,
+            })),
+            "version": "1.0",
+            "timestamp": time(when::now()),
+            "KinesisBatchInfo": {
+                "shardId": first.sequence_number.shard.to_string(),
+                "startSequenceNumber": first.sequence_number.to_string(),
+                "endSequenceNumber": last.sequence_number.to_string(),
+                "approximateArrivalOfFirstRecord": time(first.arrival),
+                "approximateArrivalOfLastRecord": time(last.arrival),
+                "batchSize": chunk.records.len(),
+                "streamArn": self.stream_arn,
+            },
+        });
+        if has_payload {
+            document["payload"] = Value::from(String::from_utf8_lossy(&self.event(chunk.records)));
+        }
+        document.to_string().into()
+    }
+}

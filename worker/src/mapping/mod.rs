@@ -1,0 +1,138 @@
+//! Invokes a handler on the records of a batch, with the filters, retries and failure destination of a mapping.
+//!
+//! Invariant: a record is passed to the handler only when all earlier ones of its shard have succeeded, are in the same
+//! invocation, or were given up on.
+
+mod event;
+mod rules;
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use tristream_cli::when;
+use tristream_client::domain::{CallId, Origin, PartitionKey, Record, StreamName};
+use tristream_client::{Batch, Client, UserRecord};
+use tristream_jobs::mapping::Rules;
+use tristream_jobs::prefix::{utc, uuid};
+
+pub(crate) use self::event::Source;
+use self::rules::{Chunk, Verdict};
+use crate::bucket::Bucket;
+use crate::function::{Failure, Function, PAYLOAD_BYTES_MAX};
+use crate::progress::{Counts, Trouble, Turn};
+use crate::runner::Work;
+
+/// The data of a batch, which then fits into one event unless its records are tiny.
+pub(crate) const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// The work of a mapping.
+pub(crate) struct Handler {
+    pub(crate) function: Arc<Function>,
+    pub(crate) source: Source,
+    pub(crate) rules: Rules,
+    pub(crate) sink: Option<Sink>,
+}
+
+/// A failure destination.
+pub(crate) enum Sink {
+    Bucket(Bucket),
+    Stream(Client, StreamName),
+}
+
+impl Work for Handler {
+    fn process<'a>(&'a self, batch: &'a Batch, turn: &'a mut Turn) -> BoxFuture<'a, Counts> {
+        Box::pin(self.handle(batch, turn))
+    }
+}
+
+impl Handler {
+    async fn handle(&self, batch: &Batch, turn: &mut Turn) -> Counts {
+        let mut records: Vec<UserRecord> = match self.rules.unpacks {
+            true => batch.user_records().collect(),
+            false => batch.records.iter().map(UserRecord::from).collect(),
+        };
+        let count = records.len();
+        records.retain(|record| rules::passes(&self.rules, record));
+        let mut counts = Counts { filtered: count - records.len(), ..Counts::default() };
+        let events = crate::runs(&records, PAYLOAD_BYTES_MAX, |record| self.source.bytes(record));
+        // The next one is last.
+        let mut chunks: Vec<Chunk<'_>> = events.into_iter().rev().map(Chunk::new).collect();
+        while let Some(chunk) = chunks.pop() {
+            let (old, chunk) = chunk.without_old(&self.rules, when::now());
+            if !old.records.is_empty() {
+                self.give_up(batch, &old, "RecordAgeExceeded", turn, &mut counts).await;
+            }
+            let Some(first) = chunk.records.first() else { continue };
+            let invoked =
+                self.function.invoke(&self.source.function_arn, self.source.event(chunk.records));
+            let failure = match invoked.await {
+                Ok(response) => rules::first_failure(&self.rules, chunk.records, &response),
+                Err(Failure::Error(trouble)) => Some((0, trouble)),
+                Err(Failure::Unavailable(trouble)) => {
+                    turn.back_off(first.sequence_number, &trouble).await;
+                    chunks.push(chunk);
+                    continue;
+                }
+            };
+            counts.delivered += failure.as_ref().map_or(chunk.records.len(), |(done, _)| *done);
+            let Some((done, trouble)) = failure else { continue };
+            match chunk.after_failure(&self.rules, done, trouble.clone()) {
+                Verdict::Halve(first, second) => chunks.extend([second, first]),
+                Verdict::Retry(rest) => {
+                    turn.back_off(rest.records[0].sequence_number, &trouble).await;
+                    chunks.push(rest);
+                }
+                Verdict::GiveUp(rest) => {
+                    self.give_up(batch, &rest, "RetryAttemptsExhausted", turn, &mut counts).await;
+                }
+            }
+        }
+        counts
+    }
+
+    async fn give_up(
+        &self,
+        batch: &Batch,
+        chunk: &Chunk<'_>,
+        condition: &str,
+        turn: &mut Turn,
+        counts: &mut Counts,
+    ) {
+        let (first, count) = (&chunk.records[0], chunk.records.len());
+        let (shard, number) = (batch.shard, first.sequence_number);
+        let id =
+            crate::digest(&format!("{} {number} {} {count}", batch.id, first.subsequence_number));
+        let document = |has_payload| self.source.failure(chunk, condition, id, has_payload);
+        match &self.sink {
+            None => counts.discarded += count,
+            Some(Sink::Bucket(bucket)) => {
+                let time = utc(first.arrival).format("%Y/%m/%d/%Y-%m-%dT%H.%M.%S").to_string();
+                let key = format!("aws/lambda/{}/{shard}/{time}-{}", self.source.mapping, uuid(id));
+                let body = document(true);
+                turn.persist(number, || bucket.put(&key, body.clone())).await;
+            }
+            Some(Sink::Stream(client, stream)) => {
+                let record = Record {
+                    partition_key: PartitionKey::new(&shard.to_string())
+                        .unwrap_or_else(PartitionKey::absent),
+                    explicit_hash_key: None,
+                    data: document(false),
+                    origin: Some(Origin { call: CallId(id.to_be_bytes()), ordinal: 0 }),
+                };
+                let put = || async {
+                    let stored = Box::pin(client.put(stream, record.clone())).await;
+                    stored.map_err(|error| Trouble::new("Lambda.FailureDestination", error))
+                };
+                turn.persist(number, put).await;
+            }
+        }
+        counts.set_aside += if self.sink.is_some() { count } else { 0 };
+        let (code, fate) = match self.sink {
+            Some(_) => ("Lambda.RecordsSetAside", "set aside"),
+            None => ("Lambda.RecordsDiscarded", "discarded"),
+        };
+        let reason = chunk.trouble.as_ref().map_or("", |trouble| &trouble.message);
+        let why = format!("{fate} {count} records of {shard} from {number} ({condition}) {reason}");
+        turn.progress.note(&Trouble::new(code, why.trim_end()));
+    }
+}

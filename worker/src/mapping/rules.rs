@@ -1,0 +1,189 @@
+//! Decides which records a handler gets, and what follows a failure. Pure.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use tristream_client::UserRecord;
+use tristream_client::domain::Timestamp;
+use tristream_jobs::mapping::Rules;
+
+use crate::progress::Trouble;
+
+/// The records of one invocation.
+#[derive(Clone, Debug)]
+pub(super) struct Chunk<'a> {
+    pub(super) records: &'a [UserRecord],
+    /// How often an invocation that began with their first has failed.
+    pub(super) failures: u32,
+    /// The last error.
+    pub(super) trouble: Option<Trouble>,
+}
+
+/// What becomes of the records that have failed.
+pub(super) enum Verdict<'a> {
+    Halve(Chunk<'a>, Chunk<'a>),
+    Retry(Chunk<'a>),
+    GiveUp(Chunk<'a>),
+}
+
+impl<'a> Chunk<'a> {
+    pub(super) fn new(records: &'a [UserRecord]) -> Chunk<'a> {
+        Chunk { records, failures: 0, trouble: None }
+    }
+
+    /// The records that are too old, and the rest.
+    pub(super) fn without_old(self, rules: &Rules, now: Timestamp) -> (Chunk<'a>, Chunk<'a>) {
+        let is_old =
+            |record: &UserRecord| rules.age_max.is_some_and(|age| now.since(record.arrival) > age);
+        let (old, rest) = self.records.split_at(self.records.partition_point(is_old));
+        (Chunk { records: old, ..self.clone() }, Chunk { records: rest, ..self })
+    }
+
+    /// The first `done` records have succeeded, and the next one has not.
+    pub(super) fn after_failure(self, rules: &Rules, done: usize, trouble: Trouble) -> Verdict<'a> {
+        let (records, failures) =
+            (&self.records[done..], if done == 0 { self.failures + 1 } else { 1 });
+        if rules.bisects && records.len() > 1 {
+            let (first, second) = records.split_at(records.len().div_ceil(2));
+            return Verdict::Halve(Chunk::new(first), Chunk::new(second));
+        }
+        let rest = Chunk { records, failures, trouble: Some(trouble) };
+        match rules.retries {
+            Some(retries) if failures > retries => Verdict::GiveUp(rest),
+            _ => Verdict::Retry(rest),
+        }
+    }
+}
+
+/// Whether a record passes the filters.
+pub(super) fn passes(rules: &Rules, record: &UserRecord) -> bool {
+    if rules.filters.is_empty() {
+        return true;
+    }
+    let data = serde_json::from_slice(&record.data)
+        .unwrap_or_else(|_| json!(STANDARD.encode(&record.data)));
+    let event = json!({
+        "data": data,
+        "partitionKey": record.partition_key.as_str(),
+        "sequenceNumber": record.sequence_number.to_string(),
+        "approximateArrivalTimestamp": record.arrival.0 as f64 / 1e3,
+    });
+    rules.filters.iter().any(|filter| filter.matches(&event))
+}
+
+/// The index of the first record that a response reports as failed. A malformed report fails all of them.
+pub(super) fn first_failure(
+    rules: &Rules,
+    records: &[UserRecord],
+    response: &[u8],
+) -> Option<(usize, Trouble)> {
+    if !rules.reports_items || response.trim_ascii().is_empty() {
+        return None;
+    }
+    let malformed = || {
+        let why =
+            "the response is not {\"batchItemFailures\": [{\"itemIdentifier\": SEQUENCE_NUMBER}]}";
+        Some((0, Trouble::new("Lambda.InvalidResponse", why)))
+    };
+    let Ok(response) = serde_json::from_slice::<Value>(response) else { return malformed() };
+    let items = match &response["batchItemFailures"] {
+        Value::Null => return None,
+        Value::Array(items) => items,
+        _ => return malformed(),
+    };
+    let index = |item: &Value| {
+        // Some handlers report the `eventID`, which has the shard before a colon.
+        let number = item["itemIdentifier"].as_str()?.rsplit(':').next()?.parse().ok()?;
+        let at = records.partition_point(|record| record.sequence_number < number);
+        records.get(at).filter(|record| record.sequence_number == number).map(|_| at)
+    };
+    let Some(indexes) = items.iter().map(index).collect::<Option<Vec<_>>>() else {
+        return malformed();
+    };
+    let first = indexes.into_iter().min()?;
+    let why = format!("the function has reported {} as failed", records[first].sequence_number);
+    Some((first, Trouble::new("Lambda.BatchItemFailure", why)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use proptest::prelude::*;
+    use tristream_client::domain::{PartitionKey, SequenceNumber, StoredRecord};
+
+    use super::*;
+
+    /// The record with counter `n` arrived in second `n`.
+    fn records(count: u64) -> Vec<UserRecord> {
+        let record = |counter| StoredRecord {
+            sequence_number: SequenceNumber {
+                creation_second: 1,
+                shard: 0.into(),
+                counter,
+                record_second: 1,
+            },
+            arrival: Timestamp(counter * 1000),
+            partition_key: PartitionKey::absent(),
+            data: bytes::Bytes::new(),
+        };
+        (0..count).map(|counter| UserRecord::from(&record(counter))).collect()
+    }
+
+    #[test]
+    fn a_response_names_the_first_failure_or_fails_everything() {
+        let (rules, records) = (Rules { reports_items: true, ..Rules::default() }, records(4));
+        let item = |at: usize| json!({"itemIdentifier": records[at].sequence_number.to_string()});
+        for (items, first) in [
+            (json!(null), None),
+            (json!([]), None),
+            (json!([item(2), item(1)]), Some(1)),
+            (json!([item(2), item(3)]), Some(0)),
+            (json!([item(2), {"itemIdentifier": ""}]), Some(0)),
+            (json!("2"), Some(0)),
+        ] {
+            let response = json!({"batchItemFailures": items}).to_string();
+            let found = first_failure(&rules, &records[..3], response.as_bytes());
+            assert_eq!(found.map(|(at, _)| at), first, "{items}");
+        }
+    }
+
+    #[test]
+    fn only_old_records_are_given_up_for_their_age() {
+        let (rules, records) =
+            (Rules { age_max: Some(Duration::from_secs(60)), ..Rules::default() }, records(5));
+        let (old, rest) = Chunk::new(&records).without_old(&rules, Timestamp(62_000));
+        assert_eq!((old.records.len(), rest.records.len()), (2, 3));
+    }
+
+    proptest! {
+        #![proptest_config(crate::seeded())]
+
+        #[test]
+        fn bisection_gives_up_exactly_the_poison(
+            poison in prop::collection::vec(prop::bool::weighted(0.1), 1..60),
+            retries in 0..3_u32,
+            is_partial: bool,
+        ) {
+            let rules = Rules { bisects: true, retries: Some(retries), ..Rules::default() };
+            let records = records(poison.len() as u64);
+            let (mut chunks, mut fates) = (vec![Chunk::new(&records)], Vec::new());
+            while let Some(chunk) = chunks.pop() {
+                prop_assert_eq!(chunk.records[0].sequence_number.counter as usize, fates.len());
+                let bad = chunk.records.iter().position(|it| poison[it.sequence_number.counter as usize]);
+                let done = bad.map_or(chunk.records.len(), |at| if is_partial { at } else { 0 });
+                fates.extend(vec![false; done]);
+                match bad.map(|_| chunk.after_failure(&rules, done, Trouble::new("", ""))) {
+                    Some(Verdict::Halve(first, second)) => chunks.extend([second, first]),
+                    Some(Verdict::Retry(rest)) => chunks.push(rest),
+                    Some(Verdict::GiveUp(rest)) => {
+                        prop_assert_eq!(rest.failures, retries + 1);
+                        fates.extend(vec![true; rest.records.len()]);
+                    }
+                    None => {}
+                }
+            }
+            prop_assert_eq!(fates, poison);
+        }
+    }
+}
