@@ -14,14 +14,20 @@ COPY node/Cargo.toml node/Cargo.toml
 COPY node/aws/Cargo.toml node/aws/Cargo.toml
 COPY node/security/Cargo.toml node/security/Cargo.toml
 COPY node/tables/Cargo.toml node/tables/Cargo.toml
+COPY worker/Cargo.toml worker/Cargo.toml
+COPY worker/agent/Cargo.toml worker/agent/Cargo.toml
+COPY worker/jobs/Cargo.toml worker/jobs/Cargo.toml
+COPY worker/sql/Cargo.toml worker/sql/Cargo.toml
 COPY cluster-tests/Cargo.toml cluster-tests/Cargo.toml
 COPY cluster-tests/interpose/Cargo.toml cluster-tests/interpose/Cargo.toml
 COPY cluster-tests/planted/Cargo.toml cluster-tests/planted/Cargo.toml
 COPY xtask/Cargo.toml xtask/Cargo.toml
 RUN mkdir -p proto/src client/src client/cli/src node/src node/aws/src node/security/src node/tables/src node/benches \
+        worker/src worker/agent/src worker/jobs/src worker/sql/src \
         cluster-tests/src cluster-tests/interpose/src cluster-tests/planted/src xtask/src \
     && touch proto/src/lib.rs client/src/lib.rs client/cli/src/lib.rs node/src/lib.rs node/aws/src/lib.rs \
         node/security/src/lib.rs node/tables/src/lib.rs \
+        worker/src/lib.rs worker/agent/src/lib.rs worker/jobs/src/lib.rs worker/sql/src/lib.rs \
         cluster-tests/src/lib.rs cluster-tests/interpose/src/lib.rs cluster-tests/planted/src/lib.rs \
     && echo 'fn main() {}' | tee proto/build.rs node/src/main.rs node/benches/log.rs node/benches/log_figures.rs \
         node/benches/encodings.rs xtask/src/main.rs >/dev/null \
@@ -29,16 +35,21 @@ RUN mkdir -p proto/src client/src client/cli/src node/src node/aws/src node/secu
 COPY proto proto
 COPY client client
 COPY node node
+COPY worker worker
 # Newer than the empty stand-ins above, whatever the clock of the checkout says.
 RUN touch proto/build.rs proto/src/lib.rs client/src/lib.rs client/cli/src/lib.rs node/src/lib.rs \
         node/aws/src/lib.rs node/security/src/lib.rs node/tables/src/lib.rs node/src/main.rs \
+        worker/src/lib.rs worker/agent/src/lib.rs worker/jobs/src/lib.rs worker/sql/src/lib.rs \
     && cargo build --profile "$PROFILE" --locked -p tristream-node \
     && install -D target/*/tristream /out/tristream
 
 FROM debian:bookworm-slim AS runtime
 RUN useradd --system --uid 10001 --user-group --create-home --home-dir /var/lib/tristream tristream \
     && chmod 700 /var/lib/tristream \
-    && install -d -o tristream -g tristream -m 700 /var/lib/tristream-tls /var/lib/tristream-secrets
+    && install -d -o tristream -g tristream -m 700 /var/lib/tristream-tls /var/lib/tristream-secrets \
+        /var/lib/tristream-secrets/worker /var/lib/tristream-buckets
+# For destinations and KMS over https.
+COPY --from=builder /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=builder /out/tristream /usr/local/bin/tristream
 USER tristream
 WORKDIR /var/lib/tristream

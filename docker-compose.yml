@@ -1,4 +1,4 @@
-# Three nodes, one per availability zone. `docker compose up -d` (or docker-compose 1.29), then
+# Three nodes, one per availability zone, and two workers. `docker compose up -d` (or docker-compose 1.29), then
 # `aws --endpoint-url http://127.0.0.1:4567 kinesis list-streams`. Every node answers every request.
 #
 # Only the Kinesis ports (4567 to 4569) and their TLS ports (6567 to 6569) are published. Peers
@@ -44,21 +44,47 @@ services:
       <<: *environment
       TRISTREAM_AZ: az-a
     ports: ["127.0.0.1:4567:4567", "127.0.0.1:6567:6567"]
-    volumes: ["az-a:/var/lib/tristream", "tls:/var/lib/tristream-tls", "secrets:/var/lib/tristream-secrets"]
+    volumes:
+      - az-a:/var/lib/tristream
+      - tls:/var/lib/tristream-tls
+      - secrets:/var/lib/tristream-secrets
+      - worker-key:/var/lib/tristream-secrets/worker
   az-b:
     <<: *node
     environment:
       <<: *environment
       TRISTREAM_AZ: az-b
     ports: ["127.0.0.1:4568:4567", "127.0.0.1:6568:6567"]
-    volumes: ["az-b:/var/lib/tristream", "tls:/var/lib/tristream-tls", "secrets:/var/lib/tristream-secrets"]
+    volumes:
+      - az-b:/var/lib/tristream
+      - tls:/var/lib/tristream-tls
+      - secrets:/var/lib/tristream-secrets
+      - worker-key:/var/lib/tristream-secrets/worker
   az-c:
     <<: *node
     environment:
       <<: *environment
       TRISTREAM_AZ: az-c
     ports: ["127.0.0.1:4569:4567", "127.0.0.1:6569:6567"]
-    volumes: ["az-c:/var/lib/tristream", "tls:/var/lib/tristream-tls", "secrets:/var/lib/tristream-secrets"]
+    volumes:
+      - az-c:/var/lib/tristream
+      - tls:/var/lib/tristream-tls
+      - secrets:/var/lib/tristream-secrets
+      - worker-key:/var/lib/tristream-secrets/worker
+  worker-1: &worker
+    <<: *node
+    command: [worker]
+    healthcheck: { disable: true }
+    environment:
+      TRISTREAM_ENDPOINTS: az-a:5567,az-b:5567,az-c:5567
+      TRISTREAM_WORKER_CONFIG: /etc/tristream/worker.toml
+      # On a secured cluster the nodes put the workers' key here. Workers never see the cluster secret.
+      TRISTREAM_WORKER_KEY_DIR: /var/lib/tristream-secrets/worker
+    volumes:
+      - ./deploy:/etc/tristream:ro
+      - worker-key:/var/lib/tristream-secrets/worker:ro
+      - buckets:/var/lib/tristream-buckets
+  worker-2: *worker
 
 networks:
   cluster:
@@ -69,3 +95,5 @@ volumes:
   az-c:
   tls:
   secrets:
+  worker-key:
+  buckets:

@@ -1,5 +1,6 @@
 """Managing deliveries and mappings, and what is refused."""
 
+import configparser
 import json
 
 import pytest
@@ -58,7 +59,15 @@ def test_boto3_uses_the_operations_of_firehose(c):
 
     # Only a secured cluster encrypts.
     key = {"DeliveryStreamEncryptionConfigurationInput": {"KeyType": "AWS_OWNED_CMK"}}
-    assert "secure" in refusal(api.start_delivery_stream_encryption, **name, **key)
+    api.start_delivery_stream_encryption(**name, **key)
+    assert not api.put_record(**name, Record={"Data": b"{}"})["Encrypted"]
+    assert "records are not encrypted" in c.cli("status")
+    api.stop_delivery_stream_encryption(**name)
+    hidden = "tristream.firehose.managed"
+    assert hidden not in c.kinesis.list_streams()["StreamNames"]
+    assert "reserved" in refusal(c.kinesis.create_stream, StreamName=f"{hidden}2")
+    theft = {"DeliveryStreamName": "theft", **c.source(hidden), **to_s3("managed")}
+    assert "does not exist" in refusal(api.create_delivery_stream, **theft)
     api.delete_delivery_stream(**name)
     assert "ResourceNotFound" in refusal(describe)
     assert "ResourceNotFound" in refusal(api.put_record, **name, Record={"Data": b"x"})
@@ -77,7 +86,7 @@ def test_boto3_manages_a_mapping(c):
     api.tag_resource(**resource, Tags={"stage": "test"})
     api.untag_resource(**resource, TagKeys=["team"])
     assert api.list_tags(**resource)["Tags"] == {"stage": "test"}
-    c.counts(group, state="disabled", kind="mapping", target="handle")
+    c.counts(group, state="disabled", kind="mapping", target="function handle")
     assert not c.calls("paused")
     assert api.update_event_source_mapping(**uuid, Enabled=True, BatchSize=2)["State"] == "Enabled"
     assert ns(c.handled("paused", 3)) == [0, 1, 2]
@@ -195,11 +204,16 @@ def test_a_secured_cluster_delivers_with_the_role(secured):
     assert "AccessDenied" in refusal(alice.delete_delivery_stream, DeliveryStreamName="audit")
 
     c.put("audit", numbered(10))
-    assert is_denied("kinesis:GetRecords")
-    permit("role/delivery", "kinesis:GetRecords", source)
     assert is_denied("s3:PutObject")
     permit("role/delivery", "s3:PutObject", "arn:aws:s3:::audit/*")
+    assert is_denied("kinesis:GetRecords")
+    permit("role/delivery", "kinesis:GetRecords", source)
     assert ns(c.rows("audit", 10)) == list(range(10))
+
+    worker = configparser.ConfigParser()
+    worker.read(c.data / "secrets/worker/credentials")
+    key = worker["default"]["aws_access_key_id"], worker["default"]["aws_secret_access_key"]
+    assert "AccessDenied" in refusal(client("kinesis", c.urls[0], *key).list_streams)
 
     api, name = c.firehose, {"DeliveryStreamName": "sealed"}
 
@@ -212,5 +226,6 @@ def test_a_secured_cluster_delivers_with_the_role(secured):
     api.start_delivery_stream_encryption(**name, **key)
     assert encryption() == "ENABLED"
     assert api.put_record(**name, Record={"Data": b"x"})["Encrypted"]
+    c.counts("firehose.sealed", delivered=1)
     api.stop_delivery_stream_encryption(**name)
     assert encryption() == "DISABLED"

@@ -76,6 +76,7 @@ def test_objects_have_their_names_and_formats(c):
 def test_a_transformation_accounts_for_every_record(c):
     backup = s3("shaped-backup", CompressionFormat="UNCOMPRESSED")
     settings = {"ProcessingConfiguration": processors("transform"), "Prefix": "ok/"}
+    settings["ErrorOutputPrefix"] = "!{firehose:error-output-type}/"
     more = {"S3BackupMode": "Enabled", "S3BackupConfiguration": backup}
     group = c.deliver("shaped", to_s3("shaped", **settings, **more))
     c.deliver("crashing", to_s3("crashing", **settings))

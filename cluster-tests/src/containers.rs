@@ -25,11 +25,12 @@ pub struct Containers {
 }
 
 impl Containers {
-    /// Builds the image (a second time, that is quick) and starts three nodes on empty volumes; waits until their
-    /// health checks pass.
-    pub async fn start() -> anyhow::Result<Containers> {
+    /// Builds the image if asked to, and starts three nodes on empty volumes; waits until their health checks pass.
+    pub async fn start(builds: bool) -> anyhow::Result<Containers> {
         let compose = compose().await?;
-        build().await?;
+        if builds {
+            build().await?;
+        }
         let containers =
             Containers { compose, project: format!("tristream-walk-{}", std::process::id()) };
         let mut up = containers.compose(&["up", "-d", "--no-build"]);

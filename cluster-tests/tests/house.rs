@@ -187,6 +187,17 @@ fn the_image_is_built_from_every_package() {
     let (manifest, image) = (read("Cargo.toml"), read("Dockerfile"));
     let members = manifest.split_once("members = [").unwrap().1.split_once(']').unwrap().0;
     for member in members.split('"').skip(1).step_by(2) {
+        let is_sent =
+            |path: &str| read(".dockerignore").lines().any(|line| line == format!("!{path}"));
+        let top = member.split('/').next().unwrap();
+        assert!(
+            is_sent(top) || is_sent(&format!("{member}/Cargo.toml")),
+            ".dockerignore lacks {member}"
+        );
+        assert!(
+            !is_sent(top) || image.contains(&format!("COPY {top} {top}")),
+            "the Dockerfile lacks {top}"
+        );
         for path in [format!("COPY {member}/Cargo.toml"), format!(" {member}/src/")] {
             assert!(image.contains(&path), "the Dockerfile lacks `{path}`");
         }

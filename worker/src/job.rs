@@ -1,6 +1,7 @@
 //! Starts one job: checks it against the settings, and joins its group with its role.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use tristream_cli::endpoints::connect;
@@ -19,6 +20,7 @@ use crate::settings::Settings;
 const BATCHES_BYTES_MAX: usize = 256 << 20;
 /// What a record counts as at least, because it takes that much memory.
 const RECORD_BYTES_MIN: usize = 64;
+const GROWTH_PERIOD: Duration = Duration::from_secs(60);
 
 /// All that the run of a job depends on. A change restarts the job.
 #[derive(Clone)]
@@ -79,12 +81,22 @@ impl Order {
                 options.batch_bytes_max.min((BATCHES_BYTES_MAX / shards).max(1 << 20));
             let records_max = options.batch_bytes_max / RECORD_BYTES_MIN;
             options.batch_records_max = options.batch_records_max.min(records_max);
-            client.group_with(&stream, &job.group(), options).await
+            Ok((client.group_with(&stream, &job.group(), options).await?, shards))
         };
         let Some(member) = stop.run_until_cancelled(Box::pin(join)).await else { return Ok(()) };
-        let member = member.map_err(of_cluster)?;
+        let (member, shards) = member.map_err(of_cluster)?;
         progress.set_failing(false);
-        runner::run(member, work, progress, stop.cancelled()).await.map_err(of_cluster)
+        // The size of the batches depends on the number of shards, so the job starts over when that has doubled.
+        let has_grown = async {
+            let count = || async {
+                Box::pin(client.describe_stream(&stream)).await.map(|it| it.map.open().count())
+            };
+            while !count().await.is_ok_and(|count| count >= 2 * shards) {
+                tokio::time::sleep(GROWTH_PERIOD).await;
+            }
+        };
+        let stop = async { _ = stop.run_until_cancelled(has_grown).await };
+        runner::run(member, work, progress, Box::pin(stop)).await.map_err(of_cluster)
     }
 
     fn work(

@@ -22,8 +22,33 @@ mod runner;
 mod settings;
 mod supervisor;
 
+use tristream_client::{Aggregate, Batch, UserRecord};
+
 pub use consume::{Args as ConsumeArgs, run as consume};
 pub use supervisor::{Args, run};
+
+/// The user records of a batch, with the aggregates of the KPL unpacked, and the aggregates that have keys of another
+/// shard. The KPL sends the records of those again.
+fn unpack(batch: &Batch, checks_keys: bool) -> (Vec<UserRecord>, Vec<UserRecord>) {
+    let (mut records, mut strays) = (Vec::with_capacity(batch.records.len()), Vec::new());
+    for record in &batch.records {
+        match Aggregate::parse(record).ok().flatten() {
+            Some(aggregate) if checks_keys && !aggregate.belongs_to(batch.range) => {
+                strays.push(record.into())
+            }
+            Some(aggregate) => records.extend(aggregate.user_records()),
+            None => records.push(record.into()),
+        }
+    }
+    (records, strays)
+}
+
+fn stray() -> progress::Trouble {
+    progress::Trouble::new(
+        "KPL.WrongShard",
+        "an aggregate is not unpacked, because it has keys of another shard",
+    )
+}
 
 /// The first 128 bits of the SHA-256 of a text.
 fn digest(text: &str) -> u128 {

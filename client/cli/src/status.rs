@@ -90,7 +90,7 @@ async fn jobs(
     client: &Client,
     status: &wire::ClusterStatusResponse,
 ) -> Option<Vec<wire::GroupLag>> {
-    match status.groups.iter().find(|group| group.group == GroupId::TABLES.0) {
+    match &status.tables {
         Some(tables) if tables.leader == 0 => None,
         Some(_) => client.job_lags().await.ok(),
         None => Some(Vec::new()),

@@ -298,7 +298,7 @@ fn sources() -> String {
         }
     }
     let mut text = String::new();
-    for folder in ["client", "node", "cluster-tests"] {
+    for folder in ["client", "node", "worker", "cluster-tests"] {
         collect(&workspace_root().join(folder), &mut text);
     }
     text

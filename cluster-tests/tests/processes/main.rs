@@ -18,6 +18,7 @@ mod lag;
 mod memory;
 mod monitoring;
 mod operations;
+mod pipeline;
 mod random_kills;
 mod released;
 mod replacement;

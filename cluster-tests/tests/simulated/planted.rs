@@ -118,10 +118,11 @@ pinned! {
     joiner_founds_a_group "joiner-founds-a-group",
     returned_replica_votes_empty "returned-replica-votes-empty",
     table_read_without_barrier "table-read-without-barrier",
-    // The next three need no faults: the clients race, give up on responses, and commit after they were cut off.
+    // The next four need no faults: the clients race, give up on responses, and commit after they were cut off.
     early_unlock "early-unlock",
     forgotten_call "forgotten-call",
     old_epoch_accepted "old-epoch-accepted",
+    effect_before_bounds "effect-before-bounds",
 }
 
 /// Bugs that another test than their script's catches: its file in `tests`, and its name.

@@ -111,7 +111,7 @@ async fn round(term: &Term, key: &Key, is_grace: bool) -> Result<Outcome, Error>
             writes(key, instance, &group, &stream.map, &plan)
         }
         (Some(stream), None, Some(first)) => {
-            let creator = (router, term.entropy.u64(), &term.creating);
+            let creator = (router, &*term.entropy, &term.creating);
             let created = creation::create(creator, key, &group, stream, first.start);
             return Ok(outcome(Box::pin(created).await?));
         }

@@ -8,6 +8,7 @@ use tristream_proto::domain::{ReadFrom, Shard};
 
 use super::items::{Group, Key, Target};
 use super::{steps, store};
+use crate::entropy::Entropy;
 use crate::metadata::Stream;
 use crate::router::{Error, Router};
 
@@ -18,7 +19,7 @@ const SEEKS_MAX: usize = 32;
 
 /// Replaces the `remains` of a deleted or incomplete group. Returns `false` if another node interfered.
 pub(super) async fn create(
-    (router, instance, creating): (&Router, u64, &tokio::sync::Mutex<()>),
+    (router, entropy, creating): (&Router, &dyn Entropy, &tokio::sync::Mutex<()>),
     key: &Key,
     remains: &Group,
     stream: &Stream,
@@ -27,6 +28,7 @@ pub(super) async fn create(
     if !clear(router, key, remains).await? {
         return Ok(false);
     }
+    let instance = entropy.u64();
     {
         let _alone = creating.lock().await;
         store::run(router, steps::create_table(key)).await?;

@@ -83,7 +83,7 @@ impl ConsumerGroups {
         let view = router.confirmed_view().await?;
         let stream =
             key.stream_in(&view).ok_or_else(|| Error::StreamNotFound(key.stream.clone()))?;
-        let creator = (router, self.inner.entropy.u64(), &tokio::sync::Mutex::default());
+        let creator = (router, &*self.inner.entropy, &tokio::sync::Mutex::default());
         Box::pin(creation::create(creator, key, &group, stream, start)).await?;
         Some(store::load(router, key).await?).filter(|group| group.is_ready).ok_or_else(contended)
     }

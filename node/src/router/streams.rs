@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
-use tristream_proto::domain::{GroupId, HashKey, MapVersion, NodeId, ShardId, StreamName};
+use tristream_proto::domain::{
+    DIRECT_PUT_PREFIX, GroupId, HashKey, MapVersion, NodeId, ShardId, StreamName,
+};
 
 use super::attempt::{AttemptError, at_leader};
 use super::route::{Route, Search};
@@ -141,6 +143,20 @@ impl Router {
 
     /// Creates a stream (status CREATING) and waits until this node's view has it.
     pub async fn create_stream(&self, stream: NewStream, deadline: Duration) -> Result<(), Error> {
+        if stream.name.plain().starts_with(DIRECT_PUT_PREFIX) {
+            return Err(Error::Invalid(format!(
+                "names that begin with {DIRECT_PUT_PREFIX} are reserved"
+            )));
+        }
+        self.create_own_stream(stream, deadline).await
+    }
+
+    /// The same, also for the hidden stream of a delivery.
+    pub async fn create_own_stream(
+        &self,
+        stream: NewStream,
+        deadline: Duration,
+    ) -> Result<(), Error> {
         let NewStream { name, shard_count, mode, record_bytes_max, tags, settings } = stream;
         // The version may have risen since the caller asked for the settings.
         if self.is_starting() || settings.regional != self.settings_at_first().regional {

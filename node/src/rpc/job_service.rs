@@ -113,7 +113,7 @@ impl JobService {
     }
 }
 
-/// Why the roles of a job may not use its buckets and functions. The cluster checks its streams when they are used.
+/// Why the roles of a job may not use its destinations and functions. The cluster checks its streams when they are used.
 fn denial(call: &Call, job: &Job, catalog: &Catalog) -> Option<String> {
     let plan = job.plan().ok()?;
     let Some((reader, writer)) = plan.roles(catalog) else {
@@ -121,7 +121,7 @@ fn denial(call: &Call, job: &Job, catalog: &Catalog) -> Option<String> {
         return Some(format!("The function {} needs a `role` in worker.toml.", mapping.function));
     };
     let need = |(action, arn)| Need::new(action, Resource::Other(arn));
-    let needs: Vec<_> = plan.permissions(job).into_iter().map(need).collect();
+    let needs: Vec<_> = plan.permissions(job, catalog).into_iter().map(need).collect();
     let denial = |role, needs| call.guard().denial_of_role((job.account(), role), needs);
     denial(reader, &[]).or_else(|| denial(writer, &needs))
 }

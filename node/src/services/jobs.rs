@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde_json::Value as Json;
 use tristream_aws::{Exception, Members, Value, partition};
 use tristream_jobs::{Invalid, Job, Kind, Plan};
-use tristream_proto::domain::{CallId, Incarnation, StreamName};
+use tristream_proto::domain::{CallId, DIRECT_PUT_PREFIX, Incarnation, StreamName};
 
 use super::kinesis::{self, Api};
 use super::{Caller, Context, Outcome};
@@ -100,6 +100,7 @@ impl<'a> JobCall<'a> {
         let consumer = consumer.split(':').next().filter(|name| !name.is_empty());
         let stream = stream.filter(|stream| {
             stream.status != StreamStatus::Deleting
+                && !name.starts_with(DIRECT_PUT_PREFIX)
                 && consumer.is_none_or(|name| stream.settings.consumer(name).is_some())
         });
         let missing = || format!("{named:.300} does not exist in the caller's account and region.");

@@ -52,25 +52,33 @@ impl Catalog {
     /// Refuses the first name that is not listed, and shows the lines that would list it.
     pub fn check(&self, names: &[Name]) -> Result<(), Invalid> {
         let Some(name) = names.iter().find(|name| !self.allows(name)) else { return Ok(()) };
-        let lines = match name {
+        let (section, key, lines) = match name {
             Name::Bucket(name) => {
-                format!("[buckets.{name:?}]\ndirectory = \"/path/of/the/bucket\"")
+                ("buckets", &**name, r#"directory = "/path/of/the/bucket""#.to_owned())
             }
-            Name::Function(name) => format!(
-                "[functions.{name:?}]\ncommand = [\"python3\", \"-m\", \"awslambdaric\", \"app.handler\"]"
+            Name::Function(name) => (
+                "functions",
+                &**name,
+                r#"command = ["python3", "-m", "awslambdaric", "app.handler"]"#.to_owned(),
             ),
-            Name::Url(url) => format!("[urls.NAME]\nurl = {url:?}"),
-            Name::Domain(name) => format!("[urls.{name:?}]\nurl = \"https://HOST:9200/\""),
-            Name::Table(database, table) => format!(
-                "[databases.{database:?}]\nconnection = \"postgres://USER:PASSWORD@HOST/DATABASE\"\n\
-                 tables = [{table:?}]"
-            ),
+            Name::Url(url) => {
+                ("urls", "NAME", format!("url = {:?}", url.split('?').next().unwrap_or_default()))
+            }
+            Name::Domain(name) => ("urls", &**name, r#"url = "https://HOST:9200/""#.to_owned()),
+            Name::Table(database, table) => {
+                let connection = r#"connection = "postgres://USER:PASSWORD@HOST/DATABASE""#;
+                ("databases", &**database, format!("{connection}\ntables = [{table:?}]"))
+            }
             Name::Schema(name) => {
-                format!("[tables.{name:?}]\ncolumns = [\"NAME string\", \"COUNT bigint\"]")
+                ("tables", &**name, r#"columns = ["NAME string", "COUNT bigint"]"#.to_owned())
             }
         };
+        let is_bare = key.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
+        let key = if is_bare { key.to_owned() } else { format!("{key:?}") };
         let file = &self.file;
-        Err(Invalid(format!("The {name} is not listed in {file}. To allow it, add:\n{lines}")))
+        Err(Invalid(format!(
+            "The {name} is not listed in {file}. To allow it, add:\n[{section}.{key}]\n{lines}"
+        )))
     }
 
     /// The name of the most specific URL that `url` lies below.

@@ -139,7 +139,7 @@ impl Plan {
     }
 
     /// The actions, each with an ARN, that its second role needs outside the cluster.
-    pub fn permissions(&self, job: &Job) -> Vec<(&'static str, String)> {
+    pub fn permissions(&self, job: &Job, catalog: &Catalog) -> Vec<(&'static str, String)> {
         let put = |bucket: &str, prefix: &str| {
             ("s3:PutObject", job.arn_of("s3", &format!("{bucket}/{prefix}*")))
         };
@@ -149,10 +149,22 @@ impl Plan {
                 let prefixes = buckets
                     .flat_map(|it| [&it.prefix, &it.error_prefix].map(|prefix| (it, prefix)));
                 let puts = prefixes.map(|(bucket, prefix)| put(&bucket.name, prefix.fixed_part()));
-                let function =
-                    delivery.transform.iter().map(|it| format!("function:{}", it.function));
-                puts.chain(function.map(|it| ("lambda:InvokeFunction", job.arn_of("lambda", &it))))
-                    .collect()
+                let deliver = |resource: String| {
+                    Some(("tristream:Deliver", job.arn_of("tristream", &resource)))
+                };
+                let others = self.names().into_iter().filter_map(|name| match name {
+                    Name::Function(name) => Some((
+                        "lambda:InvokeFunction",
+                        job.arn_of("lambda", &format!("function:{name}")),
+                    )),
+                    Name::Domain(name) => {
+                        Some(("es:ESHttpPost", job.arn_of("es", &format!("domain/{name}/*"))))
+                    }
+                    Name::Url(url) => deliver(format!("url/{}", catalog.url_for(&url)?)),
+                    Name::Table(database, table) => deliver(format!("database/{database}/{table}")),
+                    Name::Bucket(_) | Name::Schema(_) => None,
+                });
+                puts.chain(others).collect()
             }
             Plan::Mapping(Mapping { on_failure: Some(OnFailure::Bucket(bucket)), .. }) => {
                 vec![put(bucket, "aws/lambda/")]

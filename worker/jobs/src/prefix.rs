@@ -132,9 +132,10 @@ pub fn is_key(key: &str) -> bool {
     key.split('/').all(is_segment) && !key.contains(|c: char| c.is_control() || c == '\\')
 }
 
-/// The name of an object, without its prefix and extension.
-pub fn object_name(delivery: &str, version: u64, time: Timestamp, id: u128) -> String {
-    format!("{delivery}-{version}-{}-{}", utc(time).format("%Y-%m-%d-%H-%M-%S"), uuid(id))
+/// The name of an object, without its prefix and extension. AWS has the version of the configuration in place of the
+/// 1, by which a batch that is repeated after an update would get a second name.
+pub fn object_name(delivery: &str, time: Timestamp, id: u128) -> String {
+    format!("{delivery}-1-{}-{}", utc(time).format("%Y-%m-%d-%H-%M-%S"), uuid(id))
 }
 
 /// A number in the form of a UUID.

@@ -43,8 +43,8 @@ fn prefixes_expand_as_at_aws() {
         let (one, other) = Prefix::pair(prefix, error_prefix).unwrap();
         assert_eq!([one, other].map(|it| it.expand(TIME, id, "x-failed")), [data, failed]);
     }
-    let name = "d-2-2026-03-04-05-06-07-01234567-89ab-cdef-0011-223344556677";
-    assert_eq!(object_name("d", 2, TIME, id), name);
+    let name = "d-1-2026-03-04-05-06-07-01234567-89ab-cdef-0011-223344556677";
+    assert_eq!(object_name("d", TIME, id), name);
     for prefix in
         ["../", "/a/", "a//", "a/./", "a\\", "!{timestamp:'..'}/", "!{x", "!{timestamp:Q}"]
     {
@@ -181,7 +181,7 @@ proptest! {
     ) {
         if let Ok((prefix, _)) = Prefix::pair(&prefix, "e/") {
             let time = Timestamp(time);
-            let key = prefix.expand(time, id, "") + &object_name("..", 1, time, id);
+            let key = prefix.expand(time, id, "") + &object_name("..", time, id);
             prop_assert!(is_key(&key) && !key.contains("/../") && !key.starts_with('/'), "{}", key);
         }
     }

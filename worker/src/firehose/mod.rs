@@ -114,9 +114,12 @@ impl Firehose {
 
     async fn deliver(&self, batch: &Batch, turn: &mut Turn) -> Counts {
         let _turn = self.turns.acquire().await;
-        let mut records: Vec<UserRecord> = batch.user_records().collect();
+        // The partition keys of a DirectPut delivery are its own, and say nothing about the keys in an aggregate.
+        let (mut records, strays) = crate::unpack(batch, !self.job.is_direct_put());
+        let strays: Vec<_> = strays.iter().map(|it| Rejected::new(it, crate::stray())).collect();
         let (at, count, mut counts) =
             (batch.records[0].sequence_number, records.len(), Counts::default());
+        counts.set_aside = self.set_aside(batch, "processing-failed", &strays, turn).await;
         if let Some(backup) = &self.backup {
             let (key, body) =
                 backup.joined(batch, "backup", records.clone(), &self.delimiter).await;
@@ -126,7 +129,7 @@ impl Firehose {
             let rejected;
             (records, rejected) = transformer.transform(batch, &records, turn).await;
             counts.filtered = count - records.len() - rejected.len();
-            counts.set_aside = self.set_aside(batch, "processing-failed", &rejected, turn).await;
+            counts.set_aside += self.set_aside(batch, "processing-failed", &rejected, turn).await;
         }
         let count = records.len();
         let rejected = if count > 0 { self.write(batch, records, turn).await } else { 0 };
@@ -149,7 +152,7 @@ impl Firehose {
                 count
             }
             (Target::Search(index), Server::Url(server)) => {
-                let rejected = search::write(index, server, &self.job.stream, &records, turn).await;
+                let rejected = search::write(index, server, &self.job, &records, turn).await;
                 self.set_aside(batch, index.error_type, &rejected, turn).await
             }
             (Target::Database(_, command), Server::Database(database)) => {

@@ -25,17 +25,11 @@ pub(super) struct Objects {
     pub(super) bucket: Bucket,
     form: delivery::Bucket,
     name: String,
-    version: u64,
 }
 
 impl Objects {
     pub(super) fn new(job: &Job, form: delivery::Bucket, settings: &Settings) -> Option<Objects> {
-        Some(Objects {
-            bucket: settings.bucket(&form.name)?,
-            form,
-            name: job.name.clone(),
-            version: job.version,
-        })
+        Some(Objects { bucket: settings.bucket(&form.name)?, form, name: job.name.clone() })
     }
 
     /// The key of a batch's object. `purpose` distinguishes its backup, which may have the same prefix.
@@ -43,9 +37,7 @@ impl Objects {
         let (time, id) =
             (batch.records[0].arrival, crate::digest(&format!("{}{purpose}", batch.id)));
         let extension = self.form.extension.as_deref().unwrap_or(extension);
-        self.form.prefix.expand(time, id, "")
-            + &object_name(&self.name, self.version, time, id)
-            + extension
+        self.form.prefix.expand(time, id, "") + &object_name(&self.name, time, id) + extension
     }
 
     /// The key and the content of an object with the data of these records.
@@ -90,8 +82,8 @@ impl Objects {
             tokio::task::coop::consume_budget().await;
         }
         let (time, id) = (batch.records[0].arrival, crate::digest(&identity));
-        let key = self.form.error_prefix.expand(time, id, kind)
-            + &object_name(&self.name, self.version, time, id);
+        let key =
+            self.form.error_prefix.expand(time, id, kind) + &object_name(&self.name, time, id);
         self.bucket.put(&key, body.into()).await
     }
 }

@@ -140,9 +140,10 @@ async fn insert(
                 client.batch_execute("RELEASE part").await?;
                 continue;
             };
-            // The classes of bad values, violated constraints, and values that are too large.
-            let is_of_row =
-                |code: &str| ["22", "23", "54"].iter().any(|class| code.starts_with(class));
+            // The classes of bad values, violated constraints and values that are too large, and a trigger's exception.
+            let is_of_row = |code: &str| {
+                ["22", "23", "54", "P0001"].iter().any(|class| code.starts_with(class))
+            };
             let Some(cause) = error.as_db_error().filter(|it| is_of_row(it.code().code())) else {
                 return Err(error);
             };

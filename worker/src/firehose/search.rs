@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use tristream_cli::http::{Limits, fetch};
 use tristream_client::UserRecord;
-use tristream_client::domain::StreamName;
+use tristream_jobs::Job;
 use tristream_jobs::delivery::Search;
 use tristream_jobs::prefix::utc;
 
@@ -32,12 +32,13 @@ const OF_THE_INDEX: [&str; 3] =
 pub(super) async fn write(
     search: &Search,
     server: &Url,
-    stream: &StreamName,
+    job: &Job,
     records: &[UserRecord],
     turn: &mut Turn,
 ) -> Vec<Rejected> {
-    // Sequence numbers are unique only within a stream.
-    let (stream, mut rejected) = (crate::digest(stream.as_str()) as u64, Vec::new());
+    // Several deliveries may write the same sequence numbers to one index.
+    let (delivery, mut rejected) =
+        (crate::digest(&format!("{} {}", job.arn, job.created)) as u64, Vec::new());
     for run in crate::runs(records, BULK_BYTES_MAX, |it| it.data.len() + DOCUMENT_OVERHEAD_BYTES) {
         let (mut body, mut sent) = (Vec::new(), Vec::new());
         for record in run {
@@ -49,7 +50,7 @@ pub(super) async fn write(
             }
             let (index, period) = (&search.index, utc(record.arrival).format(search.rotation));
             let id =
-                format!("{stream:016x}.{}.{}", record.sequence_number, record.subsequence_number);
+                format!("{delivery:016x}.{}.{}", record.sequence_number, record.subsequence_number);
             body.extend(
                 format!("{{\"create\":{{\"_index\":\"{index}{period}\",\"_id\":\"{id}\"}}}}\n")
                     .bytes(),

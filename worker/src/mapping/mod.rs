@@ -47,11 +47,14 @@ impl Work for Handler {
 
 impl Handler {
     async fn handle(&self, batch: &Batch, turn: &mut Turn) -> Counts {
-        let mut records: Vec<UserRecord> = match self.rules.unpacks {
-            true => batch.user_records().collect(),
-            false => batch.records.iter().map(UserRecord::from).collect(),
+        let (mut records, strays) = match self.rules.unpacks {
+            true => crate::unpack(batch, true),
+            false => (batch.records.iter().map(UserRecord::from).collect(), Vec::new()),
         };
-        let count = records.len();
+        if !strays.is_empty() {
+            turn.progress.note(&crate::stray());
+        }
+        let count = records.len() + strays.len();
         records.retain(|record| rules::passes(&self.rules, record));
         let mut counts = Counts { filtered: count - records.len(), ..Counts::default() };
         let events = crate::runs(&records, PAYLOAD_BYTES_MAX, |record| self.source.bytes(record));

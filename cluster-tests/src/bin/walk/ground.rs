@@ -18,9 +18,13 @@ pub(crate) enum Ground {
 
 impl Ground {
     /// Starts it, and waits until it serves.
-    pub(crate) async fn start(compose: bool, binary: Option<PathBuf>) -> anyhow::Result<Ground> {
+    pub(crate) async fn start(
+        compose: bool,
+        builds: bool,
+        binary: Option<PathBuf>,
+    ) -> anyhow::Result<Ground> {
         if compose {
-            return Ok(Ground::Containers(Containers::start().await?));
+            return Ok(Ground::Containers(Containers::start(builds).await?));
         }
         let cluster = Cluster::start(Options { binary, ..Options::default() }).await?;
         Ok(Ground::Processes(Box::new(cluster)))

@@ -48,6 +48,9 @@ struct Arguments {
     /// Use the containers of docker-compose.yml instead of three processes.
     #[arg(long)]
     compose: bool,
+    /// With --compose: use the image tristream:latest as it is.
+    #[arg(long, requires = "compose")]
+    no_build: bool,
     /// The `tristream` to run; by default the one of this build.
     #[arg(long, conflicts_with = "compose")]
     bin: Option<PathBuf>,
@@ -89,7 +92,8 @@ async fn walk(arguments: &Arguments) -> anyhow::Result<()> {
     println!("walk: {} source lines, {} of them distinct", lines.source, lines.distinct);
     let cli = AwsCli::find().await?;
     println!("walk: {}", cli.version);
-    let ground = Ground::start(arguments.compose, arguments.bin.clone()).await?;
+    let ground =
+        Ground::start(arguments.compose, !arguments.no_build, arguments.bin.clone()).await?;
     let what = if arguments.compose { "containers" } else { "processes" };
     println!("walk: three {what} are ready");
     let addresses: Vec<String> =

@@ -117,6 +117,30 @@ fn aws_doors(named: &Named) -> Vec<Door> {
             (name, _) => panic!("this test does not know how to call the service {name}"),
         }
     }
+    // These two services are not part of the library that the tests link.
+    let operations = |service: &str| source(&format!("node/src/services/{service}/mod.rs"));
+    for name in declared(&operations("firehose"), "Operation::new(\"", "\"") {
+        let (target, body) =
+            (format!("Firehose_20150804.{name}"), json!({"DeliveryStreamName": stream}));
+        let request =
+            Http::aws("firehose", "application/x-amz-json-1.1", Some(target), body.to_string());
+        doors.push(door(&name, request, false));
+    }
+    let lambda = operations("lambda");
+    for (name, line) in declared(&lambda, "Operation::new(\"", "\"")
+        .iter()
+        .zip(lambda.split("Route::new(\"").skip(1))
+    {
+        let (method, place) = line.split_once("\", ").unwrap();
+        let method = ["GET", "POST", "PUT", "DELETE"].into_iter().find(|it| *it == method).unwrap();
+        let path = declared(
+            &lambda,
+            &format!("const {}: &str = \"", place.split(',').next().unwrap()),
+            "\"",
+        );
+        let path = path[0].replace(['{', '}'], "");
+        doors.push(door(name, Http::rest("lambda", method, &path), false));
+    }
     doors
 }
 
@@ -135,6 +159,17 @@ fn grpc_doors(named: &Named) -> Vec<Door> {
                         let join =
                             wire::GroupJoin { stream, incarnation, group, ..Default::default() };
                         wire::MemberPing { join: Some(join) }.encode_to_vec()
+                    }
+                    ("Cursors", method) => {
+                        let join =
+                            wire::GroupJoin { stream, incarnation, group, ..Default::default() };
+                        match method {
+                            "ClaimCursor" => join.encode_to_vec(),
+                            _ => {
+                                wire::StoreCursorRequest { group: Some(join), ..Default::default() }
+                                    .encode_to_vec()
+                            }
+                        }
                     }
                     ("ConsumerGroups", _) => {
                         wire::StepRequest { stream, incarnation, group, ..Default::default() }
@@ -155,7 +190,7 @@ fn grpc_doors(named: &Named) -> Vec<Door> {
                 let is_for_nodes = ["Raft", "Peer"].contains(&service) && method != "Probe";
                 doors.push(Door {
                     name: if is_for_nodes { "NodeCall".to_owned() } else { method.clone() },
-                    is_of_stream: ["Tristream", "ConsumerGroups"].contains(&service)
+                    is_of_stream: ["Tristream", "ConsumerGroups", "Cursors"].contains(&service)
                         && !["ListStreams", "ClusterStatus"].contains(&method.as_str()),
                     request: Request::Grpc(format!("{service}/{method}"), message),
                 });
@@ -244,7 +279,7 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
     let other = user(&cluster, "other", allow("*", json!(own))).await?;
 
     let (grpc, mut expected) = (Grpc::over_tls(&cluster).await?, BTreeMap::new());
-    assert!(of_target.len() > 180, "only {} doors", of_target.len());
+    assert!(of_target.len() > 200, "only {} doors", of_target.len());
     for door in &of_target {
         let denial =
             if door.name == "NodeCall" { "Only nodes" } else { "is not authorized to perform" };

@@ -89,6 +89,10 @@ impl Http {
         Http { method: "POST", path: "/".to_owned(), service, headers, body }
     }
 
+    pub(super) fn rest(service: &'static str, method: &'static str, path: &str) -> Http {
+        Http { service, ..Http::page(method, path, "{}") }
+    }
+
     pub(super) fn kinesis(operation: &str, body: &Value) -> Http {
         let target = format!("Kinesis_20131202.{operation}");
         Http::aws("kinesis", "application/x-amz-json-1.1", Some(target), body.to_string())

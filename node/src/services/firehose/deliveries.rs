@@ -49,18 +49,25 @@ pub(super) async fn create(call: &JobCall<'_>) -> Output {
     if is_direct {
         direct_put::create_stream(call, &job.stream, key).await?;
     }
-    call.put(&mut job, None).await?;
+    if let Err(failure) = call.put(&mut job, None).await {
+        // Puts must not be accepted without a delivery.
+        if is_direct && matches!(&failure, Failure::Other(it) if it.status.is_client_error()) {
+            direct_put::delete_stream(call, &job.stream).await?;
+        }
+        return Err(failure);
+    }
     call.jobs.begin(&job, job.start()).await;
     Ok(output)
 }
 
 pub(super) async fn delete(call: &JobCall<'_>) -> Output {
-    let job = named(call).await?;
-    if job.is_direct_put() {
-        direct_put::delete_stream(call, &job.stream).await?;
+    let (name, job) = (name(call)?, call.jobs.get(&arn(call.caller, name(call)?)).await?);
+    if let Some(job) = &job {
+        call.jobs.delete(job).await?;
     }
-    call.jobs.delete(&job).await?;
-    Ok(Value::Null)
+    // A call that was interrupted may have left the stream without its delivery.
+    direct_put::delete_stream(call, &direct_put::stream_name(call.api, call.caller, name)?).await?;
+    job.map(|_| Value::Null).ok_or_else(|| not_found(call.caller, name))
 }
 
 pub(super) async fn describe(call: &JobCall<'_>) -> Output {

@@ -167,7 +167,7 @@ pub(super) async fn create_stream(
                     tags: BTreeMap::new(),
                     settings: router.settings_at_first(),
                 };
-                router.create_stream(new, DEADLINE).await?;
+                router.create_own_stream(new, DEADLINE).await?;
             }
         }
     }
