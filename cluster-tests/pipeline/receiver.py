@@ -44,6 +44,8 @@ class Handler(BaseHTTPRequestHandler):
             status = 307
         elif "/broken" in path or ("/flaky" in path and not earlier):
             status = 500
+        elif path == "/invocations" and not earlier:
+            answer = {"errorType": "ValueError", "errorMessage": "the first invocation fails"}
         elif path.endswith("/collector/ack"):
             answer = {"acks": {str(ack): earlier > 0 for ack in json.loads(body)["acks"]}}
         elif "/collector/" in path:

@@ -1,6 +1,7 @@
 """Deliveries to directories and to mocks."""
 
 import base64
+import hashlib
 import json
 import os
 import re
@@ -71,6 +72,31 @@ def test_objects_have_their_names_and_formats(c):
         assert re.fullmatch(rf"\d{{4}}/\d\d/\d\d/\d\d/plain{name}", key)
     for key in c.objects("packed"):
         assert re.fullmatch(rf"y=\d{{4}}/[^/]{{11}}/packed{name}\.gz", key)
+
+
+def aggregate(rows):
+    """A record of the KPL, whose entries have the keys `0` to `9` in turn."""
+
+    def field(number, value):
+        return bytes([number << 3 | 2, len(value)]) + value
+
+    body = b"".join(field(1, str(key).encode()) for key in range(10))
+    for at, row in enumerate(rows):
+        body += field(3, bytes([8, at % 10]) + field(3, json.dumps(row).encode()))
+    return bytes.fromhex("f3899ac2") + body + hashlib.md5(body).digest()
+
+
+def test_an_aggregate_is_unpacked_or_set_aside(c):
+    c.stream("mixed", 2)
+    group = c.deliver("mixed", to_s3("mixed"))
+    c.kinesis.put_record(StreamName="mixed", PartitionKey="0", Data=aggregate(numbered(1)))
+    c.kinesis.put_record(StreamName="mixed", PartitionKey="0", Data=aggregate(numbered(10)))
+    assert c.counts(group, delivered=1, set_aside=1)["last_error"]["code"] == "KPL.WrongShard"
+
+    c.firehose.create_delivery_stream(DeliveryStreamName="spread", **to_s3("spread"))
+    c.cli("stream", "split", "tristream.firehose.spread", "0", "--wait")
+    c.firehose.put_record(DeliveryStreamName="spread", Record={"Data": aggregate(numbered(10))})
+    assert ns(c.rows("spread", 10)) == list(range(10))
 
 
 def test_a_transformation_accounts_for_every_record(c):

@@ -72,6 +72,22 @@ def test_one_matching_filter_suffices(c):
     assert ns(c.handled("filtered")) == [2, 17, 18, 19]
 
 
+def test_a_record_that_is_too_old_stops_blocking(c):
+    fill(c, "aged", numbered(1, poison=0))
+    group = c.map("aged", "handle", "arn:aws:s3:::aged", MaximumRecordAgeInSeconds=2)
+    c.counts(group, delivered=0, set_aside=1)
+    (failure,) = c.objects("aged").values()
+    assert json.loads(failure)["requestContext"]["condition"] == "RecordAgeExceeded"
+
+
+def test_an_error_in_the_body_of_an_invoke_url_is_a_failure(c, mock):
+    c.allow(section("functions.remote", url=f"{mock.url}/invocations"))
+    fill(c, "remote", numbered(3))
+    group = c.map("remote", "remote", BatchSize=1, MaximumRetryAttempts=0)
+    c.counts(group, discarded=1, delivered=2)
+    assert len(mock.seen("/invocations")) == 3
+
+
 def consume(c, stream, command, out, *flags):
     """Sets failing records aside in the directory of the bucket `stream`."""
     words = ["consume", stream, "--group", stream, "--from", "trim-horizon", "--batch-size", 8]
