@@ -205,7 +205,7 @@ def postgresql(root):
     url = f"postgres://tristream@127.0.0.1:{port}/postgres"
     with Process([*words, "-F"], root / "postgresql.log", **as_owner) as server:
         wait("PostgreSQL", lambda: server.is_alive() and "to accept" in server.log.read_text())
-        tables = ["events", "pairs", "chaos"]
+        tables = ["events", "pairs", "again", "chaos"]
         yield SimpleNamespace(
             sql=lambda text: run(programs / "psql", url, "-XAtc", text).splitlines(),
             section=section("databases.warehouse", connection=url, tables=tables),

@@ -210,6 +210,12 @@ def test_a_secured_cluster_delivers_with_the_role(secured):
     permit("role/delivery", "kinesis:GetRecords", source)
     assert ns(c.rows("audit", 10)) == list(range(10))
 
+    c.allow(c.function("handle", "handle"), c.function("trusted", "handle", role="delivery"))
+    c.job(c.map("audit", "handle"), "a missing role", lambda job: job["state"] == "failing")
+    assert not c.calls("audit")
+    c.map("audit", "trusted")
+    assert ns(c.handled("audit", 10)) == list(range(10))
+
     worker = configparser.ConfigParser()
     worker.read(c.data / "secrets/worker/credentials")
     key = worker["default"]["aws_access_key_id"], worker["default"]["aws_secret_access_key"]

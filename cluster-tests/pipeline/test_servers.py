@@ -97,6 +97,49 @@ def test_postgresql(c, postgresql):
     assert "password-of" not in str(c.firehose.describe_delivery_stream(DeliveryStreamName="csv"))
 
 
+def test_a_batch_that_is_written_but_not_committed_is_not_written_again(
+    root, minio, opensearch, postgresql
+):
+    def block_index(is_blocked):
+        fetch(f"{opensearch.url}/again/_settings", {"index.blocks.write": is_blocked}, "PUT")
+
+    def signal_majority(number):
+        for zone in "ab":
+            os.kill(int((c.data / f"az-{zone}/node.pid").read_text()), number)
+
+    def found():
+        places = [parse(minio.text("again")), documents(opensearch, "again")]
+        places.append(map(json.loads, postgresql.sql("SELECT row_to_json(again) FROM again")))
+        return [ns(rows) for rows in places]
+
+    with Cluster(root / "again", "--no-worker") as c, c.worker("again") as worker:
+        create_index(opensearch, "again")
+        c.allow(minio.bucket("again"), opensearch.section, postgresql.section)
+        minio.api.delete_bucket(Bucket="again")
+        block_index(True)
+        search = to_search("errors", "again", IndexRotationPeriod="NoRotation")
+        destinations = [to_s3("again"), search, to_database("errors", "again")]
+        groups = [c.deliver(f"again{n}", it, "again") for n, it in enumerate(destinations)]
+        c.put("again", numbered(1))
+        for group in groups:
+            c.job(group, "to be blocked", lambda job: job["state"] == "blocked")
+
+        # Without a majority, the worker can write its batches but cannot commit them.
+        signal_majority(signal.SIGSTOP)
+        try:
+            minio.bucket("again")
+            block_index(False)
+            postgresql.sql("CREATE TABLE again (n int)")
+            wait("the first attempts", lambda: found() == [[0]] * 3)
+            worker.kill()
+        finally:
+            signal_majority(signal.SIGCONT)
+        worker.start()
+        for group in groups:
+            c.counts(group, delivered=1, state="running")
+        assert found() == [[0]] * 3
+
+
 def test_opentofu(c, opentofu):
     work = c.root / "tofu"
     work.mkdir()

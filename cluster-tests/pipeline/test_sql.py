@@ -54,6 +54,35 @@ def test_windows_are_written_once_across_a_split_and_a_kill(c):
         assert total == sum(range(shop, 900, 3))
 
 
+def test_a_second_query_fences_the_first_and_a_seek_repeats_the_records(c):
+    def total():
+        return sum(row["lines"] for row in c.read("counts"))
+
+    c.stream("counted")
+    c.stream("counts")
+    words = ["sql", "counted", "SELECT count(*) AS lines FROM records", "--window", "1s"]
+    words += ["--into", "counts", "--group", "counting"]
+    c.put("counted", numbered(3))
+    with c.spawn("first", *words) as first:
+        wait("the group", lambda: first.is_alive() and "counting" in c.cli("group", "list"))
+        c.put("counted", numbered(5))
+        wait("the records after its start", lambda: total() == 5)
+        with c.spawn("second", *words) as second:
+            puts = []
+
+            def is_fenced():
+                puts.append(c.put("counted", numbered(1)))
+                return second.is_alive() and first.has_ended()
+
+            wait("the first to stop", is_fenced)
+            assert "taken over" in first.log.read_text()
+            wait("each record once", lambda: total() == 5 + len(puts))
+            wait("no lag", lambda: c.group("counting")["lag_ms"] == 0)
+    c.cli("group", "seek", "counting", "--to", "trim-horizon")
+    with c.spawn("third", *words):
+        wait("all records again", lambda: total() == 13 + 2 * len(puts))
+
+
 def test_the_guide_runs(c):
     page = (HERE.parents[1] / "docs/guides/pipeline.md").read_text()
     script = "".join(re.findall(r"^```sh\n(.*?)^```", page, re.MULTILINE | re.DOTALL))
