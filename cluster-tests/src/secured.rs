@@ -1,6 +1,6 @@
 //! The administrator of a cluster that `tristream up --secure` has started: its root key, its users and its audit logs.
 //!
-//! Invariant: users, keys and policies are created with the commands that an operator uses. [`sdk`] and [`view`] also
+//! Invariant: users, keys and policies are created with the commands that an operator uses. [`sdk()`] and [`view`] also
 //! serve an open cluster, so that one scenario runs on both.
 
 use std::ffi::OsString;

@@ -130,7 +130,7 @@ pub struct Request<'a> {
 }
 
 impl Request<'_> {
-    /// Verifies the caller. An operation must not run without the result, and [`Caller::of_call`] then says who calls.
+    /// Verifies the caller. An operation must not run without the result, and `Caller::of_call` then says who calls.
     pub async fn admit(
         &self,
         model: &Model,
