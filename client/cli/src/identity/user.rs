@@ -35,7 +35,7 @@ pub struct Args {
 enum Command {
     /// Create a user.
     Create {
-        /// Name of the user.
+        /// Name of the user, or role/NAME for a role.
         name: String,
         /// Its account, as 12 digits. By default the cluster's own.
         #[arg(long, value_name = "ID")]
@@ -104,7 +104,12 @@ async fn create(session: &Session, user: NewUser, policies: Vec<String>) -> anyh
             format!("user {name} was created, but `tristream policy attach {name} {policy}` failed")
         })?;
     }
-    let words = format!("user {name} is created; give it a key with `tristream key create {name}`");
+    let words = match name.starts_with(tristream_security::directory::ROLE_PREFIX) {
+        true => format!("{name} is created; deliveries and functions can now name it"),
+        false => {
+            format!("user {name} is created; give it a key with `tristream key create {name}`")
+        }
+    };
     session.confirm(json!({ "lagging": changed.lagging }), words)
 }
 
