@@ -11,7 +11,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 29] = planted![
+pub const PLANTED: [(&str, &str); 30] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -39,6 +39,7 @@ pub const PLANTED: [(&str, &str); 29] = planted![
     "returned-replica-votes-empty",
     "table-read-without-barrier",
     "early-unlock",
+    "effect-before-bounds",
     "forgotten-call",
     "old-epoch-accepted",
 ];
