@@ -11,6 +11,7 @@ COPY proto/Cargo.toml proto/Cargo.toml
 COPY client/Cargo.toml client/Cargo.toml
 COPY client/cli/Cargo.toml client/cli/Cargo.toml
 COPY node/Cargo.toml node/Cargo.toml
+COPY node/allocator/Cargo.toml node/allocator/Cargo.toml
 COPY node/aws/Cargo.toml node/aws/Cargo.toml
 COPY node/security/Cargo.toml node/security/Cargo.toml
 COPY node/tables/Cargo.toml node/tables/Cargo.toml
@@ -23,10 +24,10 @@ COPY cluster-tests/interpose/Cargo.toml cluster-tests/interpose/Cargo.toml
 COPY cluster-tests/planted/Cargo.toml cluster-tests/planted/Cargo.toml
 COPY xtask/Cargo.toml xtask/Cargo.toml
 RUN mkdir -p proto/src client/src client/cli/src node/src node/aws/src node/security/src node/tables/src node/benches \
-        worker/src worker/agent/src worker/jobs/src worker/sql/src \
+        node/allocator/src worker/src worker/agent/src worker/jobs/src worker/sql/src \
         cluster-tests/src cluster-tests/interpose/src cluster-tests/planted/src xtask/src \
     && touch proto/src/lib.rs client/src/lib.rs client/cli/src/lib.rs node/src/lib.rs node/aws/src/lib.rs \
-        node/security/src/lib.rs node/tables/src/lib.rs \
+        node/allocator/src/lib.rs node/security/src/lib.rs node/tables/src/lib.rs \
         worker/src/lib.rs worker/agent/src/lib.rs worker/jobs/src/lib.rs worker/sql/src/lib.rs \
         cluster-tests/src/lib.rs cluster-tests/interpose/src/lib.rs cluster-tests/planted/src/lib.rs \
     && echo 'fn main() {}' | tee proto/build.rs node/src/main.rs node/benches/log.rs node/benches/log_figures.rs \
@@ -38,7 +39,7 @@ COPY node node
 COPY worker worker
 # Newer than the empty stand-ins above, whatever the clock of the checkout says.
 RUN touch proto/build.rs proto/src/lib.rs client/src/lib.rs client/cli/src/lib.rs node/src/lib.rs \
-        node/aws/src/lib.rs node/security/src/lib.rs node/tables/src/lib.rs node/src/main.rs \
+        node/allocator/src/lib.rs node/aws/src/lib.rs node/security/src/lib.rs node/tables/src/lib.rs node/src/main.rs \
         worker/src/lib.rs worker/agent/src/lib.rs worker/jobs/src/lib.rs worker/sql/src/lib.rs \
     && cargo build --profile "$PROFILE" --locked -p tristream-node \
     && install -D target/*/tristream /out/tristream

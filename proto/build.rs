@@ -17,7 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("cargo:rerun-if-changed={file}");
     }
     let descriptors = protox::compile(files, ["."])?;
-    let mut builder = tonic_prost_build::configure().bytes(".");
+    let mut builder = tonic_prost_build::configure().bytes(".").codec_path("crate::codec::Codec");
     // These are shown as JSON with the names of their fields.
     let shown = ["RecordReceipt", "Ack", "ZoneCopy", "MoveStatus", "GroupLag", "ShardLag"];
     let of_jobs = ["JobStatus", "JobReport", "JobError", "BlockingRecord"];

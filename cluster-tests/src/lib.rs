@@ -41,6 +41,8 @@
 //! | members of a consumer group are killed, with nodes | `group_members.rs` |
 //! | slow readers of large pages, and the nodes' peak memory | `slow_readers.rs` |
 //! | shards are offered more than their limit per second | `overload.rs` |
+//! | the work of a put is counted under callgrind | `cost.rs` |
+//! | the memory that used shards keep at rest | `rest.rs` |
 //! | nodes get a newer program, one after the other | `upgrade.rs` |
 //! | nodes are drained and restarted, or lose their disks and are replaced | `replace.rs` |
 //! | records expire under load, and logs stop growing | `expiry.rs` |
@@ -78,6 +80,7 @@ pub mod client_walks;
 pub mod clients;
 pub mod command;
 pub mod containers;
+pub mod cost;
 pub mod event_stream;
 pub mod expiry;
 pub mod generations;
@@ -100,6 +103,7 @@ pub mod raw_http;
 pub mod recording;
 pub mod replace;
 pub mod response_cutter;
+pub mod rest;
 pub mod scenario;
 pub mod sdk;
 pub mod secured;

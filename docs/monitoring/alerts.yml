@@ -41,7 +41,8 @@ groups:
           summary: "Puts are failing"
           description: "A node finds no leader or no quorum in time, or a disk is full. See `tristream status`."
       - alert: TristreamLeadersKeepChanging
-        expr: sum by (job) (increase(tristream_elections_total[10m])) > max by (job) (tristream_groups)
+        # The renewal of a quiet shard moves its leader away and back.
+        expr: sum by (job) (increase(tristream_elections_total[10m]) - increase(tristream_renewals_total[10m])) > max by (job) (tristream_groups)
         for: 15m
         labels: { severity: warning }
         annotations:

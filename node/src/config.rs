@@ -158,6 +158,10 @@ pub struct Raft {
     pub election_timeout_ms_max: u64,
     /// How long the preferred leader of a shard must be back and caught up before leadership returns to it.
     pub rebalance_after_ms: u64,
+    /// A replica that has got this many entries is reopened once it is quiet, which frees its memory. 0: never.
+    pub renew_after_entries: u64,
+    /// For how long it must have been quiet.
+    pub renew_quiet_ms: u64,
 }
 
 impl Default for Raft {
@@ -167,6 +171,8 @@ impl Default for Raft {
             election_timeout_ms_min: 600,
             election_timeout_ms_max: 1_000,
             rebalance_after_ms: 5_000,
+            renew_after_entries: 256,
+            renew_quiet_ms: 60_000,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 /// A put allocates in a hundred places, half of them in libraries: this takes a tenth off its cost.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tristream_allocator::Allocator = tristream_allocator::Allocator;
 
 fn main() -> ExitCode {
     // openraft reserves over a megabyte for each group and touches little of it. Where transparent huge pages are set to

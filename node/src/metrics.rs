@@ -140,6 +140,7 @@ pub struct Metrics {
     tables_bytes: Gauge,
     terms: Family<Group, Gauge>,
     elections: Counter,
+    renewals: Counter,
     reshards: Counter,
     reshard_step_seconds: Family<ReshardStep, Histogram>,
     reshard_pause_seconds: Histogram,
@@ -226,6 +227,7 @@ impl Metrics {
             tables_bytes: Gauge::default(),
             terms: Family::default(),
             elections: Counter::default(),
+            renewals: Counter::default(),
             reshards: Counter::default(),
             reshard_step_seconds: Family::new_with_constructor(latency),
             reshard_pause_seconds: latency(),
@@ -320,6 +322,11 @@ impl Metrics {
     /// This node won an election.
     pub fn observe_election(&self) {
         self.elections.inc();
+    }
+
+    /// A quiet replica is reopened to free its memory.
+    pub fn observe_renewal(&self) {
+        self.renewals.inc();
     }
 
     /// A step of a split or merge was taken.

@@ -3,9 +3,12 @@
 //! Invariant: no task outlives `Tasks::shutdown`. When a task panics or reports a failure, its kind
 //! decides whether the node stops. Must not know what the tasks do.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -89,6 +92,8 @@ pub fn pause_between_passes(least: Duration, groups: usize) -> Duration {
 pub struct Tasks {
     tracker: TaskTracker,
     stop: CancellationToken,
+    /// Set before `stop` is cancelled.
+    is_stopping: Arc<AtomicBool>,
     failure: Arc<watch::Sender<Option<String>>>,
     began: Instant,
 }
@@ -105,6 +110,7 @@ impl Tasks {
         Tasks {
             tracker: TaskTracker::new(),
             stop: CancellationToken::new(),
+            is_stopping: Arc::default(),
             failure: Arc::new(watch::channel(None).0),
             began: Instant::now(),
         }
@@ -139,12 +145,18 @@ impl Tasks {
     fn run(&self, kind: Kind, stop: Option<CancellationToken>, work: BoxFuture<'static, ()>) {
         let tasks = self.clone();
         self.tracker.spawn(async move {
-            let stopped = async {
-                match &stop {
-                    Some(stop) => stop.cancelled().await,
-                    None => std::future::pending().await,
+            // A task keeps its waker, so one poll registers it. Each further one would take the token's lock.
+            let mut cancelled = pin!(stop.map(CancellationToken::cancelled_owned));
+            let mut is_registered = false;
+            let stopped = poll_fn(|cx| {
+                let is_first = !std::mem::replace(&mut is_registered, true);
+                match cancelled.as_mut().as_pin_mut() {
+                    Some(cancelled) if is_first || tasks.is_stopping.load(Ordering::SeqCst) => {
+                        cancelled.poll(cx)
+                    }
+                    _ => Poll::Pending,
                 }
-            };
+            });
             let work = AssertUnwindSafe(work).catch_unwind();
             let panicked = tokio::select! {
                 biased;
@@ -193,6 +205,7 @@ impl Tasks {
 
     /// Stops every task and waits until all have ended.
     pub async fn shutdown(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
         self.stop.cancel();
         self.tracker.close();
         self.tracker.wait().await;

@@ -7,6 +7,7 @@
 //! become domain values only in `convert` and in the `parse`/`decode` functions of `domain`. Must
 //! not know: any runtime, clock, socket or file.
 
+mod codec;
 pub mod convert;
 pub mod domain;
 pub mod load;

@@ -35,8 +35,9 @@ pub(super) const LOG_DIR: &str = "/data/log";
 pub(super) const KINESIS_PORT: u16 = 4567;
 
 /// Metrics of the nodes that count as coverage.
-const COUNTED: [(&str, &str); 7] = [
+const COUNTED: [(&str, &str); 8] = [
     ("elections", "tristream_elections_total"),
+    ("renewals", "tristream_renewals_total"),
     ("torn_tails", "tristream_torn_tails_total"),
     ("entries_faulty", "tristream_log_faulty_entries_total"),
     ("entries_repaired", "tristream_log_repaired_entries_total"),
@@ -69,6 +70,8 @@ pub(super) struct Place {
     begins_older: OnceLock<()>,
     /// The default, unless it is set before the first start.
     pub(super) durability: OnceLock<Durability>,
+    /// Set if the node renews its replicas after a few entries.
+    pub(super) renews_often: OnceLock<()>,
     /// The disk with the secret file, if the node has that setting.
     pub(super) secrets: OnceLock<SimulatedDisk>,
     pub(super) clock: Arc<SimulatedClock>,
@@ -131,6 +134,7 @@ impl Place {
             begins_older,
             durability: OnceLock::new(),
             secrets: OnceLock::new(),
+            renews_often: OnceLock::new(),
             clock,
             stop,
             traps: Arc::default(),
@@ -306,7 +310,10 @@ impl Place {
             allow_origins: vec![],
             account: "000000000000".to_owned(),
             region: "us-east-1".to_owned(),
-            raft: Raft::default(),
+            raft: match self.renews_often.get() {
+                Some(()) => Raft { renew_after_entries: 8, renew_quiet_ms: 100, ..Raft::default() },
+                None => Raft::default(),
+            },
             log: self.log.clone(),
             iterator_seconds: 300,
             aws_quirks: false,

@@ -112,14 +112,15 @@ pub fn older_nodes(seed: u64) -> Vec<usize> {
     }
 }
 
-/// The clients of a seed besides those of streams: a table in every seed, a consumer group in one of two, and
-/// encryption in one of three.
+/// The clients of a seed besides those of streams: a table in every seed, a consumer group in one of two,
+/// encryption in one of three, and frequent renewals in one of four.
 pub fn workloads(seed: u64) -> Vec<Workload> {
     let has_group = SmallRng::seed_from_u64(seed ^ 0x6209).random();
     let all = [
         (Workload::Table, true),
         (Workload::Group, has_group),
         (Workload::Encryption, seed.is_multiple_of(3)),
+        (Workload::Renewal, seed % 4 == 1),
     ];
     all.into_iter().filter_map(|(workload, runs)| runs.then_some(workload)).collect()
 }
@@ -157,6 +158,9 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if settings.workloads.contains(&Workload::Encryption) {
         let mount = SimulatedDisk::new();
         cluster.places.iter().for_each(|place| drop(place.secrets.set(mount.clone())));
+    }
+    if settings.workloads.contains(&Workload::Renewal) {
+        cluster.places.iter().for_each(|place| *place.renews_often.get_or_init(|| ()));
     }
     let is_watched = settings.history.is_some() || settings.durability.is_some();
     cluster.onlooker = is_watched.then(Onlooker::default);
@@ -233,10 +237,11 @@ fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
     if board.expires() {
         all.extend((0..3).map(|node| surveyor::surveyor(node, board.clone()).boxed_local()));
     }
-    all.extend(settings.workloads.iter().map(|workload| match workload {
-        Workload::Table => table_clients::run(seed, board.clone()).boxed_local(),
-        Workload::Group => members::run(seed, board.clone()).boxed_local(),
-        Workload::Encryption => encryption::run(seed, board.clone()).boxed_local(),
+    all.extend(settings.workloads.iter().filter_map(|workload| match workload {
+        Workload::Table => Some(table_clients::run(seed, board.clone()).boxed_local()),
+        Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
+        Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
+        Workload::Renewal => None,
     }));
     all
 }

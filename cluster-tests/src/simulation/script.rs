@@ -60,6 +60,8 @@ pub enum Workload {
     Group,
     /// An operator who gives the nodes a secret, and starts, rotates and stops encryption.
     Encryption,
+    /// No client: the nodes reopen their replicas after a few entries and a short quiet.
+    Renewal,
 }
 
 impl Script {

@@ -15,6 +15,7 @@ mod large_records;
 mod old_folder;
 mod overload;
 mod partition;
+mod quiet_replicas;
 mod quotas;
 mod refusals;
 mod replacement;

@@ -81,6 +81,20 @@ impl Write for Writer {
     }
 
     #[inline]
+    fn plain_text(&mut self, text: &str) {
+        self.0.push(b'"');
+        self.0.extend_from_slice(text.as_bytes());
+        self.0.push(b'"');
+    }
+
+    #[inline]
+    fn plain_name(&mut self, at: usize, name: &'static str) {
+        self.separate(at);
+        self.plain_text(name);
+        self.0.push(b':');
+    }
+
+    #[inline]
     fn blob(&mut self, bytes: &[u8]) {
         let out = &mut self.0;
         out.push(b'"');

@@ -39,6 +39,16 @@ pub trait Write: Sized {
     /// Ends a structure or map.
     fn end_members(&mut self);
 
+    /// Writes a string that needs no escaping in any encoding, such as a number.
+    fn plain_text(&mut self, text: &str) {
+        self.text(text);
+    }
+
+    /// Begins a member whose name needs no escaping.
+    fn plain_name(&mut self, at: usize, name: &'static str) {
+        self.name(at, name);
+    }
+
     /// Writes a list, each item by `write`.
     fn list<T>(&mut self, items: &[T], mut write: impl FnMut(&mut Self, &T)) {
         self.begin_list(items.len());

@@ -32,6 +32,9 @@ use super::{EntryId, EntryKind, GroupState};
 pub(super) use marks::{Checkpoint, Kept, keep};
 pub(super) use run::Run;
 
+/// A group keeps room for this many slots, however few it has.
+const SLOTS_KEPT: usize = 32;
+
 /// Where the head of a durable frame begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
@@ -239,6 +242,14 @@ impl Group {
             self.slots.pop_front();
             self.base += 1;
         }
+        self.trim_slots();
+    }
+
+    /// Frees the room of slots that have gone, which a quiet group would keep for good.
+    fn trim_slots(&mut self) {
+        if self.slots.capacity() > SLOTS_KEPT.max(4 * self.slots.len()) {
+            self.slots.shrink_to(2 * self.slots.len());
+        }
     }
 
     /// Replaces all runs in `sources` by one in the rewritten `segment`. Returns the bytes of that
@@ -292,6 +303,7 @@ impl Group {
         let count = to.saturating_sub(self.base).min(self.slots.len() as u64);
         let gone: Vec<Slot> = self.slots.drain(..count as usize).collect();
         slots_die(&gone, self.base, covered, dying);
+        self.trim_slots();
         self.base = self.base.max(to);
         match self.next() > to {
             true => self.term_index.forget_before(to),

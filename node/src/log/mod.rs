@@ -497,6 +497,11 @@ impl GroupLog {
         self.shared.read(self.group, range, bytes_max).await
     }
 
+    /// What `read` would return, if that is all of `range` and is in memory.
+    pub fn read_from_memory(&self, range: Range<u64>, bytes_max: usize) -> Option<Vec<Entry>> {
+        self.shared.read_from_memory(self.group, range, bytes_max)
+    }
+
     /// Waits until everything that the log accepted before this call is durable: entries, votes and
     /// all other changes. A new log has its first segment afterwards.
     ///

@@ -81,6 +81,20 @@ impl Progress {
 }
 
 impl Shared {
+    pub(super) fn read_from_memory(
+        &self,
+        group: GroupId,
+        range: Range<u64>,
+        bytes_max: usize,
+    ) -> Option<Vec<Entry>> {
+        let count = range.end.checked_sub(range.start)?;
+        let Ok(Chunk::Memory(entries)) = plan(&self.state.lock(), group, range, bytes_max) else {
+            return None;
+        };
+        let bytes: usize = entries.iter().map(|entry| entry.payload.len() + HEAD_BYTES).sum();
+        (entries.len() as u64 == count && (count == 1 || bytes <= bytes_max)).then_some(entries)
+    }
+
     pub(super) async fn read(
         &self,
         group: GroupId,

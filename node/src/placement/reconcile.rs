@@ -157,7 +157,7 @@ enum Job {
     Open(Shard, bool),
     /// Opens a group again that has stopped.
     Reopen(GroupId),
-    /// The same for a dormant one. It comes often, so it costs no look at all groups.
+    /// The same for one that is dormant or renewed. It comes often, so it costs no look at all groups.
     Wake(GroupId),
     Destroy(GroupId),
 }
@@ -266,7 +266,7 @@ impl Reconciler {
         self.retries.retain(|key| wanted.contains(&key));
         jobs.sort_by_key(|job| self.retries.times(job.key()));
         let is_due = |job: &Job| self.retries.is_due(job.key(), now);
-        let wakes = closed(view).filter(|group| self.is_woken(*group)).map(Job::Wake);
+        let wakes = open.iter().copied().filter(|group| self.is_woken(*group)).map(Job::Wake);
         let jobs = wakes.chain(jobs.into_iter().filter(is_due)).chain(reopens);
         let may_start = |job: &Job| !self.busy.contains(&job.group());
         self.planned = jobs.filter(may_start).take(JOBS_PLANNED_MAX).collect();
@@ -350,8 +350,10 @@ impl Reconciler {
                 true
             }
             (Ok(()), Job::Wake(_)) => {
-                let runs =
-                    |it: shard::Handle| it.is_retired() && !it.is_woken() && it.stopped().is_none();
+                let was_retired = self.retired.contains(&group);
+                let runs = |it: shard::Handle| {
+                    it.is_retired() == was_retired && !it.is_woken() && it.stopped().is_none()
+                };
                 let runs = self.shards.get(group).is_some_and(runs);
                 if !runs {
                     self.retired.remove(&group);

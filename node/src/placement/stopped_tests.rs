@@ -65,6 +65,7 @@ pub(crate) async fn bench() -> Bench {
         election_timeout_min: Duration::from_millis(2_000),
         election_timeout_max: Duration::from_millis(3_000),
         knows_pulses: true,
+        renewal: None,
     };
     let (of_tasks, of_metrics) = (tasks.clone(), metrics.clone());
     let groups = Groups::new(&config, log, &peers, &OsEntropy, of_tasks, of_metrics);

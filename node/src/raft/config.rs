@@ -9,6 +9,8 @@ use anyhow::Context;
 use openraft::SnapshotPolicy;
 use tristream_proto::domain::GroupId;
 
+use super::Renewal;
+
 /// openraft's lease in a group without heartbeats: a leader takes no proposals after it, so it must never end. `leader_status`
 /// keeps the lease that counts.
 const ENDLESS_MS: u64 = 20 * 365 * 24 * 3_600_000;
@@ -27,6 +29,8 @@ pub struct Config {
     pub election_timeout_max: Duration,
     /// Off where tests make a node pass for one of an older program: then every group has timers of its own.
     pub knows_pulses: bool,
+    /// When quiet replicas are reopened to free their memory; `None`: never.
+    pub renewal: Option<Renewal>,
 }
 
 impl Config {

@@ -230,6 +230,7 @@ pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
         voted: None,
         knows_dormancy: false,
         mark: None,
+        commit_can_wait: false,
         result: result.into(),
         id: id.map(to_wire_id),
         vote,

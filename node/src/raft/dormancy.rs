@@ -152,6 +152,24 @@ impl<M: Machine> Inner<M> {
         }
     }
 
+    /// How many entries this replica has got since it was opened. `None` if it cannot be renewed.
+    pub(super) fn wear(&self) -> Option<u64> {
+        let may_renew = self.id.is_shard() && !self.config.ticks(self.id) && !self.is_retired();
+        let last = self.log.state().last.filter(|_| may_renew)?;
+        Some(last.index.saturating_sub(self.opened_at))
+    }
+
+    /// Has this replica opened again at once, as if it were dormant and needed. Returns whether it will be.
+    pub(super) fn renew(&self) -> bool {
+        let mut dormancy = self.dormancy.lock();
+        let is_free = dormancy.stage == Stage::Active && Arc::strong_count(&dormancy.keepers) == 1;
+        if is_free {
+            dormancy.stage = Stage::Dormant;
+        }
+        drop(dormancy);
+        is_free && !self.rouse(By::Group)
+    }
+
     /// The same for work on the log.
     pub(super) fn check_awake(&self) -> io::Result<()> {
         match self.is_dormant() && !self.rouse(By::Group) {

@@ -26,6 +26,7 @@ use super::ack_tracker::Copies;
 use super::dormancy::{By, Dormancy, Retired};
 use super::leader_status::Heard;
 use super::network::Transport;
+use super::readers::{Reader, Readers};
 use super::repairing_log::{READER_TIMEOUT, RepairingLog};
 use super::state_machine::{Shared, StateMachine};
 use super::takeover::News;
@@ -35,7 +36,7 @@ use super::{Config, Leadership, Machine, ProposeError, Status, checkpoint_recove
 use crate::disk::FreeSpace;
 use crate::log::{Entry, EntryId, GroupLog};
 
-pub(super) type Raft<M> = openraft::Raft<Types, StateMachine<M>>;
+pub(super) type Raft = openraft::Raft<Types, StateMachine>;
 
 const OUT_OF_TOUCH: &str = "the leader has lost contact with the majority";
 
@@ -47,7 +48,8 @@ pub struct Group<M: Machine> {
 pub(super) struct Inner<M: Machine> {
     pub(super) id: GroupId,
     pub(super) me: NodeId,
-    pub(super) raft: Raft<M>,
+    pub(super) raft: Raft,
+    pub(super) readers: Readers,
     pub(super) log: GroupLog,
     pub(super) repairing_log: RepairingLog,
     pub(super) transport: Arc<Transport>,
@@ -59,6 +61,8 @@ pub(super) struct Inner<M: Machine> {
     pub(super) is_incoming: bool,
     /// The term in which the group was opened here.
     pub(super) opened_in: u64,
+    /// The last entry of its log at that time.
+    pub(super) opened_at: u64,
     /// The last term whose leadership this replica began to transfer. openraft takes no more proposals in it.
     pub(super) handed_over_in: AtomicU64,
     pub(super) heard: Heard,
@@ -214,6 +218,11 @@ impl<M: Machine> Group<M> {
     /// Index of the newest applied entry; changes as entries are applied.
     pub fn applied(&self) -> watch::Receiver<Option<u64>> {
         self.inner.shared.applied.subscribe()
+    }
+
+    /// Has this replica learn of commits at once, while the result lives and for a while after.
+    pub fn reader(&self) -> Reader {
+        self.inner.readers.join()
     }
 
     /// The newest entry that a leader's heartbeat has called committed. This replica may lack it.
@@ -387,7 +396,7 @@ impl<M: Machine> Inner<M> {
 
     pub(super) async fn checkpoint(&self) -> io::Result<()> {
         self.check_awake()?;
-        let done = self.raft.with_state_machine(|driver: &mut StateMachine<M>| {
+        let done = self.raft.with_state_machine(|driver: &mut StateMachine| {
             Box::pin(async move { driver.checkpoint_now().await })
         });
         done.await.map_err(io::Error::other)?

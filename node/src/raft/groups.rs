@@ -32,11 +32,12 @@ use super::log_store::LogStore;
 use super::network::{Connection, Factory, Transport};
 use super::peer::Peer;
 use super::peer_liveness::Neighbours;
+use super::readers::Readers;
 use super::repair::{self, Repair};
 use super::repairing_log::RepairingLog;
 use super::state_machine::StateMachine;
 use super::takeover::{self, News};
-use super::{Config, Leadership, Machine, Status, convert, founding, heartbeats, pulse};
+use super::{Config, Leadership, Machine, Status, convert, founding, heartbeats, pulse, renewal};
 use crate::disk::FreeSpace;
 use crate::entropy::Entropy;
 use crate::log::{EntryId, GroupLog, Log};
@@ -53,6 +54,9 @@ const YIELD_ALL_TIMEOUT: Duration = Duration::from_secs(2);
 const YIELDS_AT_ONCE: usize = 64;
 /// How long it takes checkpoints, which shorten its next start.
 const CHECKPOINT_ALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// For how many leases after a read the next one is expected.
+const READER_LEASES: u32 = 10;
 
 /// What becomes of a group whose log is empty on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +124,7 @@ impl Groups {
             peers,
             entropy.u64(),
             config.election_timeout_min,
+            config.pulse(),
             &room,
             &tasks,
         ));
@@ -160,6 +165,12 @@ impl Groups {
         );
         tasks.spawn(Kind::Failover, heartbeats::run(config.clone(), tasks.clone(), here.clone()));
         tasks.spawn(Kind::Helper, drain::run(self.inner.drained_until.subscribe(), here.clone()));
+        if let Some(renewal) = config.renewal {
+            tasks.spawn(
+                Kind::Helper,
+                renewal::run(renewal, self.inner.metrics.clone(), here.clone()),
+            );
+        }
         tasks.spawn(Kind::Failover, takeover::run(here));
         tasks.spawn(
             Kind::Failover,
@@ -213,15 +224,9 @@ impl Groups {
         let copies = registry.transport.copies.clone();
         let store = LogStore::new(id, repairing_log.clone(), copies, M::stamp_ms, covered);
         let vote = log.state().vote.map(|vote| convert::decode_vote(&vote)).transpose()?;
-        let raft = openraft::Raft::new(
-            registry.me.0,
-            registry.config.openraft(id)?,
-            factory,
-            store,
-            driver,
-        )
-        .await
-        .with_context(|| format!("starting group {id}"))?;
+        let config = registry.config.openraft(id)?;
+        let raft = openraft::Raft::new(registry.me.0, config, factory, store, driver).await;
+        let raft = raft.with_context(|| format!("starting group {id}"))?;
         // `give_up_opening` no longer finds the group; from here on, the token means that the group closes.
         drop(opening);
         if closing.is_cancelled() {
@@ -235,6 +240,8 @@ impl Groups {
             id,
             me: registry.me,
             raft,
+            readers: Readers::new(registry.config.lease() * READER_LEASES),
+            opened_at: log.state().last.map_or(0, |last| last.index),
             log,
             repairing_log,
             transport: registry.transport.clone(),

@@ -1,12 +1,12 @@
 //! Serves the requests of peers to the groups of this node: replicated entries, heartbeats, votes, leader
 //! transfers, snapshots, and entries for the repair of a peer's log.
 //!
-//! Owns the sessions of each peer's stream. Invariants: a request of another cluster, or entries and votes that are
+//! Invariants: a request of another cluster, or entries and votes that are
 //! meant for another node, never reach a group; for a group that is not open here the answer is "unreachable",
 //! and nothing changes. Must not know tonic's services:
 //! `rpc` calls this module.
 
-use std::collections::HashMap;
+mod sessions;
 
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{Stream, StreamExt};
@@ -17,11 +17,11 @@ use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
 use super::groups::Groups;
-use super::peer_stream::{FORMAT, IN_FLIGHT_MAX, NO_SESSION};
+use super::peer_stream::{FORMAT, NO_SESSION};
 use super::snapshot::{SnapshotMetaOf, SnapshotOf};
-use super::types::Types;
 use super::{checkpoint_recovery, convert, peer, pieces, pulse, repair, takeover};
 use crate::tasks::Kind;
+use sessions::Sessions;
 
 /// How many answers of one stream, of all its sessions, may wait to be sent.
 const ANSWERS_WAITING_MAX: usize = 256;
@@ -40,7 +40,6 @@ impl<T> Frames for T where
 }
 
 type Answers = mpsc::Sender<Result<wire::ReplicateAnswer, Status>>;
-type Request = openraft::raft::AppendEntriesRequest<Types>;
 
 /// Serves peers from the groups of this node. Clones are handles.
 #[derive(Clone)]
@@ -65,7 +64,7 @@ impl Inbound {
         self.groups.tasks().spawn(Kind::Connection, async move {
             let Some(hello) = inbound.welcome(&mut frames, &answers).await else { return };
             inbound.report_held(NodeId(hello.node), &answers);
-            let mut sessions = Sessions { inbound, answers, open: HashMap::new() };
+            let mut sessions = Sessions::new(inbound, answers);
             while let Some(Ok(frame)) = frames.next().await {
                 sessions.take(frame).await;
             }
@@ -160,7 +159,8 @@ impl Inbound {
         append: wire::AppendAnswer,
     ) -> wire::ReplicateAnswer {
         let storage_full = self.groups.room().is_low();
-        wire::ReplicateAnswer { group, session, append: Some(append), storage_full, held: None }
+        let append = Some(append);
+        wire::ReplicateAnswer { group, session, append, storage_full, ..Default::default() }
     }
 
     /// Has `leader` told over this stream which of its entries are in memory here, if durability asks for that.
@@ -362,72 +362,6 @@ impl Inbound {
 
 fn bad(error: std::io::Error) -> Status {
     Status::invalid_argument(error.to_string())
-}
-
-/// The sessions of one stream: at most one per group, the newest.
-struct Sessions {
-    inbound: Inbound,
-    answers: Answers,
-    open: HashMap<u64, (u64, mpsc::Sender<Request>)>,
-}
-
-impl Sessions {
-    async fn take(&mut self, frame: wire::ReplicateFrame) {
-        let (group, session) = (frame.group, frame.session);
-        let request = match convert::from_wire_append(frame.append.unwrap_or_default()) {
-            Ok(request) => request,
-            Err(error) => return self.unreachable(group, session, error).await,
-        };
-        let open = self.open.get(&group).filter(|(id, _)| *id == session);
-        let requests = match open {
-            Some((_, requests)) => requests.clone(),
-            None => match self.begin(group, session) {
-                Ok(requests) => requests,
-                Err(status) => return self.unreachable(group, session, status.message()).await,
-            },
-        };
-        // Has room: the peer keeps no more than IN_FLIGHT_MAX requests unanswered.
-        if requests.send(request).await.is_err() {
-            self.open.remove(&group);
-            self.unreachable(group, session, "the group has stopped here").await;
-        }
-    }
-
-    fn begin(&mut self, group: u64, session: u64) -> Result<mpsc::Sender<Request>, Status> {
-        // The sessions of closed groups go before the map grows.
-        if self.open.len() == self.open.capacity() {
-            self.open.retain(|_, (_, requests)| !requests.is_closed());
-            self.open.reserve(self.open.len());
-        }
-        let peer = self.inbound.group(group)?;
-        let (tx, rx) = mpsc::channel(IN_FLIGHT_MAX);
-        let mut appended = peer.stream_append(Box::pin(ReceiverStream::new(rx)));
-        let (answers, inbound) = (self.answers.clone(), self.inbound.clone());
-        self.inbound.groups.tasks().spawn(Kind::Connection, async move {
-            while let Some(outcome) = appended.next().await {
-                let answer = match &outcome {
-                    Ok(appended) => convert::to_wire_appended(appended),
-                    Err(reason) => unreachable_answer(reason),
-                };
-                let answer = inbound.answer(group, session, answer);
-                if answers.send(Ok(answer)).await.is_err() {
-                    return;
-                }
-            }
-            // Requests may have been waiting when the group closed.
-            let ended = unreachable_answer("the session has ended");
-            let _ = answers.send(Ok(inbound.answer(group, session, ended))).await;
-        });
-        self.open.insert(group, (session, tx.clone()));
-        Ok(tx)
-    }
-
-    async fn unreachable(&self, group: u64, session: u64, why: impl std::fmt::Display) {
-        let append = unreachable_answer(&why.to_string());
-        let answer = self.inbound.answer(group, session, append);
-        // Fails when the peer has closed the stream.
-        let _ = self.answers.send(Ok(answer)).await;
-    }
 }
 
 fn unreachable_answer(why: &str) -> wire::AppendAnswer {

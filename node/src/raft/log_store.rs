@@ -104,14 +104,13 @@ impl RaftLogReader<Types> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (from, to) = bounds(&range);
-        let pieces =
-            futures::stream::try_unfold((self.clone(), from), move |(store, at)| async move {
-                let entries = store.read(at, to, REPLICATION_BYTES_TARGET).await?;
-                let next = at + entries.len() as u64;
-                let piece = futures::stream::iter(entries.into_iter().map(Ok));
-                Ok::<_, io::Error>((next > at).then_some((piece, (store, next))))
-            });
-        Box::pin(futures::TryStreamExt::try_flatten(pieces))
+        let pieces = futures::stream::try_unfold((&*self, from), move |(store, at)| async move {
+            let entries = store.read(at, to, REPLICATION_BYTES_TARGET).await?;
+            let next = at + entries.len() as u64;
+            let piece = futures::stream::iter(entries.into_iter().map(Ok));
+            Ok::<_, io::Error>((next > at).then_some((piece, (store, next))))
+        });
+        futures::TryStreamExt::try_flatten(pieces)
     }
 
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<RaftEntry>>

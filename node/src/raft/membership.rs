@@ -149,7 +149,7 @@ impl<M: Machine> Inner<M> {
     }
 }
 
-pub(super) fn is_voter<M: Machine>(raft: &super::group::Raft<M>, node: NodeId) -> bool {
+pub(super) fn is_voter(raft: &super::group::Raft, node: NodeId) -> bool {
     raft.server_metrics().borrow_watched().membership_config.voter_ids().any(|id| id == node.0)
 }
 

@@ -22,6 +22,9 @@
 //! | signs of life between nodes: sending, receiving | `pulse`, `heartbeats`; `peer_liveness` |
 //! | elections, failover | `takeover` |
 //! | closed shards, which need no consensus | `dormancy` |
+//! | quiet shards, whose memory is freed | `renewal` |
+//! | followers that need not learn of commits at once | `readers` |
+//! | openraft's channels | `runtime` |
 //! | replication: sending, receiving | `network`, `peer_stream`; `inbound`, `peer` |
 //! | snapshots, purges | `snapshot`, `state_machine`; on the wire: `network/checkpoints`, `pieces` |
 //! | a peer that lacks what it had acked | `lost_memory` |
@@ -54,9 +57,12 @@ mod peer_stream;
 mod pieces;
 mod pulse;
 mod quorum;
+mod readers;
 mod rebuild;
+mod renewal;
 mod repair;
 mod repairing_log;
+mod runtime;
 mod snapshot;
 mod state_machine;
 mod takeover;
@@ -77,7 +83,9 @@ pub use inbound::Inbound;
 pub use membership::{MoveStep, Stage};
 pub use peer_liveness::Neighbours;
 pub use quorum::Voters;
+pub use readers::Reader;
 pub use rebuild::{Piece, Pieces, Rebuild};
+pub use renewal::Renewal;
 
 /// The target under which `openraft` logs. It reports an absent peer several times a second for each group.
 pub const LOG_TARGET: &str = "openraft";
@@ -95,6 +103,11 @@ pub trait Machine: Send + 'static {
     /// fall along the log; 0 for others. The log stores it beside the entry and can search by it.
     fn stamp_ms(_command: &Bytes) -> u64 {
         0
+    }
+
+    /// Whether the command matters only to readers. A follower without any may then apply it a moment later.
+    fn is_for_readers(_command: &Bytes) -> bool {
+        false
     }
 
     /// Notes that an entry without a command (blank, membership) was applied.

@@ -8,6 +8,7 @@
 
 mod checkpoints;
 mod feed;
+mod pump;
 mod retry_backlog;
 mod transport;
 

@@ -8,6 +8,7 @@ use std::sync::atomic;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
+use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError as Refusal, TransferLeaderRequest, VoteRequest,
@@ -24,9 +25,10 @@ use super::group::Inner;
 use super::leader_status::Standing;
 use super::membership::is_voter;
 use super::quorum::Voters;
+use super::readers::Readers;
 use super::snapshot::SnapshotOf;
 use super::takeover::Pledge;
-use super::types::{RaftVote, Types};
+use super::types::{RaftEntry, RaftVote, Types};
 use super::{Leadership, Machine, Status};
 use crate::log::EntryId;
 
@@ -73,6 +75,13 @@ pub(super) trait Peer: Send + Sync {
     /// Takes the next step towards dormancy, if one is due.
     fn doze(&self) -> BoxFuture<'_, ()>;
     fn is_retired(&self) -> bool;
+    /// How many entries this replica has got since it was opened. `None` if it cannot be renewed.
+    fn wear(&self) -> Option<u64>;
+    /// Has this replica opened again. Returns whether it will be.
+    fn renew(&self) -> bool;
+    fn readers(&self) -> &Readers;
+    /// Whether the leader may delay telling this replica what is committed.
+    fn commit_can_wait(&self) -> bool;
     /// The request with which this node would ask for votes now.
     fn pre_vote_request(&self) -> VoteRequest<Types>;
     fn pledge(&self) -> &Mutex<Pledge>;
@@ -129,6 +138,15 @@ impl<M: Machine> Peer for Inner<M> {
             true => self.paced(requests),
             false => requests,
         };
+        let readers = self.readers.clone();
+        let requests = requests.inspect(move |request| {
+            let is_urgent = |entry: &&RaftEntry| {
+                !matches!(&entry.payload, EntryPayload::Normal(it) if M::is_for_readers(&it.0))
+            };
+            if let Some(entry) = request.entries.iter().rfind(is_urgent) {
+                readers.urge(entry.log_id.index());
+            }
+        });
         let requests = requests.take_until(self.ending.clone().cancelled_owned()).boxed();
         let (answers, heard) = (self.raft.stream_append(requests), self.heard.clone());
         Box::pin(answers.map(move |answer| {
@@ -265,6 +283,23 @@ impl<M: Machine> Peer for Inner<M> {
 
     fn is_retired(&self) -> bool {
         Inner::is_retired(self)
+    }
+
+    fn wear(&self) -> Option<u64> {
+        Inner::wear(self)
+    }
+
+    fn renew(&self) -> bool {
+        Inner::renew(self)
+    }
+
+    fn readers(&self) -> &Readers {
+        &self.readers
+    }
+
+    fn commit_can_wait(&self) -> bool {
+        let applied = *self.shared.applied.borrow();
+        self.id.is_shard() && self.readers.can_wait(applied)
     }
 
     fn pre_vote_request(&self) -> VoteRequest<Types> {

@@ -23,6 +23,7 @@ use tristream_proto::wire::raft_client::RaftClient;
 
 use super::ack_tracker::Copies;
 use super::convert;
+use super::runtime::queue;
 use crate::disk::FreeSpace;
 use crate::tasks::{Kind, Tasks};
 
@@ -71,7 +72,14 @@ struct State {
 pub(super) struct Connection {
     frames: mpsc::Sender<wire::ReplicateFrame>,
     /// `None` once the stream broke, so that no new session waits for answers that cannot come.
-    sessions: Mutex<Option<HashMap<u64, mpsc::Sender<wire::AppendAnswer>>>>,
+    sessions: Mutex<Option<HashMap<u64, queue::Sender<Reply>>>>,
+}
+
+/// What a session receives.
+pub(super) enum Reply {
+    Answer(wire::AppendAnswer),
+    /// The follower has got a reader since its last answer. At most one of these follows each answer.
+    AwaitsCommit,
 }
 
 /// A series of requests of one group on the stream. It ends when it is dropped.
@@ -80,7 +88,7 @@ pub(super) struct Session {
     group: u64,
     pub(super) connection: Arc<Connection>,
     /// Ends when the stream breaks.
-    pub(super) answers: mpsc::Receiver<wire::AppendAnswer>,
+    pub(super) answers: queue::Receiver<Reply>,
 }
 
 impl PeerStream {
@@ -110,7 +118,7 @@ impl PeerStream {
     pub(super) async fn session(&self, group: u64) -> Result<Session, String> {
         let connection = self.connection().await?;
         let id = self.sessions_made.fetch_add(1, Ordering::Relaxed);
-        let (tx, answers) = mpsc::channel(IN_FLIGHT_MAX);
+        let (tx, answers) = queue::channel(2 * IN_FLIGHT_MAX + 1);
         match &mut *connection.sessions.lock() {
             Some(sessions) => sessions.insert(id, tx),
             None => return Err(format!("the stream to node {} just broke", self.peer)),
@@ -127,7 +135,10 @@ impl PeerStream {
         let broke = || format!("the stream to node {} broke", self.peer);
         let frame = wire::ReplicateFrame { session: session.id, ..frame };
         session.connection.permit().await.ok_or_else(broke)?.send(frame);
-        session.answers.recv().await.ok_or_else(broke)
+        match session.answers.next().await {
+            Some(Reply::Answer(answer)) => Ok(answer),
+            _ => Err(broke()),
+        }
     }
 
     async fn connection(&self) -> Result<Arc<Connection>, String> {
@@ -217,10 +228,12 @@ impl Connection {
     fn deliver(&self, answer: wire::ReplicateAnswer) {
         let mut sessions = self.sessions.lock();
         let Some(sessions) = &mut *sessions else { return };
-        if let Some(session) = sessions.get(&answer.session)
-            && session.try_send(answer.append.unwrap_or_default()).is_err()
-        {
-            sessions.remove(&answer.session);
+        let (id, reply) = match answer.awaits_commit_in {
+            Some(id) => (id, Reply::AwaitsCommit),
+            None => (answer.session, Reply::Answer(answer.append.unwrap_or_default())),
+        };
+        if sessions.get(&id).is_some_and(|session| !session.try_send(reply)) {
+            sessions.remove(&id);
         }
     }
 }

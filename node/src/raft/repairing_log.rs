@@ -167,6 +167,19 @@ impl RepairingLog {
         bytes_max: usize,
         timeout: Duration,
     ) -> io::Result<Vec<Entry>> {
+        match self.log.read_from_memory(range.clone(), bytes_max) {
+            Some(entries) => Ok(entries),
+            // Boxed, or every read would carry its kilobytes of state.
+            None => Box::pin(self.read_and_repair(range, bytes_max, timeout)).await,
+        }
+    }
+
+    async fn read_and_repair(
+        &self,
+        range: Range<u64>,
+        bytes_max: usize,
+        timeout: Duration,
+    ) -> io::Result<Vec<Entry>> {
         let until = Instant::now() + timeout;
         loop {
             let error = match self.log.read(range.clone(), bytes_max).await {

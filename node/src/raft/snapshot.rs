@@ -11,9 +11,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::storage::RaftSnapshotBuilder;
 
+use super::convert;
 use super::state_machine::Shared;
 use super::types::Types;
-use super::{Machine, convert};
 use crate::log::{EntryId, GroupLog};
 
 pub(super) type SnapshotMetaOf = openraft::alias::SnapshotMetaOf<Types>;
@@ -60,12 +60,12 @@ pub(super) async fn is_readable(log: &GroupLog, purgeable: Option<u64>) -> io::R
 }
 
 /// "Builds" a snapshot for openraft by choosing a checkpoint that is already in the log.
-pub(super) struct Builder<M> {
+pub(super) struct Builder {
     pub(super) log: GroupLog,
-    pub(super) shared: Arc<Shared<M>>,
+    pub(super) shared: Arc<Shared>,
 }
 
-impl<M: Machine> RaftSnapshotBuilder<Types> for Builder<M> {
+impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {

@@ -4,6 +4,7 @@
 //! Invariants: the machine sees each command once, in order, exactly up to `applied`; a machine restored from a
 //! checkpoint has the same state as one that applied every entry. Must not know what a command means.
 
+use std::any::Any;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,15 +21,50 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::repairing_log::RepairingLog;
 use super::snapshot::{self, Builder, SnapshotMetaOf, SnapshotOf};
 use super::types::{RaftLogId, RaftMembership, Reply, Types};
-use super::{Machine, MachineError, convert};
+use super::{MachineError, convert};
 use crate::log::{EntryId, GroupLog};
 
 /// Bytes of commands that a node which is stopped leaves to its next start, in each group.
 const RESTART_BYTES_MAX: u64 = 256 << 10;
 
+/// A `Machine` without its type, so that openraft is compiled once for all of them.
+pub(super) trait AnyMachine: Send {
+    fn apply(&mut self, at: EntryId, command: &Bytes) -> Result<Box<dyn Any + Send>, MachineError>;
+    fn advance(&mut self, at: EntryId);
+    fn checkpoint(&self) -> Result<Bytes, MachineError>;
+    fn restore(&mut self, checkpoint: Bytes) -> Result<(), MachineError>;
+    fn checkpoint_every_bytes(&self) -> u64;
+    fn purgeable(&self) -> Option<u64>;
+}
+
+impl<M: super::Machine> AnyMachine for M {
+    fn apply(&mut self, at: EntryId, command: &Bytes) -> Result<Box<dyn Any + Send>, MachineError> {
+        Ok(Box::new(super::Machine::apply(self, at, command)?))
+    }
+
+    fn advance(&mut self, at: EntryId) {
+        super::Machine::advance(self, at);
+    }
+
+    fn checkpoint(&self) -> Result<Bytes, MachineError> {
+        super::Machine::checkpoint(self)
+    }
+
+    fn restore(&mut self, checkpoint: Bytes) -> Result<(), MachineError> {
+        super::Machine::restore(self, checkpoint)
+    }
+
+    fn checkpoint_every_bytes(&self) -> u64 {
+        super::Machine::checkpoint_every_bytes(self)
+    }
+
+    fn purgeable(&self) -> Option<u64> {
+        super::Machine::purgeable(self)
+    }
+}
+
 /// The part of the state that the group's handles read.
-pub(super) struct Shared<M> {
-    pub(super) machine: Mutex<M>,
+pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     /// Index of the newest applied entry.
     pub(super) applied: watch::Sender<Option<u64>>,
     /// The leader that made the newest applied entry: (term, node). A new leader is ready once this is itself.
@@ -37,6 +73,7 @@ pub(super) struct Shared<M> {
     is_abandoned: AtomicBool,
     /// Cancelled when the `StateMachine` is gone. Until then it may write checkpoints.
     ended: CancellationToken,
+    pub(super) machine: Mutex<M>,
 }
 
 impl<M> Shared<M> {
@@ -49,8 +86,8 @@ impl<M> Shared<M> {
 }
 
 /// openraft's state machine: feeds committed entries to `Shared::machine`.
-pub(super) struct StateMachine<M> {
-    shared: Arc<Shared<M>>,
+pub(super) struct StateMachine {
+    shared: Arc<Shared>,
     log: GroupLog,
     applied: Option<RaftLogId>,
     membership: RaftMembership,
@@ -59,12 +96,12 @@ pub(super) struct StateMachine<M> {
     _ending: DropGuard,
 }
 
-impl<M: Machine> StateMachine<M> {
+impl StateMachine {
     /// Restores `machine` to its newest checkpoint in the log.
-    pub(super) async fn restore(
+    pub(super) async fn restore<M: AnyMachine + 'static>(
         mut machine: M,
         repairing_log: &RepairingLog,
-    ) -> io::Result<(StateMachine<M>, Arc<Shared<M>>)> {
+    ) -> io::Result<(StateMachine, Arc<Shared<M>>)> {
         let log = repairing_log.log().clone();
         let (applied, membership) = loop {
             match restore_here(&mut machine, &log).await {
@@ -146,8 +183,8 @@ fn is_lost(error: &io::Error) -> bool {
 }
 
 /// Restores the machine from this node's own log.
-async fn restore_here<M: Machine>(
-    machine: &mut M,
+async fn restore_here(
+    machine: &mut dyn AnyMachine,
     log: &GroupLog,
 ) -> io::Result<(Option<EntryId>, RaftMembership)> {
     let restored = restore_checkpoint(machine, log).await?;
@@ -160,8 +197,8 @@ async fn restore_here<M: Machine>(
 }
 
 /// Restores the machine from the newest checkpoint that can be read. The log forgets damaged ones.
-async fn restore_checkpoint<M: Machine>(
-    machine: &mut M,
+async fn restore_checkpoint(
+    machine: &mut dyn AnyMachine,
     log: &GroupLog,
 ) -> io::Result<(Option<EntryId>, RaftMembership)> {
     let (applied, bytes) = loop {
@@ -190,9 +227,9 @@ fn machine_error(error: MachineError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error.to_string())
 }
 
-impl<M: Machine> RaftStateMachine<Types> for StateMachine<M> {
+impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = Bytes;
-    type SnapshotBuilder = Builder<M>;
+    type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, RaftMembership)> {
         Ok((self.applied, self.membership.clone()))
@@ -219,7 +256,7 @@ impl<M: Machine> RaftStateMachine<Types> for StateMachine<M> {
                 EntryPayload::Normal(command) => {
                     self.bytes_since_checkpoint += command.0.len() as u64;
                     let reply = self.shared.machine.lock().apply(at, &command.0);
-                    Some(Box::new(reply.map_err(machine_error)?) as Box<dyn std::any::Any + Send>)
+                    Some(reply.map_err(machine_error)?)
                 }
                 EntryPayload::Blank => {
                     self.shared.machine.lock().advance(at);
@@ -240,13 +277,13 @@ impl<M: Machine> RaftStateMachine<Types> for StateMachine<M> {
         self.checkpoint_if_due().await
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder<M>> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
         let purgeable = self.shared.machine.lock().purgeable();
         let is_possible = snapshot::choose(&self.log, purgeable).is_some();
         (force || is_possible).then(|| self.builder())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder<M> {
+    async fn get_snapshot_builder(&mut self) -> Builder {
         self.builder()
     }
 
@@ -277,8 +314,8 @@ impl<M: Machine> RaftStateMachine<Types> for StateMachine<M> {
     }
 }
 
-impl<M> StateMachine<M> {
-    fn builder(&self) -> Builder<M> {
+impl StateMachine {
+    fn builder(&self) -> Builder {
         Builder { log: self.log.clone(), shared: self.shared.clone() }
     }
 }

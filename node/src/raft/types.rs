@@ -42,6 +42,7 @@ openraft::declare_raft_types!(
         R = Reply,
         NodeId = u64,
         Node = (),
+        AsyncRuntime = super::runtime::Runtime,
 );
 
 pub(crate) type RaftEntry = EntryOf<Types>;

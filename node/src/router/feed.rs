@@ -17,6 +17,7 @@ use tristream_proto::domain::{MapVersion, RecordPosition, Shard, ShardId};
 
 use super::{Error, Router};
 use crate::metadata::{Stream, StreamStatus, View};
+use crate::raft::Reader;
 use crate::shard::{self, Page, ReadError};
 
 /// A portion ends at this many records, because small ones cost more in overhead than in bytes.
@@ -43,6 +44,7 @@ pub struct Feed {
     stream: Arc<Stream>,
     shard: ShardId,
     handle: shard::Handle,
+    _reader: Reader,
     applied: watch::Receiver<Option<u64>>,
     views: watch::Receiver<Arc<View>>,
     position: RecordPosition,
@@ -72,7 +74,8 @@ impl Feed {
         bytes_max: usize,
     ) -> Feed {
         let (applied, progress) = (handle.watch_applied(), Progress::Begins);
-        Feed { stream, shard, handle, applied, views, position, bytes_max, progress }
+        let _reader = handle.reader();
+        Feed { stream, shard, handle, _reader, applied, views, position, bytes_max, progress }
     }
 
     /// The next records, once they are committed. Dropping the future loses nothing.

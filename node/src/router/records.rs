@@ -46,6 +46,7 @@ impl Router {
     ) -> Result<(Page, bool), Error> {
         let _reading = self.inner.reads.try_acquire().map_err(|_| ReadError::Busy)?;
         let replica = self.replica(shard.group).await?;
+        let reader = replica.reader();
         let mut page = replica.read(from, count_max, bytes_max).await?;
         if is_certain(&mut page) {
             return Ok((page, false));
@@ -56,11 +57,12 @@ impl Router {
         };
         match judge(&page, confirmed) {
             Verdict::Whole => return Ok((page, false)),
-            Verdict::Prefix => {
+            // The first reader finds a replica that was not told of the last commit, and should get that record, too.
+            Verdict::Prefix if !reader.is_first => {
                 page.at_tip = false;
                 return Ok((page, false));
             }
-            Verdict::Behind => {}
+            Verdict::Prefix | Verdict::Behind => {}
         }
         let left = until.saturating_duration_since(Instant::now());
         let has_caught_up = replica.wait_applied(confirmed, left).await;

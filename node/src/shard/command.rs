@@ -154,6 +154,11 @@ pub(super) fn stamp_ms(command: &[u8]) -> u64 {
     }
 }
 
+/// Whether the command stores records.
+pub(super) fn is_append(command: &[u8]) -> bool {
+    command.first() == Some(&TAG_APPEND)
+}
+
 /// Reads what the command does, not its records.
 pub(super) fn outline(command: &[u8]) -> Result<Outline, CommandError> {
     match command.split_first() {

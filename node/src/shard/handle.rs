@@ -27,7 +27,7 @@ use super::{
 use crate::log::{Entry, EntryId};
 use crate::memory::Responses;
 use crate::metrics::{Metrics, Refusal};
-use crate::raft::{Group, Leadership, MoveStep, ProposeError, Status};
+use crate::raft::{Group, Leadership, MoveStep, ProposeError, Reader, Status};
 use crate::tasks::Tasks;
 
 mod encryption;
@@ -312,12 +312,17 @@ impl Handle {
 
     /// Waits until this replica has applied `index`; `false` when the deadline passed first.
     pub async fn wait_applied(&self, index: u64, deadline: Duration) -> bool {
-        let mut applied = self.watch_applied();
+        let (_reader, mut applied) = (self.reader(), self.watch_applied());
         let reached = applied.wait_for(|applied| *applied >= Some(index));
         matches!(timeout(deadline, reached).await, Ok(Ok(_)))
     }
 
-    /// Index of the newest applied entry. The receiver wakes readers that wait at the tip.
+    /// Has this replica learn of commits at once, while the result lives and for a while after.
+    pub fn reader(&self) -> Reader {
+        self.inner.group.reader()
+    }
+
+    /// Index of the newest applied entry. Without a [`Handle::reader`], a follower may apply records a moment late.
     pub fn watch_applied(&self) -> watch::Receiver<Option<u64>> {
         self.inner.applied.clone()
     }

@@ -345,6 +345,10 @@ impl ShardMachine {
 impl Machine for ShardMachine {
     type Reply = Reply;
 
+    fn is_for_readers(command: &Bytes) -> bool {
+        command::is_append(command)
+    }
+
     fn stamp_ms(command: &Bytes) -> u64 {
         command::stamp_ms(command)
     }

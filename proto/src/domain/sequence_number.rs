@@ -12,6 +12,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::ids::write_digits;
 use super::{ShardId, ShardIndex};
 
 /// Bits of the counter that hold a record's position within its log entry.
@@ -201,7 +202,12 @@ impl fmt::Display for SequenceNumber {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (rest, low) = self.encode().div_rem_1e19();
         let (rest, middle) = rest.div_rem_1e19();
-        write!(f, "{}{middle:019}{low:019}", rest.1)
+        let mut text = [0; 57];
+        for (digits, part) in text.chunks_exact_mut(19).zip([rest.1 as u64, middle, low]) {
+            write_digits(digits, part);
+        }
+        let zeros = text[..18].iter().take_while(|digit| **digit == b'0').count();
+        f.write_str(std::str::from_utf8(&text[zeros..]).map_err(|_| fmt::Error)?)
     }
 }
 

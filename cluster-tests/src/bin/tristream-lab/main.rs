@@ -3,6 +3,7 @@
 mod calm;
 mod chaos;
 mod clients;
+mod cost;
 mod expiry;
 mod group_members;
 mod kill_all;
@@ -11,6 +12,7 @@ mod replace;
 mod report;
 mod reshard_churn;
 mod reshard_soak;
+mod rest;
 mod simulate;
 mod slow_readers;
 mod subscribers;
@@ -60,6 +62,10 @@ enum Command {
     Calm(calm::Arguments),
     /// Let unmodified Kinesis clients of several languages use a cluster.
     Clients(clients::Arguments),
+    /// Count the instructions, system calls, allocations and messages of a put. Needs valgrind.
+    Cost(cost::Arguments),
+    /// Give many shards many entries, and measure the memory that their replicas keep at rest.
+    Rest(rest::Arguments),
     /// Offer shards more than their limit per second, and just less, and count what they take.
     Overload(overload::Arguments),
     /// Push records to a thousand subscriptions while nodes are killed, and look at the nodes' memory.
@@ -113,6 +119,8 @@ fn main() -> ExitCode {
         Command::Chaos(arguments) => chaos::run(&arguments),
         Command::Calm(arguments) => calm::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),
+        Command::Cost(arguments) => cost::run(&arguments),
+        Command::Rest(arguments) => rest::run(&arguments),
         Command::Overload(arguments) => overload::run(&arguments),
         Command::Subscribers(arguments) => subscribers::run(&arguments),
         Command::GroupMembers(arguments) => group_members::run(&arguments),

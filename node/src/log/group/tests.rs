@@ -220,3 +220,13 @@ fn a_checkpoint_that_is_made_again_lies_where_it_did_until_it_is_durable() {
     group.add_checkpoint(checkpoint(2, 3));
     assert!(!group.lives_in(&[7].into()), "that is another entry");
 }
+
+#[test]
+fn the_room_of_slots_is_freed_when_they_are_sealed_or_purged() {
+    let (mut sealed, mut purged) = (filled(5_000), filled(5_000));
+    (0..1_250).for_each(|segment| sealed.seal(segment, &part(4 * segment..4 * segment + 4)));
+    purged.purge(id(1, 4_999), &mut Dying::default());
+    for group in [sealed, purged] {
+        assert!(group.slots.is_empty() && group.slots.capacity() <= SLOTS_KEPT);
+    }
+}

@@ -3,6 +3,7 @@
 mod at_rest;
 mod barrier;
 mod checkpoint_recovery;
+mod commit_notices;
 mod dormancy;
 mod large_states;
 mod lost_memory;
@@ -84,6 +85,7 @@ async fn groups_of(
         election_timeout_min: Duration::from_millis(1_000),
         election_timeout_max: Duration::from_millis(1_500),
         knows_pulses: true,
+        renewal: None,
     };
     let log = log.expect("an empty log opens");
     Groups::new(&config, log, &peers, &OsEntropy, tasks.clone(), metrics).expect("groups")

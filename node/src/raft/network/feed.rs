@@ -3,7 +3,6 @@
 //! Invariants: answers come in the order of the requests; a request without an answer is noted in `retry_backlog`.
 //! Must not know what is in an entry.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -11,22 +10,17 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use parking_lot::Mutex;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
-use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
-use tristream_proto::wire;
 
+use super::pump::Pump;
 use super::{Connection, RpcError, unreachable};
 use crate::raft::convert;
 use crate::raft::lost_memory::Before;
-use crate::raft::peer_stream::{IN_FLIGHT_MAX, Session};
 use crate::raft::types::Types;
 
 /// A group that has nothing to send for this long leaves its place among those that catch up.
 const IDLE: Duration = Duration::from_millis(100);
 /// The pause before a group tries again to reach a member that this node has not learned of yet.
 const UNKNOWN_PAUSE: Duration = Duration::from_millis(200);
-/// A session sends no further request while so many bytes of committed entries are in flight. No put waits for those,
-/// and a replica that copies a long log would otherwise keep `IN_FLIGHT_MAX` full requests in memory.
-const CATCH_UP_BYTES_MAX: usize = 2 * REPLICATION_BYTES_TARGET;
 
 /// When a request of one group to one peer last failed, until the peer has caught up.
 #[derive(Default)]
@@ -69,7 +63,7 @@ impl<'s, S> Feed<'s, S> {
 
 impl<S> Drop for Feed<'_, S> {
     fn drop(&mut self) {
-        let is_busy = |(pump, _): &(Pump, _)| !pump.in_flight.is_empty() || pump.waiting.is_some();
+        let is_busy = |(pump, _): &(Pump, _)| pump.is_busy();
         let has_failed = match self.state {
             State::New | State::Refused => false,
             State::Answered => self.pump.as_ref().is_some_and(is_busy),
@@ -165,7 +159,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Feed<'_, S> {
             }
             let before = acks.before(self.to.group, &request.vote);
             match self.to.session().await {
-                Ok(session) => self.pump = Some((Pump::new(session, request), before)),
+                Ok(session) => {
+                    let pump = Pump::new(session, request, self.to.transport.commit_delay);
+                    self.pump = Some((pump, before));
+                }
                 Err(error) => return Some(Err(error)),
             }
         }
@@ -175,81 +172,5 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Feed<'_, S> {
         }
         let answer = pump.next(&mut self.input).await?;
         Some(answer.and_then(|answer| acks.hear(*before, answer).map_err(unreachable)))
-    }
-}
-
-/// Sends the requests of one session and receives their answers, without a task of its own.
-struct Pump {
-    session: Session,
-    /// The next frame, with its catch-up bytes.
-    waiting: Option<(wire::ReplicateFrame, usize)>,
-    /// The catch-up bytes of each request that the peer has not accepted yet.
-    in_flight: VecDeque<usize>,
-    input_ended: bool,
-}
-
-/// The frame of a request, and its *catch-up bytes*: its size if all its entries are committed already, or else 0.
-fn frame(session: &Session, request: AppendEntriesRequest<Types>) -> (wire::ReplicateFrame, usize) {
-    let is_committed = request.entries.last().map(|entry| entry.log_id) <= request.leader_commit;
-    let bytes = if is_committed { convert::command_bytes(&request) } else { 0 };
-    (session.frame(convert::to_wire_append(request)), bytes)
-}
-
-impl Pump {
-    fn new(session: Session, first: AppendEntriesRequest<Types>) -> Pump {
-        let waiting = Some(frame(&session, first));
-        Pump { session, waiting, in_flight: VecDeque::new(), input_ended: false }
-    }
-
-    fn catch_up_bytes(&self) -> usize {
-        self.in_flight.iter().sum()
-    }
-
-    async fn next(
-        &mut self,
-        input: &mut (impl Stream<Item = AppendEntriesRequest<Types>> + Unpin),
-    ) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
-        loop {
-            if self.input_ended && self.in_flight.is_empty() && self.waiting.is_none() {
-                return None;
-            }
-            let wants_input = !self.input_ended
-                && self.waiting.is_none()
-                && self.in_flight.len() < IN_FLIGHT_MAX
-                && self.catch_up_bytes() < CATCH_UP_BYTES_MAX;
-            tokio::select! {
-                biased;
-                answer = self.session.answers.recv() => {
-                    let Some(answer) = answer else {
-                        return Some(Err(unreachable("the replication stream broke")));
-                    };
-                    let answer = convert::from_wire_appended(&answer).map_err(unreachable);
-                    if let Ok(Ok(_)) = answer {
-                        self.in_flight.pop_front();
-                    }
-                    return Some(answer);
-                }
-                permit = self.session.connection.permit(), if self.waiting.is_some() => {
-                    let Some(permit) = permit else {
-                        return Some(Err(unreachable("the replication stream broke")));
-                    };
-                    if let Some((frame, bytes)) = self.waiting.take() {
-                        permit.send(frame);
-                        self.in_flight.push_back(bytes);
-                    }
-                }
-                request = input.next(), if wants_input => match request {
-                    Some(request) => {
-                        let last = request.entries.last().map(|entry| entry.log_id);
-                        let last = last.or(request.prev_log_id);
-                        self.waiting = Some(frame(&self.session, request));
-                        if planted!(AckBeforeQuorum) {
-                            return Some(Ok(Ok(last)));
-                        }
-                    }
-                    None => self.input_ended = true,
-                },
-            }
-        }
     }
 }

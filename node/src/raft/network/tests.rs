@@ -195,8 +195,14 @@ async fn connections(seen: &Seen) -> Factory {
     };
     let net: Arc<dyn Net> = Arc::new(net);
     let peers = Peers::new(&net, &members).expect("peers");
-    let transport =
-        Transport::new(&peers, 7, Duration::from_secs(1), &FreeSpace::new(), &Tasks::new());
+    let transport = Transport::new(
+        &peers,
+        7,
+        Duration::from_secs(1),
+        Duration::ZERO,
+        &FreeSpace::new(),
+        &Tasks::new(),
+    );
     Factory { transport: Arc::new(transport), group: GroupId(5) }
 }
 

@@ -28,6 +28,8 @@ pub(in crate::raft) struct Transport {
     pub(super) cluster: String,
     pub(super) me: NodeId,
     pub(super) peers: PerPeer<Link>,
+    /// For how long a follower without readers may remain unaware of a commit.
+    pub(super) commit_delay: Duration,
     pub(in crate::raft) roster: Roster,
     pub(in crate::raft) witness: Witness,
     pub(in crate::raft) intake: Intake,
@@ -54,13 +56,14 @@ impl Transport {
     pub(in crate::raft) fn nowhere() -> Transport {
         let net: Arc<dyn crate::net::Net> = Arc::new(crate::net::TcpNet);
         let peers = Peers::new(&net, &Default::default()).expect("there is no address");
-        Transport::new(&peers, 0, Duration::ZERO, &FreeSpace::new(), &Tasks::new())
+        Transport::new(&peers, 0, Duration::ZERO, Duration::ZERO, &FreeSpace::new(), &Tasks::new())
     }
 
     pub(in crate::raft) fn new(
         peers: &Peers,
         incarnation: u64,
         missed_after: Duration,
+        commit_delay: Duration,
         room: &FreeSpace,
         tasks: &Tasks,
     ) -> Self {
@@ -97,6 +100,7 @@ impl Transport {
             cluster,
             me,
             peers: PerPeer::new(&roster, link),
+            commit_delay,
             neighbours: Neighbours::new(&roster, missed_after),
             roster,
             witness,

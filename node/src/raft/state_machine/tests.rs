@@ -17,7 +17,7 @@ use crate::tasks::Tasks;
 #[derive(Default)]
 struct Text(String);
 
-impl Machine for Text {
+impl crate::raft::Machine for Text {
     type Reply = ();
 
     fn apply(&mut self, _: EntryId, _: &Bytes) -> Result<(), MachineError> {

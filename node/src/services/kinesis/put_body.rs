@@ -58,7 +58,8 @@ struct One<'a> {
     #[serde(borrow)]
     partition_key: Scalar<'a>,
     explicit_hash_key: Option<Scalar<'a>>,
-    data: Scalar<'a>,
+    #[serde(borrow)]
+    data: Data<'a>,
 }
 
 #[derive(Deserialize)]
@@ -77,7 +78,8 @@ struct Entry<'a> {
     #[serde(borrow)]
     partition_key: Scalar<'a>,
     explicit_hash_key: Option<Scalar<'a>>,
-    data: Scalar<'a>,
+    #[serde(borrow)]
+    data: Data<'a>,
 }
 
 /// No more than one call may bring.
@@ -86,6 +88,12 @@ struct Entries<'a>(Vec<Entry<'a>>);
 /// A text or blob as it stands in the body, if it stands there in one piece and without escapes.
 enum Scalar<'a> {
     Text(Cow<'a, str>),
+    Blob(&'a [u8]),
+}
+
+/// The data of a record.
+enum Data<'a> {
+    Base64(Cow<'a, [u8]>),
     Blob(&'a [u8]),
 }
 
@@ -115,15 +123,17 @@ impl Scalar<'_> {
             Scalar::Blob(_) => None,
         }
     }
+}
 
+impl Data<'_> {
     /// The bytes, which are decoded into the front of `room` if they must be.
     fn into_blob(self, body: &Bytes, room: &mut BytesMut) -> Option<Bytes> {
         let length = self.decoded_bytes_max();
         match self {
-            Scalar::Blob(bytes) => Some(body.slice_ref(bytes)),
-            Scalar::Text(text) => {
+            Data::Blob(bytes) => Some(body.slice_ref(bytes)),
+            Data::Base64(text) => {
                 room.resize(length, 0);
-                let length = BASE64.decode_slice(text.as_bytes(), room).ok()?;
+                let length = BASE64.decode_slice(text, room).ok()?;
                 room.truncate(length);
                 Some(room.split().freeze())
             }
@@ -132,9 +142,42 @@ impl Scalar<'_> {
 
     fn decoded_bytes_max(&self) -> usize {
         match self {
-            Scalar::Text(text) => text.len().div_ceil(4) * 3,
-            Scalar::Blob(_) => 0,
+            Data::Base64(text) => text.len().div_ceil(4) * 3,
+            Data::Blob(_) => 0,
         }
+    }
+}
+
+/// Reads a JSON string as bytes, which is twenty times as fast as reading it as text. It skips the checks for control
+/// characters and invalid UTF-8, and base64 refuses both.
+struct Base64Visitor;
+
+impl<'de> Visitor<'de> for Base64Visitor {
+    type Value = Data<'de>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("base64")
+    }
+
+    fn visit_borrowed_bytes<E>(self, text: &'de [u8]) -> Result<Data<'de>, E> {
+        Ok(Data::Base64(Cow::Borrowed(text)))
+    }
+
+    fn visit_bytes<E>(self, text: &[u8]) -> Result<Data<'de>, E> {
+        Ok(Data::Base64(Cow::Owned(text.to_owned())))
+    }
+}
+
+impl<'de: 'a, 'a> Deserialize<'de> for Data<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Data<'a>, D::Error> {
+        // JSON is, and CBOR is not.
+        if deserializer.is_human_readable() {
+            return deserializer.deserialize_bytes(Base64Visitor);
+        }
+        Ok(match Scalar::deserialize(deserializer)? {
+            Scalar::Blob(bytes) => Data::Blob(bytes),
+            Scalar::Text(text) => Data::Base64(Cow::Owned(text.into_owned().into_bytes())),
+        })
     }
 }
 
@@ -241,6 +284,12 @@ mod tests {
         );
     }
 
+    #[test]
+    fn data_may_have_escapes() {
+        let body = r#"{"StreamName":"s","Records":[{"PartitionKey":"k","Data":"\/\/\u002f\/"}]}"#;
+        assert_eq!(many(Protocol::Json11, body).unwrap()[0].data, [0xff; 3][..]);
+    }
+
     /// A PutRecords, written by the codec that writes answers.
     fn body(protocol: Protocol, sent: &[(String, Option<u128>, Vec<u8>)]) -> Vec<u8> {
         let entry = |(key, hash, data): &(String, Option<u128>, Vec<u8>)| {
@@ -286,6 +335,9 @@ mod tests {
             ("AAEC", "AAE"),
             ("AAEC", "AAF="),
             ("AAEC", "AA-C"),
+            ("AAEC", "AA\nEC"),
+            ("AAEC", r"AA\ud800EC"),
+            (r#""AAEC""#, "[65,65,69,67]"),
             ("}]}", "}]}x"),
             ("[{", "[null,{"),
         ] {

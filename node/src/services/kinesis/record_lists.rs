@@ -42,19 +42,19 @@ fn write_record(
     let key = record.partition_key.as_str();
     let members = if key.is_empty() { 3 } else { 4 };
     out.begin_members(members + usize::from(is_encrypted));
-    out.name(0, "SequenceNumber");
+    out.plain_name(0, "SequenceNumber");
     write_shown(out, record.sequence_number, text);
-    out.name(1, "ApproximateArrivalTimestamp");
+    out.plain_name(1, "ApproximateArrivalTimestamp");
     out.time(record.arrival);
-    out.name(2, "Data");
+    out.plain_name(2, "Data");
     out.blob(&record.data);
     // The key is absent if the producer sent none.
     if !key.is_empty() {
-        out.name(3, "PartitionKey");
+        out.plain_name(3, "PartitionKey");
         out.text(key);
     }
     if is_encrypted {
-        out.name(members, "EncryptionType");
+        out.plain_name(members, "EncryptionType");
         out.text("KMS");
     }
     out.end_members();
@@ -65,29 +65,30 @@ fn write_outcome(out: &mut impl Write, outcome: &Result<SequenceNumber, Error>, 
     match outcome {
         Ok(number) => {
             out.begin_members(2);
-            out.name(0, "SequenceNumber");
+            out.plain_name(0, "SequenceNumber");
             write_shown(out, number, text);
-            out.name(1, "ShardId");
+            out.plain_name(1, "ShardId");
             write_shown(out, number.shard, text);
             out.end_members();
         }
         Err(error) => {
             let (code, message) = exception::entry(error);
             out.begin_members(2);
-            out.name(0, "ErrorCode");
+            out.plain_name(0, "ErrorCode");
             out.text(code);
-            out.name(1, "ErrorMessage");
+            out.plain_name(1, "ErrorMessage");
             out.text(&message);
             out.end_members();
         }
     }
 }
 
+/// Writes a sequence number or a shard id.
 fn write_shown(out: &mut impl Write, shown: impl std::fmt::Display, text: &mut String) {
     text.clear();
     // Writing to memory cannot fail.
     let _ = write!(text, "{shown}");
-    out.text(text);
+    out.plain_text(text);
 }
 
 #[cfg(test)]

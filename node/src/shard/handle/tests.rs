@@ -73,6 +73,7 @@ async fn bench(disk: SimulatedDisk) -> Bench {
         election_timeout_min: Duration::from_millis(200),
         election_timeout_max: Duration::from_millis(300),
         knows_pulses: true,
+        renewal: None,
     };
     let (of_log, of_tasks) = (log.clone(), tasks.clone());
     let groups = Groups::new(&config, of_log, &peers, &OsEntropy, of_tasks, metrics.clone());

@@ -23,6 +23,10 @@ impl Machine for Words {
         Ok(())
     }
 
+    fn is_for_readers(command: &Bytes) -> bool {
+        command == "for readers"
+    }
+
     fn advance(&mut self, at: EntryId) {
         self.applied = Some(at.index);
     }

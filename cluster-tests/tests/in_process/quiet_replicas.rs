@@ -1,0 +1,75 @@
+//! Clients notice neither that a follower without readers learns of commits late, nor that quiet replicas are reopened.
+
+use anyhow::{Context, ensure};
+use serde_json::json;
+use tokio::time::timeout;
+use tristream_client::domain::ShardId;
+use tristream_client::{Options, Start};
+use tristream_cluster_tests::admin;
+use tristream_cluster_tests::in_process::load::put;
+use tristream_cluster_tests::in_process::reading::{kinesis, read_whole};
+use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
+
+const STREAM: &str = "quiet";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_read_at_each_node_has_the_last_record() -> anyhow::Result<()> {
+    // The followers would learn of the last commit a second late.
+    let cluster = Cluster::start_with(Storage::Simulated, |config| {
+        config.raft.heartbeat_ms *= 10;
+        config.raft.election_timeout_ms_min *= 10;
+        config.raft.election_timeout_ms_max *= 10;
+    })
+    .await?;
+    cluster.create_stream(STREAM, 1).await?;
+    let client = cluster.client(&[0, 1, 2], Options::default())?;
+    for data in ["one", "two", "three", "four"] {
+        put(&client, STREAM, "k", data.into()).await?;
+    }
+    let shard = ShardId::from(0).to_string();
+    let ask = json!({"StreamName": STREAM, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON"});
+    for node in (0..3).map(|seat| cluster.kinesis(seat)) {
+        let iterator = kinesis(node, "GetShardIterator", &ask, PATIENCE).await?.body;
+        let page = kinesis(node, "GetRecords", &iterator, PATIENCE).await?;
+        let records = page.body["Records"].as_array().context("no records")?;
+        ensure!(records.len() == 4 || page.stale, "{node}: {page:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_replica_is_renewed_after_each_burst_and_a_subscriber_misses_nothing()
+-> anyhow::Result<()> {
+    let cluster = Cluster::start_with(Storage::Simulated, |config| {
+        config.raft.renew_after_entries = 20;
+        config.raft.renew_quiet_ms = 500;
+    })
+    .await?;
+    cluster.create_stream(STREAM, 1).await?;
+    let client = cluster.client(&[0, 1, 2], Options::default())?;
+    let mut subscription =
+        client.subscribe(&STREAM.parse()?, ShardId::from(0), Start::TrimHorizon).await?;
+    let renewals =
+        async |seat| admin::metric(cluster.kinesis(seat), "tristream_renewals_total").await;
+    let (mut stored, mut pushed) = (Vec::new(), Vec::new());
+    for burst in 1..=2 {
+        for _ in 0..30 {
+            stored.push(put(&client, STREAM, "k", stored.len().to_string().into()).await?);
+        }
+        while pushed.len() < stored.len() {
+            let event =
+                timeout(PATIENCE, subscription.next()).await??.context("the shard is open")?;
+            pushed.extend(event.records.iter().map(|record| record.sequence_number));
+        }
+        ensure!(pushed == stored, "pushed {pushed:?}, stored {stored:?}");
+        for seat in 0..3 {
+            let is_renewed = async || renewals(seat).await.is_ok_and(|it| it >= f64::from(burst));
+            wait_until("a replica is renewed", is_renewed).await?;
+        }
+    }
+    for seat in 0..3 {
+        let read = read_whole(cluster.kinesis(seat), STREAM).await?;
+        ensure!(read.records.iter().map(|record| record.number).eq(stored.iter().copied()));
+    }
+    Ok(())
+}
