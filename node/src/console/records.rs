@@ -27,6 +27,8 @@ const USER_RECORDS_MAX: usize = 500;
 const READ_BYTES_MAX: usize = 1 << 20;
 /// How long one request looks for a key. There is no index of keys.
 const SEARCH_TIME: Duration = Duration::from_millis(80);
+/// How long a lookup waits for a record that this node may not know to be committed yet.
+const COMMIT_TIME: Duration = Duration::from_millis(100);
 
 /// What somebody looks for.
 #[derive(Debug)]
@@ -173,6 +175,7 @@ impl Console {
             return Ok(Found::default());
         }
         let (replica, at) = (self.replica(stream, number.shard)?, number.position());
+        replica.wait_applied(at.index, COMMIT_TIME).await;
         let page = replica.peek(at, at.index, 1, READ_BYTES_MAX).await?;
         let records = page.records.iter().filter(|record| record.sequence_number == number);
         let rows = records.map(|record| Row::of(record, &stream.map, USER_RECORDS_MAX));

@@ -53,6 +53,8 @@ impl Retired {
 #[derive(Default)]
 pub(super) struct Dormancy {
     stage: Stage,
+    /// A replica that is being renewed is woken, too, but its state is not final.
+    is_retired: bool,
     /// When consensus was last needed.
     needed: Option<Instant>,
     /// Its clones keep the replica awake.
@@ -87,7 +89,7 @@ impl<M: Machine> Group<M> {
         if dormancy.stage != Stage::Active || inner.config.ticks(inner.id) {
             return;
         }
-        dormancy.stage = Stage::Retired;
+        (dormancy.stage, dormancy.is_retired) = (Stage::Retired, true);
         // The followers may retire a little later.
         dormancy.needed = inner.leadership.borrow().ready_here.then(Instant::now);
         drop(dormancy);
@@ -120,7 +122,7 @@ impl<M: Machine> Group<M> {
 
 impl<M: Machine> Inner<M> {
     pub(super) fn is_retired(&self) -> bool {
-        self.dormancy.lock().stage != Stage::Active
+        self.dormancy.lock().is_retired
     }
 
     pub(super) fn is_dormant(&self) -> bool {
@@ -154,7 +156,8 @@ impl<M: Machine> Inner<M> {
 
     /// How many entries this replica has got since it was opened. `None` if it cannot be renewed.
     pub(super) fn wear(&self) -> Option<u64> {
-        let may_renew = self.id.is_shard() && !self.config.ticks(self.id) && !self.is_retired();
+        let is_active = self.dormancy.lock().stage == Stage::Active;
+        let may_renew = is_active && self.id.is_shard() && !self.config.ticks(self.id);
         let last = self.log.state().last.filter(|_| may_renew)?;
         Some(last.index.saturating_sub(self.opened_at))
     }

@@ -19,7 +19,9 @@ use crate::tasks::pause_between_passes;
 /// A replica is quiet if it got at most this many entries between two passes. Each change of leader is one.
 const QUIET_ENTRIES_MAX: u64 = 4;
 /// The pause after each renewal, which spreads their cost.
-const PAUSE: Duration = Duration::from_millis(10);
+const PAUSE: Duration = Duration::from_millis(50);
+/// After so many renewals the pause is twenty times as long, so that `readiness` finds every group led in between.
+const IN_A_ROW_MAX: u32 = 20;
 
 /// When replicas are renewed.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +46,10 @@ pub(super) async fn run(
     metrics: Arc<Metrics>,
     groups: impl Fn() -> Option<Groups>,
 ) {
-    let mut counts = BTreeMap::new();
+    let (mut counts, mut in_a_row) = (BTreeMap::new(), 0);
+    // Nodes that start together take turns. Two replicas that close at once would only delay a put.
+    let turn = groups().map_or(0, |groups| groups.me().0 % 3) as u32;
+    sleep(renewal.quiet / 3 * turn).await;
     loop {
         sleep(pause_between_passes(renewal.quiet, counts.len())).await;
         let before = std::mem::take(&mut counts);
@@ -53,7 +58,8 @@ pub(super) async fn run(
             let Some(now) = groups.peer(id).and_then(|group| group.wear()) else { continue };
             if renewal.is_due(before.get(&id).copied(), now) && renew(&groups, id).await {
                 metrics.observe_renewal();
-                sleep(PAUSE).await;
+                in_a_row = (in_a_row + 1) % IN_A_ROW_MAX;
+                sleep(if in_a_row == 0 { PAUSE * IN_A_ROW_MAX } else { PAUSE }).await;
             } else {
                 counts.insert(id, now);
             }
@@ -64,7 +70,7 @@ pub(super) async fn run(
     }
 }
 
-/// Returns whether the replica will be reopened. It is not while that could leave the group without a majority.
+/// Returns whether the replica will be reopened. It is not while the node of another voter is silent.
 async fn renew(groups: &Groups, id: GroupId) -> bool {
     let Some(group) = groups.peer(id) else { return false };
     let answers = |node| groups.neighbours().get(node).is_some_and(|peer| peer.signs().answers);
@@ -77,12 +83,9 @@ async fn renew(groups: &Groups, id: GroupId) -> bool {
         let replaced = leadership.wait_for(|now| now.leader.is_some_and(|it| it != groups.me()));
         let _ = timeout(groups.lease(), replaced).await;
     }
-    if !matches!(group.standing(), Standing::Follows { .. }) {
-        return false;
-    }
     // So that it opens without reading many entries.
     let _ = timeout(groups.lease(), group.prepare_restart()).await;
-    group.renew()
+    matches!(group.standing(), Standing::Follows { .. }) && group.renew()
 }
 
 #[cfg(test)]

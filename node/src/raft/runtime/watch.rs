@@ -128,31 +128,33 @@ impl<T> Receiver<T> {
     }
 
     fn poll_changed(&mut self, waker: &Waker) -> Poll<Result<(), RecvError>> {
-        loop {
-            // In this order, so that a last change before the close is seen.
-            let (is_closed, version) = (self.shared.is_closed(), self.shared.version());
-            if std::mem::replace(&mut self.seen, version) != version {
-                return Poll::Ready(Ok(()));
-            }
-            if is_closed {
-                return Poll::Ready(Err(RecvError(())));
-            }
-            if self.waiting.as_ref().is_some_and(|(at, it)| *at == version && it.will_wake(waker)) {
-                return Poll::Pending;
-            }
-            // The next round notices a change or a close that came before this.
-            self.leave_list();
-            self.shared.waiting.lock().push((self.id, waker.clone()));
-            self.waiting = Some((version, waker.clone()));
+        let news = self.news();
+        let is_listed = |(at, known): &(u64, Waker)| *at == self.seen && known.will_wake(waker);
+        if news.is_ready() || self.waiting.as_ref().is_some_and(is_listed) {
+            return news;
         }
+        let mut waiting = self.shared.waiting.lock();
+        // In its old place, so that the order of wake-ups does not depend on `will_wake`, which differs between builds.
+        let former = match waiting.iter_mut().find(|(id, _)| *id == self.id) {
+            Some((_, listed)) => Some(std::mem::replace(listed, waker.clone())),
+            None => {
+                waiting.push((self.id, waker.clone()));
+                None
+            }
+        };
+        drop((waiting, former));
+        self.waiting = Some((self.seen, waker.clone()));
+        // A change or a close before this did not find the waker.
+        self.news()
     }
 
-    fn leave_list(&mut self) {
-        if self.waiting.take().is_some() {
-            let mut waiting = self.shared.waiting.lock();
-            let own = waiting.iter().position(|(id, _)| *id == self.id);
-            let own = own.map(|at| waiting.swap_remove(at));
-            drop((waiting, own));
+    fn news(&mut self) -> Poll<Result<(), RecvError>> {
+        // In this order, so that a last change before the close is seen.
+        let (is_closed, version) = (self.shared.is_closed(), self.shared.version());
+        match std::mem::replace(&mut self.seen, version) != version {
+            true => Poll::Ready(Ok(())),
+            false if is_closed => Poll::Ready(Err(RecvError(()))),
+            false => Poll::Pending,
         }
     }
 }
@@ -181,7 +183,12 @@ impl<T> Clone for Receiver<T> {
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
-        self.leave_list();
+        if self.waiting.is_some() {
+            let mut waiting = self.shared.waiting.lock();
+            let own = waiting.iter().position(|(id, _)| *id == self.id);
+            let own = own.map(|at| waiting.swap_remove(at));
+            drop((waiting, own));
+        }
         self.shared.receivers.fetch_sub(1, Ordering::Relaxed);
     }
 }
