@@ -1,0 +1,48 @@
+{{- if .Values.workers.replicas }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ .Release.Name }}-worker
+  labels: {{- include "tristream.labels" (list . "worker") | nindent 4 }}
+spec:
+  replicas: {{ .Values.workers.replicas }}
+  selector:
+    matchLabels: {{- include "tristream.labels" (list . "worker") | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "tristream.labels" (list . "worker") | nindent 8 }}
+    spec:
+      {{- include "tristream.pod" . | nindent 6 }}
+      automountServiceAccountToken: false
+      # The pod's own init process then reaps what handlers leave behind.
+      shareProcessNamespace: true
+      containers:
+        - name: worker
+          image: {{ .Values.workers.image | default (include "tristream.image" .) | quote }}
+          command: [tristream, worker]
+          env:
+            - { name: TRISTREAM_ENDPOINTS, value: {{ include "tristream.endpoints" . | quote }} }
+            - { name: TRISTREAM_WORKER_CONFIG, value: /etc/tristream/config/worker.toml }
+            {{- if .Values.clusterSecret }}
+            - { name: TRISTREAM_WORKER_KEY_DIR, value: /etc/tristream/key }
+            {{- end }}
+          resources: {{ toJson .Values.workers.resources }}
+          {{- include "tristream.container" . | nindent 10 }}
+          volumeMounts:
+            - { name: tmp, mountPath: /tmp }
+            - { name: config, mountPath: /etc/tristream/config, readOnly: true }
+            {{- if .Values.clusterSecret }}
+            - { name: key, mountPath: /etc/tristream/key, readOnly: true }
+            {{- end }}
+      volumes:
+        - { name: tmp, emptyDir: {} }
+        - name: config
+          {{ required "workers.configSecret is required: a Secret with the key worker.toml" .Values.workers.configSecret | include "tristream.secret" }}
+        {{- if .Values.clusterSecret }}
+        {{- if has .Values.clusterSecret (list .Values.workers.keySecret .Values.workers.configSecret) }}
+        {{- fail "workers need Secrets other than clusterSecret, because their handlers must not read the cluster secret" }}
+        {{- end }}
+        - name: key
+          {{ required "workers.keySecret is required on a secured cluster: a Secret with the files of worker/ in the secrets directory" .Values.workers.keySecret | include "tristream.secret" }}
+        {{- end }}
+{{- end }}

@@ -1,0 +1,62 @@
+# See docs/operating/kubernetes.md.
+
+# Required: the image that you built from the Dockerfile and pushed, as NAME:TAG or NAME@DIGEST.
+image: ""
+# For all images, such as [{name: registry}].
+imagePullSecrets: []
+
+# Required: the value of `zoneLabel` on the machines of each of the three nodes. A node's volume stays in its zone.
+zones:
+  az-a: ""
+  az-b: ""
+  az-c: ""
+zoneLabel: topology.kubernetes.io/zone
+# For all pods.
+tolerations: []
+
+# Kubernetes refuses to change these after the installation. To grow a volume, edit its claim.
+storage:
+  size: 100Gi
+  # Empty for the default class. The class needs `volumeBindingMode: WaitForFirstConsumer`.
+  className: ""
+
+# A node derives its memory budgets from the limit.
+resources:
+  requests: { cpu: 1, memory: 4Gi }
+  limits: { memory: 4Gi }
+# Further variables of the nodes, such as [{name: TRISTREAM_STREAMS, value: "orders:4"}].
+env: []
+# A stopping node drains for up to this time less 30 seconds, and then receives SIGTERM.
+terminationGracePeriodSeconds: 120
+
+# A Secret with the cluster secret under the key `secret`. It secures the cluster, which cannot be undone.
+clusterSecret: ""
+# A Secret with `tls.crt` and `tls.key`. It opens the TLS port, 6567.
+tlsSecret: ""
+
+# The job that restarts the nodes in turn after `helm upgrade` and `helm rollback`.
+restart:
+  # Without the job, a node keeps its old image and settings until you delete its pod.
+  enabled: true
+  # Required if enabled: an image with `sh`, `date`, `sleep` and `kubectl`.
+  image: ""
+  # How long the job waits for each node. It must cover the grace period, the start and catching up.
+  timeoutSeconds: 900
+
+# Workers run Firehose deliveries and Lambda mappings.
+workers:
+  replicas: 0
+  # Empty for the image of the nodes. Handlers need a derived image with their runtime.
+  image: ""
+  # Required with workers: a Secret with the key `worker.toml`.
+  configSecret: ""
+  # Required with workers and `clusterSecret`: a Secret with the files of `worker/` in the secrets directory.
+  keySecret: ""
+  resources:
+    requests: { cpu: 250m, memory: 512Mi }
+
+# The alert rules, for the Prometheus Operator. They cover all clusters, so enable them in only one release.
+prometheusRule:
+  enabled: false
+  # The labels that the `ruleSelector` of your Prometheus requires.
+  labels: {}
