@@ -1,0 +1,216 @@
+"""What Kubernetes does with the objects of the chart."""
+
+import pathlib
+import re
+
+from kubernetes import SECURED, WORKERS, ZONE_LABEL, ZONES
+from processes import until
+
+ALERTS = pathlib.Path(__file__).resolve().parents[3] / "docs/monitoring/alerts.yml"
+RULES = {"prometheusRule": {"enabled": True, "labels": {"release": "monitoring"}}}
+EXTRAS = {
+    "env": [{"name": "TRISTREAM_STREAMS", "value": "orders:4"}],
+    "imagePullSecrets": [{"name": "registry"}],
+    "tolerations": [{"key": "storage", "operator": "Exists"}],
+}
+
+
+def test_wrong_values_are_refused(release):
+    for values, message in [
+        ({"image": ""}, "image is required"),
+        ({"restart": {"image": ""}}, "restart.image is required"),
+        ({"zones": {"az-b": ""}}, "zones.az-b is required"),
+        ({"zones": {"az-b": "west"}}, "three different zones"),
+        ({"zones": {"az-d": "south"}}, "'az-d' not allowed"),
+        ({"replicas": 2}, "'replicas' not allowed"),
+        ({"terminationGracePeriodSeconds": 30}, "minimum"),
+        ({"workers": {"replicas": 1}}, "workers.configSecret is required"),
+        (SECURED | {"workers": {"replicas": 1, "configSecret": "c"}}, "keySecret is required"),
+        (WORKERS | {"clusterSecret": "key"}, "must not read the cluster secret"),
+    ]:
+        done = release.processes.run(*release.helm("template", values), check=False)
+        assert done.returncode and message in done.stderr, f"{values}: {done.stderr}"
+
+
+def test_no_field_is_unknown_and_all_pods_are_restricted(release):
+    text = release.processes.run(*release.helm("template")).stdout
+    misspelled = release.validate(text.replace("fsGroup:", "fsGrop:"), check=False)
+    assert misspelled.returncode and "fsGrop" in misspelled.stderr, misspelled.stderr
+
+    until("pods can be created",
+          lambda: release.kubernetes.find(release.path("serviceaccounts/default")))
+    for values in [(), (SECURED, WORKERS, RULES, EXTRAS)]:
+        for item in release.render(*values).values():
+            if template := item.get("spec", {}).get("template"):
+                spec = template["spec"] | {"serviceAccountName": "default"}
+                assert spec["securityContext"]["fsGroup"] == 10001
+                spec["volumes"] = [*spec.get("volumes", []), {"name": "data", "emptyDir": {}}]
+                pod = {"metadata": {"name": "trial"}, "spec": spec}
+                release.kubernetes.create(release.path("pods?dryRun=All"), pod)
+
+
+def test_the_alerts_are_those_of_the_manual(release):
+    assert (release.chart / "files/alerts.yml").resolve() == ALERTS
+    rule = release.render(RULES)["PrometheusRule", "ts"]
+    names = [it["alert"] for group in rule["spec"]["groups"] for it in group["rules"]]
+    assert names == re.findall(r"- alert: (\w+)", ALERTS.read_text())
+    assert rule["metadata"]["labels"]["release"] == "monitoring"
+
+
+def test_pods_land_in_their_zones_and_get_names_before_they_are_ready(release):
+    release.install()
+    find = release.kubernetes.find
+    for az, zone in ZONES.items():
+        pod = release.pod(az)["spec"]
+        assert pod["nodeName"] == zone and pod.get("nodeSelector") == {ZONE_LABEL: zone}, pod
+        [claim] = [it["persistentVolumeClaim"]["claimName"] for it in pod["volumes"]]
+        volume = find(release.path(f"persistentvolumeclaims/{claim}"))["spec"]["volumeName"]
+        assert volume == f"{release.namespace}-{zone}"
+
+    def published(service):
+        rest = f"endpointslices?labelSelector=kubernetes.io/service-name={service}"
+        slices = find(release.path(rest, "discovery.k8s.io"))["items"]
+        endpoints = [it for one in slices for it in one["endpoints"] or []]
+        return {it["targetRef"]["name"] for it in endpoints if it["conditions"]["ready"]}
+
+    release.set_ready("az-a", "az-b", ready=False)
+    release.set_ready("az-c")
+    until("all nodes have names", lambda: len(published("ts-nodes")) == 3)
+    until("clients reach only the ready node", lambda: published("ts") == {"ts-az-c-0"})
+
+
+def test_a_second_eviction_is_refused(release):
+    def budget_counts(**counts):
+        path = release.path("poddisruptionbudgets/ts", "policy")
+        until(f"the budget has {counts}",
+              lambda: counts.items() <= release.kubernetes.find(path)["status"].items())
+
+    release.install(WORKERS)
+    # A worker must not count as a node.
+    [worker] = until("a worker exists", lambda: release.pods("worker"))
+    ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+    release.report(worker["metadata"]["name"], ready)
+    release.set_ready(*ZONES)
+    budget_counts(currentHealthy=3, expectedPods=3)
+    assert release.evict("ts-az-a-0") == 201
+    assert release.evict("ts-az-b-0") == 429
+
+    release.finish_stop("az-a")
+    release.placed("az-a")
+    release.set_ready("az-a", ready=False)
+    budget_counts(currentHealthy=2, expectedPods=3)
+    assert release.evict("ts-az-b-0") == 429
+
+    release.set_ready("az-a")
+    budget_counts(currentHealthy=3)
+    assert release.evict("ts-az-b-0") == 201
+
+
+class Upgrade:
+    """A running `helm upgrade` or `helm rollback`, whose job has a pod that has not started."""
+
+    def __init__(self, release, words):
+        self.release, kubernetes = release, release.kubernetes
+        before = uids(release)
+        self.helm = release.processes.start("helm", *words, "--timeout=10m")
+
+        def new_pod():
+            assert self.helm.poll() is None, "helm ended without its job"
+            return [it for it in release.pods("restart") if it["status"]["phase"] == "Pending"]
+
+        [self.pod] = until("the job has a pod", new_pod)
+        # The controller deletes the pods of a rolling update before it writes this status.
+        for az in ZONES:
+            path = release.path(f"statefulsets/ts-{az}", "apps")
+            until(f"the change of {az} is observed", lambda path=path: (
+                (it := kubernetes.find(path))["status"]["observedGeneration"]
+                == it["metadata"]["generation"]
+            ))
+        assert uids(release) == before and not release.stopping(), "helm alone stopped a pod"
+        account = self.pod["spec"]["serviceAccountName"]
+        token = kubernetes.create(release.path(f"serviceaccounts/{account}/token"), {})
+        self.token = token["status"]["token"]
+
+    def start_job(self):
+        [container] = self.pod["spec"]["containers"]
+        rights = self.release.kubernetes.kubeconfig(self.release.namespace, self.token)
+        words = container["command"] + container["args"]
+        self.job = self.release.processes.start("job", *words, env=rights)
+
+    def replace(self, az):
+        """Expects that this pod alone stops, and returns its successor, which is not ready."""
+        until("the job waits for the pod", lambda: self.job.said(f"ts-{az}-0 is back"))
+        assert self.release.stopping() == [az]
+        self.release.finish_stop(az)
+        pod = self.release.placed(az)
+        self.release.set_ready(az, ready=False)
+        return pod
+
+    def end(self):
+        """The exit statuses of the job and of helm."""
+        status = self.job.status()
+        phase = "Failed" if status else "Succeeded"
+        self.release.report(self.pod["metadata"]["name"], {"phase": phase})
+        return status, self.helm.status()
+
+
+def uids(release):
+    return {az: release.pod(az)["metadata"]["uid"] for az in ZONES}
+
+
+def test_an_upgrade_restarts_one_pod_at_a_time(release):
+    release.install()
+    release.set_ready(*ZONES)
+    upgrade = Upgrade(release, release.helm("upgrade", *release.values, {"image": "tristream:2"}))
+    call, token = release.kubernetes.call, upgrade.token
+    for method, path in [
+        ("GET", release.path("secrets")),
+        ("GET", release.path("pods")),
+        ("DELETE", release.path("pods/ts-az-a-0")),
+        ("DELETE", release.path("statefulsets/ts-az-a", "apps")),
+    ]:
+        assert call(method, path, token=token)[0] == 403, f"the job may {method} {path}"
+    assert release.evict("another", token) == 403
+
+    upgrade.start_job()
+    for az in ZONES:
+        assert upgrade.replace(az)["spec"]["containers"][0]["image"] == "tristream:2"
+        assert not release.stopping()
+        release.set_ready(az)
+    assert upgrade.job.status() == 0
+
+    # A second run finds nothing to do.
+    upgrade.start_job()
+    assert upgrade.end() == (0, 0) and not release.stopping()
+
+
+def test_an_upgrade_stops_at_a_pod_that_does_not_return_and_is_rolled_back(release):
+    release.install()
+    release.set_ready(*ZONES)
+    before = uids(release)
+    broken = {"image": "broken", "restart": {"timeoutSeconds": 2}}
+    upgrade = Upgrade(release, release.helm("upgrade", *release.values, broken))
+    # The job has to stop by itself.
+    release.kubernetes.must("DELETE", release.path("poddisruptionbudgets/ts", "policy"))
+    # A pod that is not whole goes first.
+    release.set_ready("az-b", ready=False)
+    upgrade.start_job()
+    upgrade.replace("az-b")
+    assert upgrade.end() == (1, 1) and upgrade.job.said("ts-az-b-0 is back and whole; no further")
+    assert not release.stopping()
+
+    # With two pods that are not whole, it stops none.
+    release.set_ready("az-c", ready=False)
+    upgrade.start_job()
+    assert upgrade.job.status() == 1 and not release.stopping()
+    release.set_ready("az-c")
+
+    rollback = Upgrade(release, [
+        "helm", "rollback", "ts", "1", "--namespace", release.namespace,
+        "--kubeconfig", release.kubernetes.admin["KUBECONFIG"],
+    ])
+    rollback.start_job()
+    assert rollback.replace("az-b")["spec"]["containers"][0]["image"] == "tristream:1"
+    release.set_ready("az-b")
+    assert rollback.end() == (0, 0) and not release.stopping()
+    assert [az for az, uid in uids(release).items() if uid != before[az]] == ["az-b"]
