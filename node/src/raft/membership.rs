@@ -119,8 +119,11 @@ impl<M: Machine> Group<M> {
         // dormant group nobody would tell it.
         if stage != Stage::Added && !planted!(PromotedEarly) {
             let caught_up = inner.wait_until(|metrics| matched(metrics) >= committed);
-            if !matches!(timeout(CATCH_UP_TIME, caught_up).await, Ok(Ok(()))) {
-                return Ok(at(Stage::Copying));
+            match timeout(CATCH_UP_TIME, caught_up).await {
+                Ok(Ok(())) => {}
+                // Not `Copying`, after which the driver would ask again at once.
+                Ok(Err(_)) => return Err(ProposeError::Unavailable("the group closed".to_owned())),
+                Err(_) => return Ok(at(Stage::Copying)),
             }
         }
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *now.log_id() };

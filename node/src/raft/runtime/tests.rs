@@ -1,3 +1,5 @@
+//! The channels under contention, and openraft's own suite for runtimes.
+
 use std::time::Duration;
 
 use openraft::async_runtime::watch::{Watch as _, WatchReceiver, WatchSender};
@@ -56,4 +58,13 @@ async fn watchers_on_other_threads_miss_no_change_and_see_the_close() {
         echo.await.unwrap();
     };
     tokio::time::timeout(LIMIT, rally).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_loop_over_a_closed_watch_lets_other_tasks_run() {
+    let (other, (_, mut closed)) = (Runtime::spawn(async {}), Watch::channel(0));
+    for _ in 0..1_000 {
+        assert!(closed.changed().await.is_err());
+    }
+    assert!(other.is_finished());
 }

@@ -7,10 +7,11 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::task::{Poll, Waker};
+use std::task::{Poll, Waker, ready};
 
 use openraft::async_runtime::watch::{self, RecvError, SendError, WatchReceiver, WatchSender};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use tokio::task::coop;
 
 /// The family of types, for openraft.
 pub(crate) struct Watch;
@@ -161,7 +162,14 @@ impl<T> Receiver<T> {
 
 impl<T: Send + Sync> WatchReceiver<Watch, T> for Receiver<T> {
     fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send {
-        poll_fn(|cx| self.poll_changed(cx.waker()))
+        poll_fn(|cx| {
+            let changed = ready!(self.poll_changed(cx.waker()));
+            // A closed channel is always ready. A loop over it must still let other tasks run.
+            if changed.is_err() {
+                ready!(coop::poll_proceed(cx)).made_progress();
+            }
+            Poll::Ready(changed)
+        })
     }
 
     fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
