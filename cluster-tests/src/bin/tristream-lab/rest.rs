@@ -7,8 +7,8 @@ use tristream_cluster_tests::rest::{self, REPLICA_BYTES_MAX, Report, Settings};
 
 #[derive(Args)]
 pub(super) struct Arguments {
-    /// Shards of the stream. With few, the nodes' other memory blurs the result.
-    #[arg(long, default_value_t = 128, value_parser = value_parser!(u32).range(1..=9_000))]
+    /// Shards of the stream. The load also adds about 30 MiB to each node, which distorts the result for few.
+    #[arg(long, default_value_t = 256, value_parser = value_parser!(u32).range(1..=9_000))]
     shards: u32,
     /// Entries for each shard.
     #[arg(long, default_value_t = 5_000, value_parser = value_parser!(u64).range(256..))]
