@@ -20,7 +20,7 @@ use crate::tasks::pause_between_passes;
 const QUIET_ENTRIES_MAX: u64 = 4;
 /// The pause after each renewal, which spreads their cost.
 const PAUSE: Duration = Duration::from_millis(50);
-/// After so many renewals the pause is twenty times as long, so that `readiness` finds every group led in between.
+/// A long pause follows this many renewals, so that the readiness check can see a leader in every group.
 const IN_A_ROW_MAX: u32 = 20;
 
 /// When replicas are renewed.
