@@ -51,19 +51,25 @@ fn call(records_per_shard: usize) -> Value {
     json!({ "StreamName": STREAM, "Records": records })
 }
 
-/// Sends calls to a node for so long. Returns how many records were refused for the quota.
-async fn load(address: &str, call: &Value, time: Duration) -> anyhow::Result<usize> {
+/// Sends calls to a node for so long. Returns how many records were refused for the quota, and for how long the shards
+/// were certainly under load.
+async fn load(address: &str, call: &Value, time: Duration) -> anyhow::Result<(usize, Duration)> {
     let mut ticks = tokio::time::interval(TICK);
-    let (begun, mut refused) = (Instant::now(), 0);
+    let (begun, mut refused, mut calls) = (Instant::now(), 0, Vec::new());
     while begun.elapsed() < time {
         ticks.tick().await;
+        let sent = Instant::now();
         // A node that was killed answers nothing.
         let Ok(answer) = kinesis(address, "PutRecords", call, PATIENCE).await else { continue };
+        calls.push((sent, Instant::now()));
         ensure!(answer.status == 200, "{answer:?}");
         let records = answer.body["Records"].as_array().context("records")?;
         refused += records.iter().filter(|record| record["ErrorCode"] == REFUSED).count();
     }
-    Ok(refused)
+    // A call arrives at some time before its response, and a shard saves up no more than a second between two calls.
+    let (first, last) = calls.first().zip(calls.last()).context("no call was answered")?;
+    let stall = |pair: &[(Instant, Instant)]| (pair[1].1 - pair[0].0).saturating_sub(3 * TICK);
+    Ok((refused, (last.0 - first.1).saturating_sub(calls.windows(2).map(stall).sum())))
 }
 
 /// Sends so many times the limit through these nodes, has `meanwhile` happen, and holds what each shard stored against
@@ -86,9 +92,10 @@ async fn overload(
         }
         Ok(())
     };
-    let (refused, ()) = tokio::try_join!(loads, killing)?;
+    let (loads, ()) = tokio::try_join!(loads, killing)?;
     let seconds = begun.elapsed().as_secs_f64();
-    ensure!(refused.iter().all(|refused| *refused > 0), "nothing was refused: {refused:?}");
+    ensure!(loads.iter().all(|(refused, _)| *refused > 0), "nothing was refused: {loads:?}");
+    let loaded = loads.iter().map(|(_, loaded)| *loaded).max().unwrap_or_default();
 
     let alive = (0..3).find(|seat| Some(*seat) != kill).context("a node that runs")?;
     let mut stored = BTreeMap::<String, f64>::new();
@@ -101,8 +108,11 @@ async fn overload(
     for count in stored.values() {
         ensure!(*count <= most * 1.02, "{stored:?} in {seconds} s");
         // While no leader is there, only a second's worth is kept for later.
-        let least = if kill.is_some() { 0.8 } else { 0.96 };
-        ensure!(*count >= most * least, "{stored:?} in {seconds} s");
+        let least = match kill {
+            Some(_) => 0.8 * most,
+            None => 0.96 * LIMIT as f64 * (loaded.as_secs_f64() + 1.0),
+        };
+        ensure!(*count >= least, "{stored:?} in {seconds} s, with {loaded:?} under load");
     }
     Ok(())
 }
