@@ -20,8 +20,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut builder = tonic_prost_build::configure().bytes(".").codec_path("crate::codec::Codec");
     // These are shown as JSON with the names of their fields.
     let shown = ["RecordReceipt", "Ack", "ZoneCopy", "MoveStatus", "GroupLag", "ShardLag"];
-    let of_jobs = ["JobStatus", "JobReport", "JobError", "BlockingRecord"];
-    for message in shown.into_iter().chain(of_jobs) {
+    let nested = ["MoveRoute", "JobStatus", "JobReport", "JobError", "BlockingRecord"];
+    for message in shown.into_iter().chain(nested) {
         let path = format!(".tristream.v1.{message}");
         builder = builder.message_attribute(path, "#[derive(serde::Serialize)]");
     }

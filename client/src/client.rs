@@ -212,7 +212,7 @@ impl Client {
         Ok(status)
     }
 
-    /// Stores one record. After `Ok` it is durable on a majority of the nodes. A caller that repeats a put after
+    /// Stores one record. After `Ok` it is durable on a majority of its shard's replicas. A caller that repeats a put after
     /// `Error::Unknown` must give the record an origin, and the same one each time; otherwise it may be stored twice.
     pub async fn put(&self, stream: &StreamName, record: Record) -> Result<SequenceNumber, Error> {
         let mut outcomes = self.put_batch(stream, vec![record]).await;
@@ -360,11 +360,11 @@ impl Client {
         {
             return Ok((Some(leader), stub));
         }
-        if !shard.replicas.is_empty() {
-            let replica = shard.replicas[attempt % shard.replicas.len()];
-            if let Some(stub) = inner.connections.node(replica) {
-                return Ok((Some(replica), stub));
-            }
+        let replicas = self.replicas(shard);
+        if let Some(&replica) = replicas.get(attempt % replicas.len().max(1))
+            && let Some(stub) = inner.connections.node(replica)
+        {
+            return Ok((Some(replica), stub));
         }
         let addresses = inner.connections.addresses();
         Ok((None, inner.connections.stub(&addresses[attempt % addresses.len()])?))
@@ -376,22 +376,24 @@ impl Client {
         asked.note(name.unwrap_or_else(|| "a node".to_owned()), error);
     }
 
-    /// The replicas of a shard. Its map keeps its version when a node is replaced, so it may name former ones.
+    /// The replicas of a shard, as far as their addresses are known. `shard` itself may name former ones.
     pub(crate) fn replicas(&self, shard: &Shard) -> Vec<NodeId> {
-        shard.replicas.iter().map(|node| self.inner.connections.current(*node)).collect()
+        let Inner { maps, connections, .. } = &*self.inner;
+        let current = maps.replicas(shard).into_iter().map(|node| connections.current(node));
+        current.filter(|node| connections.address_of(*node).is_some()).collect()
     }
 
     /// Updates the cached leader of a shard after an error of the node `asked`.
     pub(crate) fn learn_leader(&self, shard: &Shard, asked: Option<NodeId>, error: &Error) {
-        let (maps, Some(asked)) = (&self.inner.maps, asked) else { return };
-        match error {
-            Error::NotLeader { leader: Some(leader), .. } if *leader != asked => {
+        let maps = &self.inner.maps;
+        match (error, asked) {
+            (Error::NotLeader { leader: Some(leader), .. }, _) if Some(*leader) != asked => {
                 maps.set_leader(shard.group, *leader);
             }
-            Error::NotLeader { .. } => maps.forget_leader(shard.group, asked),
+            (Error::NotLeader { .. }, Some(asked)) => maps.forget_leader(shard.group, asked),
             // The node may be dying, and another request to it could end with an unknown outcome. Any other replica
             // can name the leader as well.
-            Error::Unavailable(_) | Error::Unknown(_) => {
+            (Error::Unavailable(_) | Error::Unknown(_), Some(asked)) => {
                 match next_replica(&self.replicas(shard), self.inner.connections.current(asked)) {
                     Some(other) => maps.set_leader(shard.group, other),
                     None => maps.forget_leader(shard.group, asked),

@@ -34,8 +34,8 @@ const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// HTTP/2 window of a connection: the largest that there is. Else subscriptions that lie unread would use it up, and no
 /// answer to a put would get through.
 const CONNECTION_WINDOW_BYTES: u32 = i32::MAX.unsigned_abs();
-/// Greatest number of channels. A cluster has three nodes, but each may have several addresses.
-const CHANNELS_MAX: usize = 64;
+/// Greatest number of channels. A cluster has up to 48 nodes, and each may have several addresses.
+const CHANNELS_MAX: usize = 256;
 
 /// A client stub on a shared channel.
 pub(crate) type Stub = TristreamClient<Route>;
@@ -82,12 +82,15 @@ impl Connections {
         })
     }
 
-    /// Adds the addresses that a node reported.
+    /// Takes the nodes that a node reported, and closes the connections to those that have left.
     pub(crate) fn learn(&self, nodes: &[wire::NodeAddress]) {
         let reported = nodes.iter().filter(|node| !node.peer.is_empty()).map(|node| {
             (NodeId(node.node), Node { zone: node.az.clone(), address: node.peer.clone() })
         });
-        self.directory.lock().learn(reported.collect());
+        let forgotten = self.directory.lock().learn(reported.collect());
+        for address in forgotten {
+            self.links.lock().remove(&address);
+        }
     }
 
     /// The node that has replaced `node`, or else `node` itself.
@@ -242,5 +245,19 @@ mod tests {
         assert_eq!(connections.addresses(), ["c:1", "a:1", "b:1"]);
         connections.prefer_another();
         assert_eq!(connections.addresses(), ["a:1", "b:1", "c:1"]);
+    }
+
+    #[test]
+    fn a_removed_node_is_forgotten_unless_its_address_was_given() {
+        let connections = connections(&["n1:1"]).expect("valid");
+        let node =
+            |node| wire::NodeAddress { node, peer: format!("n{node}:1"), ..Default::default() };
+        connections.learn(&Vec::from_iter((1..=48).map(node)));
+        assert!((1..=48).all(|id| connections.node(NodeId(id)).is_some()));
+        connections.learn(&[]);
+        assert_eq!((connections.addresses().len(), connections.links.lock().len()), (48, 48));
+        connections.learn(&[2, 3, 4].map(node));
+        assert_eq!(connections.addresses(), ["n1:1", "n2:1", "n3:1", "n4:1"]);
+        assert_eq!((connections.address_of(NodeId(5)), connections.links.lock().len()), (None, 4));
     }
 }

@@ -1,4 +1,4 @@
-//! Caches the shard maps of streams, and the leader of each shard.
+//! Caches the shard maps of streams, and the leader and the replicas of each shard.
 //!
 //! Invariant: a cached map is never replaced by one of an older incarnation or version. Leaders are hints: a wrong
 //! one costs one more request. Must not know how a map is fetched.
@@ -102,6 +102,8 @@ struct State {
     /// Which stream a plain name meant when it was first asked for. It goes on to mean that one, also after its end.
     meant: HashMap<StreamName, StreamName>,
     leaders: HashMap<GroupId, NodeId>,
+    /// The replicas as last reported. A map keeps its version when they move.
+    replicas: HashMap<GroupId, Vec<NodeId>>,
 }
 
 impl MapCache {
@@ -139,6 +141,7 @@ impl MapCache {
             return newer.clone();
         }
         for (shard, leader) in fresh.map.shards().iter().zip(&fresh.leaders) {
+            state.replicas.insert(shard.group, shard.replicas.clone());
             if let Some(leader) = leader {
                 state.leaders.insert(shard.group, *leader);
             }
@@ -160,6 +163,18 @@ impl MapCache {
     pub(crate) fn forget_name(&self, name: &StreamName) {
         let state = &mut *self.state.lock();
         state.streams.remove(state.meant.get(name).unwrap_or(name));
+    }
+
+    /// The replicas of a shard as last reported.
+    pub(crate) fn replicas(&self, shard: &Shard) -> Vec<NodeId> {
+        self.state.lock().replicas.get(&shard.group).unwrap_or(&shard.replicas).clone()
+    }
+
+    pub(crate) fn set_replicas(&self, shards: &[wire::Shard]) {
+        let of = |shard: &wire::Shard| {
+            (GroupId(shard.group), shard.replicas.iter().copied().map(NodeId).collect())
+        };
+        self.state.lock().replicas.extend(shards.iter().map(of));
     }
 
     pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {

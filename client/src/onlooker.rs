@@ -11,9 +11,11 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::{sleep, timeout};
 use tristream_proto::domain::{NodeId, ShardMap, StreamName};
-use tristream_proto::recording::{Changes, Note, Sight};
+use tristream_proto::recording::{Changes, Note, Route, Sight};
 use tristream_proto::wire::refusal::Kind;
-use tristream_proto::wire::{DescribeStreamRequest, DescribeStreamResponse, NodeAddress};
+use tristream_proto::wire::{
+    ClusterStatusResponse, DescribeStreamRequest, DescribeStreamResponse, NodeAddress,
+};
 
 use crate::connections::{Connections, Stub};
 use crate::{Access, Error, Options, StreamDescription};
@@ -28,6 +30,14 @@ pub struct Onlooker {
     connections: Connections,
     stream: StreamName,
     nodes: Vec<NodeAddress>,
+    /// What each of them is called in a `Look`.
+    names: Vec<String>,
+    /// The nodes that the last response did not list.
+    unlisted: BTreeSet<usize>,
+    /// Whether a response has listed other nodes than the first three.
+    has_grown: bool,
+    /// The moves that were last noted.
+    routes: Vec<Route>,
     questions: FuturesUnordered<BoxFuture<'static, (usize, Option<DescribeStreamResponse>)>>,
     /// The nodes whose first question is under way.
     unheard: BTreeSet<usize>,
@@ -43,6 +53,10 @@ pub struct Onlooker {
 pub struct Look {
     /// The zone of the node that was asked.
     pub zone: String,
+    /// The name of the node; without a status, its zone, and also its address if the zone has several nodes.
+    pub name: String,
+    /// Whether the node has been removed from the cluster, so that its silence means nothing.
+    pub is_removed: bool,
     /// Whether it answered in time.
     pub answered: bool,
     /// Whether it answered only that it is unavailable, as it does until it has joined its cluster.
@@ -77,8 +91,22 @@ impl Onlooker {
         let (questions, sights, changes) = Default::default();
         let (stream, unheard) = (stream.clone(), (0..nodes.len()).collect());
         let receiving = (0..nodes.len()).map(|at| (at, None)).collect();
-        let onlooker =
-            Onlooker { connections, stream, nodes, questions, unheard, sights, changes, receiving };
+        let (names, unlisted) =
+            (nodes.iter().map(|it| name(it, &nodes)).collect(), BTreeSet::new());
+        let onlooker = Onlooker {
+            has_grown: nodes.len() > 3,
+            routes: Vec::new(),
+            connections,
+            stream,
+            nodes,
+            names,
+            unlisted,
+            questions,
+            unheard,
+            sights,
+            changes,
+            receiving,
+        };
         (0..onlooker.nodes.len()).for_each(|node| onlooker.ask_after(node, Duration::ZERO));
         Ok(onlooker)
     }
@@ -90,7 +118,43 @@ impl Onlooker {
 
     /// The note that comes before all others.
     pub fn watching(&self) -> Note {
-        Note::Watching { zones: self.nodes.iter().map(|node| node.az.clone()).collect() }
+        Note::Watching { zones: self.names.clone() }
+    }
+
+    /// The names of [`Onlooker::nodes`], as in [`Look::name`].
+    pub fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    /// Whether the cluster has had more than three nodes. Only its status tells their names and their moves.
+    pub fn wants_status(&self) -> bool {
+        self.has_grown
+    }
+
+    /// Names the nodes that have not been looked at, begins to watch added ones, and notes what has changed.
+    pub fn take_status(&mut self, status: ClusterStatusResponse) -> Vec<Note> {
+        let (known, mut notes) = (self.nodes.len(), Vec::new());
+        for node in &status.nodes {
+            match self.nodes.iter().position(|known| known.peer == node.peer) {
+                Some(at) if self.unheard.contains(&at) => self.names[at] = node.name().to_owned(),
+                Some(_) => {}
+                None => {
+                    let (az, peer, kinesis) =
+                        (node.az.clone(), node.peer.clone(), node.kinesis.clone());
+                    self.nodes.push(NodeAddress { node: node.id, az, peer, kinesis });
+                    self.names.push(node.name().to_owned());
+                    self.ask_after(self.nodes.len() - 1, Duration::ZERO);
+                }
+            }
+        }
+        notes.extend((self.nodes.len() > known).then(|| self.watching()));
+        let routes: Vec<Route> =
+            status.moves.into_iter().flat_map(|it| it.routes).map(Route::from).collect();
+        if routes != self.routes {
+            self.routes.clone_from(&routes);
+            notes.push(Note::Moves { routes });
+        }
+        notes
     }
 
     /// Waits for the next answer of any node, or for its silence. Cancel safe.
@@ -103,29 +167,46 @@ impl Onlooker {
         let mut notes = Vec::new();
         let stream = stream.and_then(|stream| StreamDescription::try_from(stream).ok());
         if let Some(StreamDescription { map, leaders, .. }) = stream {
+            self.learn(&nodes);
             notes = self.replacements(&nodes, &map);
             let node = NodeId(self.nodes[at].node);
             pause += Duration::from_millis(leaders.len() as u64);
             let leaders = map.shards().iter().zip(leaders);
             let leaders = leaders.filter_map(|(shard, leader)| Some((shard.id, leader?))).collect();
-            self.sights.insert(at, Sight { node, zone: zone.clone(), map, leaders });
+            self.sights.insert(at, Sight { node, zone: self.names[at].clone(), map, leaders });
         }
         self.ask_after(at, pause);
         self.unheard.remove(&at);
         // Until each node has had its say, a shard may have a leader that nobody has heard yet.
         let sights = self.sights.values().filter(|_| self.unheard.is_empty());
         notes.extend(self.changes.notes(&sights.collect::<Vec<_>>()));
-        Look { zone, answered, is_unavailable, notes }
+        let (name, is_removed) = (self.names[at].clone(), self.unlisted.contains(&at));
+        Look { zone, name, is_removed, answered, is_unavailable, notes }
+    }
+
+    /// Notes whether nodes were added, and which were removed.
+    fn learn(&mut self, reported: &[NodeAddress]) {
+        self.has_grown |= reported.len() > 3;
+        let is_unlisted = |at: &usize| reported.iter().all(|it| it.peer != self.nodes[*at].peer);
+        self.unlisted = (0..self.nodes.len()).filter(is_unlisted).collect();
     }
 
     /// Learns the ids of nodes that have replaced lost ones, and notes how many of the shards they have received.
     fn replacements(&mut self, reported: &[NodeAddress], map: &ShardMap) -> Vec<Note> {
         let (mut notes, of) = (Vec::new(), map.shards().len() as u64);
         for (at, known) in self.nodes.iter_mut().enumerate() {
-            let Some(&NodeAddress { node, .. }) = reported.iter().find(|it| it.az == known.az)
-            else {
+            // Only the sole node of a zone is to have every shard.
+            let mut of_zone = reported.iter().filter(|it| it.az == known.az);
+            let (Some(sole), None) = (of_zone.next(), of_zone.next()) else {
+                let same = reported.iter().find(|it| it.peer == known.peer);
+                known.node = known.node.max(same.map_or(0, |it| it.node));
+                self.receiving.remove(&at);
                 continue;
             };
+            if sole.peer != known.peer {
+                continue;
+            }
+            let node = sole.node;
             let zone = &known.az;
             let mut note = |has| notes.push(Note::Replicas { zone: zone.clone(), node, has, of });
             if node > known.node {
@@ -154,6 +235,13 @@ impl Onlooker {
     fn ask_after(&self, node: usize, pause: Duration) {
         let answer = ask(self.connections.stub(&self.nodes[node].peer).ok(), self.stream.clone());
         self.questions.push(sleep(pause).then(move |()| answer.map(move |it| (node, it))).boxed());
+    }
+}
+
+fn name(node: &NodeAddress, all: &[NodeAddress]) -> String {
+    match all.iter().filter(|other| other.az == node.az).count() {
+        1 => node.az.clone(),
+        _ => format!("{} ({})", node.az, node.peer),
     }
 }
 

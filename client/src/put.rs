@@ -17,7 +17,7 @@ use crate::connections::Stub;
 use crate::error::{Error, accepted};
 use crate::map_cache::StreamDescription;
 use crate::retry::{Policy, Retries, Step};
-use crate::successor::{learn_address, successor_of};
+use crate::successor::{follow_moves, successor_of};
 
 /// Time that the client waits for an answer after the deadline that it gave the node. The node's answer at its
 /// deadline says more than a timeout of the client.
@@ -93,11 +93,10 @@ pub(crate) async fn store(
             Err(error) => error,
         };
         client.learn_leader(shard, asked, &error);
-        if let (Error::NotLeader { leader: Some(leader), .. }, Some(asked)) = (&error, asked) {
-            Box::pin(learn_address(client, &stream.name, *leader, asked)).await;
-        }
         if let Some(leader) = successor {
             client.maps().set_leader(shard.group, leader);
+        } else {
+            Box::pin(follow_moves(client, &stream.name, shard, asked, attempt, &error)).await;
         }
         client.note(&mut words, asked, &error);
         doubtful |= error.effect() == Effect::Unknown;

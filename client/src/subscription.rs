@@ -19,6 +19,7 @@ use crate::asked::Asked;
 use crate::client::{Client, answer};
 use crate::error::{Error, accepted};
 use crate::retry::{Policy, Retries, Step};
+use crate::successor::follow_moves;
 
 /// Where a subscription begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -222,6 +223,8 @@ impl Subscription {
             }
             Step::GiveUp => return Err(self.asked.conclude(error.clone())),
         };
+        let Subscription { client, stream, shard, attempt, .. } = self;
+        Box::pin(follow_moves(client, stream, shard, None, *attempt - 1, error)).await;
         pause(wait).await;
         Ok(())
     }

@@ -1,4 +1,5 @@
 //! Finds out whether a node that owes an answer still leads: it may be paused or cut off while its connection stands.
+//! Also finds the replicas of a shard that has moved.
 //!
 //! Invariant: however many requests wait, the client looks once at a time for each stream, at one of the other replicas,
 //! whose answer names the leaders of all shards. A silent node is waited for once, not once for each shard that it led.
@@ -13,6 +14,8 @@ use tristream_proto::domain::{GroupId, NodeId, Shard, StreamName};
 use tristream_proto::wire;
 
 use crate::client::Client;
+use crate::connections::Stub;
+use crate::error::Error;
 use crate::map_cache::StreamDescription;
 
 /// After such a silence the client looks for the first time, ...
@@ -27,6 +30,8 @@ const LOOK_TIMEOUT: Duration = Duration::from_millis(200);
 const DOUBT: Duration = Duration::from_secs(2);
 /// A look that nobody needs any more is forgotten after this time.
 const KEPT: Duration = Duration::from_secs(10);
+/// After this many attempts, every replica of a shard has had its turn.
+const ROUND: usize = 3;
 
 /// The looks for each stream.
 #[derive(Default)]
@@ -34,7 +39,7 @@ pub(crate) struct Looks {
     streams: Mutex<HashMap<StreamName, Look>>,
     /// The silent node that was last found replaced in a shard, and when.
     replaced: watch::Sender<Option<(NodeId, Instant)>>,
-    /// Held by the request that asks for the address of a new node.
+    /// Held by the request that asks where a shard has moved.
     learning: tokio::sync::Mutex<()>,
 }
 
@@ -60,7 +65,7 @@ pub(crate) async fn successor_of(
     // A node that has replaced `silent` is at the same address, so it has the request already.
     let current = |node| client.connections().current(node);
     let is_other = |node: &NodeId| current(*node) != current(silent);
-    let mut others: Vec<NodeId> = shard.replicas.iter().copied().filter(is_other).collect();
+    let mut others: Vec<NodeId> = client.replicas(shard).into_iter().filter(is_other).collect();
     others.sort_unstable();
     if others.is_empty() {
         return std::future::pending().await;
@@ -68,7 +73,8 @@ pub(crate) async fn successor_of(
     client.looks().wait_for(silent).await;
     loop {
         if let Some((begun, count)) = client.looks().begin(&stream.name) {
-            let leaders = leaders_by(client, others[count % others.len()], &stream.name).await;
+            let other = client.node(others[count % others.len()]);
+            let leaders = look_at(client, other, stream.name.to_string()).await;
             if leaders.get(&shard.group).is_some_and(is_other) {
                 client.maps().replace_leader(silent, &leaders);
             }
@@ -84,18 +90,40 @@ pub(crate) async fn successor_of(
     }
 }
 
-/// Learns the address of `leader` from the node that named it, if `leader` has joined since the client last asked. One
-/// request asks for all; the others try the shard's replicas meanwhile.
-pub(crate) async fn learn_address(
+/// Learns where a shard is, if the `error` of an attempt suggests that it has moved: it names a leader that is not a known
+/// replica, or every replica has had its turn. One request asks for all; the others try the known replicas meanwhile.
+pub(crate) async fn follow_moves(
     client: &Client,
     stream: &StreamName,
-    leader: NodeId,
-    named_by: NodeId,
+    shard: &Shard,
+    asked: Option<NodeId>,
+    attempt: usize,
+    error: &Error,
 ) {
-    if client.connections().address_of(leader).is_none()
+    let (connections, replicas) = (client.connections(), client.replicas(shard));
+    let (responder, leader) = match error {
+        Error::NotLeader { leader, .. } => {
+            (asked.and_then(|it| connections.address_of(it)), *leader)
+        }
+        Error::Unavailable(_) | Error::Unknown(_) => (None, None),
+        _ => return,
+    };
+    let is_news = leader.is_some_and(|leader| !replicas.contains(&connections.current(leader)));
+    let address = if is_news && responder.is_some() {
+        responder
+    } else if is_news || attempt % ROUND == ROUND - 1 {
+        // The former replicas may all be gone.
+        let tried = Vec::from_iter(replicas.iter().filter_map(|it| connections.address_of(*it)));
+        let others = connections.addresses().into_iter().filter(|it| !tried.contains(it));
+        let all = Vec::from_iter(responder.into_iter().chain(others));
+        all.get(attempt / ROUND % all.len().max(1)).cloned()
+    } else {
+        None
+    };
+    if let Some(address) = address
         && let Ok(_learning) = client.looks().learning.try_lock()
     {
-        leaders_by(client, named_by, stream).await;
+        look_at(client, connections.stub(&address).ok(), stream.to_string()).await;
     }
 }
 
@@ -143,15 +171,20 @@ impl Looks {
     }
 }
 
-/// The leaders of a stream's shards as one node knows them. The client also learns their addresses.
-async fn leaders_by(client: &Client, node: NodeId, name: &StreamName) -> HashMap<GroupId, NodeId> {
-    let request = wire::DescribeStreamRequest { name: name.to_string(), map_version_min: 0 };
+/// The leaders of a stream's shards as one node knows them. The client also learns the nodes and the replicas.
+pub(crate) async fn look_at(
+    client: &Client,
+    node: Option<Stub>,
+    name: String,
+) -> HashMap<GroupId, NodeId> {
+    let request = wire::DescribeStreamRequest { name, map_version_min: 0 };
     let described = async {
-        let answer = client.node(node)?.describe_stream(request).await.ok()?.into_inner();
+        let answer = node?.describe_stream(request).await.ok()?.into_inner();
         client.connections().learn(&answer.nodes);
         answer.stream
     };
     let stream = timeout(LOOK_TIMEOUT, described).await.ok().flatten().unwrap_or_default();
+    client.maps().set_replicas(&stream.shards);
     let led = stream.shards.into_iter().filter(|shard| shard.leader != 0);
     led.map(|shard| (GroupId(shard.group), NodeId(shard.leader))).collect()
 }

@@ -2,14 +2,16 @@
 //!
 //! docs/reference/configuration.md lists them with their flags and variables.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use serde::{Deserialize, Serialize};
 use tristream_proto::domain::{Durability, StreamName};
 
 use crate::access::parse_networks;
 use crate::http::Origins;
+use crate::members::{Address, check_name};
 use crate::memory::LIMIT_BYTES_MIN;
 use crate::metadata::cluster_version;
 use crate::quotas::{Figures, Quotas};
@@ -20,9 +22,13 @@ use crate::quotas::{Figures, Quotas};
 pub struct Config {
     /// This node's availability zone: one of `nodes`.
     pub az: String,
+    /// The name of an additional node: one of `nodes`. By default the node is named after its zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// Folder in which this node keeps all its data.
     pub data_dir: PathBuf,
-    /// Whether an empty data directory may replace the lost node of its zone. It has no effect on other directories.
+    /// Whether an empty data directory may join the cluster: in place of the lost node of its name, or else as an
+    /// additional node. It has no effect on other directories.
     #[serde(default, skip_serializing_if = "is_no")]
     pub join: bool,
     /// Whether the node sets the data in its directory aside and joins as a new node. No setting: it is meant for one
@@ -76,6 +82,9 @@ pub struct Config {
     /// Timeouts of Raft.
     #[serde(default)]
     pub raft: Raft,
+    /// Repair and balance among the nodes of a zone.
+    #[serde(default, skip_serializing_if = "Placement::is_default")]
+    pub placement: Placement,
     /// The shared log.
     #[serde(default)]
     pub log: Log,
@@ -105,7 +114,7 @@ pub struct Config {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub aws_quirks: bool,
     /// Where a record must be before its put is acknowledged (docs/guides/durability.md). Every level but the default,
-    /// `quorum-fsync`, can lose acknowledged records, and is in force only if all three nodes are set to it.
+    /// `quorum-fsync`, can lose acknowledged records, and is in force only if all nodes are set to it.
     #[serde(default, skip_serializing_if = "Durability::is_full")]
     pub durability: Durability,
     /// Seconds that replace 24 hours of retention: a stream that keeps records for 48 hours then keeps them for twice as
@@ -130,7 +139,8 @@ pub struct Config {
     /// do.
     #[serde(skip, default = "cluster_version_max_default")]
     pub cluster_version_max: u32,
-    /// All three nodes, including this one, with the addresses at which the others reach them.
+    /// The first node of each of the three zones, this node, and any other nodes, with the addresses at which the others
+    /// reach them.
     pub nodes: Vec<NodeAddress>,
 }
 
@@ -140,10 +150,48 @@ pub struct Config {
 pub struct NodeAddress {
     /// Its availability zone.
     pub az: String,
+    /// The name of an additional node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// host:port of gRPC.
     pub peer: String,
     /// host:port of Kinesis and admin.
     pub kinesis: String,
+}
+
+impl NodeAddress {
+    /// The node's name.
+    pub fn name(&self) -> &str {
+        self.name.as_ref().unwrap_or(&self.az)
+    }
+
+    /// Its name and addresses, without its zone.
+    pub fn address(&self) -> Address {
+        let (peer, kinesis) = (self.peer.clone(), self.kinesis.clone());
+        Address { name: self.name().to_owned(), peer, kinesis }
+    }
+}
+
+/// When replicas move between the nodes of a zone. The settings of the metadata leader apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Placement {
+    /// For how long a node must be silent before its replicas are rebuilt on other nodes. 0: never.
+    pub repair_after_seconds: u64,
+    /// Whether replicas move when the nodes of a zone differ in bytes, load, shards or leaders.
+    pub balance: bool,
+}
+
+impl Placement {
+    fn is_default(&self) -> bool {
+        *self == Placement::default()
+    }
+}
+
+impl Default for Placement {
+    fn default() -> Self {
+        Placement { repair_after_seconds: 900, balance: true }
+    }
 }
 
 /// Timeouts of Raft, in milliseconds.
@@ -263,18 +311,7 @@ impl Config {
 
     /// Checks what the types cannot.
     pub fn validate(&self) -> anyhow::Result<()> {
-        if self.nodes.len() != 3 {
-            bail!("settings name {} nodes: a cluster has three, one per AZ", self.nodes.len());
-        }
-        let mut zones: Vec<&str> = self.nodes.iter().map(|node| node.az.as_str()).collect();
-        zones.sort_unstable();
-        zones.dedup();
-        if zones.len() != 3 {
-            bail!("settings name an AZ twice: the three replicas must be in three AZs");
-        }
-        if !zones.contains(&self.az.as_str()) {
-            bail!("az {:?} is not one of {}", self.az, zones.join(", "));
-        }
+        self.validate_nodes()?;
         if self.account.len() != 12 || !self.account.bytes().all(|b| b.is_ascii_digit()) {
             bail!("account {:?} is not 12 digits", self.account);
         }
@@ -319,6 +356,45 @@ impl Config {
         self.origins().map(drop)
     }
 
+    fn validate_nodes(&self) -> anyhow::Result<()> {
+        let (firsts, others): (Vec<_>, Vec<_>) =
+            self.nodes.iter().partition(|node| node.name() == node.az);
+        if firsts.len() != 3 {
+            bail!(
+                "settings name {} nodes: a cluster has three, one per AZ, and each additional one needs a name",
+                firsts.len()
+            );
+        }
+        let zones = Vec::from_iter(BTreeSet::from_iter(firsts.iter().map(|node| node.az.as_str())));
+        if zones.len() != 3 {
+            bail!("settings name an AZ twice: the three replicas must be in three AZs");
+        }
+        for az in others.iter().map(|node| &node.az).chain([&self.az]) {
+            ensure!(zones.contains(&az.as_str()), "az {az:?} is not one of {}", zones.join(", "));
+        }
+        let mut names = BTreeSet::from_iter(zones);
+        for name in others.iter().map(|node| node.name()) {
+            check_name(name).map_err(anyhow::Error::msg)?;
+            ensure!(names.insert(name), "settings name the node {name} twice");
+        }
+        let (name, az) = (self.name(), &self.az);
+        ensure!(
+            self.nodes.iter().any(|node| node.name() == name && node.az == *az),
+            "settings have no address for the node {name} in {az}: add --advertise, or an entry in `nodes`"
+        );
+        Ok(())
+    }
+
+    /// This node's name.
+    pub fn name(&self) -> &str {
+        self.name.as_ref().unwrap_or(&self.az)
+    }
+
+    /// The entries of `nodes` except this node's own.
+    pub fn others(&self) -> impl Iterator<Item = &NodeAddress> {
+        self.nodes.iter().filter(|node| node.name() != self.name())
+    }
+
     /// The web pages that may use this node: those of `allow_origins`, and those of the cluster's own host names.
     pub fn origins(&self) -> anyhow::Result<Origins> {
         let addresses = self.nodes.iter().flat_map(|node| [&node.kinesis, &node.peer]);
@@ -328,7 +404,7 @@ impl Config {
 
     /// This node's own entry in `nodes`.
     pub fn own(&self) -> &NodeAddress {
-        match self.nodes.iter().find(|node| node.az == self.az) {
+        match self.nodes.iter().find(|node| node.name() == self.name()) {
             Some(node) => node,
             None => unreachable!("checked by validate"),
         }

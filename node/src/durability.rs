@@ -1,6 +1,6 @@
-//! Turns durability down when all three nodes are set to the same lower level, and tells the operator.
+//! Turns durability down when all nodes are set to the same lower level, and tells the operator.
 //!
-//! Invariant: a node acks at a lower level only while both others, when they last answered, were set to it too. So one
+//! Invariant: a node acks at a lower level only while all others, when they last answered, were set to it too. So one
 //! node with a wrong setting endangers nothing. A node at the default asks nobody. Must not know how a level is
 //! reached.
 
@@ -20,7 +20,7 @@ use crate::tasks::{Kind, Tasks};
 const PAUSE: Duration = Duration::from_millis(500);
 const SUBJECT: &str = "durability";
 
-/// The settings of the other nodes, by zone; `None` until a node has answered.
+/// The settings of the other nodes, by name; `None` until a node has answered.
 type Others = BTreeMap<String, Option<Durability>>;
 
 /// Starts to compare `set`, the setting of this node, with those of the others.
@@ -44,10 +44,11 @@ pub fn start(
     tasks.spawn(Kind::Helper, async move {
         let (mut others, mut told) = (Others::new(), String::new());
         loop {
-            for (zone, answer) in router.durabilities().await {
-                let known = others.entry(zone).or_default();
-                *known = answer.or(*known);
-            }
+            let newest = |(name, answer): (String, Option<Durability>)| {
+                let level = answer.or(others.get(&name).copied().flatten());
+                (name, level)
+            };
+            others = router.durabilities().await.into_iter().map(newest).collect();
             let objection = objection(set, &others);
             let news = objection.as_ref().unwrap_or(&turned_down);
             if *news != told {
@@ -71,7 +72,7 @@ fn objection(set: Durability, others: &Others) -> Option<String> {
     (!objections.is_empty()).then(|| {
         format!(
             "durability is set to {set} here, but {}: puts are acknowledged at quorum-fsync until all \
-             three nodes run with the same setting",
+             nodes run with the same setting",
             objections.join(" and ")
         )
     })

@@ -1,5 +1,5 @@
-//! How a data directory comes to belong to a cluster: three empty ones found it, or an empty one joins it in place of a
-//! lost node.
+//! How a data directory comes to belong to a cluster: three empty ones found it, or an empty one joins it, in place of a
+//! lost node or as an additional one.
 //!
 //! The node of the first AZ (by name) founds the cluster: it waits until both others respond that their directories are
 //! empty, writes the founding document with the nonces of all three, and syncs it before it shows it to a peer. A later
@@ -36,9 +36,9 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time the node logs which peers it is still waiting for, and why.
 const REPORT_AFTER: Duration = Duration::from_secs(10);
 
-/// The other zones, and the way to the node in each.
+/// The other nodes in the settings: the name of each, and the way to it.
 pub type Others = [(String, PeerChannel)];
-/// Responses to probes, by zone.
+/// Responses to probes, by the name of the node.
 type Responses = BTreeMap<String, wire::ProbeResponse>;
 
 /// What a directory without a cluster may do.
@@ -46,7 +46,7 @@ type Responses = BTreeMap<String, wire::ProbeResponse>;
 pub enum Arrival {
     /// Only found one.
     Found,
-    /// Found one, or replace the lost node of its zone.
+    /// Found one, or join it.
     Join,
     /// Replace the node whose data it still holds.
     Rejoin(Box<Identity>),
@@ -67,7 +67,7 @@ enum Step {
     Refuse(String),
 }
 
-/// Decides the next step. `zones` are all AZs of the configuration.
+/// Decides the next step. `zones` are all AZs of the configuration, or none for an additional node, which founds nothing.
 fn decide(me: &Identity, arrival: &Arrival, zones: &[&str], responses: &Responses) -> Step {
     let clusters: Vec<_> = responses.values().filter(|one| !one.cluster.is_empty()).collect();
     let mut entered = clusters.iter().map(|response| portrait::within(me, response));
@@ -79,10 +79,17 @@ fn decide(me: &Identity, arrival: &Arrival, zones: &[&str], responses: &Response
         let is_empty = |zone: &&str| responses.get(*zone).is_some_and(|one| !one.holds_data);
         let others_are_empty = zones.iter().filter(|zone| **zone != me.az).all(is_empty);
         let is_first = zones.iter().min().is_some_and(|zone| *zone == me.az);
-        let founds = (is_first || is_restored) && !matches!(arrival, Arrival::Rejoin(_));
+        let founds = (is_first || is_restored && !zones.is_empty())
+            && !matches!(arrival, Arrival::Rejoin(_));
         return if founds && others_are_empty { Step::Found } else { Step::Wait };
     };
     let former = match arrival {
+        Arrival::Found if zones.is_empty() => {
+            return Step::Refuse(format!(
+                "this data directory is empty. To add this node to cluster {cluster}, start it with --join \
+                 (TRISTREAM_JOIN=1)"
+            ));
+        }
         _ if is_restored => {
             return Step::Refuse(format!(
                 "this data directory was restored and begins a new cluster, but the node in {az} belongs to cluster \
@@ -114,8 +121,9 @@ fn decide(me: &Identity, arrival: &Arrival, zones: &[&str], responses: &Response
 
 /// The founding document for `me` and the nodes that responded. Node ids rise in the order of AZs.
 fn document(cluster: String, me: &Identity, responses: &Responses) -> Founding {
+    let firsts = responses.iter().filter(|(_, one)| one.name.is_empty());
     let mut nonces: BTreeMap<&str, &str> =
-        responses.iter().map(|(az, one)| (az.as_str(), one.nonce.as_str())).collect();
+        firsts.map(|(az, one)| (az.as_str(), one.nonce.as_str())).collect();
     nonces.insert(&me.az, &me.nonce);
     let first = me.restored_ids_from.map_or(1, |first| first.0);
     let founders = (first..).zip(nonces).map(|(node, (az, nonce))| Founder {
@@ -131,7 +139,7 @@ pub async fn join_or_found(
     folder: &Folder,
     portrait: &SelfPortrait,
     arrival: &Arrival,
-    others: &Others,
+    (zones, others): (&[&str], &Others),
     entropy: &dyn Entropy,
     waits: impl Fn(&str),
 ) -> anyhow::Result<()> {
@@ -142,12 +150,12 @@ pub async fn join_or_found(
     if *arrival == Arrival::Found {
         tracing::info!("empty data directory: waiting for the other nodes to found a cluster");
     }
-    let zones: Vec<&str> = others.iter().map(|(az, _)| az.as_str()).chain([&*me.az]).collect();
+    let zones = if portrait.address.is_none() { zones } else { &[] };
     let (began, mut reports, mut has_applied) = (Instant::now(), Repeated::default(), false);
     let mut identity = loop {
         let probe = wire::ProbeRequest { az: me.az.clone(), ..Default::default() };
         let (responses, mut missing) = probe_all(others, &probe).await;
-        match decide(&me, arrival, &zones, &responses) {
+        match decide(&me, arrival, zones, &responses) {
             Step::Wait => {
                 missing.extend(responses.values().filter(|one| one.holds_data).map(|one| {
                     format!("the directory of {} holds data and belongs to no cluster", one.az)
@@ -160,11 +168,9 @@ pub async fn join_or_found(
             }
             Step::Apply => {
                 if !std::mem::replace(&mut has_applied, true) {
-                    tracing::info!(
-                        "asking the cluster to admit this node in place of its zone's lost node"
-                    );
+                    tracing::info!("asking the cluster to admit this node");
                 }
-                missing.extend(apply(others, &me, portrait.cluster_version_max).await.err());
+                missing.extend(apply(others, &me, portrait).await.err());
                 waits(&missing.join("; "));
             }
             Step::Refuse(why) => bail!(why),
@@ -196,9 +202,14 @@ pub async fn join_or_found(
 }
 
 /// Asks the other nodes in turn to admit this one. The error is the reason of the metadata leader, if there is one.
-async fn apply(others: &Others, me: &Identity, cluster_version_max: u32) -> Result<(), String> {
-    let request =
-        wire::JoinRequest { az: me.az.clone(), nonce: me.nonce.clone(), cluster_version_max };
+async fn apply(others: &Others, me: &Identity, portrait: &SelfPortrait) -> Result<(), String> {
+    let request = wire::JoinRequest {
+        az: me.az.clone(),
+        nonce: me.nonce.clone(),
+        cluster_version_max: portrait.cluster_version_max,
+        address: portrait.address.clone().map(Into::into),
+        is_forwarded: false,
+    };
     let mut why = "the metadata group has no leader, and a join needs both other nodes. If two nodes are lost, see \
                    `tristream restore`"
         .to_owned();
@@ -219,16 +230,22 @@ async fn apply(others: &Others, me: &Identity, cluster_version_max: u32) -> Resu
     Err(why)
 }
 
-/// The responses by AZ, and the reason for each one that is missing.
+/// The name of the node that has responded.
+fn name_in(response: &wire::ProbeResponse) -> &str {
+    if response.name.is_empty() { &response.az } else { &response.name }
+}
+
+/// The responses by name, and the reason for each one that is missing.
 async fn probe_all(others: &Others, request: &wire::ProbeRequest) -> (Responses, Vec<String>) {
-    let probes = others.iter().map(|(az, channel)| async move {
+    let probes = others.iter().map(|(name, channel)| async move {
         // A new connection each time, because the last one may have reached the wrong node.
         let mut client = PeerClient::new(channel.open());
-        match timeout(PROBE_TIMEOUT, client.probe(request.clone())).await {
-            Ok(Ok(answer)) if answer.get_ref().az == *az => Ok((az.clone(), answer.into_inner())),
-            Ok(Ok(other)) => Err(format!("the address of {az} leads to {}", other.get_ref().az)),
-            Ok(Err(status)) => Err(format!("{az} does not respond ({})", status.message())),
-            Err(_) => Err(format!("{az} does not respond (timed out)")),
+        let response = timeout(PROBE_TIMEOUT, client.probe(request.clone())).await;
+        match response.map(|response| response.map(tonic::Response::into_inner)) {
+            Ok(Ok(found)) if name_in(&found) == name => Ok((name.clone(), found)),
+            Ok(Ok(other)) => Err(format!("the address of {name} leads to {}", name_in(&other))),
+            Ok(Err(status)) => Err(format!("{name} does not respond ({})", status.message())),
+            Err(_) => Err(format!("{name} does not respond (timed out)")),
         }
     });
     let probed = futures::future::join_all(probes).await;

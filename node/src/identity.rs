@@ -55,6 +55,9 @@ pub struct Identity {
     /// The nodes that joined later, as far as this node has learned of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub successors: Vec<Successor>,
+    /// The nodes that were removed, likewise.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<NodeId>,
 }
 
 impl Identity {

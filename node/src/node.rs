@@ -9,6 +9,7 @@ mod audit;
 mod boot;
 #[cfg(not(planted))]
 mod console;
+mod entry;
 mod inspector;
 mod loopback;
 mod readiness;
@@ -91,7 +92,7 @@ impl Node {
         let (folder, identity) =
             Folder::open(world.disk.clone(), &*world.entropy, &config.data_dir, &config.az).await?;
         let is_new = identity.founding.is_none();
-        let (portrait, arrival) = boot::arrive(&config, &world, &folder, identity).await?;
+        let (portrait, arrival) = entry::arrive(&config, &world, &folder, identity).await?;
         let (zone, secret_file) = (config.az.clone(), config.secret_file.clone());
         let settings = securing::Settings { zone, secret_file, secure: config.secure };
         let folder = Arc::new(folder);
@@ -119,8 +120,7 @@ impl Node {
         let door = |listener, port, clients_max| {
             Door::new(listener, port, clients_max, &admission, &metrics).beside(ports)
         };
-        let others = config.nodes.iter().filter(|node| node.az != config.az);
-        let others: Vec<String> = others.map(|node| node.peer.clone()).collect();
+        let others: Vec<String> = config.others().map(|node| node.peer.clone()).collect();
         let peer_door = door(peer_listener, Port::Peer, rpc::CLIENTS_MAX);
         let services =
             services.at_home(&config.account, &config.region).guarded(guard.clone(), ports.tls);

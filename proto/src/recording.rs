@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 pub use changes::{Changes, Sight};
-pub use note::{Breach, FaultKind, Finding, Loss, Note, RecordName, Run, Shortest};
+pub use note::{Breach, FaultKind, Finding, Loss, Note, RecordName, Route, Run, Shortest};
 
 /// The format that [`Event::Begin`] names. Format 1 has no [`Event::Note`].
 pub const FORMAT: u32 = 2;

@@ -24,7 +24,7 @@ pub struct Cluster {
     durability: Durability,
     /// Closed shards, which need no leader.
     dormant_groups: Vec<Group>,
-    /// `null` unless a node that has joined is receiving its replicas.
+    /// `null` unless replicas are being moved.
     moves: Option<MoveStatus>,
     /// The limit on the rate of moves; `null` if there is none.
     move_bytes_per_second: Option<u64>,
@@ -50,6 +50,13 @@ struct Node {
     durability: Option<Durability>,
     /// For how much longer the node is drained; 0 if it is not.
     drained_seconds: u64,
+    name: String,
+    /// How many replicas of shards and of the lease tables the metadata places on it.
+    replicas: u64,
+    /// The approximate size of its replicas; 0 when it did not respond.
+    log_bytes: u64,
+    /// Whether it is being removed.
+    leaving: bool,
 }
 
 #[derive(Serialize)]
@@ -106,6 +113,13 @@ impl ClusterStatusResponse {
     }
 }
 
+impl NodeStatus {
+    /// The node's name, also in the response of an older release.
+    pub fn name(&self) -> &str {
+        if self.name.is_empty() { &self.az } else { &self.name }
+    }
+}
+
 impl From<ClusterStatusResponse> for Cluster {
     fn from(status: ClusterStatusResponse) -> Cluster {
         Cluster {
@@ -124,6 +138,7 @@ impl From<ClusterStatusResponse> for Cluster {
 
 impl From<NodeStatus> for Node {
     fn from(node: NodeStatus) -> Node {
+        let name = node.name().to_owned();
         let NodeStatus {
             id,
             az,
@@ -136,6 +151,10 @@ impl From<NodeStatus> for Node {
             warnings,
             durability,
             drained_seconds,
+            name: _,
+            replicas,
+            log_bytes,
+            is_leaving: leaving,
         } = node;
         let durability = alive.then(|| Durability::from_wire(&durability));
         let storage = storage.map(|storage| Storage {
@@ -156,6 +175,10 @@ impl From<NodeStatus> for Node {
             warnings,
             durability,
             drained_seconds,
+            name,
+            replicas,
+            log_bytes,
+            leaving,
         }
     }
 }

@@ -1,6 +1,6 @@
-//! `tristream drain`: moves all leaders off a node once the other two can do without it.
+//! `tristream drain`: moves all leaders off a node once the other two zones can do without it.
 //!
-//! Invariants: the command succeeds only while the node leads nothing and both other nodes are whole; if it fails, it
+//! Invariants: the command succeeds only while the node leads nothing and the other zones are whole; if it fails, it
 //! ends the drain that it began.
 
 use std::process::ExitCode;
@@ -20,7 +20,7 @@ const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
-The command waits until the other two nodes have caught up, and then until the node leads nothing.
+The command waits until the other two zones have caught up, and then until the node leads nothing.
 When it succeeds, you can stop the node without interrupting puts. A drained node still stores
 records and serves requests. The drain ends after --for, or when the node restarts.
 
@@ -33,7 +33,7 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub struct Args {
-    /// Zone or id of the node.
+    /// Name or id of the node.
     node: String,
     /// How long the node refuses leadership, at most 24h.
     #[arg(long = "for", value_name = "TIME", value_parser = time, default_value = "10m")]
@@ -58,50 +58,53 @@ fn time(text: &str) -> Result<Duration, String> {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut waiting = Waiting::begin(&args.endpoints, Some(args.timeout)).await?;
-    let NodeStatus { id, az, .. } = waiting.node(&args.node)?;
+    let node = waiting.node(&args.node)?;
+    let (id, name, az) = (node.id, node.name(), node.az.as_str());
     let client = waiting.client.clone();
     let set = async |time| {
         client.drain(NodeId(id), time).await.map_err(|error| explain(error, &args.endpoints))
     };
-    let not_drained = |error| anyhow!("{az} was not drained: {error:#}");
+    let not_drained = |error| anyhow!("{name} was not drained: {error:#}");
     if !args.end {
-        let others = waiting.until(|earlier, now| obstacle(earlier, now, &az));
+        let others = waiting.until(|earlier, now| obstacle(earlier, now, az));
         others.await.map_err(not_drained)?;
     }
-    check_supported(&waiting.node(&az)?, args.end)?;
+    check_supported(&waiting.node(name)?, args.end)?;
     set(if args.end { Duration::ZERO } else { args.time }).await?;
     let mut seconds = 0;
     if !args.end {
         let handed_over = waiting.until(|earlier, now| {
             let leads = now.running_groups().filter(|group| group.leader == id).count();
-            let leads = (leads > 0).then(|| format!("{az} still leads {leads} groups"));
-            Ok(obstacle(earlier, now, &az)?.or(leads))
+            let leads = (leads > 0).then(|| format!("{name} still leads {leads} groups"));
+            Ok(obstacle(earlier, now, az)?.or(leads))
         });
         if let Err(error) = handed_over.await {
             // If this fails too, the drain ends with its time.
             let _ = set(Duration::ZERO).await;
             return Err(not_drained(error));
         }
-        seconds = waiting.node(&az)?.drained_seconds;
+        seconds = waiting.node(name)?.drained_seconds;
     }
     screen::line(match (args.json, args.end) {
-        (true, _) => json!({ "node": id, "az": az, "drained_seconds": seconds }).to_string(),
-        (false, true) => format!("{az} is not drained, and takes its leaderships back"),
+        (true, _) => {
+            json!({ "node": id, "name": name, "az": az, "drained_seconds": seconds }).to_string()
+        }
+        (false, true) => format!("{name} is not drained, and takes its leaderships back"),
         (false, false) => {
             let time = when::lasting(seconds);
-            format!("{az} leads nothing and can be stopped; its drain ends in {time}")
+            format!("{name} leads nothing and can be stopped; its drain ends in {time}")
         }
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Why the other nodes cannot do without the one in `az` yet. Fails if one of them is drained.
+/// Why the other zones cannot do without a node in `az` yet. Fails if one of their nodes is drained.
 fn obstacle(earlier: &Status, now: &Status, az: &str) -> anyhow::Result<Option<String>> {
     if let Some(other) = now.nodes.iter().find(|node| node.az != az && node.drained_seconds > 0) {
         bail!(
             "{0} is drained for another {1}, and only one node may stop at a time. Restart {0}, or run \
              `tristream drain {0} --end`",
-            other.az,
+            other.name(),
             when::lasting(other.drained_seconds)
         );
     }
@@ -109,15 +112,15 @@ fn obstacle(earlier: &Status, now: &Status, az: &str) -> anyhow::Result<Option<S
 }
 
 fn check_supported(node: &NodeStatus, is_end: bool) -> anyhow::Result<()> {
-    let NodeStatus { az, version, .. } = node;
+    let (name, version) = (node.name(), &node.version);
     ensure!(
         node.alive,
-        "{az} does not respond: see `tristream status`. A stopped node has no drain"
+        "{name} does not respond: see `tristream status`. A stopped node has no drain"
     );
     let advice = ". The other nodes have caught up, so stop it with SIGTERM, which also transfers its leaderships";
     ensure!(
         node.cluster_version_max >= CLUSTER_VERSION_MIN,
-        "{az} runs release {version}, which cannot be drained{}",
+        "{name} runs release {version}, which cannot be drained{}",
         if is_end { "" } else { advice }
     );
     Ok(())

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -31,6 +32,8 @@ partition, delay and loss affect the messages between nodes, and require nodes t
 end automatically after one minute, or after --for, which is at most ten minutes.
 pause, resume, kill and wipe affect the nodes started by `tristream up` on this machine. heal ends
 all faults; `tristream up` then restarts the killed nodes.
+--node (or --az) takes names of nodes. The first node of a zone is named after the zone; to affect a
+whole zone, list all its nodes. Messages within a zone are never affected.
 
 Examples:
   tristream fault partition --az az-b --for 30s       isolate az-b from the other nodes
@@ -64,10 +67,10 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Block the messages between these zones and the others.
+    /// Block the messages between these nodes and the other zones.
     #[command(after_help = "Example:\n  tristream fault partition --az az-b --for 30s")]
     Partition(Between),
-    /// Delay the messages between these zones and the others.
+    /// Delay the messages between these nodes and the other zones.
     #[command(after_help = "Example:\n  tristream fault delay --az az-b --by 100ms --jitter 50ms")]
     Delay {
         #[command(flatten)]
@@ -79,7 +82,7 @@ enum What {
         #[arg(long, value_name = "TIME", value_parser = millis, default_value = "0ms")]
         jitter: u64,
     },
-    /// Drop some of the messages between these zones and the others. Each drop breaks the
+    /// Drop some of the messages between these nodes and the other zones. Each drop breaks the
     /// connection.
     #[command(after_help = "Example:\n  tristream fault loss --az az-b --share 5%")]
     Loss {
@@ -89,20 +92,20 @@ enum What {
         #[arg(long, value_name = "SHARE", value_parser = share)]
         share: f64,
     },
-    /// Pause the processes of these zones' nodes (SIGSTOP). Their connections stay open.
+    /// Pause the processes of these nodes (SIGSTOP). Their connections stay open.
     #[command(after_help = "Example:\n  tristream fault pause --az az-b --for 5s")]
     Pause(Nodes),
     /// Resume paused processes (SIGCONT).
     #[command(after_help = "Example:\n  tristream fault resume --az az-b")]
     Resume(Nodes),
-    /// Kill the processes of these zones' nodes (SIGKILL).
+    /// Kill the processes of these nodes (SIGKILL).
     #[command(after_help = "Example:\n  tristream fault kill --az az-b")]
     Kill(Nodes),
     /// Delete a node's data and kill it, as if its disk had failed. A new node then replaces it.
-    /// Requires --enable-faults, and that the other two nodes have caught up.
+    /// Requires --enable-faults, and that the other two zones have caught up.
     #[command(after_help = "Example:\n  tristream fault wipe az-b && tristream moves --wait")]
     Wipe {
-        /// Zone or id of the node.
+        /// Name or id of the node.
         node: String,
         /// Data directory of the cluster, as given to `tristream up`.
         #[arg(
@@ -116,8 +119,8 @@ enum What {
     /// End all faults: network faults, and paused or killed processes.
     #[command(after_help = "Example:\n  tristream fault heal")]
     Heal {
-        /// Heal only the nodes in these zones.
-        #[arg(long, value_name = "ZONE", value_delimiter = ',')]
+        /// Heal only the nodes with these names.
+        #[arg(long, visible_alias = "node", value_name = "NAME", value_delimiter = ',')]
         az: Vec<String>,
         /// Data directory of the cluster, as given to `tristream up`.
         #[arg(
@@ -136,8 +139,14 @@ enum What {
 /// The nodes that get a fault, and the messages that it affects.
 #[derive(Debug, clap::Args)]
 struct Between {
-    /// The zones whose nodes get the fault.
-    #[arg(long, value_name = "ZONE", value_delimiter = ',', required = true)]
+    /// The names of the nodes that get the fault.
+    #[arg(
+        long,
+        visible_alias = "node",
+        value_name = "NAME",
+        value_delimiter = ',',
+        required = true
+    )]
     az: Vec<String>,
     /// Affect only messages between --az and these zones. By default, all other zones.
     #[arg(long, value_name = "ZONE", value_delimiter = ',')]
@@ -161,8 +170,14 @@ enum Way {
 /// Nodes of a `tristream up`.
 #[derive(Debug, clap::Args)]
 struct Nodes {
-    /// The zones of the nodes.
-    #[arg(long, value_name = "ZONE", value_delimiter = ',', required = true)]
+    /// The names of the nodes.
+    #[arg(
+        long,
+        visible_alias = "node",
+        value_name = "NAME",
+        value_delimiter = ',',
+        required = true
+    )]
     az: Vec<String>,
     /// End the fault after this time, such as 30s; the command runs until then. By default, the
     /// fault lasts until it is healed.
@@ -180,8 +195,9 @@ struct Done {
 }
 
 impl Done {
-    fn new(az: &str, words: impl Into<String>, what: &str) -> Done {
-        Done { words: words.into(), json: json!({ "az": az, "done": what }) }
+    fn new(name: &str, words: impl Into<String>, what: &str) -> Done {
+        let az = process::zone_of(name).unwrap_or(name);
+        Done { words: words.into(), json: json!({ "az": az, "name": name, "done": what }) }
     }
 
     fn print(&self, json: bool) -> std::io::Result<()> {
@@ -231,6 +247,14 @@ async fn heal(
     done.iter().try_for_each(|done| done.print(json))?;
     unreached.iter().for_each(|why| screen::say(format!("tristream: {why}")));
     Ok(if unreached.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The error for a name that is not among the `known` ones, which may all be names of zones.
+fn unknown_node(name: &str, known: &[String], are_zones: bool) -> anyhow::Error {
+    match are_zones {
+        true => anyhow!("no node is in {name:?}: the zones are {}", known.join(", ")),
+        false => anyhow!("there is no node {name:?}: name one of {}", known.join(", ")),
+    }
 }
 
 /// Reads a time such as `100ms`, `30s` or `2m`, in milliseconds.

@@ -19,6 +19,7 @@ mod moves;
 pub mod pid_file;
 mod put;
 mod recording;
+pub mod remove;
 pub mod screen;
 pub mod secrets;
 mod secure;
@@ -67,7 +68,7 @@ pub enum Command {
     Policy(identity::policy::Args),
     /// Move all leaders off a node, so that it can be stopped safely.
     Drain(drain::Args),
-    /// Show or limit the copying of replicas to a node that replaces a lost one.
+    /// Show or limit the copying of replicas between nodes.
     Moves(moves::Args),
     /// Copy a running cluster into a directory, or verify such a backup.
     Backup(backup::Args),

@@ -1,4 +1,4 @@
-//! `tristream moves`: shows, limits and waits for the copying of replicas to a node that replaces a lost one.
+//! `tristream moves`: shows, limits and waits for the copying of replicas between the nodes of a zone.
 //!
 //! Must not know how replicas are moved.
 
@@ -8,15 +8,17 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::json;
-use tristream_proto::wire::{ClusterStatusResponse as Status, MoveStatus};
+use tristream_proto::wire::{ClusterStatusResponse as Status, MoveRoute, MoveStatus};
 
 use crate::endpoints::{Endpoints, explain};
 use crate::status::size;
-use crate::waiting::{Waiting, first_shortfall};
+use crate::waiting::{Waiting, first_shortfall, has_grown};
 use crate::{screen, when};
 
 /// The cluster version that introduced joins, moves and drains.
 pub(super) const CLUSTER_VERSION_MIN: u32 = 4;
+/// How many routes are listed in text.
+const ROUTES_MAX: usize = 12;
 const RATE_MIN: u64 = 1 << 20;
 const UNITS: [(&str, u64); 7] = [
     ("", 1),
@@ -30,8 +32,9 @@ const UNITS: [(&str, u64); 7] = [
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
-A node that replaces a lost one (`tristream node --join`) receives a copy of every shard. Until it
-has a shard, that shard has only two copies, so limit the rate only if the copying slows puts down.
+Replicas move when a node is added, replaced or removed, when it stays silent or its disk fills, and
+to balance a zone. During a replacement or repair, a shard that has not moved yet has only two
+copies, so limit the rate only if the copying slows puts down.
 
 Examples:
   tristream moves
@@ -43,11 +46,11 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub struct Args {
-    /// Limit the bytes per second that a new node receives, such as 50MiB; at least 1MiB. The
+    /// Limit the bytes per second that a node receives, such as 50MiB; at least 1MiB. The
     /// cluster keeps the limit until it is set to `none`.
     #[arg(long, value_name = "SIZE|none", value_parser = rate)]
     rate: Option<Rate>,
-    /// Wait until all three nodes have every replica and have caught up.
+    /// Wait until all replicas are in place and have caught up.
     #[arg(long)]
     wait: bool,
     /// Give up waiting after this time. By default, there is no limit.
@@ -95,7 +98,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     if args.wait {
         let obstacle = |earlier: &Status, now: &Status| match &now.moves {
-            Some(moves) => Ok(Some(progress(moves).join("\n"))),
+            Some(moves) => Ok(Some(progress(now, moves).join("\n"))),
             None => Ok(first_shortfall(earlier, now, None)),
         };
         waiting.until(obstacle).await?;
@@ -107,22 +110,30 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let mut lines = match &status.moves {
-        Some(moves) => progress(moves),
+        Some(moves) => progress(status, moves),
+        None if args.wait && has_grown(status) => {
+            vec!["all replicas are in place and have caught up".to_owned()]
+        }
         None if args.wait => vec!["all nodes have every replica and have caught up".to_owned()],
         None => vec!["no replicas are being moved".to_owned()],
     };
     let silent = status.nodes.iter().filter(|node| !node.alive);
-    lines.extend(silent.map(|node| format!("{} does not respond, or has not joined yet", node.az)));
+    lines.extend(
+        silent.map(|node| format!("{} does not respond, or has not joined yet", node.name())),
+    );
     lines.extend(limit(status));
     screen::line(lines.join("\n"))?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// How far the moves have come, and why they wait.
-pub(super) fn progress(moves: &MoveStatus) -> Vec<String> {
+/// How far the moves have come, where they go, and why they wait.
+pub(super) fn progress(status: &Status, moves: &MoveStatus) -> Vec<String> {
     let MoveStatus { node, az, groups, groups_left, bytes_left, bytes_per_second, .. } = moves;
     let has = groups.saturating_sub(*groups_left);
-    let mut line = format!("{az} (node {node}) has {has} of {groups} groups");
+    let (mut line, routes) = match has_grown(status) {
+        true => (format!("{has} of {groups} groups have moved"), &moves.routes[..]),
+        false => (format!("{az} (node {node}) has {has} of {groups} groups"), &[][..]),
+    };
     if *bytes_left > 0 {
         line += &format!("; {} left", size(*bytes_left));
     }
@@ -133,7 +144,13 @@ pub(super) fn progress(moves: &MoveStatus) -> Vec<String> {
         line += &format!(", about {}", when::lasting(seconds));
     }
     let waits = moves.waits.iter().map(|why| format!("  held up: {why}"));
-    std::iter::once(line).chain(waits).collect()
+    let listed = routes.iter().take(ROUTES_MAX).map(|MoveRoute { from, to, reason, groups }| {
+        let plural = if *groups == 1 { "" } else { "s" };
+        format!("  {from} to {to}: {groups} group{plural} ({})", reason.replace('_', " "))
+    });
+    let more = routes.len().saturating_sub(ROUTES_MAX);
+    let more = (more > 0).then(|| format!("  and {more} more; --json lists all"));
+    std::iter::once(line).chain(listed).chain(more).chain(waits).collect()
 }
 
 /// A line about the limit on the rate, if there is one.

@@ -65,25 +65,85 @@ impl Waiting {
         }
     }
 
-    /// The current node with this zone or id.
+    /// The current node with this name or id.
     pub(super) fn node(&self, name: &str) -> anyhow::Result<NodeStatus> {
         let nodes = || self.status.nodes.iter();
         let by_id = || nodes().find(|node| node.id.to_string() == name);
-        nodes().find(|node| node.az == name).or_else(by_id).cloned().with_context(|| {
-            let known: Vec<String> = nodes().map(|it| format!("{} ({})", it.az, it.id)).collect();
-            format!("there is no node {name:?}: name one of {} by zone or id", known.join(", "))
+        nodes().find(|node| node.name() == name).or_else(by_id).cloned().with_context(|| {
+            let known: Vec<String> =
+                nodes().map(|it| format!("{} ({})", it.name(), it.id)).collect();
+            let by = if has_grown(&self.status) { "name" } else { "zone" };
+            format!("there is no node {name:?}: name one of {} by {by} or id", known.join(", "))
         })
     }
 }
 
-/// Why a node is not whole, as a sentence; `None` if all are. The node in the zone `except` does not count.
+/// Whether the nodes are other than one in each zone, named after it.
+pub(super) fn has_grown(status: &Status) -> bool {
+    status.nodes.iter().any(|node| node.name() != node.az)
+}
+
+/// Whether no group depends on the node, because the other nodes of its zone hold everything.
+fn is_spare(status: &Status, node: &NodeStatus) -> bool {
+    node.replicas == 0
+        && status.nodes.iter().any(|other| other.az == node.az && other.id != node.id)
+        && !status.running_groups().any(|group| group.members.contains(&node.id))
+}
+
+/// Why a node is not whole, as a sentence; `None` if all are. The nodes in the zone `except` do not count, nor do dead
+/// ones that hold nothing.
 pub(super) fn first_shortfall(
     earlier: &Status,
     now: &Status,
     except: Option<&str>,
 ) -> Option<String> {
-    let mut nodes: Vec<_> = now.nodes.iter().filter(|node| Some(&*node.az) != except).collect();
+    let counts =
+        |node: &&NodeStatus| Some(&*node.az) != except && (node.alive || !is_spare(now, node));
+    let mut nodes: Vec<_> = now.nodes.iter().filter(counts).collect();
     // A node that is down also leaves the groups of the others without a leader for a moment.
     nodes.sort_by_key(|node| node.alive);
-    nodes.iter().find_map(|node| Some(format!("{} {}", node.az, shortfall(earlier, now, node.id)?)))
+    nodes
+        .iter()
+        .find_map(|node| Some(format!("{} {}", node.name(), shortfall(earlier, now, node.id)?)))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use tristream_proto::wire::{GroupStatus, ReplicaStatus};
+
+    use super::*;
+
+    /// Nodes 1 to 3 hold the only shard, and the additional nodes 4 to 6 hold nothing.
+    pub(crate) fn six_nodes() -> Status {
+        let node = |(id, name): (u64, &str)| NodeStatus {
+            id,
+            az: name[..4].to_owned(),
+            name: name.to_owned(),
+            kinesis: format!("127.0.0.1:{}", 4566 + id),
+            alive: true,
+            replicas: u64::from(id <= 3),
+            log_bytes: u64::from(id <= 3) << 30,
+            ..Default::default()
+        };
+        let group = GroupStatus {
+            group: 7,
+            leader: 1,
+            members: vec![1, 2, 3],
+            replicas: [1, 2, 3].map(|node| ReplicaStatus { node, matched: 1, lag: 0 }).to_vec(),
+            ..Default::default()
+        };
+        let nodes = (1..).zip(["az-a", "az-b", "az-c", "az-a-2", "az-b-2", "az-c-2"]).map(node);
+        Status { nodes: nodes.collect(), groups: vec![group], ..Default::default() }
+    }
+
+    #[test]
+    fn a_dead_node_is_waited_for_only_if_it_holds_something() {
+        let mut status = six_nodes();
+        status.nodes[4].alive = false;
+        assert_eq!(first_shortfall(&status, &status, None), None);
+        status.nodes[4].replicas = 1;
+        let why = first_shortfall(&status, &status, None);
+        assert_eq!(why.as_deref(), Some("az-b-2 does not respond"));
+        assert_eq!(first_shortfall(&status, &status, Some("az-b")), None);
+    }
 }

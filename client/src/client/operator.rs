@@ -1,4 +1,4 @@
-//! Calls by which an operator maintains the cluster: drains, and the rate at which a new node receives its replicas.
+//! Calls by which an operator maintains the cluster: drains, removals, and the rate at which replicas are moved.
 //!
 //! Each may be repeated. A node of release 0.4.0 supports none of them, which gives `Error::Protocol`.
 
@@ -30,8 +30,29 @@ impl Client {
         .await
     }
 
-    /// Limits the rate at which a node that replaces a lost one receives its replicas. The limit is at least 1 MiB per
-    /// second, and also applies to later replacements. `None` removes it.
+    /// Begins to move the replicas of the node with this name to the other nodes of its zone. Once the node is empty, it
+    /// leaves the cluster, and [`cluster_status`](Self::cluster_status) no longer lists it. With `cancel`, a removal that
+    /// has not finished is cancelled. It needs cluster version 7.
+    pub async fn remove_node(&self, name: &str, cancel: bool) -> Result<(), Error> {
+        let nodes = self.cluster_status().await?.nodes;
+        let Some(node) = nodes.iter().find(|node| node.name() == name) else {
+            let known = Vec::from_iter(nodes.iter().map(wire::NodeStatus::name)).join(", ");
+            return Err(Error::Invalid(format!("there is no node {name:?}: name one of {known}")));
+        };
+        // A node that has been removed may never hear of it.
+        if let Some(other) = nodes.iter().find(|it| it.alive && !it.is_leaving && it.id != node.id)
+        {
+            self.connections().prefer(&other.peer);
+        }
+        let request = wire::RemoveNodeRequest { node: node.id, cancel };
+        self.ask_over(Policy::Always, |route| async move {
+            accepted(answer(OperatorClient::new(route).remove_node(request).await)?.refusal)
+        })
+        .await
+    }
+
+    /// Limits the rate at which a node receives the replicas that are moved to it. The limit is at least 1 MiB per
+    /// second, and also applies to later moves. `None` removes it.
     pub async fn set_move_rate(&self, bytes_per_second: Option<NonZeroU64>) -> Result<(), Error> {
         let bytes_per_second = bytes_per_second.map_or(0, NonZeroU64::get);
         let request = wire::SetMoveRateRequest { bytes_per_second };

@@ -13,6 +13,8 @@ pub(super) struct Identity {
     /// Empty until the node has joined a cluster.
     pub(super) cluster: String,
     pub(super) zone: String,
+    /// 0 until then, and in releases up to 0.4.0.
+    pub(super) id: NodeId,
 }
 
 /// A node that another one reported.
@@ -26,7 +28,7 @@ pub(super) struct Directory {
     /// The addresses that the caller gave.
     pub(super) given: Vec<String>,
     pub(super) nodes: BTreeMap<NodeId, Node>,
-    /// The addresses of nodes that were replaced. Cached shard maps still name them.
+    /// The addresses of nodes that were replaced or removed. Cached shard maps still name them.
     former: BTreeMap<NodeId, String>,
     /// Index of the address that is asked first: the one that answered last.
     pub(super) first: usize,
@@ -40,14 +42,22 @@ impl Directory {
         Directory { given, ..Directory::default() }
     }
 
-    /// Adds the nodes of one report. Each replaces any other node at its address.
-    pub(super) fn learn(&mut self, reported: BTreeMap<NodeId, Node>) {
-        let is_taken = |node: &Node| reported.values().any(|new| new.address == node.address);
-        let replaced =
-            self.nodes.extract_if(.., |id, it| !reported.contains_key(id) && is_taken(it));
-        self.former.extend(replaced.map(|(id, node)| (id, node.address)));
+    /// Replaces the nodes by those of one report, and returns the addresses that are no longer known. If the report is
+    /// from a node that lags, a later one brings the missing nodes back.
+    pub(super) fn learn(&mut self, reported: BTreeMap<NodeId, Node>) -> Vec<String> {
+        if reported.is_empty() {
+            return Vec::new();
+        }
         self.former.retain(|id, _| !reported.contains_key(id));
-        self.nodes.extend(reported);
+        let mut forgotten = Vec::new();
+        for (id, Node { address, .. }) in std::mem::replace(&mut self.nodes, reported) {
+            if !self.nodes.contains_key(&id) {
+                self.former.insert(id, address.clone());
+                forgotten.push(address);
+            }
+        }
+        forgotten.retain(|address| !self.all().contains(address));
+        forgotten
     }
 
     /// The node that is now at the address of `node`, which is usually `node` itself.
@@ -103,15 +113,39 @@ impl Directory {
 
     /// Whether calls for `address` may be sent to `node`, which responds there.
     pub(super) fn check(&self, address: &str, node: &Identity) -> Result<(), String> {
-        let Identity { cluster, zone } = node;
+        let Identity { cluster, zone, id } = node;
         if !cluster.is_empty() && self.cluster.as_ref() != Some(cluster) {
             return Err(format!("the address leads to {zone} of another cluster, {cluster}"));
         }
-        let is_other =
-            |node: &Node| node.address == address && !node.zone.is_empty() && node.zone != *zone;
-        if self.nodes.values().any(is_other) {
+        let expected =
+            || self.nodes.values().filter(|it| it.address == address && !it.zone.is_empty());
+        if expected().any(|node| node.zone != *zone) {
             return Err(format!("the address leads to {zone} instead"));
         }
-        Ok(())
+        // An unknown id may be that of a replacement.
+        match self.nodes.get(id).filter(|it| it.address != address && expected().next().is_some()) {
+            Some(other) => {
+                Err(format!("the address leads to the node at {} instead", other.address))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_nodes_of_one_zone_are_told_apart() {
+        let mut directory = Directory::new(vec!["balancer:1".to_owned()]);
+        let node = |address: &str| Node { zone: "a".to_owned(), address: address.to_owned() };
+        directory.learn([(NodeId(1), node("a:1")), (NodeId(4), node("a2:1"))].into());
+        let accepts = |address, id| {
+            let found = Identity { cluster: String::new(), zone: "a".to_owned(), id: NodeId(id) };
+            directory.check(address, &found).is_ok()
+        };
+        assert!(!accepts("a:1", 4));
+        assert!(accepts("a:1", 1) && accepts("a:1", 7) && accepts("balancer:1", 4));
     }
 }

@@ -25,6 +25,7 @@ use tonic::codegen::http::{Request, Response};
 use tonic::transport::Endpoint;
 use tonic::{Code, ConnectError, Status};
 use tower::Service;
+use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 use tristream_proto::wire::peer_client::PeerClient;
 
@@ -159,8 +160,8 @@ impl Link {
         let probe = node.probe(wire::ProbeRequest::default());
         let identity = match timeout(limit, probe).await {
             Ok(Ok(response)) => {
-                let wire::ProbeResponse { cluster, az, .. } = response.into_inner();
-                Some(Identity { cluster, zone: az })
+                let wire::ProbeResponse { cluster, az, node, .. } = response.into_inner();
+                Some(Identity { cluster, zone: az, id: NodeId(node) })
             }
             Ok(Err(status)) if status.code() == Code::Unimplemented => None,
             Ok(Err(status)) if Error::from_status(&status).is_denied() => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
+use tristream_proto::domain::NodeId;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
 use tristream_proto::wire;
 use tristream_proto::wire::consumer_groups_client::ConsumerGroupsClient;
@@ -16,6 +17,7 @@ use super::driver::Outlets;
 use crate::client::{Client, answer};
 use crate::error::{Error, accepted};
 use crate::retry::{Policy, Retries, Step};
+use crate::successor::look_at;
 
 const PING_PERIOD: Duration = Duration::from_millis(250);
 /// The leader responds to each ping. After this long without a response, the member looks for another leader.
@@ -49,8 +51,8 @@ impl Session {
                 return error;
             };
             let leader = match error {
-                Error::NotLeader { leader: Some(leader), .. } => {
-                    self.client.connections().address_of(leader)
+                Error::NotLeader { leader, .. } => {
+                    find(&self.client, &self.join, leader, &address).await
                 }
                 _ => None,
             };
@@ -121,4 +123,19 @@ impl Session {
         let next = all.iter().position(|it| Some(it.as_str()) == failed).map_or(0, |at| at + 1);
         all.swap_remove(next % all.len())
     }
+}
+
+/// The address of `leader`. If it is not known, the tables may have moved to new nodes, of which the node at `asked` tells.
+async fn find(
+    client: &Client,
+    join: &wire::GroupJoin,
+    leader: Option<NodeId>,
+    asked: &str,
+) -> Option<String> {
+    let connections = client.connections();
+    let known = || connections.address_of(leader?);
+    if known().is_none() {
+        Box::pin(look_at(client, connections.stub(asked).ok(), join.stream.clone())).await;
+    }
+    known()
 }

@@ -1,4 +1,4 @@
-//! A fake cluster for tests: up to three gRPC servers that share one script. It seals and splits shards when a test
+//! A fake cluster for tests: gRPC servers that share one script. It seals and splits shards when a test
 //! tells it to, recognises records by their origins, loses answers, and lets nodes fall silent.
 
 mod serving;
@@ -96,6 +96,11 @@ pub(super) struct Fake {
 impl Fake {
     /// Three nodes; node 1 leads every shard.
     pub(super) async fn start(shards: u32) -> Fake {
+        Fake::with_nodes(3, shards).await
+    }
+
+    /// The same with further nodes, which hold nothing.
+    pub(super) async fn with_nodes(nodes: u64, shards: u32) -> Fake {
         let mut fake = Fake { state: Arc::default(), servers: BTreeMap::new() };
         {
             let mut state = fake.state.lock();
@@ -104,7 +109,7 @@ impl Fake {
             state.shards = (0..).zip(ranges).map(|(i, range)| shard(i, range)).collect();
             state.leaders = (0..shards).map(|i| (ShardId::from(i), 1)).collect();
         }
-        for node in 1..=3 {
+        for node in 1..=nodes {
             // A runtime per node: with it end its connections too, as those of a killed process do.
             let server = tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(1)
@@ -142,6 +147,13 @@ impl Fake {
         state.addresses.insert(successor, address);
         state.successors.insert(node, successor);
         state.leaders.values_mut().for_each(|leader| *leader = successor);
+    }
+
+    /// Moves every shard to these nodes, of which the first leads. The map keeps its version.
+    pub(super) fn move_to(&self, nodes: [u64; 3]) {
+        let mut state = self.state.lock();
+        state.shards.iter_mut().for_each(|shard| shard.replicas = nodes.map(NodeId).to_vec());
+        state.leaders.values_mut().for_each(|leader| *leader = nodes[0]);
     }
 
     pub(super) fn address(&self, node: u64) -> String {

@@ -327,3 +327,32 @@ async fn a_creation_of_unknown_outcome_is_not_repeated() {
     client.create_stream(&orders(), None).await.expect("the next node does it");
     assert_eq!(fake.state.lock().asked.len(), 3);
 }
+
+#[tokio::test]
+async fn a_shard_is_found_when_all_its_replicas_have_moved_and_their_nodes_are_gone() {
+    let mut fake = Fake::with_nodes(6, 1).await;
+    let client = fake.client(&[1], options());
+    put(&client).await.expect("stored by node 1");
+    fake.move_to([5, 4, 6]);
+    for node in 1..=3 {
+        fake.kill(node).await;
+        fake.state.lock().addresses.remove(&node);
+    }
+    put(&client).await.expect("stored by node 5");
+    assert_eq!(fake.stored(0).len(), 2);
+    assert_eq!(client.connections().addresses().len(), 4, "the given one, and the current nodes");
+}
+
+#[tokio::test]
+async fn new_nodes_are_learned_from_a_former_replica_that_knows_no_leader() {
+    let fake = Fake::with_nodes(6, 1).await;
+    let mut new = fake.state.lock().addresses.split_off(&4);
+    let client = fake.client(&[1], options());
+    put(&client).await.expect("stored by node 1");
+    fake.state.lock().addresses.append(&mut new);
+    fake.move_to([4, 5, 6]);
+    fake.state.lock().puts.extend(vec![refusal(Kind::NotLeader); 3]);
+    put(&client).await.expect("stored by node 4");
+    let asked: Vec<u64> = fake.state.lock().asked.iter().map(|asked| asked.0).collect();
+    assert_eq!(asked, [1, 1, 2, 3, 4]);
+}

@@ -37,9 +37,9 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a cluster of three nodes on this machine.
+    /// Run a cluster on this machine, by default of three nodes.
     Up(Box<up::Args>),
-    /// Run one node.
+    /// Run one node, or remove one from its cluster.
     Node(Box<node::Args>),
     #[command(flatten)]
     Client(tristream_cli::Command),
@@ -61,6 +61,7 @@ impl Command {
     /// Nodes tell what they do; the person's tools speak only of trouble.
     fn log_level(&self) -> &'static str {
         match self {
+            Command::Node(args) if args.action.is_some() => "warn",
             Command::Up(_) | Command::Node(_) | Command::Worker(_) => "info",
             _ => "warn",
         }

@@ -1,4 +1,5 @@
 //! `tristream node`: runs one node until SIGINT, SIGTERM, SIGHUP, or a failure that it must not survive.
+//! Its subcommand `remove` is a client command.
 
 use std::io;
 use std::num::NonZeroU64;
@@ -32,12 +33,17 @@ Examples:
   tristream node --config /etc/tristream/node.toml
   tristream node --config /etc/tristream/node.toml --join
   tristream node --az az-a --data-dir /var/lib/tristream \\
-    --nodes az-a=a:5567/a:4567,az-b=b:5567/b:4567,az-c=c:5567/c:4567";
+    --nodes az-a=a:5567/a:4567,az-b=b:5567/b:4567,az-c=c:5567/c:4567
+  tristream node --join --az az-a --name az-a-2 --advertise d:5567/d:4567 \\
+    --data-dir /var/lib/tristream --nodes az-a=a:5567/a:4567,az-b=b:5567/b:4567,az-c=c:5567/c:4567
+  tristream node remove az-a-2";
 
 /// Arguments of `tristream node`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = HELP)]
+#[command(after_help = HELP, args_conflicts_with_subcommands = true)]
 pub(super) struct Args {
+    #[command(subcommand)]
+    pub(super) action: Option<Action>,
     /// Settings file (TOML). With it, the node ignores the flags and variables for settings. A relative
     /// `data_dir` in the file is resolved against the file's directory.
     #[arg(long, env = "TRISTREAM_CONFIG", value_name = "FILE")]
@@ -45,15 +51,24 @@ pub(super) struct Args {
     /// Availability zone of this node, as in --nodes.
     #[arg(long, env = "TRISTREAM_AZ")]
     az: Option<String>,
+    /// Name of this node. By default its zone, which is the name of the first node of each zone.
+    #[arg(long, env = "TRISTREAM_NAME")]
+    name: Option<String>,
+    /// Addresses at which the other nodes reach this one, if --nodes does not list it:
+    /// `host:peerport/host:kinesisport`.
+    #[arg(long, env = "TRISTREAM_ADVERTISE", value_name = "PEER/KINESIS")]
+    advertise: Option<String>,
     /// Directory in which this node keeps all its data.
     #[arg(long, env = "TRISTREAM_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// All three nodes with the addresses at which they reach each other:
-    /// `az-a=host:peerport/host:kinesisport,az-b=...,az-c=...`.
+    /// The first node of each zone, with the addresses at which the nodes reach each other:
+    /// `az-a=host:peerport/host:kinesisport,az-b=...,az-c=...`. Additional nodes may follow as
+    /// `NAME@ZONE=...`.
     #[arg(long, env = "TRISTREAM_NODES", value_name = "NODES")]
     nodes: Option<String>,
-    /// If the data directory is empty and the cluster exists, replace this zone's lost node. Has no
-    /// effect on a directory in use, so it can stay on. Also applies with --config.
+    /// If the data directory is empty and the cluster exists, replace the lost node of this name, or
+    /// else add a node. Has no effect on a directory in use, so it can stay on. Also applies with
+    /// --config.
     #[arg(long, env = "TRISTREAM_JOIN", value_parser = FalseyValueParser::new())]
     join: bool,
     /// Move the data into DIR/set-aside and join as a new node. For one start of a node whose
@@ -100,7 +115,16 @@ pub(super) struct Args {
     tuning: Tuning,
 }
 
-pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Action {
+    /// Move a node's replicas to the other nodes of its zone, and remove it from the cluster.
+    Remove(tristream_cli::remove::Args),
+}
+
+pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
+    if let Some(Action::Remove(remove)) = args.action.take() {
+        return Box::pin(tristream_cli::remove::run(remove)).await;
+    }
     let mut config = args.settings()?;
     config.memory_limit_bytes =
         config.memory_limit_bytes.or_else(|| default_memory_limit(args.nodes_on_machine));
@@ -109,6 +133,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut signals = StopSignals::listen()?;
     let (data_dir, allows_faults) = (config.data_dir.clone(), config.enable_faults);
     let (az, own) = (config.az.clone(), config.own().clone());
+    let name = own.name();
     let streams = args.streams.streams();
     let (report, reported) = watch::channel(Err("put=no read=no: the node is starting".to_owned()));
     let reported = (!streams.is_empty()).then_some(reported);
@@ -122,7 +147,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(siblings) = Siblings::of(&data_dir).filter(|_| allows_faults) {
         node.lend_processes(siblings);
     }
-    tracing::info!(%az, kinesis = %own.kinesis, peer = %own.peer, "node started");
+    tracing::info!(%az, name, kinesis = %own.kinesis, peer = %own.peer, "node started");
     let ports = [node.kinesis_addr(), node.peer_addr()].map(|port| port.to_string());
     if node.trust().stage() != Stage::Enforced && ports.iter().any(|port| listen::is_exposed(port))
     {
@@ -136,10 +161,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         error = streams::create_and_report(&streams, &node, report) => Some(format!("{error:#}")),
         () = signals.next() => None,
     };
-    tracing::info!(%az, "node is stopping");
+    tracing::info!(%az, name, "node is stopping");
     node.shutdown().await;
     match failure {
-        Some(reason) => bail!("node {az} had to stop: {reason}"),
+        Some(reason) => bail!("node {name} had to stop: {reason}"),
         None => Ok(ExitCode::SUCCESS),
     }
 }
@@ -204,6 +229,8 @@ impl Args {
         table.insert("nodes".to_owned(), toml::Value::try_from(parse_nodes(nodes)?)?);
         // `Config` has defaults for the rest.
         let mut config: Config = table.try_into()?;
+        config.name = self.name.clone().filter(|name| !name.is_empty() && name != az);
+        self.add_own_address(&mut config)?;
         config.kinesis_listen = self.kinesis_listen.clone();
         config.peer_listen = self.peer_listen.clone();
         config.tls_listen = self.tls_listen.clone();
@@ -214,6 +241,23 @@ impl Args {
         self.generate_certificate(&mut config)?;
         config.validate()?;
         Ok(config)
+    }
+
+    /// Applies `--advertise`. An entry in `--nodes` takes precedence, because the other nodes use it.
+    fn add_own_address(&self, config: &mut Config) -> anyhow::Result<()> {
+        let Some(text) = self.advertise.as_deref().filter(|text| !text.is_empty()) else {
+            return Ok(());
+        };
+        let (peer, kinesis) = parse_addresses(text).with_context(|| {
+            format!("{text:?} in --advertise is not host:peerport/host:kinesisport")
+        })?;
+        let own = NodeAddress { az: config.az.clone(), name: config.name.clone(), peer, kinesis };
+        match config.nodes.iter().find(|node| node.name() == own.name()) {
+            None => config.nodes.push(own),
+            Some(listed) if *listed == own => {}
+            Some(_) => tracing::warn!("--advertise is ignored, because --nodes lists this node"),
+        }
+        Ok(())
     }
 
     /// Applies `--tls-dir`. The user's own certificate takes precedence, so that it can be added to a compose file.
@@ -264,23 +308,32 @@ pub(super) fn load(path: &Path) -> anyhow::Result<Config> {
     Ok(config)
 }
 
+/// Parses `host:peerport/host:kinesisport`.
+fn parse_addresses(text: &str) -> Option<(String, String)> {
+    let address = |text: &str| {
+        let (host, port) = text.rsplit_once(':')?;
+        (!host.is_empty() && port.parse::<u16>().is_ok()).then(|| text.to_owned())
+    };
+    let (peer, kinesis) = text.split_once('/')?;
+    address(peer).zip(address(kinesis))
+}
+
 fn parse_nodes(text: &str) -> anyhow::Result<Vec<NodeAddress>> {
     let node = |text: &str| {
-        let (az, addresses) = text.trim().split_once('=')?;
-        let (peer, kinesis) = addresses.split_once('/')?;
-        let address = |text: &str| {
-            let (host, port) = text.rsplit_once(':')?;
-            let good = !host.is_empty() && port.parse::<u16>().is_ok();
-            good.then(|| text.to_owned())
-        };
-        let good = !az.is_empty();
-        let (peer, kinesis) = (address(peer)?, address(kinesis)?);
-        good.then(|| NodeAddress { az: az.to_owned(), peer, kinesis })
+        let (node, addresses) = text.trim().split_once('=')?;
+        let (name, az) = node.split_once('@').unwrap_or((node, node));
+        let (peer, kinesis) = parse_addresses(addresses)?;
+        let good = !name.is_empty() && !az.is_empty();
+        let name = (name != az).then(|| name.to_owned());
+        good.then(|| NodeAddress { az: az.to_owned(), name, peer, kinesis })
     };
     text.split(',')
         .map(|part| {
             node(part).with_context(|| {
-                format!("{part:?} in --nodes is not az=host:peerport/host:kinesisport")
+                format!(
+                    "{part:?} in --nodes is not az=host:peerport/host:kinesisport, or name@az=... for an \
+                     additional node"
+                )
             })
         })
         .collect()
@@ -328,6 +381,9 @@ mod tests {
         Args {
             memory_limit_mib: None,
             nodes_on_machine: NonZeroU64::MIN,
+            action: None,
+            name: None,
+            advertise: None,
             config: None,
             security: SecurityFlags::default(),
             az: Some("az-b".to_owned()),
@@ -356,6 +412,24 @@ mod tests {
         assert_eq!(config.peer_listen.as_deref(), Some("0.0.0.0:5567"));
         assert_eq!(config.raft, crate::config::Raft::default());
         assert!(config.http_idle_seconds > 60, "the idle time of most load balancers");
+    }
+
+    #[test]
+    fn an_additional_node_is_listed_or_advertises_itself() {
+        let named = |name: &str| Args { name: Some(name.to_owned()), ..args() };
+        let advertising =
+            |name, text: &str| Args { advertise: Some(text.to_owned()), ..named(name) };
+        let listed = Args { nodes: Some(format!("{NODES},more@az-b=d:1/d:2")), ..named("more") };
+        let config = listed.settings().expect("valid");
+        assert_eq!((config.name(), config.own().peer.as_str()), ("more", "d:1"));
+        assert_eq!(advertising("more", "d:1/d:2").settings().expect("valid"), config);
+        let first = advertising("az-b", "d:1/d:2").settings().expect("valid");
+        assert_eq!(first, args().settings().expect("valid"));
+        for bad in [named("more"), advertising("more", "d:1")] {
+            assert!(bad.settings().is_err_and(|error| error.to_string().contains("--advertise")));
+        }
+        assert!(advertising("az-a", "d:1/d:2").settings().is_err(), "the name of another zone");
+        assert!(parse_nodes("@az-a=a:1/a:2").is_err() && parse_nodes("a@=a:1/a:2").is_err());
     }
 
     #[test]

@@ -80,7 +80,7 @@ pub(super) fn ensure<'a>(
 /// older binary would refuse them.
 pub(super) fn secret_file_of_up(folder: &Path, config: &Config) -> Option<PathBuf> {
     let folder = std::path::absolute(Path::new(".").join(folder)).ok()?;
-    let is_of_up = config.data_dir == Path::new(".") && *folder.file_name()? == *config.az;
+    let is_of_up = config.data_dir == Path::new(".") && *folder.file_name()? == *config.name();
     let has_own = folder.join(secrets::SECRET).exists();
     Some(folder.parent()?.join(UP_SECRETS).join(secrets::SECRET)).filter(|_| is_of_up && !has_own)
 }

@@ -1,6 +1,6 @@
 //! `--stream`: streams that a node creates before `/readyz` reports it as ready.
 //!
-//! Invariant: once `/readyz` has returned 200, the streams accept records. `up` passes its list to all three nodes, so
+//! Invariant: once `/readyz` has returned 200, the streams accept records. `up` passes its list to all nodes, so
 //! that its `ready` line and the health check of a container both wait for them.
 
 use std::net::SocketAddr;

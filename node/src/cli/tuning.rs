@@ -54,7 +54,7 @@ pub(super) struct Tuning {
     pub(super) dedupe: Option<Switch>,
     /// Where a record must be stored before its put is acknowledged: quorum-fsync (the default),
     /// quorum-memory, leader-fsync or leader-memory. All levels except the first can lose
-    /// acknowledged records, and are meant for experiments. Must be the same on all three nodes.
+    /// acknowledged records, and are meant for experiments. Must be the same on all nodes.
     #[arg(long, env = "TRISTREAM_DURABILITY", value_name = "LEVEL")]
     pub(super) durability: Option<Durability>,
     /// URL of a KMS-compatible service that protects the data keys of encrypted streams. Its
@@ -65,6 +65,19 @@ pub(super) struct Tuning {
     /// timeout of any load balancer in front of the node. By default 3m.
     #[arg(long, env = "TRISTREAM_HTTP_IDLE", value_name = "TIME", value_parser = seconds)]
     pub(super) http_idle: Option<u64>,
+    /// How long a node must be silent before its replicas are rebuilt on the other nodes of its
+    /// zone, or `off`. By default 15m.
+    #[arg(long, env = "TRISTREAM_REPAIR_AFTER", value_name = "TIME|off", value_parser = seconds_or_off)]
+    pub(super) repair_after: Option<u64>,
+    /// Move replicas when the nodes of a zone differ in size or load. On by default.
+    #[arg(
+        long,
+        env = "TRISTREAM_BALANCE",
+        value_enum,
+        value_name = "on|off",
+        hide_possible_values = true
+    )]
+    pub(super) balance: Option<Switch>,
     /// Duration that replaces 24 hours of retention, such as 90s, 30m or 12h. A stream with 48
     /// hours of retention then keeps records for twice this duration. For tests.
     #[arg(long, env = "TRISTREAM_RETENTION_OVERRIDE", value_name = "TIME", value_parser = seconds)]
@@ -137,6 +150,10 @@ pub fn seconds(text: &str) -> Result<u64, String> {
     }
 }
 
+fn seconds_or_off(text: &str) -> Result<u64, String> {
+    if text == "off" { Ok(0) } else { seconds(text).map_err(|why| format!("{why}, or off")) }
+}
+
 fn account(text: &str) -> Result<String, String> {
     let account = is_account(text).then(|| text.to_owned());
     account.ok_or_else(|| "an account ID has 12 digits".to_owned())
@@ -173,6 +190,8 @@ impl Tuning {
             durability: Some(config.durability),
             kms_endpoint: config.kms_endpoint.clone(),
             http_idle: Some(config.http_idle_seconds),
+            repair_after: Some(config.placement.repair_after_seconds),
+            balance: Some(config.placement.balance.into()),
             retention_override: config.retention_override_seconds,
             on_demand_window: Some(config.on_demand_window_seconds),
             enable_faults: Some(config.enable_faults.into()),
@@ -202,6 +221,8 @@ impl Tuning {
             ("--durability", "durability", self.durability.map(|level| level.name().into())),
             ("--kms-endpoint", "kms_endpoint", self.kms_endpoint.clone().map(toml::Value::String)),
             ("--http-idle", "http_idle_seconds", self.http_idle.map(seconds)),
+            ("--repair-after", "placement.repair_after_seconds", self.repair_after.map(seconds)),
+            ("--balance", "placement.balance", self.balance.map(switch)),
             (
                 "--retention-override",
                 "retention_override_seconds",
@@ -241,6 +262,10 @@ impl Tuning {
         config.deduplicate = dedupe.map_or(config.deduplicate, Switch::is_on);
         config.durability = self.durability.unwrap_or(config.durability);
         config.http_idle_seconds = http_idle.unwrap_or(config.http_idle_seconds);
+        let placement = &mut config.placement;
+        placement.repair_after_seconds =
+            self.repair_after.unwrap_or(placement.repair_after_seconds);
+        placement.balance = self.balance.map_or(placement.balance, Switch::is_on);
         config.retention_override_seconds =
             retention_override.or(config.retention_override_seconds);
         config.on_demand_window_seconds =

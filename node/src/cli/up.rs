@@ -1,6 +1,6 @@
-//! `tristream up`: runs a cluster of three nodes on this machine, each as a process of its own.
+//! `tristream up`: runs a cluster of three or more nodes on this machine, each as a process of its own.
 //!
-//! Owns the three processes. Invariant: when the command ends by itself or by a signal of `StopSignals`, it has stopped
+//! Owns the processes. Invariant: when the command ends by itself or by a signal of `StopSignals`, it has stopped
 //! all nodes. When it is killed they continue, and the next `up` reports them. A node that dies stays dead, so that
 //! failures can be studied, unless `--respawn` is given.
 
@@ -9,6 +9,7 @@ mod child;
 mod layout;
 mod probe;
 mod settings;
+mod size;
 mod tls;
 mod worker;
 
@@ -36,8 +37,9 @@ use layout::{Layout, Place, SavedSettings};
 use tls::TlsPorts;
 
 const DIR_DEFAULT: &str = "tristream-data";
-/// Longest wait until all three nodes are ready.
+/// Longest wait until three nodes are ready, and what each additional node adds to it.
 const READY_MAX: Duration = Duration::from_secs(60);
+const READY_PER_NODE: Duration = Duration::from_secs(5);
 /// Longest wait for a graceful shutdown. After it the nodes are killed.
 const STOP_MAX: Duration = Duration::from_secs(15);
 /// Pause before a node is started again. It doubles while the node keeps dying early.
@@ -65,6 +67,10 @@ killed, its nodes continue: the next `tristream up` prints the command that stop
 
 If one node's directory is missing, a new node replaces it and copies the data from the other two.
 
+--nodes adds nodes to the zones in turn, also to an existing cluster: DIR/az-a-2, DIR/az-b-2 and so
+on, on the next ports. A node that `tristream node remove` has removed is not started again, unless
+you delete its directory and ask for it with --nodes.
+
 A worker runs deliveries and mappings. Its settings are in DIR/worker/worker.toml, by which every
 bucket is a directory in DIR/buckets.
 
@@ -73,6 +79,7 @@ Examples:
   tristream up --stream orders:4 --stream clicks:on-demand
   tristream up --enable-faults
   tristream up --secure
+  tristream up --nodes 6
   tristream up --listen 0.0.0.0 --tls-name kinesis.example
   tristream up --data-dir /tmp/test --port 7000 --peer-port 8000";
 
@@ -83,20 +90,28 @@ pub(super) struct Args {
     /// Data directory of the cluster.
     #[arg(long, env = "TRISTREAM_UP_DIR", value_name = "DIR", default_value = DIR_DEFAULT)]
     data_dir: PathBuf,
+    /// Number of nodes, from 3 to 48. By default 3, or as many as the cluster already has.
+    #[arg(
+        long,
+        env = "TRISTREAM_UP_NODES",
+        value_name = "N",
+        value_parser = clap::value_parser!(u16).range(3..=i64::from(size::MAX))
+    )]
+    nodes: Option<u16>,
     /// IP address of the Kinesis and TLS ports. By default 127.0.0.1, or the value saved in the
     /// data directory. Without --secure, anyone who can reach the address can read and delete
     /// streams. The peer ports stay on loopback.
     #[arg(long, env = "TRISTREAM_UP_LISTEN", value_name = "ADDRESS", value_parser = listen::parse)]
     listen: Option<IpAddr>,
-    /// First of three ports for the Kinesis and admin APIs. By default 4567, or the value saved in
+    /// First of the nodes' ports for the Kinesis and admin APIs. By default 4567, or the value saved in
     /// the data directory.
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// First of three ports for peers and native clients. By default 5567, or the value saved in
+    /// First of the nodes' ports for peers and native clients. By default 5567, or the value saved in
     /// the data directory.
     #[arg(long, value_name = "Q", value_parser = clap::value_parser!(u16).range(1..))]
     peer_port: Option<u16>,
-    /// First of three ports for the Kinesis and admin APIs over TLS. By default 6567, or the value
+    /// First of the nodes' ports for the Kinesis and admin APIs over TLS. By default 6567, or the value
     /// saved in the data directory; if such a port is in use, TLS is skipped.
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     tls_port: Option<u16>,
@@ -114,9 +129,9 @@ pub(super) struct Args {
     /// Restart a node when it dies.
     #[arg(long)]
     respawn: bool,
-    /// Set the data of this zone's node aside, and replace the node. For one start, after the
+    /// Set the data of this node aside, and replace the node. For one start, after the
     /// node's directory was refused as stale.
-    #[arg(long, value_name = "ZONE", value_parser = layout::ZONES)]
+    #[arg(long, value_name = "NAME", value_parser = size::parse_name)]
     rejoin: Option<String>,
     #[command(flatten)]
     tuning: Tuning,
@@ -132,13 +147,31 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             ));
         }
     }
-    let layout =
-        Layout::find(&args.data_dir, args.listen, args.port, args.peer_port, &args.tuning)?;
+    let layout = Layout::find(
+        &args.data_dir,
+        args.nodes,
+        args.listen,
+        args.port,
+        args.peer_port,
+        &args.tuning,
+    )?;
+    if let Some(name) = &args.rejoin
+        && layout.places.iter().all(|place| place.name != *name)
+    {
+        bail!("the cluster has no node {name}: correct --rejoin");
+    }
     layout.check_free()?;
     arrival::lost(&layout.places, args.rejoin.as_deref())?;
     layout.write()?;
     if let Some(notice) = layout.change_notice() {
         screen::say(format!("tristream: {notice}"));
+    }
+    if args.nodes.is_some_and(|wanted| usize::from(wanted) > layout.places.len()) {
+        screen::say(format!(
+            "tristream: only {} nodes start, because the others were removed: to add one again, delete \
+             its directory",
+            layout.places.len()
+        ));
     }
     let tls = TlsPorts::prepare(&layout, args.listen, args.tls_port, args.tls_names.names())?;
     let folders = || layout.places.iter().filter_map(|place| place.config.parent());
@@ -193,6 +226,8 @@ struct Running {
     /// Length of its log file before this start.
     log_from: u64,
     respawn_wait: Duration,
+    /// Whether it has left the cluster, so that it must not be started again.
+    is_removed: bool,
 }
 
 impl Up {
@@ -225,8 +260,9 @@ impl Up {
         rejoin: Option<&str>,
     ) -> anyhow::Result<()> {
         let place = &self.layout.places[at];
-        let is_lost = arrival::lost(&self.layout.places, rejoin)? == Some(place);
-        let (flag, why) = match rejoin == Some(&place.az) {
+        let rejoins = rejoin == Some(&place.name);
+        let is_lost = rejoins || arrival::lost(&self.layout.places, rejoin)? == Some(place);
+        let (flag, why) = match rejoins {
             true => ("--rejoin", "sets its data aside"),
             false => ("--join", "has no data"),
         };
@@ -234,16 +270,23 @@ impl Up {
             screen::say(format!(
                 "tristream: {} {why}, so a new node replaces it in about 10 s and copies the data from the \
                  other two (see `tristream moves`)",
-                place.az
+                place.name
             ));
         }
         self.settings[at].restore(place)?;
-        let child = Child::spawn(place, streams, self.is_secure, is_lost.then_some(flag))?;
+        let child = Child::spawn(
+            place,
+            self.layout.places.len(),
+            streams,
+            self.is_secure,
+            is_lost.then_some(flag),
+        )?;
         let running = Running {
             pid: Some(child.pid),
             started: Instant::now(),
             log_from: child.log_from,
             respawn_wait: self.nodes.get(at).map_or(RESPAWN_MIN, |node| node.respawn_wait),
+            is_removed: false,
         };
         match self.nodes.get_mut(at) {
             Some(node) => *node = running,
@@ -266,7 +309,7 @@ impl Up {
         let mut worker = std::pin::pin!(worker::keep_running(worker));
         loop {
             let event = tokio::select! {
-                // Without events all three nodes are dead, until SIGUSR1 starts them again.
+                // Without events all nodes are dead, until SIGUSR1 starts them again.
                 Some(event) = self.events.next() => event,
                 Some(()) = revive.recv() => {
                     self.revive();
@@ -291,65 +334,89 @@ impl Up {
         }
     }
 
-    /// Starts every dead node, except one that the user started with `tristream node`.
+    /// Starts every dead node, except one that was removed or that the user started with `tristream node`.
     fn revive(&mut self) {
         for at in 0..self.nodes.len() {
             let place = &self.layout.places[at];
-            if self.nodes[at].pid.is_some() || place.is_taken() {
+            if self.nodes[at].pid.is_some() || self.nodes[at].is_removed || place.is_taken() {
                 continue;
             }
-            screen::say(format!("tristream: node {} is being restarted", place.az));
+            screen::say(format!("tristream: node {} is being restarted", place.name));
             if let Err(error) = self.spawn(at, &InitialStreams::default(), None) {
                 screen::say(format!("tristream: {error:#}"));
             }
         }
     }
 
+    /// The nodes that belong to the cluster, with their indexes.
+    fn members(&self) -> impl Iterator<Item = (usize, &Place)> {
+        self.layout.places.iter().enumerate().filter(|(at, _)| !self.nodes[*at].is_removed)
+    }
+
     async fn await_ready(&mut self) -> anyhow::Result<()> {
-        let addresses: Vec<String> =
-            self.layout.places.iter().map(|place| place.kinesis.clone()).collect();
-        let until = Instant::now() + READY_MAX;
-        let places = self.layout.places.iter().filter(|_| self.is_secure);
-        let secured: Vec<PathBuf> =
-            places.filter_map(|it| Some(it.config.parent()?.to_owned())).collect();
-        let mut ready = std::pin::pin!(probe::all_ready(&addresses, &secured));
-        let problem = tokio::select! {
-            () = &mut ready => return Ok(()),
-            event = self.events.next() => match event {
-                Some(Event::Ended(at, status)) => {
-                    self.nodes[at].pid = None;
-                    let place = &self.layout.places[at];
-                    let tail = child::log_tail(place, self.nodes[at].log_from);
-                    let advice = rejoin_advice(place, &tail).unwrap_or_default();
-                    format!("node {} exited ({}) before it was ready:\n{tail}{advice}", place.az, ending(status))
+        let limit = READY_MAX + READY_PER_NODE * u32::from(self.layout.ports - 3);
+        let until = Instant::now() + limit;
+        loop {
+            let (indexes, addresses): (Vec<usize>, Vec<String>) =
+                self.members().map(|(at, place)| (at, place.kinesis.clone())).unzip();
+            let secured = self.members().filter(|_| self.is_secure);
+            let secured: Vec<PathBuf> = secured.map(|(_, place)| place.dir.clone()).collect();
+            let event = tokio::select! {
+                () = probe::all_ready(&addresses, &secured) => return Ok(()),
+                event = self.events.next() => event,
+                () = sleep_until(until) => {
+                    let mut text = format!("the cluster is not ready after {} s", limit.as_secs());
+                    for (late, why) in probe::not_ready(&addresses).await {
+                        let at = indexes[late];
+                        let place = &self.layout.places[at];
+                        let tail = child::log_tail(place, self.nodes[at].log_from);
+                        text += &format!("\nnode {} is not ready: {why}\n{tail}", place.name);
+                    }
+                    bail!("{text}");
                 }
-                _ => "the nodes have exited".to_owned(),
-            },
-            () = sleep_until(until) => {
-                let late = probe::not_ready(&addresses).await;
-                let mut text =
-                    format!("the cluster is not ready after {} s", READY_MAX.as_secs());
-                for (at, why) in late {
-                    let place = &self.layout.places[at];
-                    let tail = child::log_tail(place, self.nodes[at].log_from);
-                    text += &format!("\nnode {} is not ready: {why}\n{tail}", place.az);
-                }
-                text
-            }
-        };
-        bail!("{problem}");
+            };
+            let Some(Event::Ended(at, status)) = event else { bail!("the nodes have exited") };
+            let Some(tail) = self.record_end(at) else { continue };
+            let place = &self.layout.places[at];
+            let advice = rejoin_advice(place, &tail).unwrap_or_default();
+            bail!(
+                "node {} exited ({}) before it was ready:\n{tail}{advice}",
+                place.name,
+                ending(status)
+            );
+        }
+    }
+
+    /// Records the end of a node's process, and returns the end of its log. A removal is reported here instead.
+    fn record_end(&mut self, at: usize) -> Option<String> {
+        let (node, place) = (&mut self.nodes[at], &self.layout.places[at]);
+        let tail = child::log_tail(place, node.log_from);
+        node.pid = None;
+        node.is_removed = tail.contains("was removed from the cluster");
+        if node.is_removed {
+            screen::say(format!(
+                "tristream: node {} was removed from the cluster and has stopped; you can delete {}",
+                place.name,
+                place.dir.display()
+            ));
+        }
+        (!node.is_removed).then_some(tail)
     }
 
     /// Prints the `ready` line, for which scripts wait, and some commands to try.
     fn announce(&self) -> anyhow::Result<()> {
         let join = |address: fn(&Place) -> &str| {
-            self.layout.places.iter().map(address).collect::<Vec<_>>().join(",")
+            self.members().map(|(_, place)| address(place)).collect::<Vec<_>>().join(",")
         };
         let (kinesis, peer) = (join(|place| &place.kinesis), join(|place| &place.peer));
-        let first = &self.layout.places[0].kinesis;
+        let first = kinesis.split(',').next().unwrap_or_default();
+        let running = match self.members().count() {
+            3 => "Three nodes are running, one per AZ".to_owned(),
+            count => format!("{count} nodes are running in three AZs"),
+        };
         let tls = self.tls.as_ref().map(|tls| format!(" tls={}", tls.addresses.join(",")));
         screen::line(format!("ready kinesis={kinesis} native={peer}{}", tls.unwrap_or_default()))?;
-        let endpoint = if peer == layout::PEERS_DEFAULT {
+        let endpoint = if peer.split(',').take(3).eq(layout::PEERS_DEFAULT.split(',')) {
             String::new()
         } else {
             format!(" --endpoint {peer}")
@@ -376,7 +443,7 @@ impl Up {
             false => (endpoint, format!("http://{first}/console/")),
         };
         screen::say(format!(
-            "Three nodes are running, one per AZ; their files and logs are in {}/az-*/ (node.log). Try:\n  \
+            "{running}; their files and logs are in {}/az-*/ (node.log). Try:\n  \
              tristream stream create demo --shards 3 --wait{endpoint}\n  \
              tristream put demo hello{endpoint}\n  \
              tristream tail demo --from trim-horizon{endpoint}\n  \
@@ -392,10 +459,9 @@ impl Up {
     }
 
     fn ended(&mut self, at: usize, status: std::io::Result<ExitStatus>, respawn: bool) {
-        self.nodes[at].pid = None;
+        let Some(tail) = self.record_end(at) else { return };
         let place = &self.layout.places[at];
-        let what = format!("tristream: node {} exited ({})", place.az, ending(status));
-        let tail = child::log_tail(place, self.nodes[at].log_from);
+        let what = format!("tristream: node {} exited ({})", place.name, ending(status));
         if let Some(advice) = rejoin_advice(place, &tail) {
             screen::say(format!("{what}:\n{tail}{advice}"));
         } else if respawn {
@@ -445,7 +511,7 @@ impl Up {
                 if node.pid.is_some() {
                     screen::say(format!(
                         "tristream: node {} did not stop and was killed",
-                        place.az
+                        place.name
                     ));
                 }
             }
@@ -467,7 +533,8 @@ impl Up {
 
 /// What to do if the end of a node's log says that its directory can only rejoin.
 fn rejoin_advice(place: &Place, tail: &str) -> Option<String> {
-    let advice = format!("\nTo replace this node, start `tristream up` with --rejoin {}", place.az);
+    let advice =
+        format!("\nTo replace this node, start `tristream up` with --rejoin {}", place.name);
     tail.contains("start with --rejoin").then_some(advice)
 }
 

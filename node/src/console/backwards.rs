@@ -5,8 +5,7 @@
 
 use tristream_proto::domain::{RecordPosition, StoredRecord};
 
-use crate::router::Error;
-use crate::shard::Handle;
+use crate::router::{Error, Replica};
 
 /// Bounds of a step of several entries.
 const STEP_BYTES_MAX: usize = 1 << 20;
@@ -16,7 +15,7 @@ const STEP_ENTRIES_MAX: u64 = 256;
 const TAKE_STEPS_MAX: usize = 12;
 
 pub(super) struct Backwards<'a> {
-    replica: &'a Handle,
+    replica: &'a Replica,
     /// Everything from here on was given out.
     end: RecordPosition,
     /// Entries of the next step.
@@ -24,8 +23,8 @@ pub(super) struct Backwards<'a> {
 }
 
 impl<'a> Backwards<'a> {
-    pub(super) fn from_tip(replica: &'a Handle) -> Self {
-        let end = replica.last_sequence_number().map(|last| last.position().next());
+    pub(super) fn from_tip(replica: &'a Replica) -> Self {
+        let end = replica.summary.last_sequence_number().map(|last| last.position().next());
         Backwards { replica, end: end.unwrap_or_default(), entries: 1 }
     }
 
@@ -37,7 +36,7 @@ impl<'a> Backwards<'a> {
     /// Some more records, newest first, possibly none. `None` after the oldest.
     pub(super) async fn step(&mut self) -> Result<Option<Vec<StoredRecord>>, Error> {
         let after = self.end.index + u64::from(self.end.position > 0);
-        if after <= self.replica.kept_from() {
+        if after <= self.replica.summary.0.kept_from {
             return Ok(None);
         }
         let from = RecordPosition { index: after.saturating_sub(self.entries), position: 0 };

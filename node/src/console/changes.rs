@@ -104,7 +104,7 @@ impl Console {
         let number =
             self.parts.router.put(&stream, vec![record], DEADLINE).await.pop().transpose()?;
         if let Some(number) = number
-            && let Ok(replica) = self.replica(&stream, number.shard)
+            && let Ok(replica) = self.replica(&stream, number.shard).await
         {
             // The page shows it next, from this replica.
             replica.wait_applied(number.position().index, DEADLINE).await;

@@ -3,16 +3,16 @@
 //! Invariant: it is the same from every node that gets all reports, also from one that is cut off. Where a report is
 //! missing, this node's own replicas stand in. Must not know the past.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use tristream_proto::domain::{GroupId, MapVersion, Shard, ShardId, StreamName, Timestamp};
+use tristream_proto::domain::{GroupId, MapVersion, NodeId, Shard, ShardId, StreamName, Timestamp};
 
+use super::Console;
 use super::report::{Health, Lag, Led, Link, Missing, Report};
 use super::sample::Point;
-use super::{Console, ZONES};
 use crate::faults::Halt;
 use crate::metadata::{StreamMode, StreamStatus};
 
@@ -30,13 +30,17 @@ struct Cluster {
     streams: Vec<Stream>,
     lags: Vec<Lag>,
     missing: Vec<Missing>,
-    /// The `MoveStatus`, while a new node receives its replicas.
+    /// The nodes that have a replica of each group. A group that is not here has one on every node.
+    holders: BTreeMap<GroupId, Vec<usize>>,
+    /// The `MoveStatus`, while replicas are being moved.
     moves: Option<Value>,
 }
 
 #[derive(Serialize)]
 struct Zone {
     az: String,
+    name: String,
+    is_leaving: bool,
     kinesis: String,
     peer: String,
     /// For how long it has answered no other zone.
@@ -66,22 +70,29 @@ impl Console {
     /// The cluster now.
     pub async fn cluster(self: &Arc<Self>) -> impl Serialize + use<> {
         let (peers, own) = tokio::join!(self.reports_of_peers(), self.report());
-        let mut reports: [Option<&Report>; ZONES] = std::array::from_fn(|at| peers[at].as_deref());
-        reports[self.me] = Some(&own);
+        let (members, me, view) = (self.members(), self.me(), self.parts.router.view());
+        let report =
+            |at| if at == me { Some(&own) } else { peers.get(at).and_then(Option::as_deref) };
+        let reports: Vec<Option<&Report>> = (0..members.len()).map(report).collect();
         let processes = self.parts.processes.get();
-        let members = self.members();
         let zones = members.iter().enumerate().map(|(zone, member)| Zone {
             az: member.az.clone(),
+            name: member.name.clone(),
+            is_leaving: view.node(member.node).is_some_and(|row| row.is_leaving),
             kinesis: member.kinesis.clone(),
             peer: member.peer.clone(),
             silent_ms: silent_ms(&reports, zone),
-            halted: processes.and_then(|processes| processes.halted(&member.az)),
+            halted: processes.and_then(|processes| processes.halted(&member.name)),
             health: reports[zone].map(|report| report.health.clone()),
         });
         let led = leaders(&reports);
         let group = |id| led.get(&id).copied().unwrap_or_else(|| self.group_here(id));
-        let (view, now) = (self.parts.router.view(), self.parts.clock.now());
-        let is_retired = |it: &&Shard| !it.is_open() && self.parts.router.is_retired(it.group);
+        let now = self.parts.clock.now();
+        let is_retired = |it: &&Shard| self.parts.router.is_retired(it);
+        let place =
+            |node: &NodeId| members.iter().position(|it| it.node == view.in_place_of(*node));
+        let placed = view.groups().take_while(|_| !view.layout.is_empty());
+        let newest: Vec<_> = reports.iter().map(|&report| report?.newest.as_ref()).collect();
         let streams = view.streams.values().map(|stream| Stream {
             name: stream.name.clone(),
             status: stream.status,
@@ -93,15 +104,18 @@ impl Console {
         });
         Cluster {
             now,
-            me: self.me,
+            me,
             folder: processes.map(|processes| processes.folder().display().to_string()),
             zones: zones.collect(),
-            figures: Point::of(now.0, reports.map(|report| report?.newest.as_ref())),
+            figures: Point::of(now.0, &newest),
             metadata: group(GroupId::META),
             tables: view.tables.as_ref().map(|_| group(GroupId::TABLES)),
             streams: streams.collect(),
             lags: reports.iter().flatten().flat_map(|report| &report.lags).copied().collect(),
             missing: reports.iter().flatten().flat_map(|it| &it.missing).copied().collect(),
+            holders: placed
+                .map(|(group, nodes)| (group, nodes.iter().filter_map(place).collect()))
+                .collect(),
             moves: (reports.iter().flatten().find_map(|report| report.moves.clone()))
                 .or_else(|| self.parts.router.unreported_moves().map(|moves| json!(moves))),
         }
@@ -110,7 +124,10 @@ impl Console {
     /// A group as this node's replica sees it.
     fn group_here(&self, group: GroupId) -> Group {
         let status = self.parts.groups.status(group).unwrap_or_default();
-        (status.led_by().and_then(|node| self.zone_of(node)), (group, status.term, 0.0, 0))
+        (
+            self.parts.groups.led_by(group).and_then(|node| self.zone_of(node)),
+            (group, status.term, 0.0, 0),
+        )
     }
 }
 
@@ -147,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_zone_is_silent_when_no_other_hears_it() {
-        let report = |links: [Option<Link>; ZONES]| Report {
+        let report = |links: [Option<Link>; 3]| Report {
             health: Health { links: links.to_vec(), ..Health::default() },
             ..Report::default()
         };
@@ -155,7 +172,7 @@ mod tests {
         let a = report([None, silent(9), heard]);
         let b = report([silent(9), None, silent(7)]);
         let c = report([heard, silent(7), None]);
-        let judged = |reports: [_; ZONES]| [0, 1, 2].map(|zone| silent_ms(&reports, zone));
+        let judged = |reports: [_; 3]| [0, 1, 2].map(|zone| silent_ms(&reports, zone));
         assert_eq!(judged([Some(&a), Some(&b), Some(&c)]), [None, Some(7), None]);
         assert_eq!(judged([None, Some(&b), None]), [Some(9), None, Some(7)]);
     }

@@ -12,13 +12,13 @@ use http::{HeaderValue, Request, StatusCode, request};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Console, Error, ZONES};
+use super::{Console, Error};
 use crate::faults::{Halt, LAST_MAX, Order, Processes};
 
 const PATH: &str = "/admin/v1/faults";
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 
-/// What to do to the node of a zone.
+/// What to do to a node. `az` is its name, which is that of its zone unless it was added later.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
 pub enum FaultOrder {
@@ -71,19 +71,21 @@ impl Console {
                 self.halt(zone(&az)?, how, for_ms.map(Duration::from_millis)).await
             }
             FaultOrder::Wipe { az } => {
-                let members = self.members();
-                let (az, endpoint) = (&members[zone(&az)?].az, &members[self.me].peer);
-                self.processes()?.wipe(az, endpoint).await.map_err(failed)
+                let (name, endpoint) = (self.member(zone(&az)?).name, self.member(self.me()).peer);
+                self.processes()?.wipe(&name, &endpoint).await.map_err(failed)
             }
             FaultOrder::Heal { az: Some(az) } => self.heal(zone(&az)?, right).await,
             FaultOrder::Heal { az: None } => {
-                join_all((0..ZONES).map(|zone| self.heal(zone, right))).await.into_iter().collect()
+                join_all((0..self.members().len()).map(|zone| self.heal(zone, right)))
+                    .await
+                    .into_iter()
+                    .collect()
             }
         }
     }
 
     async fn impose(&self, zone: usize, order: Order, right: FaultRight<'_>) -> Result<(), Error> {
-        match self.parts.faults.as_ref().filter(|_| zone == self.me) {
+        match self.parts.faults.as_ref().filter(|_| zone == self.me()) {
             Some(own) => own.impose(order).map(drop).map_err(|why| Error::Invalid(why.to_string())),
             None => self.pass_on(zone, Request::post(PATH), json!(order).to_string(), right).await,
         }
@@ -102,17 +104,17 @@ impl Console {
                 LAST_MAX.as_millis()
             )));
         }
-        processes.halt(&self.members()[zone].az, how, last).await.map_err(failed)
+        processes.halt(&self.member(zone).name, how, last).await.map_err(failed)
     }
 
     async fn heal(&self, zone: usize, right: FaultRight<'_>) -> Result<(), Error> {
-        if let Some(own) = self.parts.faults.as_ref().filter(|_| zone == self.me) {
+        if let Some(own) = self.parts.faults.as_ref().filter(|_| zone == self.me()) {
             own.heal(None);
             return Ok(());
         }
         // The process first, because a paused node does not answer.
         if let Some(processes) = self.parts.processes.get() {
-            processes.heal(&self.members()[zone].az).await.map_err(failed)?;
+            processes.heal(&self.member(zone).name).await.map_err(failed)?;
         }
         self.pass_on(zone, Request::delete(PATH), String::new(), right).await
     }
@@ -130,7 +132,7 @@ impl Console {
             FaultRight::Token(Some(token)) => request.header(AUTHORIZATION, token),
             FaultRight::Token(None) => request,
         };
-        let az = &self.members()[zone].az;
+        let az = &self.member(zone).name;
         let answer = self.ask(zone, request, body, ANSWER_TIME).await;
         let silent = format!("{az} does not respond (is it paused or down?)");
         let (status, body) = answer.map_err(|error| failed(error.context(silent)))?;

@@ -8,8 +8,10 @@
 //!  recorder --a sample every 5 s--> hour <--their samples--.
 //!                                                          |
 //!  cluster <-- report (this node's) + peers (the reports of the others, by their HTTP ports, which faults spare)
-//!  stream, records <-- this node's own replicas              changes, faults --> router, the nodes' faults
+//!  stream, records <-- a replica of each shard               changes, faults --> router, the nodes' faults
 //! ```
+//!
+//! Responses refer to a node by its place among the members. They call it a zone, as older releases do.
 
 mod backwards;
 mod changes;
@@ -27,14 +29,14 @@ mod stream;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tristream_proto::domain::{GroupId, NodeId, StreamName};
 
 use crate::access::Guard;
 use crate::clock::Clock;
 use crate::faults::{Faults, Processes};
 use crate::log::Log;
-use crate::members::Member;
+use crate::members::{Member, NODES_MAX};
 use crate::metadata::Stream;
 use crate::metrics::Metrics;
 use crate::net::Net;
@@ -45,9 +47,6 @@ use crate::tasks::{Kind, Tasks};
 pub use changes::Change;
 pub use faults::{FaultOrder, FaultRight};
 pub use records::Search;
-
-/// Zones of a cluster. Answers name a zone by its place among the members.
-const ZONES: usize = 3;
 
 /// What the console looks at.
 pub struct Parts {
@@ -76,13 +75,11 @@ pub struct Parts {
 /// The console of one node.
 pub struct Console {
     parts: Parts,
-    /// The zone of this node.
-    me: usize,
     hour: Mutex<hour::Hour>,
     /// What came into shards at this node during the newest sample.
     loads: Mutex<BTreeMap<GroupId, sample::Load>>,
-    pings: [latest::Latest<report::Ping>; ZONES],
-    reports: [latest::Latest<Option<Arc<report::Report>>>; ZONES],
+    pings: [latest::Latest<report::Ping>; NODES_MAX],
+    reports: [latest::Latest<Option<Arc<report::Report>>>; NODES_MAX],
 }
 
 /// Why the console cannot show or do something.
@@ -105,13 +102,11 @@ pub enum Error {
 impl Console {
     /// Begins to take samples.
     pub fn start(parts: Parts) -> Arc<Console> {
-        let members = parts.router.members();
         let console = Arc::new(Console {
-            me: members.members.iter().position(|one| one.node == members.me).unwrap_or_default(),
             hour: Mutex::new(hour::Hour::new(parts.clock.now())),
             loads: Mutex::default(),
-            pings: Default::default(),
-            reports: Default::default(),
+            pings: std::array::from_fn(|_| Default::default()),
+            reports: std::array::from_fn(|_| Default::default()),
             parts,
         });
         console.parts.tasks.spawn(Kind::Helper, recorder::run(console.clone()));
@@ -122,12 +117,33 @@ impl Console {
         self.parts.router.members().members.clone()
     }
 
-    fn zone_of(&self, node: NodeId) -> Option<usize> {
-        self.zone_named(&self.parts.router.members().get(node)?.az)
+    /// The node at this place. It has no name or address if a node was removed a moment ago.
+    fn member(&self, place: usize) -> Member {
+        self.parts.router.members().members.get(place).cloned().unwrap_or_default()
     }
 
-    fn zone_named(&self, az: &str) -> Option<usize> {
-        self.members().iter().position(|member| member.az == az)
+    fn names(&self) -> Vec<String> {
+        self.members().into_iter().map(|member| member.name).collect()
+    }
+
+    /// The place of this node.
+    fn me(&self) -> usize {
+        self.zone_of(self.parts.groups.me()).unwrap_or_default()
+    }
+
+    fn zone_of(&self, node: NodeId) -> Option<usize> {
+        self.zone_named(&self.parts.router.members().get(node)?.name)
+    }
+
+    fn zone_named(&self, name: &str) -> Option<usize> {
+        self.parts.router.members().members.iter().position(|member| member.name == name)
+    }
+
+    /// The last hour, with a place for each current node.
+    fn samples(&self) -> MutexGuard<'_, hour::Hour> {
+        let mut hour = self.hour.lock();
+        hour.arrange(self.names(), self.parts.clock.now());
+        hour
     }
 
     /// The stream as this node knows it.

@@ -38,7 +38,7 @@ pub(super) async fn run(console: Arc<Console>) {
         let now = clock.now().0;
         sleep(Duration::from_millis(nearest(now) + STEP_MS - now)).await;
         let sample = Sample { time: nearest(clock.now().0), ..recorder.sample(&console) };
-        console.hour.lock().add(console.me, vec![sample], clock.now());
+        console.samples().add(console.me(), vec![sample], clock.now());
     }
 }
 
@@ -53,7 +53,7 @@ impl Recorder {
             if now.elections == before.elections { (0, 0) } else { self.elections(console) };
         let acks = now.acks.iter().zip(&before.acks).map(|(now, before)| (now - before) as u32);
         let faults = parts.faults.iter().flat_map(|faults| faults.list());
-        let (az, absent) = (&console.members()[console.me].az, parts.router.absent());
+        let (name, absent) = (console.member(console.me()).name, parts.router.absent());
         let busy = busiest(&loads);
         *console.loads.lock() = loads;
         Sample {
@@ -65,8 +65,8 @@ impl Recorder {
             elected,
             returned,
             busy,
-            faults: faults.map(|fault| format!("{az}: {}", fault.words)).collect(),
-            absent: absent.iter().filter_map(|absent| console.zone_named(&absent.az)).collect(),
+            faults: faults.map(|fault| format!("{name}: {}", fault.words)).collect(),
+            absent: absent.iter().filter_map(|absent| console.zone_named(&absent.name)).collect(),
         }
     }
 

@@ -1,7 +1,7 @@
-//! Finds records in this node's own replicas: the newest, those of a key, of a time, or of a sequence number.
+//! Finds records in a replica of each shard: the newest, those of a key, of a time, or of a sequence number.
 //!
 //! Invariant: an answer is bounded in rows, bytes and work; where there is more, it says how to go on. Must not know
-//! whether other nodes have newer records.
+//! whether other replicas have newer records.
 
 mod row;
 
@@ -9,14 +9,13 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tokio::time::Instant;
-use tristream_proto::domain::{HashKey, ReadFrom, SequenceNumber, ShardId, StreamName, Timestamp};
+use tristream_proto::domain::{HashKey, SequenceNumber, Shard, ShardId, StreamName, Timestamp};
 use tristream_proto::wire::RecordReceipt;
 
 use super::Console;
 use super::backwards::Backwards;
 use crate::metadata::{Distribution, Stream};
-use crate::router::Error;
-use crate::shard::Handle;
+use crate::router::{Error, Replica};
 use row::Row;
 
 const ROWS_MAX: usize = 24;
@@ -77,7 +76,7 @@ impl Console {
         }
     }
 
-    /// The receipt of a record; `None` if this node's replica does not have it.
+    /// The receipt of a record; `None` if the replica that is read does not have it.
     pub async fn receipt(
         &self,
         name: &StreamName,
@@ -91,10 +90,8 @@ impl Console {
         self.parts.router.receipt(&stream, number).await
     }
 
-    pub(super) fn replica(&self, stream: &Stream, id: ShardId) -> Result<Handle, Error> {
-        let shard = stream.map.get(id).ok_or(Error::NoShard(id))?;
-        let replica = self.parts.router.local_shard(shard.group);
-        replica.ok_or_else(|| Error::Unavailable(format!("{id} is not open on this node yet")))
+    pub(super) async fn replica(&self, stream: &Stream, id: ShardId) -> Result<Replica, Error> {
+        self.parts.router.replica_of(stream.map.get(id).ok_or(Error::NoShard(id))?).await
     }
 
     async fn of_shards(
@@ -106,13 +103,18 @@ impl Console {
     ) -> Result<Found, Error> {
         let closed = stream.map.shards().iter().rev().filter(|shard| !shard.is_open());
         let second = from.map_or(0, Timestamp::seconds);
-        let mut replicas: Vec<Handle> = (stream.map.open().chain(closed))
-            .filter(|shard| only.is_none_or(|only| only == shard.id))
-            .filter_map(|shard| self.parts.router.local_shard(shard.group))
-            .filter(|it| it.last_sequence_number().is_some_and(|last| last.record_second >= second))
-            .skip(skip)
-            .take(SHARDS_MAX + 1)
-            .collect();
+        let shards = stream.map.open().chain(closed).filter(|it| only.is_none_or(|id| id == it.id));
+        let shards: Vec<&Shard> = shards.collect();
+        let mut all = self.parts.router.replicas(&shards).await;
+        let mut replicas: Vec<Replica> = (shards
+            .iter()
+            .filter_map(|shard| all.remove(&shard.group)))
+        .filter(|it| {
+            it.summary.last_sequence_number().is_some_and(|last| last.record_second >= second)
+        })
+        .skip(skip)
+        .take(SHARDS_MAX + 1)
+        .collect();
         let next = (replicas.len() > SHARDS_MAX).then(|| (skip + SHARDS_MAX).to_string());
         replicas.truncate(SHARDS_MAX);
         let mut found = Found { next, ..Found::default() };
@@ -121,7 +123,7 @@ impl Console {
             let records = match from {
                 None => Backwards::from_tip(replica).take(count).await?,
                 Some(time) => {
-                    let first = replica.seek(ReadFrom::Time(time)).await?;
+                    let first = replica.seek(time).await?;
                     replica.peek(first, u64::MAX, count, READ_BYTES_MAX).await?.records
                 }
             };
@@ -149,7 +151,7 @@ impl Console {
             if !may_have_it || before.is_some_and(|it| it.shard < shard.id) {
                 continue;
             }
-            let replica = self.replica(stream, shard.id)?;
+            let replica = self.replica(stream, shard.id).await?;
             let mut backwards = Backwards::from_tip(&replica);
             if let Some(before) = before.filter(|before| before.shard == shard.id) {
                 backwards = backwards.before(before.position());
@@ -174,7 +176,7 @@ impl Console {
         if stream.map.get(number.shard).is_none() {
             return Ok(Found::default());
         }
-        let (replica, at) = (self.replica(stream, number.shard)?, number.position());
+        let (replica, at) = (self.replica(stream, number.shard).await?, number.position());
         replica.wait_applied(at.index, COMMIT_TIME).await;
         let page = replica.peek(at, at.index, 1, READ_BYTES_MAX).await?;
         let records = page.records.iter().filter(|record| record.sequence_number == number);

@@ -3,6 +3,7 @@
 //! Invariant: silence is judged by a question to the node, never by a group, which may be idle. Fields are only added:
 //! nodes of other programs read them. Must not know the reports of others.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -11,8 +12,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tristream_proto::domain::GroupId;
 
+use super::Console;
 use super::sample::Sample;
-use super::{Console, ZONES};
 use crate::faults;
 
 /// How long a report waits for the answers of the other nodes.
@@ -22,6 +23,8 @@ const PATIENCE: Duration = Duration::from_millis(40);
 #[serde(default)]
 pub(super) struct Report {
     pub(super) cluster: String,
+    /// The nodes, by their places.
+    pub(super) names: Vec<String>,
     pub(super) zone: usize,
     pub(super) health: Health,
     pub(super) led: Vec<Led>,
@@ -76,13 +79,13 @@ impl Console {
     /// This node's report for another one, with its samples from `since` on.
     pub async fn report_for_peer(&self, since: u64) -> impl Serialize + use<> {
         let report = self.report().await;
-        Report { samples: self.hour.lock().since(self.me, since).cloned().collect(), ..report }
+        Report { samples: self.samples().since(self.me(), since).cloned().collect(), ..report }
     }
 
     pub(super) async fn report(&self) -> Report {
         let parts = &self.parts;
         let health = Health {
-            links: join_all((0..ZONES).map(|zone| self.link(zone))).await,
+            links: join_all((0..self.members().len()).map(|zone| self.link(zone))).await,
             faults: parts.faults.as_ref().map(faults::Faults::list),
             warnings: parts.metrics.warnings().texts(),
             damaged: parts.log.faulty().len(),
@@ -93,10 +96,11 @@ impl Console {
         let (led, lags, missing) = self.led_here();
         let moves = parts.router.driven_moves().map(|moves| json!(moves));
         let cluster = parts.router.members().cluster.clone();
-        let newest = self.hour.lock().newest(self.me).cloned();
+        let newest = self.samples().newest(self.me()).cloned();
         Report {
             cluster,
-            zone: self.me,
+            names: self.names(),
+            zone: self.me(),
             health,
             led,
             lags,
@@ -111,16 +115,20 @@ impl Console {
         let (groups, members) = (&self.parts.groups, self.parts.router.members());
         let (me, loads) = (members.me, self.loads.lock());
         let (mut led, mut lags, mut missing) = (vec![], vec![], vec![]);
+        let destinations: BTreeMap<_, _> =
+            self.parts.router.view().moves().map(|it| (it.group, it.to)).collect();
         for group in groups.ids().into_iter().filter(|group| groups.led_by(*group) == Some(me)) {
             let Some(status) = groups.status(group) else { continue };
             let load = loads.get(&group).copied().unwrap_or_default();
             led.push((group, status.term, load.records, load.percent));
             let zones = members.members.iter().enumerate();
-            let without_vote = zones.filter(|(_, member)| !status.members.contains(&member.node));
+            let belongs = |node| !members.has_grown() || destinations.get(&group) == Some(&node);
+            let without_vote =
+                zones.filter(|(_, it)| belongs(it.node) && !status.members.contains(&it.node));
             missing.extend(without_vote.map(|(zone, _)| (group, zone)));
             // Until a replica answers a new leader, that does not know how much it lacks.
             let known = status.matched.iter().filter_map(|(node, at)| Some((*node, (*at)?)));
-            for (node, matched) in known.filter(|(node, _)| !members.is_replaced(*node)) {
+            for (node, matched) in known.filter(|(node, _)| !members.is_gone(*node)) {
                 let lacks = status.committed.unwrap_or_default().saturating_sub(matched);
                 if let Some(zone) = self.zone_of(node).filter(|_| lacks > 0) {
                     lags.push((group, zone, lacks, Some(matched) < status.purged));
@@ -131,12 +139,12 @@ impl Console {
     }
 
     async fn link(&self, zone: usize) -> Option<Link> {
-        if zone == self.me {
+        if zone == self.me() {
             return None;
         }
-        let (router, member) = (self.parts.router.clone(), self.members()[zone].clone());
+        let (router, member) = (self.parts.router.clone(), self.member(zone));
         // The router has noticed it also if nobody was looking.
-        let absent = router.absent().into_iter().find(|absent| absent.az == member.az);
+        let absent = router.absent().into_iter().find(|absent| absent.name == member.name);
         let since = self.pings[zone].known().and_then(Result::err).or(absent.map(|it| it.since));
         let ping = async move {
             let begun = Instant::now();

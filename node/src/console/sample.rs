@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use tristream_proto::domain::GroupId;
 use tristream_proto::domain::limits::{SHARD_BYTES_PER_SECOND, SHARD_RECORDS_PER_SECOND};
 
-use super::ZONES;
 use crate::metrics::Totals;
 
 /// Time between two samples. All nodes take them at its multiples.
@@ -76,7 +75,7 @@ pub(super) struct Point {
 }
 
 impl Point {
-    pub(super) fn of(time: u64, samples: [Option<&Sample>; ZONES]) -> Point {
+    pub(super) fn of(time: u64, samples: &[Option<&Sample>]) -> Point {
         let (mut point, mut acks) = (Point { time, ..Point::default() }, BTreeMap::new());
         for sample in samples.iter().flatten() {
             point.records += sample.records;
@@ -93,8 +92,9 @@ impl Point {
                 *sum = sum.saturating_add(percent);
             }
         }
-        for zone in 0..ZONES {
-            let others = (0..ZONES).filter(|other| *other != zone).filter_map(|it| samples[it]);
+        for zone in 0..samples.len() {
+            let others =
+                (0..samples.len()).filter(|other| *other != zone).filter_map(|it| samples[it]);
             if others.map(|other| other.absent.contains(&zone)).min() == Some(true) {
                 point.silent.push(zone);
             } else if samples[zone].is_none() {
@@ -122,18 +122,18 @@ mod tests {
     fn percentiles_are_of_all_acks_together() {
         let quick = Sample { records: 98.0, acks: vec![(40, 98)], ..Sample::default() };
         let slow = Sample { records: 2.0, acks: vec![(60, 2)], ..Sample::default() };
-        let point = Point::of(0, [Some(&quick), Some(&slow), None]);
+        let point = Point::of(0, &[Some(&quick), Some(&slow), None]);
         assert_eq!((point.records, point.p50_ms, point.p99_ms), (100.0, Some(1.024), Some(32.768)));
         assert_eq!(point.missing, [2]);
-        assert_eq!(Point::of(0, [None; ZONES]).p99_ms, None);
+        assert_eq!(Point::of(0, &[None; 3]).p99_ms, None);
     }
 
     #[test]
     fn the_zone_that_is_cut_off_is_the_silent_one() {
         let misses = |absent: &[usize]| Sample { absent: absent.to_vec(), ..Sample::default() };
         let (inside, outside) = (misses(&[1]), misses(&[0, 2]));
-        assert_eq!(Point::of(0, [Some(&inside), Some(&outside), Some(&inside)]).silent, [1]);
-        assert_eq!(Point::of(0, [None, Some(&outside), None]).silent, [0, 2]);
+        assert_eq!(Point::of(0, &[Some(&inside), Some(&outside), Some(&inside)]).silent, [1]);
+        assert_eq!(Point::of(0, &[None, Some(&outside), None]).silent, [0, 2]);
     }
 
     #[test]

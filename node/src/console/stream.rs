@@ -50,7 +50,7 @@ impl Console {
 
     /// The most frequent partition keys among the newest records of a shard.
     pub async fn keys(&self, name: &StreamName, shard: ShardId) -> Result<Value, Error> {
-        let records = match self.replica(&*self.known_stream(name)?, shard) {
+        let records = match self.replica(&*self.known_stream(name)?, shard).await {
             // A new shard is in the map before it is open here.
             Err(Error::Unavailable(_)) => vec![],
             replica => Backwards::from_tip(&replica?).take(COUNTED_MAX).await?,

@@ -133,9 +133,14 @@ impl FreeSpace {
         }
     }
 
-    /// Why puts are refused; `None` while they are accepted. One low disk is enough, since every
-    /// shard has a replica on every node.
-    pub fn refusal(&self) -> Option<String> {
+    /// Whether a peer has recently said that its disk is low.
+    pub fn is_low_at(&self, peer: NodeId) -> bool {
+        self.inner.low_peers.lock().get(&peer).is_some_and(|said| said.elapsed() < WORD_LASTS)
+    }
+
+    /// Why puts are refused to a group that has a replica here and on the peers that `has_replica` accepts; `None`
+    /// while they are accepted. One low disk is enough.
+    pub fn refusal(&self, has_replica: impl Fn(NodeId) -> bool) -> Option<String> {
         if self.is_low() {
             let of = self.storage().map(|storage| {
                 let Storage { free_bytes, total_bytes, reserve_bytes, .. } = storage;
@@ -147,7 +152,8 @@ impl FreeSpace {
             return Some(format!("the disk of the shard's leader is nearly full{of}"));
         }
         let low = self.inner.low_peers.lock();
-        let (peer, _) = low.iter().find(|(_, said)| said.elapsed() < WORD_LASTS)?;
+        let (peer, _) =
+            low.iter().find(|(peer, said)| said.elapsed() < WORD_LASTS && has_replica(**peer))?;
         Some(format!("the disk of node {peer}, which has a replica, is nearly full"))
     }
 }
@@ -169,14 +175,14 @@ mod tests {
         let reserve = Reserve { configured: Some(400), segment_bytes: 1 };
         let (watched, metrics) = (Arc::new(disk.clone()), Arc::new(Metrics::new()));
         free_space.watch(watched, "/d".into(), reserve, &tasks, metrics.clone());
-        assert_eq!(free_space.refusal(), None);
+        assert_eq!(free_space.refusal(|_| true), None);
         let told = free_space.storage().unwrap();
         assert_eq!((told.free_bytes, told.total_bytes, told.reserve_bytes), (1000, 1000, 400));
 
         let file = disk.open(Path::new("/d/f"), Open::New).unwrap();
         file.write_at(0, vec![Bytes::from(vec![1; 601])]).await.unwrap();
         tokio::time::sleep(2 * LOOK_EVERY).await;
-        let refusal = free_space.refusal().unwrap();
+        let refusal = free_space.refusal(|_| true).unwrap();
         assert!(refusal.contains("399 of 1000 bytes are free"), "{refusal}");
         assert!(metrics.encode().contains("tristream_disk_low 1"), "{}", metrics.encode());
 
@@ -185,7 +191,7 @@ mod tests {
         assert!(free_space.is_low(), "hardly more than the reserve is not enough");
         file.set_len(500).await.unwrap();
         tokio::time::sleep(2 * LOOK_EVERY).await;
-        assert_eq!(free_space.refusal(), None);
+        assert_eq!(free_space.refusal(|_| true), None);
         tasks.shutdown().await;
     }
 
@@ -203,12 +209,12 @@ mod tests {
     async fn a_peers_word_counts_until_it_is_taken_back_or_old() {
         let free_space = FreeSpace::new();
         free_space.heard(PEER, true);
-        assert!(free_space.refusal().unwrap().contains("node 2"));
+        assert!(free_space.refusal(|_| true).unwrap().contains("node 2"));
         assert!(!free_space.is_low(), "peers are told of the own disk only");
         free_space.heard(PEER, false);
-        assert_eq!(free_space.refusal(), None);
+        assert_eq!(free_space.refusal(|_| true), None);
         free_space.heard(PEER, true);
         tokio::time::sleep(WORD_LASTS).await;
-        assert_eq!(free_space.refusal(), None, "a dead node stops nobody");
+        assert_eq!(free_space.refusal(|_| true), None, "a dead node stops nobody");
     }
 }

@@ -52,6 +52,10 @@ impl Net for FaultyNet {
         self.behind_faults(addr, move || self.inner.connect_resolved(addr, resolved))
     }
 
+    fn introduce(&self, addr: &str, zone: &str) {
+        self.faults.introduce(addr, zone);
+    }
+
     fn descriptors_max(&self) -> usize {
         self.inner.descriptors_max()
     }
@@ -68,6 +72,7 @@ impl FaultyNet {
             let Some(zone) = self.faults.zone_at(addr) else {
                 return connect().await;
             };
+            let zone = zone.as_str();
             if self.faults.message_delay(zone, Flow::To).is_none() {
                 // Like a SYN without an answer. Callers have a timeout.
                 return std::future::pending().await;

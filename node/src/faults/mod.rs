@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -44,7 +45,7 @@ pub struct Faults {
 
 struct Inner {
     /// Addresses of the peers, with their zones.
-    peers: BTreeMap<String, String>,
+    peers: Mutex<BTreeMap<String, String>>,
     others: Vec<String>,
     on: watch::Sender<Arc<Vec<On>>>,
     made: AtomicU64,
@@ -113,6 +114,8 @@ impl Faults {
         let peers: BTreeMap<String, String> = peers.into_iter().collect();
         let mut others: Vec<String> = peers.values().cloned().collect();
         others.sort_unstable();
+        others.dedup();
+        let peers = Mutex::new(peers);
         let on = watch::Sender::new(Arc::default());
         let made = AtomicU64::new(0);
         Faults { inner: Arc::new(Inner { peers, others, on, made, entropy, metrics, tasks }) }
@@ -195,8 +198,15 @@ impl Faults {
     }
 
     /// The AZ of the peer at an address.
-    fn zone_at(&self, address: &str) -> Option<&str> {
-        self.inner.peers.get(address).map(String::as_str)
+    fn zone_at(&self, address: &str) -> Option<String> {
+        self.inner.peers.lock().get(address).cloned()
+    }
+
+    /// Notes a peer that the settings do not name. No fault applies within this node's own zone.
+    fn introduce(&self, address: &str, zone: &str) {
+        if self.inner.others.iter().any(|other| other == zone) {
+            self.inner.peers.lock().insert(address.to_owned(), zone.to_owned());
+        }
     }
 
     /// Waits until no partition holds messages between this node and `zone` in this direction.

@@ -10,6 +10,7 @@ use tristream_proto::domain::{Durability, NodeId};
 use tristream_proto::wire;
 
 use crate::identity::{Folder, Founder, Founding, Identity};
+use crate::members::Address;
 use crate::witness::Witness;
 
 /// The identity that this node shows to peers; the peer service has a clone.
@@ -20,6 +21,8 @@ pub struct SelfPortrait {
     durability: Durability,
     witness: Witness,
     is_rejoining: bool,
+    /// `None` if the node is named after its zone.
+    pub(super) address: Option<Address>,
 }
 
 impl SelfPortrait {
@@ -31,6 +34,7 @@ impl SelfPortrait {
             durability: Durability::default(),
             witness: Witness::default(),
             is_rejoining: false,
+            address: None,
         }
     }
 
@@ -43,6 +47,11 @@ impl SelfPortrait {
         is_rejoining: bool,
     ) -> SelfPortrait {
         SelfPortrait { durability, witness, is_rejoining, ..self }
+    }
+
+    /// Also shows the name of a node that is not named after its zone.
+    pub fn at(self, address: Option<Address>) -> SelfPortrait {
+        SelfPortrait { address, ..self }
     }
 
     /// The current identity.
@@ -87,6 +96,8 @@ impl SelfPortrait {
             is_duplicate: false,
             holds_data: holds_data && founding.is_none(),
             is_restored: founding.is_some_and(|f| f.is_restored),
+            name: self.address.as_ref().map(|it| it.name.clone()).unwrap_or_default(),
+            removed: identity.removed.iter().map(|node| node.0).collect(),
         }
     }
 
@@ -123,5 +134,6 @@ pub(super) fn within(me: &Identity, response: &wire::ProbeResponse) -> Identity 
         founders: response.founders.iter().map(founder).collect(),
     };
     let successors = response.successors.iter().map(Into::into).collect();
-    Identity { founding: Some(founding), successors, ..me.clone() }
+    let removed = response.removed.iter().copied().map(NodeId).collect();
+    Identity { founding: Some(founding), successors, removed, ..me.clone() }
 }

@@ -1,4 +1,4 @@
-//! Whether a directory that belongs to a cluster may still take part in it: it may have been replaced, or be stale, or
+//! Whether a directory that belongs to a cluster may still take part in it: it may have been replaced or removed, or be stale, or
 //! be a copy of a running node.
 //!
 //! Invariants: a replaced node that is told so at its start changes nothing in its directory; a directory that was
@@ -11,7 +11,7 @@ use tristream_proto::wire;
 
 use super::{Others, SelfPortrait, probe_all};
 use crate::identity::{Folder, Identity};
-use crate::members::{Members, Roster, Successor};
+use crate::members::{Members, Roster};
 use crate::tasks::Tasks;
 use crate::witness::{self, Verdict};
 
@@ -46,7 +46,7 @@ pub async fn ask_peers(
     let mut responses: Vec<_> = probe_all(others, &request).await.0.into_values().collect();
     responses.retain(|response| response.cluster == members.cluster);
     for response in &responses {
-        roster.learn(&response.successors.iter().map(Into::into).collect::<Vec<_>>());
+        roster.learn_from(response);
     }
     check_not_replaced(folder, &roster.now())?;
     match responses.iter().try_for_each(|response| portrait.witness().hear(response)) {
@@ -85,10 +85,12 @@ pub async fn keep(
         let is_last = stopping.is_cancelled();
         check_not_replaced(folder, &members)?;
         // After a failure the next round tries again. Meanwhile the peers and the metadata log have the same facts.
-        let successors: Vec<Successor> = members.successors().cloned().collect();
-        if successors != portrait.identity().successors {
-            witness.retain(|node| !members.is_replaced(node));
-            let changed = portrait.change(folder, |identity| identity.successors = successors);
+        let (known, Members { successors, removed, .. }) = (portrait.identity(), &*members);
+        if (successors, removed) != (&known.successors, &known.removed) {
+            witness.retain(|node| !members.is_gone(node));
+            let changed = portrait.change(folder, |identity| {
+                (identity.successors, identity.removed) = (successors.clone(), removed.clone());
+            });
             if let Err(error) = changed.await {
                 tracing::info!(
                     error = format!("{error:#}"),
@@ -118,6 +120,13 @@ pub async fn keep(
 
 fn check_not_replaced(folder: &Folder, members: &Members) -> anyhow::Result<()> {
     let (me, successor) = (members.me, members.in_place_of(members.me));
+    if members.removed.contains(&successor) {
+        bail!(
+            "data directory {} belongs to node {me}, which was removed from the cluster. It can be deleted. To add \
+             this node again, start it on an empty directory with --join",
+            folder.path().display()
+        );
+    }
     if successor != me {
         bail!(
             "data directory {} belongs to node {me}, which was replaced by node {successor}. It was not changed, and \

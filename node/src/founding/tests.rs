@@ -58,7 +58,13 @@ fn a_directory_in_place_of_a_lost_one_is_refused_or_asks_for_admission() {
 fn an_admitted_directory_finds_its_new_id() {
     let ([mut a, ..], new) = (founded("x"), identity("az-c", "new"));
     let (az, nonce) = (new.az.clone(), new.nonce.clone());
-    a.successors.push(Successor { node: NodeId(4), az, nonce, replaces: NodeId(3) });
+    a.successors.push(Successor {
+        node: NodeId(4),
+        az,
+        nonce,
+        replaces: Some(NodeId(3)),
+        address: None,
+    });
     let Step::Enter(entered) = step(&new, Arrival::Join, &[&a]) else { panic!("not admitted") };
     assert_eq!(entered.node(), Some(NodeId(4)));
 }

@@ -414,6 +414,15 @@ impl GroupLog {
         self.shared.truncate_after(self.group, last).await
     }
 
+    /// Removes all entries, and has their space freed soon. The vote, the purge point and its checkpoint stay, so
+    /// that the group can get entries again.
+    pub async fn clear(&self) -> io::Result<()> {
+        self.save_committed(self.state().purged);
+        self.truncate_after(None).await?;
+        self.shared.reclaim();
+        Ok(())
+    }
+
     /// Removes the entries up to `upto`; durable when it returns. If `upto` lies beyond the last
     /// entry, the group's log continues behind it. Purging below the purge point does nothing.
     pub async fn purge(&self, upto: EntryId) -> io::Result<()> {

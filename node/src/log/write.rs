@@ -57,6 +57,9 @@ impl Shared {
             // Nothing below the purge point is left to be removed.
             let from = last.map_or(0, |last| last.saturating_add(1)).max(known.first());
             let gone = known.truncate_from(from, dying);
+            if last.is_none() {
+                dying.0.values_mut().for_each(|dead| dead.removed_bytes = dead.bytes);
+            }
             let changed = Arc::clone(&known.changed);
             state.forget(&gone);
             changed.notify_waiters();
@@ -138,6 +141,12 @@ impl Shared {
             Ok(Some(Frame::bare(group, What::Remove)))
         })
         .await?;
+        self.reclaim();
+        Ok(())
+    }
+
+    /// Has the space of a group's entries freed soon, after they have all gone.
+    pub(super) fn reclaim(&self) {
         let mut state = self.state.lock();
         // Compaction frees the space of sealed segments only, so a mostly dead active one is ended.
         let mut active = state.segments.values().filter(|segment| segment.stage == Stage::Active);
@@ -148,7 +157,6 @@ impl Shared {
         drop(state);
         self.work.notify_one();
         self.compaction.notify_one();
-        Ok(())
     }
 
     /// Waits until everything that was queued before is durable. Writes nothing itself.

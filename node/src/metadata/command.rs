@@ -14,6 +14,7 @@ use tristream_security::{Lineage, directory};
 
 use super::change::Change;
 use super::cluster_version;
+use super::layout::{Health, Order};
 use super::settings::Settings;
 use super::view::{Goal, StreamMode};
 use crate::members::Successor;
@@ -37,7 +38,8 @@ pub enum Command {
         /// Labels.
         #[serde(default)]
         tags: BTreeMap<String, String>,
-        /// The nodes that get a replica of each shard, one per AZ. The leaders are spread over them.
+        /// The nodes that get a replica of each shard, one per AZ. The leaders are spread over them. Once a node was
+        /// added, the view decides instead.
         nodes: Vec<NodeId>,
         /// What else the user sets from the start.
         #[serde(default, skip_serializing_if = "Settings::is_default")]
@@ -184,21 +186,50 @@ pub enum Command {
         /// The new node. A nonce that was admitted before keeps its id.
         successor: Successor,
     },
-    /// Records that a successor votes in these groups in place of the node that it replaced.
+    /// Admits an additional node, which holds nothing yet.
+    AddNode {
+        /// The new node. A nonce that was admitted before keeps its id.
+        new: Successor,
+        /// The zone of each current node, because the view does not know the founders.
+        zones: Vec<(NodeId, String)>,
+    },
+    /// Records what the metadata leader has observed of nodes.
+    SetHealth {
+        /// The nodes whose health has changed.
+        nodes: Vec<(NodeId, Health)>,
+    },
+    /// Begins or cancels the removal of a node.
+    SetLeaving {
+        /// The node.
+        node: NodeId,
+        /// Whether it is to leave.
+        is_leaving: bool,
+    },
+    /// Removes a node that is leaving and holds nothing.
+    RemoveNode {
+        /// The node.
+        node: NodeId,
+    },
+    /// Begins moves, or gives moves under way another destination in the same zone.
+    BeginMoves {
+        /// The moves. Those that no longer fit the view are left out.
+        orders: Vec<Order>,
+    },
+    /// Records that a node is the only member of its zone in these groups, and votes there.
     FinishMoves {
-        /// The successor.
+        /// The destination of their moves.
         to: NodeId,
         /// The groups. Those of new shards are left alone, because their first entry names the former replicas.
         groups: Vec<GroupId>,
     },
-    /// Limits the rate at which a successor receives its replicas.
+    /// Limits the rate at which a node receives the replicas that are moved to it.
     SetMoveRate {
         /// `None` for no limit.
         bytes_per_second: Option<u64>,
     },
     /// Places the group of the lease tables, unless it exists.
     CreateTables {
-        /// The nodes that get a replica, one per AZ.
+        /// The nodes that get a replica, one per AZ. Once a node was added, the view decides instead.
         nodes: Vec<NodeId>,
     },
     /// Makes a secret that all nodes have the current one. The first one begins the trial.
@@ -241,6 +272,11 @@ impl Command {
             Command::AdmitNode { .. }
             | Command::FinishMoves { .. }
             | Command::SetMoveRate { .. } => cluster_version::JOINS,
+            Command::AddNode { .. }
+            | Command::SetHealth { .. }
+            | Command::SetLeaving { .. }
+            | Command::RemoveNode { .. }
+            | Command::BeginMoves { .. } => cluster_version::GROWTH,
             Command::CreateTables { .. } => cluster_version::TABLES,
             Command::AdoptSecret { .. } | Command::Enforce | Command::ChangeAccess { .. } => {
                 cluster_version::SECURITY

@@ -15,6 +15,7 @@ use tristream_proto::domain::{NodeId, ShardMap};
 use super::apply::apply;
 use super::cluster_version;
 use super::command::{Command, Outcome};
+use super::layout::Layout;
 use super::security::Security;
 use super::settings::Commitment;
 use super::view::{Stream, Tables, View};
@@ -56,6 +57,8 @@ struct Checkpoint {
     tables: Option<Tables>,
     #[serde(default, skip_serializing_if = "Security::is_default")]
     security: Arc<Security>,
+    #[serde(default, skip_serializing_if = "Layout::is_empty")]
+    layout: Arc<Layout>,
     streams: Vec<Arc<Stream>>,
 }
 
@@ -161,6 +164,7 @@ impl raft::Machine for Machine {
             move_bytes_per_second: view.move_bytes_per_second,
             tables: view.tables.clone(),
             security: view.security.clone(),
+            layout: view.layout.clone(),
             streams: view.streams.values().cloned().collect(),
         };
         let bytes = serde_json::to_vec(&checkpoint).map_err(|it| MachineError(it.to_string()))?;
@@ -195,6 +199,7 @@ impl raft::Machine for Machine {
             move_bytes_per_second: from.move_bytes_per_second,
             tables: from.tables,
             security: from.security,
+            layout: from.layout,
         }));
         Ok(())
     }

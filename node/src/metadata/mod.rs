@@ -12,6 +12,7 @@ mod change;
 pub mod cluster_version;
 mod command;
 mod data_keys;
+mod layout;
 mod machine;
 pub mod offline;
 pub mod plan;
@@ -31,10 +32,10 @@ use std::time::Duration;
 use anyhow::Context;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
-use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::domain::GroupId;
 
 use crate::members::Members;
-use crate::raft::{Group, Groups, Leadership, MoveStep, ProposeError, Seed};
+use crate::raft::{Group, Groups, Leadership, ProposeError, Seed};
 
 use machine::Machine;
 
@@ -43,6 +44,7 @@ pub(crate) use apply::apply;
 pub use change::Change;
 pub use command::{Command, Outcome};
 pub use data_keys::{DataKeys, Period, StoredKey};
+pub use layout::{Health, Layout, Move, Node, Order, Reason};
 pub use security::Security;
 pub use settings::{Commitment, Consumer, Distribution, Settings, ShardMetric};
 pub use size::is_full;
@@ -189,11 +191,6 @@ impl Handle {
     /// The newest entry that a leader has called committed. The view lags while `View::applied` is below it.
     pub fn leader_committed(&self) -> u64 {
         self.group.leader_committed()
-    }
-
-    /// Takes the next step in moving the group's replica to a successor. Leader only.
-    pub async fn step_move(&self, to: NodeId) -> Result<MoveStep, ProposeError> {
-        self.group.step_move(to).await
     }
 
     /// Who leads the metadata group.

@@ -34,12 +34,13 @@ impl Life {
         let log = log.await.expect("the log opens");
         let me = Member {
             node: ME,
+            name: "az-a".to_owned(),
             az: "az-a".to_owned(),
             peer: "127.0.0.1:1".to_owned(),
             kinesis: String::new(),
         };
         let members =
-            Members { cluster: "c".to_owned(), me: ME, members: vec![me], replaced: vec![] };
+            Members { cluster: "c".to_owned(), me: ME, members: vec![me], ..Members::default() };
         let net: Arc<dyn Net> = Arc::new(TcpNet);
         let peers = Peers::new(&net, &members).expect("peers");
         let config = raft::Config {

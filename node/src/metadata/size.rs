@@ -117,6 +117,11 @@ fn may_grow(command: &Command) -> bool {
         | Command::ExpireShards { .. }
         | Command::SetMode { .. }
         | Command::AdmitNode { .. }
+        | Command::AddNode { .. }
+        | Command::SetHealth { .. }
+        | Command::SetLeaving { .. }
+        | Command::RemoveNode { .. }
+        | Command::BeginMoves { .. }
         | Command::FinishMoves { .. }
         | Command::SetMoveRate { .. }
         | Command::CreateTables { .. }

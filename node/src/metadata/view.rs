@@ -9,11 +9,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tristream_proto::domain::limits::{ACCOUNT_SHARDS_MAX, RETENTION_HOURS_DEFAULT};
 use tristream_proto::domain::{
-    GroupId, HashKey, Incarnation, MapVersion, NodeId, Shard, ShardId, ShardMap, StreamName,
-    Timestamp,
+    HashKey, Incarnation, MapVersion, NodeId, Shard, ShardId, ShardMap, StreamName, Timestamp,
 };
 
 use super::cluster_version;
+use super::layout::Layout;
 use super::security::Security;
 use super::settings::{Commitment, Settings};
 use crate::members::{Successor, succession};
@@ -35,9 +35,11 @@ pub struct View {
     pub cluster_version: u32,
     /// The accounts that were committed to a minimum throughput. The cluster's own has an empty name.
     pub commitments: BTreeMap<String, Commitment>,
-    /// The nodes that replaced lost ones, in the order of their admission.
+    /// The nodes that joined after the founding, in the order of their admission.
     pub successors: Vec<Successor>,
-    /// The limit on the rate at which a successor receives its replicas.
+    /// The nodes and the planned moves, once a node was added.
+    pub layout: Arc<Layout>,
+    /// The limit on the rate at which a node receives the replicas that are moved to it.
     pub move_bytes_per_second: Option<u64>,
     /// The group of the lease tables, which is created at its first use.
     pub tables: Option<Tables>,
@@ -66,6 +68,7 @@ impl Default for View {
             cluster_version: cluster_version::FIRST,
             commitments: BTreeMap::new(),
             successors: Vec::new(),
+            layout: Arc::default(),
             move_bytes_per_second: None,
             tables: None,
             security: Arc::default(),
@@ -99,32 +102,27 @@ impl View {
         succession(&self.successors, node).last().unwrap_or(node)
     }
 
-    /// The node that is to receive one of `replicas`, if one of them is a lost node.
-    pub fn destination(&self, replicas: &[NodeId]) -> Option<NodeId> {
-        let moved = |&node: &NodeId| Some(self.in_place_of(node)).filter(|to| *to != node);
-        replicas.iter().find_map(moved)
-    }
-
-    /// The groups that are to be moved, each with its destination. The metadata group is not among them.
-    pub fn moves(&self) -> impl Iterator<Item = (GroupId, NodeId)> {
-        let streams = self.streams.values().take_while(|_| !self.successors.is_empty());
-        let alive = streams.filter(|stream| stream.status != StreamStatus::Deleting);
-        let shards =
-            alive.flat_map(|stream| stream.all_shards()).map(|it| (it.group, &it.replicas));
-        let tables = self.tables.iter().map(|tables| (GroupId::TABLES, &tables.replicas));
-        tables.chain(shards).filter_map(|(group, nodes)| Some((group, self.destination(nodes)?)))
-    }
-
     /// The number of groups, including the metadata group.
     pub fn group_count(&self) -> usize {
         let shards = self.streams.values().map(|stream| stream.all_shards().count());
         shards.sum::<usize>() + 1 + usize::from(self.tables.is_some())
     }
 
-    /// The limit on open shards. Commands are refused by it, so it is that of the older programs as long as one of them
-    /// may apply the same commands, and wherever their log is applied again.
+    /// The number of groups that clients can use: the metadata, the tables, and the open shards of usable streams.
+    pub fn serving_groups(&self) -> usize {
+        let serves =
+            |it: &&Arc<Stream>| matches!(it.status, StreamStatus::Active | StreamStatus::Updating);
+        let shards = self.streams.values().filter(serves).map(|stream| stream.map.open().count());
+        shards.sum::<usize>() + 1 + usize::from(self.tables.is_some())
+    }
+
+    /// The limit on open shards, which grows with the smallest zone. Commands are refused by it, so it is that of the older
+    /// programs as long as one of them may apply the same commands, and wherever their log is applied again.
     pub fn shards_max(&self) -> usize {
-        if self.cluster_version < cluster_version::PULSES { 200 } else { ACCOUNT_SHARDS_MAX }
+        if self.cluster_version < cluster_version::PULSES {
+            return 200;
+        }
+        ACCOUNT_SHARDS_MAX * self.layout.nodes_per_zone()
     }
 
     /// Open shards of all streams, those being deleted too.

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// Descriptors that clients leave to the node: the log opens about 100 files, and peers have a dozen
-/// connections in each direction. Of few descriptors it is the half.
-const RESERVE: usize = 256;
+/// Descriptors that clients leave to the node: the log opens about 100 files, and each of up to 47
+/// peers has three connections in each direction. Of few descriptors it is the half.
+const RESERVE: usize = 512;
 /// Newcomers at a time. They are part of the reserve.
 const NEWCOMERS_MAX: usize = 64;
 
@@ -186,7 +186,9 @@ mod tests {
 
     #[test]
     fn clients_of_both_ports_leave_the_reserve() {
-        for (descriptors, clients) in [(1_024, 768), (512, 256), (300, 150), (1, 1), (0, 0)] {
+        for (descriptors, clients) in
+            [(2_048, 1_536), (1_024, 512), (512, 256), (300, 150), (1, 1), (0, 0)]
+        {
             let admission = Admission::new(descriptors);
             let native = fill(&admission, Port::Peer, 100);
             assert_eq!(native.len(), clients.min(100), "a port has a limit of its own");

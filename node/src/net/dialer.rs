@@ -24,7 +24,7 @@ use tristream_proto::wire::peer_client::PeerClient;
 use super::name::Name;
 use super::repeated::Repeated;
 use super::{Net, Stream, secure};
-use crate::members::{Roster, Successor};
+use crate::members::Roster;
 use crate::trust::{Posture, Stage, Trust};
 use crate::witness::Witness;
 
@@ -168,14 +168,14 @@ impl Addressee {
             return Err(io::Error::other("it has not joined a cluster yet"));
         }
         // This node may have missed an admission, and need the successor's vote before it can catch up.
-        self.roster.learn(&found.successors.iter().map(Successor::from).collect::<Vec<_>>());
+        self.roster.learn_from(found);
         self.check_not_replaced()?;
         // Releases up to 0.4.0 name no id, and only founders run them.
         let is_founder = found.node == 0 && !self.roster.now().is_successor(self.node);
         let why = if self.witness.hear(found).is_err() {
             "this node is stopping"
         } else if found.node != self.node.0 && !is_founder && !planted!(AddresseeUnchecked) {
-            "a node that was replaced responds at its address"
+            "another node of its zone, or one that was replaced, responds at its address"
         } else if found.is_opening {
             "it has not opened its log yet"
         } else {
@@ -185,8 +185,8 @@ impl Addressee {
     }
 
     fn check_not_replaced(&self) -> io::Result<()> {
-        match self.roster.now().is_replaced(self.node) && !planted!(AddresseeUnchecked) {
-            true => Err(io::Error::other(format!("node {} was replaced", self.node))),
+        match self.roster.now().is_gone(self.node) && !planted!(AddresseeUnchecked) {
+            true => Err(io::Error::other(format!("node {} was replaced or removed", self.node))),
             false => Ok(()),
         }
     }

@@ -68,6 +68,8 @@ pub trait Net: Send + Sync + 'static {
     ) -> BoxFuture<'a, io::Result<Stream>> {
         self.connect(resolved)
     }
+    /// Notes that a peer of `zone` listens at `addr`, before the first connection to it.
+    fn introduce(&self, _addr: &str, _zone: &str) {}
     /// How many connections and files the process may have open at a time.
     fn descriptors_max(&self) -> usize {
         usize::MAX

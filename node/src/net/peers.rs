@@ -54,12 +54,13 @@ impl Peers {
         witness: Witness,
     ) -> anyhow::Result<Peers> {
         let members = roster.now();
-        // A successor has the address of the node that it replaces, so this checks all addresses.
+        // The metadata leader checks the address of a later node before it admits the node.
         members.others().try_for_each(|member| endpoint(&member.peer).map(drop))?;
         let zone = members.get(members.me).map(|me| me.az.clone()).unwrap_or_default();
         let of_lanes = (net.clone(), roster.clone(), witness.clone());
         let channels = PerPeer::new(&roster, move |member: &Member| {
             let (net, roster, witness) = of_lanes.clone();
+            net.introduce(&member.peer, &member.az);
             let addressee = Addressee { node: member.node, az: member.az.clone(), roster, witness };
             let dialer = Arc::new(Dialer::new(&net, &member.peer, Some(addressee)));
             let endpoint = peer_endpoint(&zone, &member.peer).ok()?;

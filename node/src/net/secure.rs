@@ -38,6 +38,10 @@ impl Net for SecuredNet {
         self.0.connect(addr)
     }
 
+    fn introduce(&self, addr: &str, zone: &str) {
+        self.0.introduce(addr, zone);
+    }
+
     fn resolve<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
         self.0.resolve(addr)
     }

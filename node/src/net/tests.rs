@@ -25,12 +25,14 @@ const SLOW: Duration = Duration::from_secs(5);
 fn peers() -> (Arc<MemoryNet>, Peers) {
     let member = |node, az: &str, peer: &str| Member {
         node,
+        name: az.to_owned(),
         az: az.to_owned(),
         peer: peer.to_owned(),
         kinesis: String::new(),
     };
     let members = vec![member(NodeId(1), "az-a", "node-a:5567"), member(PEER, "az-b", NAME)];
-    let members = Members { cluster: "ours".to_owned(), me: NodeId(1), members, replaced: vec![] };
+    let members =
+        Members { cluster: "ours".to_owned(), me: NodeId(1), members, ..Members::default() };
     let net = Arc::new(MemoryNet::default());
     let peers = Peers::new(&(net.clone() as Arc<dyn Net>), &members).unwrap();
     (net, peers)

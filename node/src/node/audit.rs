@@ -40,7 +40,7 @@ pub(super) fn start(
     let (audit, lines) = Audit::new(config.audit_data_calls, metrics.dropped_audit_events());
     let copying = config.audit_stream.clone().map(|stream| {
         let (copies, lines) = mpsc::channel(WAITING_LINES);
-        (copies, Copier { stream, zone: config.az.clone(), lines, metrics: metrics.clone() })
+        (copies, Copier { stream, zone: config.name().to_owned(), lines, metrics: metrics.clone() })
     });
     let ((copies, copier), dir) = (copying.unzip(), config.data_dir.join("audit"));
     let writer = Writer { audit: audit.clone(), lines, dir, copies, metrics: metrics.clone() };

@@ -25,7 +25,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const GRACE: Duration = Duration::from_secs(3);
 /// How often the other nodes are asked while something is wrong. It also must have lasted that long.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Warnings at a time: one for each other node, one for what follows from it, and one for lagging metadata.
+/// Warnings at a time: two for other nodes, one for what follows from it, and one for lagging metadata.
 const SUBJECTS_MAX: usize = 4;
 
 /// What `/readyz` says until the node has joined its cluster.
@@ -177,14 +177,19 @@ impl Watcher {
 
     fn trouble(&self, is_unled: bool, lags: bool) -> Trouble {
         let absent = self.router.absent();
-        let absent = absent.into_iter().map(|absent| (absent.az, absent.reaches_us)).collect();
+        let absent = absent.into_iter().map(|absent| (absent.name, absent.reaches_us)).collect();
         Trouble { is_unled, lags, has_moved: self.router.looked_for_elsewhere().is_some(), absent }
     }
 
     /// Writes one line to the log, and renews the warnings.
     fn tell(&self, trouble: &Trouble, lasted: Duration) {
         let warnings = self.groups.warnings();
-        let mut texts: Vec<String> = self.router.absent().iter().map(Absent::sentence).collect();
+        let absent = self.router.absent();
+        let mut texts: Vec<String> = absent.iter().map(Absent::sentence).collect();
+        if absent.len() > SUBJECTS_MAX - 2 {
+            let names: Vec<&str> = absent.iter().map(|absent| absent.name.as_str()).collect();
+            texts = vec![format!("{} nodes do not respond: {}", names.len(), names.join(", "))];
+        }
         if trouble.is_unled {
             let lack = lack(&self.groups, &self.metadata.view(), true);
             texts.extend(lack.map(|lack| self.why(lack)));
@@ -221,7 +226,7 @@ struct Trouble {
     lags: bool,
     /// The others look for this node where it is not.
     has_moved: bool,
-    /// The zones whose nodes do not answer, and whether they reach this one.
+    /// The nodes that do not answer, and whether they reach this one.
     absent: Vec<(String, bool)>,
 }
 

@@ -200,7 +200,9 @@ pub(super) fn misplaced(
 ) -> Vec<Misplaced> {
     let led = |shard: &tristream_proto::domain::Shard| {
         let preferred = *shard.replicas.first().filter(|&&node| node != me)?;
-        let status = status(shard.group).filter(|status| status.leader == Some(me))?;
+        // The preferred leader may be about to leave the group.
+        let status = status(shard.group).filter(|_| !view.layout.moves.contains_key(&shard.group));
+        let status = status.filter(|status| status.leader == Some(me))?;
         Some(Misplaced { group: shard.group, preferred, status })
     };
     let alive = view.streams.values().filter(|stream| stream.status != StreamStatus::Deleting);

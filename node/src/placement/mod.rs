@@ -3,7 +3,7 @@
 //!
 //! Owns the reconciliation of this node's groups with the metadata view. A stream's groups are those of its shards
 //! and of the children of its reshards. Invariant: a node destroys a group only if the view proves that it was
-//! deleted (ids are never reused). Must not know requests.
+//! deleted (ids are never reused), and discards one only as `departure` allows. Must not know requests.
 //!
 //! ```text
 //!  metadata view --> reconcile      opens and destroys groups here; opens      every node
@@ -18,6 +18,7 @@
 //! Each is a loop around a pure decision. None waits for another one: each does whatever it finds undone.
 
 mod balance;
+mod departure;
 mod first_leader;
 mod reconcile;
 mod restarts;
@@ -39,6 +40,7 @@ use crate::raft::Groups;
 use crate::shard::Shards;
 use crate::tasks::Tasks;
 
+pub use departure::Confirm;
 pub use reconcile::closed as closed_shards;
 pub use retries::Retries;
 pub use tables::Tables;
@@ -55,6 +57,8 @@ pub struct Parts {
     pub groups: Groups,
     /// The groups that the log had when it was opened. A crash may have left some that are deleted.
     pub logged: Vec<GroupId>,
+    /// Confirms the view before a replica is discarded.
+    pub confirm: Confirm,
     /// How long a preferred leader must have kept up before leadership returns to it.
     pub rebalance_after: Duration,
 }
@@ -69,9 +73,9 @@ pub struct Handle {
 
 /// Starts placement; it ends with the node.
 pub fn start(parts: Parts, tasks: &Tasks) -> Handle {
-    let Parts { me, metadata, shards, groups, logged, rebalance_after } = parts;
+    let Parts { me, metadata, shards, groups, logged, confirm, rebalance_after } = parts;
     let (groups_open, present) =
-        reconcile::spawn(me, metadata.clone(), shards, groups.clone(), logged, tasks);
+        reconcile::spawn(me, metadata.clone(), shards, groups.clone(), logged, confirm, tasks);
     first_leader::spawn(me, metadata.clone(), groups.clone(), present.clone(), tasks);
     stream_keeper::spawn(metadata.clone(), groups.clone(), present, tasks);
     balance::spawn(me, metadata, groups, rebalance_after, tasks);
@@ -94,8 +98,10 @@ pub fn new_shards(view: &View) -> impl Iterator<Item = &Shard> {
 
 /// Whether a new group takes entries, as this node sees it: it has a leader, and an entry after the first one is
 /// committed. Every replica writes the first entry by itself, but only a leader that a majority follows can commit
-/// another one.
+/// another one. Without a replica here, a leader's claim shows that a majority has written the first entry and voted.
 pub fn takes_entries(groups: &Groups, group: GroupId) -> bool {
-    let status = groups.status(group);
-    status.is_some_and(|s| s.leader.is_some() && s.committed.is_some_and(|index| index > 0))
+    match groups.status(group) {
+        Some(it) => it.leader.is_some() && it.committed.is_some_and(|index| index > 0),
+        None => groups.led_by(group).is_some(),
+    }
 }

@@ -1,5 +1,5 @@
 //! Opens the groups that the metadata view places on this node, and destroys those that the view proves to be deleted.
-//! Opens a shard's group again when it has stopped, or is woken from dormancy.
+//! Opens a shard's group again when it has stopped, or is woken from dormancy, and discards one that has moved away.
 //!
 //! Invariant: see `plan`. The view may be old, so a group that it does not have is destroyed only if the group's id
 //! shows that the view is newer than the group. A group has at most one job at a time. A group that waits for the
@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tristream_proto::domain::{GroupId, NodeId, Shard};
 
+use super::departure::{self, Confirm};
 use super::restarts::Restarts;
 use super::retries::Retries;
 use crate::metadata::{self, StreamStatus, View};
@@ -47,6 +48,8 @@ pub(super) struct Plan {
     pub(super) open_of_maps: usize,
     /// Groups that were deleted, by rising id.
     pub(super) destroy: Vec<GroupId>,
+    /// Groups that are here, and that the view places on other nodes.
+    pub(super) discard: Vec<GroupId>,
 }
 
 /// Compares the view with the groups on this node: the `open` ones, and those that may be `here` in part, in the log
@@ -66,8 +69,10 @@ pub(super) fn plan(
     for stream in view.streams.values().filter(|s| s.status != StreamStatus::Deleting) {
         for (place, shard) in stream.all_shards().enumerate() {
             alive.insert(shard.group);
-            let belongs_here =
-                shard.replicas.contains(&me) || view.destination(&shard.replicas) == Some(me);
+            let belongs_here = view.holds(shard.group, &shard.replicas, me);
+            if !belongs_here && !view.layout.is_empty() && here.contains(&shard.group) {
+                plan.discard.push(shard.group);
+            }
             if belongs_here && !open.contains(&shard.group) {
                 plan.open.push(shard.clone());
                 let serves =
@@ -101,6 +106,7 @@ pub(super) fn spawn(
     shards: Shards,
     groups: Groups,
     logged: Vec<GroupId>,
+    confirm: Confirm,
     tasks: &Tasks,
 ) -> (watch::Receiver<bool>, Present) {
     let (all_open, all_open_watch) = watch::channel(false);
@@ -111,6 +117,8 @@ pub(super) fn spawn(
         shards,
         groups,
         logged: logged.into_iter().collect(),
+        discarded: BTreeSet::new(),
+        confirm,
         planned: VecDeque::new(),
         has_more: false,
         busy: BTreeSet::new(),
@@ -134,6 +142,9 @@ struct Reconciler {
     /// Groups that may have a part in the log although they are not open: the log had them at the start, or they
     /// failed to open.
     logged: BTreeSet<GroupId>,
+    /// Those of `logged` that have moved away, and have no entries here.
+    discarded: BTreeSet<GroupId>,
+    confirm: Confirm,
     /// The jobs to start next.
     planned: VecDeque<Job>,
     /// Whether a look is due once all of them have started.
@@ -160,19 +171,22 @@ enum Job {
     /// The same for one that is dormant or renewed. It comes often, so it costs no look at all groups.
     Wake(GroupId),
     Destroy(GroupId),
+    Discard(GroupId),
 }
 
 impl Job {
     fn group(&self) -> GroupId {
         match self {
             Job::Open(shard, _) => shard.group,
-            Job::Reopen(group) | Job::Wake(group) | Job::Destroy(group) => *group,
+            Job::Reopen(group) | Job::Wake(group) | Job::Destroy(group) | Job::Discard(group) => {
+                *group
+            }
         }
     }
 
     /// The key by which failures are counted: separately for opening and destroying a group.
     fn key(&self) -> (GroupId, bool) {
-        (self.group(), matches!(self, Job::Destroy(_)))
+        (self.group(), matches!(self, Job::Destroy(_) | Job::Discard(_)))
     }
 }
 
@@ -239,7 +253,8 @@ impl Reconciler {
         let open: BTreeSet<GroupId> = self.shards.ids().into_iter().collect();
         let present: BTreeSet<GroupId> = open.union(&self.logged).copied().collect();
         let here = present.union(&self.busy).copied().collect();
-        let plan = plan(view, &open, &here, self.me);
+        let mut plan = plan(view, &open, &here, self.me);
+        plan.discard.retain(|group| !self.discarded.contains(group));
         let all_open = plan.open_of_maps == 0;
         self.all_open.send_if_modified(|was| std::mem::replace(was, all_open) != all_open);
         self.present.send_if_modified(|was| {
@@ -247,7 +262,9 @@ impl Reconciler {
             *was = Arc::new(present);
             modified
         });
-        for deleted in plan.destroy.iter().filter(|group| self.busy.contains(group)) {
+        for deleted in
+            plan.destroy.iter().chain(&plan.discard).filter(|group| self.busy.contains(group))
+        {
             self.groups.give_up_opening(*deleted);
             self.given_up.insert(*deleted);
         }
@@ -262,6 +279,7 @@ impl Reconciler {
             Job::Open(shard, is_new)
         });
         let mut jobs: Vec<Job> = plan.destroy.into_iter().map(Job::Destroy).chain(opens).collect();
+        jobs.extend(plan.discard.into_iter().map(Job::Discard));
         let wanted: BTreeSet<_> = jobs.iter().map(Job::key).collect();
         self.retries.retain(|key| wanted.contains(&key));
         jobs.sort_by_key(|job| self.retries.times(job.key()));
@@ -327,8 +345,9 @@ impl Reconciler {
                 self.has_more = true;
                 continue;
             }
-            let shards = self.shards.clone();
-            jobs.push(Box::pin(async move { (do_job(&shards, &job).await, job) }));
+            self.discarded.remove(&job.group());
+            let parts = (self.shards.clone(), self.groups.clone(), self.confirm.clone());
+            jobs.push(Box::pin(async move { (do_job(&parts, &job).await, job) }));
         }
     }
 
@@ -373,6 +392,19 @@ impl Reconciler {
                 self.logged.remove(&group);
                 false
             }
+            (result, Job::Discard(_)) => {
+                self.logged.insert(group);
+                self.retired.remove(&group);
+                match result {
+                    Ok(()) => drop(self.discarded.insert(group)),
+                    Err(error) => {
+                        tracing::debug!(%group, %error, "cannot discard a replica yet");
+                        self.retries.failed(key, Instant::now());
+                    }
+                }
+                // The group may be on its way back.
+                true
+            }
             (Err(error), Job::Open(..)) if was_given_up => {
                 tracing::debug!(%group, %error, "canceled the opening of a deleted group");
                 self.logged.insert(group);
@@ -394,7 +426,10 @@ impl Reconciler {
     }
 }
 
-async fn do_job(shards: &Shards, job: &Job) -> anyhow::Result<()> {
+async fn do_job(
+    (shards, groups, confirm): &(Shards, Groups, Confirm),
+    job: &Job,
+) -> anyhow::Result<()> {
     match job {
         Job::Open(shard, is_new) => {
             shards.open(shard, *is_new).await?;
@@ -403,6 +438,10 @@ async fn do_job(shards: &Shards, job: &Job) -> anyhow::Result<()> {
         Job::Reopen(group) | Job::Wake(group) => {
             shards.reopen(*group).await?;
             tracing::debug!(%group, "group opened again");
+        }
+        Job::Discard(group) => {
+            shards.close(*group).await;
+            departure::discard(groups, *group, confirm).await?;
         }
         Job::Destroy(group) => {
             // Also destroys a group that is only in the log: a crash interrupted its deletion, or it was deleted

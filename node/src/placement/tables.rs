@@ -1,7 +1,7 @@
 //! Opens the group of the lease tables once the view places it on this node, and again whenever it has stopped. Also
 //! starts its first election, and purges its log.
 //!
-//! The group is never destroyed, and has no preferred leader. Must not know what the tables hold.
+//! The group is never destroyed, but discarded here when it has moved away. It has no preferred leader. Must not know what the tables hold.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tristream_proto::domain::{GroupId, NodeId};
 
+use super::departure::{self, Confirm};
 use super::first_leader::was_never_led;
 use super::restarts::Restarts;
 use crate::clock::Clock;
@@ -37,6 +38,8 @@ pub struct Tables {
     pub clock: Arc<dyn Clock>,
     /// Gets the size of the rows.
     pub metrics: Arc<Metrics>,
+    /// Confirms the view before the replica is discarded.
+    pub confirm: Confirm,
     /// The node's tasks.
     pub tasks: Tasks,
 }
@@ -47,7 +50,7 @@ fn seed(view: &View, me: NodeId) -> Option<Seed<'_>> {
     if replicas.contains(&me) {
         return Some(Seed::Founders(if founders.contains(&me) { founders } else { &[] }));
     }
-    replicas.iter().any(|node| view.in_place_of(*node) == me).then_some(Seed::Incoming)
+    view.holds(GroupId::TABLES, replicas, me).then_some(Seed::Incoming)
 }
 
 impl Tables {
@@ -62,9 +65,16 @@ impl Tables {
         let Tables { metadata, groups, open_store, clock, tasks, .. } = &self;
         let (mut views, me, mut restarts) = (metadata.watch(), groups.me(), Restarts::new());
         loop {
-            let placed = views.wait_for(|view| seed(view, me).is_some()).await;
-            let Ok(view) = placed.map(|view| view.clone()) else { return };
-            let Some(seed) = seed(&view, me) else { continue };
+            let has_left =
+                |view: &View| !view.layout.is_empty() && groups.log_bytes(GroupId::TABLES) > 0;
+            let due = views.wait_for(|view| seed(view, me).is_some() || has_left(view)).await;
+            let Ok(view) = due.map(|view| view.clone()) else { return };
+            let Some(seed) = seed(&view, me) else {
+                if departure::discard(groups, GroupId::TABLES, &self.confirm).await.is_err() {
+                    sleep(TICK).await;
+                }
+                continue;
+            };
             let opened = Handle::open(groups, seed, open_store.clone(), clock.clone(), tasks).await;
             let is_first = matches!(seed, Seed::Founders([first, ..]) if *first == me);
             drop(view);
@@ -75,6 +85,7 @@ impl Tables {
                     let reason = self.maintain(&replica, is_first).await;
                     open.send_replace(None);
                     groups.close_stopped(GroupId::TABLES).await;
+                    let Some(reason) = reason else { continue };
                     reason
                 }
                 Err(error) => format!("{error:#}"),
@@ -90,12 +101,13 @@ impl Tables {
         }
     }
 
-    /// Returns why the replica has stopped.
-    async fn maintain(&self, replica: &Handle, is_first: bool) -> String {
+    /// Returns why the replica has stopped, or `None` once it has moved away.
+    async fn maintain(&self, replica: &Handle, is_first: bool) -> Option<String> {
         loop {
             if let Some(reason) = replica.stopped() {
-                return reason;
+                return Some(reason);
             }
+            seed(&self.metadata.view(), self.groups.me())?;
             if is_first && self.groups.status(GroupId::TABLES).is_some_and(|it| was_never_led(&it))
             {
                 self.groups.campaign(GroupId::TABLES);
@@ -162,7 +174,8 @@ mod tests {
         metadata.raise_cluster_version(cluster_version::TABLES, TICK).await.unwrap();
         metadata.propose(&Command::CreateTables { nodes: vec![groups.me()] }, TICK).await.unwrap();
         let (clock, metrics) = (Arc::new(StillClock), Arc::new(Metrics::new()));
-        let open = Tables { metadata, groups, open_store, clock, metrics, tasks }.start();
+        let confirm: Confirm = Arc::new(|| Box::pin(async { None }));
+        let open = Tables { metadata, groups, open_store, clock, metrics, confirm, tasks }.start();
 
         let create = async |table: &str, id: u8| {
             let body = format!(

@@ -42,8 +42,8 @@ pub struct Copies {
     me: NodeId,
     /// The zone of each seat. This node has the first.
     zones: Vec<String>,
-    /// The seat of each peer, and whether it and this node are founders, which vote in all of their groups.
-    seats: PerPeer<(Seat, bool)>,
+    /// The seat of each peer in another zone.
+    seats: PerPeer<Seat>,
     /// For each group, the peers that make a quorum with this node.
     partners: RwLock<BTreeMap<GroupId, Vec<NodeId>>>,
     levels: RwLock<Levels>,
@@ -63,15 +63,18 @@ pub struct Levels {
 impl Copies {
     /// Begins at full durability.
     pub(super) fn start(roster: &Roster, tasks: &Tasks) -> Arc<Copies> {
-        let (members, of_seats) = (roster.now(), roster.clone());
-        let nodes = members.get(members.me).into_iter().chain(members.others()).take(ZONES);
-        let zones: Vec<String> = nodes.map(|member| member.az.clone()).collect();
+        let members = roster.now();
+        let own = members.get(members.me).map_or("", |me| me.az.as_str());
+        let others = members.zones().into_iter().filter(|zone| *zone != own);
+        let zones: Vec<String> =
+            [own].into_iter().chain(others).take(ZONES).map(Into::into).collect();
         let seated = zones.clone();
         let seats = PerPeer::new(roster, move |peer| {
-            let members = of_seats.now();
-            let are_founders =
-                !members.is_successor(peer.node) && !members.is_successor(members.me);
-            Some((Seat(seated.iter().position(|zone| *zone == peer.az)?), are_founders))
+            seated
+                .iter()
+                .position(|zone| *zone == peer.az)
+                .map(Seat)
+                .filter(|it| *it != Seat::LEADER)
         });
         let copies = Arc::new(Copies {
             me: members.me,
@@ -180,9 +183,9 @@ impl Copies {
         if node == self.me {
             return Some(Seat::LEADER);
         }
-        let &(seat, are_founders) = self.seats.get(node)?;
+        let &seat = self.seats.get(node)?;
         let is_partner = || self.partners.read().get(&group).is_some_and(|all| all.contains(&node));
-        (are_founders || is_partner() || planted!(LearnerCounts)).then_some(seat)
+        (is_partner() || planted!(LearnerCounts)).then_some(seat)
     }
 
     fn is_own(&self, id: EntryId) -> bool {

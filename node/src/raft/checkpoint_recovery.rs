@@ -31,7 +31,7 @@ use bytes::Bytes;
 use tristream_proto::wire;
 
 use super::types::RaftVote;
-use super::{convert, snapshot};
+use super::{convert, discard, snapshot};
 use crate::log::{EntryId, GroupLog};
 
 /// Restarts the log from a peer's checkpoint. `at` is the last entry that `state` covers, and becomes the purge point.
@@ -72,7 +72,7 @@ async fn raise_vote(log: &GroupLog, at: EntryId) -> io::Result<()> {
     let leader = RaftVote::new_committed(at.term, at.node.0);
     match vote.is_some_and(|vote| vote >= leader) {
         true => Ok(()),
-        false => log.save_vote(convert::encode_vote(&leader)).await,
+        false => log.save_vote(convert::encode_vote_above(&leader, discard::floor(log)?)).await,
     }
 }
 

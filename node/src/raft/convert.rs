@@ -108,8 +108,19 @@ pub(super) fn decode_checkpoint(mut bytes: Bytes) -> io::Result<(RaftMembership,
 }
 
 pub(super) fn encode_vote(vote: &RaftVote) -> Bytes {
-    let vote = to_wire_vote(vote);
-    prost::Message::encode_to_vec(&vote).into()
+    encode_vote_above(vote, None)
+}
+
+/// A vote with the floor of a replica that was discarded (`discard`).
+pub(super) fn encode_vote_above(vote: &RaftVote, floor: Option<EntryId>) -> Bytes {
+    let wire::RaftVote { term, node, committed } = to_wire_vote(vote);
+    let floor = floor.map(|id| to_wire_id(&log_id(id)));
+    prost::Message::encode_to_vec(&wire::SavedVote { term, node, committed, floor }).into()
+}
+
+pub(super) fn decode_floor(vote: &[u8]) -> io::Result<Option<EntryId>> {
+    let saved = <wire::SavedVote as prost::Message>::decode(vote).map_err(bad)?;
+    Ok(saved.floor.map(|id| entry_id(&from_wire_id(&id))))
 }
 
 pub(super) fn decode_vote(bytes: &[u8]) -> io::Result<RaftVote> {
@@ -231,6 +242,7 @@ pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
         knows_dormancy: false,
         mark: None,
         commit_can_wait: false,
+        drained_ms: 0,
         result: result.into(),
         id: id.map(to_wire_id),
         vote,
@@ -289,6 +301,11 @@ mod tests {
                 false => RaftVote::new(term, node),
             };
             prop_assert_eq!(decode_vote(&encode_vote(&vote)).ok(), Some(vote));
+            let floor = Some(EntryId { term: 7, node: NodeId(2), index: 9 });
+            let above = encode_vote_above(&vote, floor);
+            prop_assert_eq!(decode_vote(&above).ok(), Some(vote));
+            prop_assert_eq!(decode_floor(&above).ok(), Some(floor));
+            prop_assert_eq!(decode_floor(&encode_vote(&vote)).ok(), Some(None));
         }
 
         #[test]

@@ -25,6 +25,7 @@ use tristream_proto::wire::GroupCheckpoint;
 use super::ack_tracker::Copies;
 use super::dormancy::{By, Dormancy, Retired};
 use super::leader_status::Heard;
+use super::membership::is_voter;
 use super::network::Transport;
 use super::readers::{Reader, Readers};
 use super::repairing_log::{READER_TIMEOUT, RepairingLog};
@@ -32,7 +33,7 @@ use super::state_machine::{Shared, StateMachine};
 use super::takeover::News;
 use super::takeover::Pledge;
 use super::types::{Command, LeaderId, Types};
-use super::{Config, Leadership, Machine, ProposeError, Status, checkpoint_recovery};
+use super::{Config, Leadership, Machine, ProposeError, Status, checkpoint_recovery, discard};
 use crate::disk::FreeSpace;
 use crate::log::{Entry, EntryId, GroupLog};
 
@@ -59,6 +60,10 @@ pub(super) struct Inner<M: Machine> {
     pub(super) news: Arc<News>,
     /// Whether the group was opened to be moved here, so that this replica began as a learner.
     pub(super) is_incoming: bool,
+    /// See [`super::discard`].
+    pub(super) floor: Option<EntryId>,
+    /// Held during a step of a move.
+    pub(super) moving: tokio::sync::Mutex<()>,
     /// The term in which the group was opened here.
     pub(super) opened_in: u64,
     /// The last entry of its log at that time.
@@ -262,9 +267,9 @@ impl<M: Machine> Group<M> {
         self.inner.news.want(self.inner.id);
     }
 
-    /// Why the group takes no more records, if the disk of a replica is nearly full.
+    /// Why the group takes no more records, if the disk of a voter is nearly full.
     pub fn no_room(&self) -> Option<String> {
-        self.inner.room.refusal()
+        self.inner.room.refusal(|node| is_voter(&self.inner.raft, node))
     }
 
     /// Runs `look` on the machine's current state. `look` must be quick: it blocks the group.
@@ -475,8 +480,11 @@ impl<M: Machine> Inner<M> {
     /// Whether this replica may stand for election.
     ///
     /// # Errors
-    /// Its log has damaged entries, which it could not send to the others.
+    /// Its log has damaged entries, which it could not send to the others, or lacks entries that it once had.
     pub(super) fn check_candidacy(&self) -> Result<(), String> {
+        if discard::is_below(&self.log, self.floor) {
+            return Err("it has yet to receive the entries that it had before".to_owned());
+        }
         match self.log.is_damaged() {
             true => Err("its log is being repaired".to_owned()),
             false => Ok(()),

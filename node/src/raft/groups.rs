@@ -1,14 +1,14 @@
 //! `Groups`: all Raft groups that are open on this node.
 //!
-//! Owns opening and closing groups, the tasks that serve all of them, and leader transfer. Invariants:
+//! Owns opening and closing groups, and the tasks that serve all of them. Invariants:
 //! consensus starts only once every entry that may be uncommitted can be read; a group that was destroyed is
 //! never opened again. Must not know which group is for what.
 
 mod drain;
 mod leadership;
 mod observer;
+mod transfer;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use super::dormancy::{self, Retired};
 use super::group::{Group, Inner};
 use super::leader_status::{Heard, Standing};
 use super::log_store::LogStore;
-use super::network::{Connection, Factory, Transport};
+use super::network::{Factory, Transport};
 use super::peer::Peer;
 use super::peer_liveness::Neighbours;
 use super::readers::Readers;
@@ -37,17 +37,17 @@ use super::repair::{self, Repair};
 use super::repairing_log::RepairingLog;
 use super::state_machine::StateMachine;
 use super::takeover::{self, News};
-use super::{Config, Leadership, Machine, Status, convert, founding, heartbeats, pulse, renewal};
+use super::{
+    Config, Leadership, Machine, Status, convert, discard, founding, heartbeats, pulse, renewal,
+};
 use crate::disk::FreeSpace;
 use crate::entropy::Entropy;
-use crate::log::{EntryId, GroupLog, Log};
+use crate::log::{GroupLog, Log};
 use crate::metrics::Metrics;
 use crate::net::Peers;
 use crate::tasks::{Kind, Tasks};
 use crate::warnings::Warnings;
 
-/// How long to wait for a peer to say whether it would take over leadership.
-const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a node that stops tries to transfer its leaderships ...
 const YIELD_ALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// ... and how many at a time.
@@ -92,8 +92,8 @@ struct Registry {
     ends: watch::Sender<u64>,
     retired: Arc<Retired>,
     drained_until: watch::Sender<Option<Instant>>,
-    /// Whether some groups still count a replaced node among their voters.
-    has_moves: AtomicBool,
+    /// Whether the voters of a group may be others than the current nodes: it waits for a move, or the cluster has grown.
+    voters_differ: AtomicBool,
 }
 
 /// Keeps a group in `Registry::opening` until it is dropped.
@@ -146,7 +146,7 @@ impl Groups {
                 ends: watch::channel(0).0,
                 retired: Arc::default(),
                 drained_until: watch::channel(None).0,
-                has_moves: AtomicBool::new(false),
+                voters_differ: AtomicBool::new(false),
             }),
         };
         groups.spawn_tasks();
@@ -224,6 +224,7 @@ impl Groups {
         let copies = registry.transport.copies.clone();
         let store = LogStore::new(id, repairing_log.clone(), copies, M::stamp_ms, covered);
         let vote = log.state().vote.map(|vote| convert::decode_vote(&vote)).transpose()?;
+        let floor = discard::floor(&log)?;
         let config = registry.config.openraft(id)?;
         let raft = openraft::Raft::new(registry.me.0, config, factory, store, driver).await;
         let raft = raft.with_context(|| format!("starting group {id}"))?;
@@ -254,6 +255,8 @@ impl Groups {
             config: registry.config.clone(),
             news: registry.news.clone(),
             is_incoming: seed == Seed::Incoming,
+            floor,
+            moving: tokio::sync::Mutex::default(),
             opened_in: vote.map_or(0, |vote| vote.leader_id().term),
             handed_over_in: AtomicU64::new(0),
             heard: Heard::default(),
@@ -272,31 +275,6 @@ impl Groups {
     /// Stands for election without waiting for this replica's turn, if the group has no leader: for new groups.
     pub fn campaign(&self, id: GroupId) {
         self.inner.news.urge(id);
-    }
-
-    /// Leader transfer: asks `to` to take over leadership of `id`, if this node leads.
-    ///
-    /// First asks whether `to` would accept, because openraft takes no more proposals in this term once it has begun
-    /// the transfer, even if `to` refuses.
-    ///
-    /// # Errors
-    /// `to` does not answer, or would refuse. Nothing has changed.
-    pub async fn transfer_leadership(&self, id: GroupId, to: NodeId) -> anyhow::Result<()> {
-        self.transfer_leadership_if_it_has(id, to, None).await
-    }
-
-    async fn transfer_leadership_if_it_has(
-        &self,
-        id: GroupId,
-        to: NodeId,
-        needed: Option<EntryId>,
-    ) -> anyhow::Result<()> {
-        let group = self.get(id)?;
-        let connection = Connection::new(self.inner.transport.clone(), id, to);
-        let would = connection.ask_take_over(needed, TAKE_OVER_TIMEOUT).await;
-        let refused = "it cannot read all of its log, or is missing committed entries";
-        anyhow::ensure!(would.map_err(anyhow::Error::msg)?, refused);
-        group.transfer_leadership(to.0).await.map_err(anyhow::Error::msg)
     }
 
     /// Whether the disks of this node and of its peers have room for records.
@@ -319,9 +297,12 @@ impl Groups {
         self.peer(id).map(|group| group.status())
     }
 
-    /// Who leads an open group with a majority behind it: see [`Status::led_by`].
+    /// Who leads a group with a majority behind it: see [`Status::led_by`]. Without a voting replica here, who says so.
     pub fn led_by(&self, id: GroupId) -> Option<NodeId> {
-        self.peer(id)?.led_by()
+        match self.peer(id) {
+            Some(group) if id.is_meta() || !group.is_learner() => group.led_by(),
+            _ => self.neighbours().claimant(id),
+        }
     }
 
     /// Who leads an open group.
@@ -350,29 +331,6 @@ impl Groups {
     pub(super) fn allow_leading(&self, may: impl Fn(GroupId) -> bool) {
         for (&id, group) in &*self.inner.open.read() {
             group.allow_leading(may(id));
-        }
-    }
-
-    /// If this node leads `id`, transfers leadership to the replica with the longest log that accepts it. `needed`: an
-    /// entry that the new leader must have.
-    pub(super) async fn yield_leadership(&self, id: GroupId, needed: Option<EntryId>) {
-        let me = self.inner.me;
-        let Some(status) = self.status(id).filter(|status| status.leader == Some(me)) else {
-            return;
-        };
-        let mut others = status.matched;
-        others.retain(|(node, _)| *node != me && status.members.contains(node));
-        // Replicas that are equally far take turns, so that the leaderships are spread.
-        let first = id.0.checked_rem(others.len() as u64).unwrap_or(0);
-        others.rotate_left(first as usize);
-        others.sort_by_key(|(_, at)| Reverse(*at));
-        for (to, _) in others {
-            match self.transfer_leadership_if_it_has(id, to, needed).await {
-                Ok(()) => break,
-                Err(error) => {
-                    tracing::debug!(group = %id, %to, %error, "could not transfer leadership")
-                }
-            }
         }
     }
 
@@ -447,11 +405,15 @@ impl Groups {
 
     /// Closes a group and removes its log for good.
     pub async fn destroy(&self, id: GroupId) -> io::Result<()> {
-        let nodes = self.status(id).map(|status| status.members).unwrap_or_default();
         self.close(id).await;
-        let nodes: Vec<u64> = nodes.iter().map(|node| node.0).collect();
-        self.inner.metrics.forget_group(id.0, &nodes);
+        self.forget_metrics(id);
         self.inner.log.remove(id).await
+    }
+
+    pub(super) fn forget_metrics(&self, id: GroupId) {
+        let members = self.inner.transport.roster.now();
+        let nodes = members.members.iter().chain(&members.former).map(|member| member.node.0);
+        self.inner.metrics.forget_group(id.0, &nodes.collect::<Vec<_>>());
     }
 
     pub(super) fn peer(&self, id: GroupId) -> Option<Arc<dyn Peer>> {
@@ -468,9 +430,14 @@ impl Groups {
         self.log(id).bytes_from(0)
     }
 
-    /// Notes whether any replica is waiting to be moved, and limits the rate at which this node receives such replicas.
-    pub fn set_moves(&self, has_moves: bool, bytes_per_second: Option<u64>) {
-        self.inner.has_moves.store(has_moves, Ordering::Relaxed);
+    /// The same for all groups together, including those that are not open.
+    pub fn stored_bytes(&self) -> u64 {
+        self.inner.log.groups().into_iter().map(|id| self.log_bytes(id)).sum()
+    }
+
+    /// Notes whether the groups differ in their voters, and limits the rate at which this node receives moved replicas.
+    pub fn set_moves(&self, voters_differ: bool, bytes_per_second: Option<u64>) {
+        self.inner.voters_differ.store(voters_differ, Ordering::Relaxed);
         self.inner.transport.intake.set_rate(bytes_per_second);
     }
 
@@ -510,8 +477,7 @@ impl Groups {
     /// The running groups that nobody leads with a majority, as far as this node knows.
     pub fn unled(&self) -> Vec<GroupId> {
         let mut doubted = self.inner.news.unclaimed();
-        // A group that waits for a move has no voter to spare.
-        let has_quorums = match self.inner.has_moves.load(Ordering::Relaxed) {
+        let has_quorums = match self.inner.voters_differ.load(Ordering::Relaxed) {
             true => self.neighbours().iter().all(|(_, peer)| peer.signs().answers),
             false => self.neighbours().are_majority(|peer| peer.signs().answers),
         };

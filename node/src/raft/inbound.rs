@@ -123,6 +123,7 @@ impl Inbound {
                     claims_version,
                     knows_dormancy: true,
                     mark: self.groups.mark(),
+                    drained_ms: self.groups.drained_for().as_millis() as u64,
                     ..Default::default()
                 })
             }
@@ -205,8 +206,9 @@ impl Inbound {
     fn check_hello(&self, hello: &wire::Hello) -> Result<(), Status> {
         self.check_cluster(&hello.cluster)?;
         self.check_addressee(hello.to)?;
-        if self.groups.transport().roster.now().is_replaced(NodeId(hello.node)) {
-            return Err(Status::failed_precondition(format!("node {} was replaced", hello.node)));
+        if self.groups.transport().roster.now().is_gone(NodeId(hello.node)) {
+            let why = format!("node {} was replaced or removed", hello.node);
+            return Err(Status::failed_precondition(why));
         }
         if hello.format != FORMAT {
             let why = format!("replication format {} is not supported by this node", hello.format);

@@ -20,9 +20,9 @@ use tristream_proto::domain::GroupId;
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 
 use super::ack_tracker::Copies;
-use super::convert;
 use super::repairing_log::RepairingLog;
 use super::types::{RaftEntry, RaftLogId, RaftVote, Types};
+use super::{convert, discard};
 use crate::log::{Entry, EntryId, EntryKind, GroupLog};
 
 /// One group's log as openraft sees it.
@@ -172,7 +172,8 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
-        let saved = self.log.save_vote(convert::encode_vote(vote));
+        let saved =
+            self.log.save_vote(convert::encode_vote_above(vote, discard::floor(&self.log)?));
         if planted!(VoteNotFsynced) {
             return saved.now_or_never().unwrap_or(Ok(()));
         }

@@ -106,6 +106,11 @@ impl Acks {
         }
     }
 
+    /// Forgets what the peer has acked in a group that it has left since.
+    pub(super) fn forget(&self, group: GroupId) {
+        self.known.lock().newest.remove(&group);
+    }
+
     /// Forgets the groups that this node does not lead. Warns of the peer while it has lost memory in one of the others, and
     /// returns whether it has.
     pub(super) fn review(&self, is_led: impl Fn(GroupId) -> bool, warnings: &Warnings) -> bool {

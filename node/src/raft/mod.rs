@@ -17,7 +17,7 @@
 //! | proposals, read barrier (ReadIndex) | `group`, `confirmation` |
 //! | open and close groups, leader transfer | `groups` |
 //! | who counts toward a quorum | `quorum` |
-//! | moving a replica to a successor, and its rate | `membership`, `intake` |
+//! | moving a replica to another node, its rate, and what stays of it | `membership`, `intake`, `discard` |
 //! | timeouts, settings of openraft | `config` |
 //! | signs of life between nodes: sending, receiving | `pulse`, `heartbeats`; `peer_liveness` |
 //! | elections, failover | `takeover` |
@@ -38,6 +38,7 @@ mod checkpoint_recovery;
 mod config;
 mod confirmation;
 mod convert;
+mod discard;
 mod dormancy;
 mod export;
 mod founding;

@@ -29,7 +29,7 @@ use super::readers::Readers;
 use super::snapshot::SnapshotOf;
 use super::takeover::Pledge;
 use super::types::{RaftEntry, RaftVote, Types};
-use super::{Leadership, Machine, Status};
+use super::{Leadership, Machine, MoveStep, ProposeError, Status, discard};
 use crate::log::EntryId;
 
 /// An open group without the type of its machine.
@@ -94,6 +94,14 @@ pub(super) trait Peer: Send + Sync {
     fn status(&self) -> Status;
     fn voters(&self) -> Voters;
     fn is_learner(&self) -> bool;
+    /// See [`Groups::step_move`](super::Groups::step_move). `None`: this node must give up the leadership first.
+    fn step_move<'a>(
+        &'a self,
+        to: NodeId,
+        is_due: BoxFuture<'a, Result<(), ProposeError>>,
+    ) -> BoxFuture<'a, Result<Option<MoveStep>, ProposeError>>;
+    /// See [`Groups::teach_all`](super::Groups::teach_all).
+    fn teach_all(&self) -> BoxFuture<'_, Result<(), ProposeError>>;
     /// Who leads with a majority behind it. Cheaper than `status`.
     fn led_by(&self) -> Option<NodeId>;
     fn leadership(&self) -> watch::Receiver<Leadership>;
@@ -161,6 +169,9 @@ impl<M: Machine> Peer for Inner<M> {
         &self,
         request: VoteRequest<Types>,
     ) -> BoxFuture<'_, Result<VoteResponse<Types>, String>> {
+        if request.last_log_id < self.floor.map(convert::log_id) {
+            return self.pre_vote(request);
+        }
         Box::pin(async move { self.raft.vote(request).await.map_err(|e| e.to_string()) })
     }
 
@@ -168,7 +179,13 @@ impl<M: Machine> Peer for Inner<M> {
         &self,
         request: VoteRequest<Types>,
     ) -> BoxFuture<'_, Result<VoteResponse<Types>, String>> {
-        Box::pin(async move { self.raft.pre_vote(request).await.map_err(|e| e.to_string()) })
+        Box::pin(async move {
+            let (theirs, floor) = (request.last_log_id, self.floor.map(convert::log_id));
+            let mut answer = self.raft.pre_vote(request).await.map_err(|e| e.to_string())?;
+            answer.vote_granted &= theirs >= floor;
+            answer.last_log_id = answer.last_log_id.max(floor);
+            Ok(answer)
+        })
     }
 
     fn allow_candidacy(&self, may: bool) {
@@ -193,7 +210,7 @@ impl<M: Machine> Peer for Inner<M> {
     }
 
     fn may_take_over(&self, needed: Option<EntryId>) -> bool {
-        !self.log.is_damaged() && self.log.state().last >= needed
+        self.check_candidacy().is_ok() && self.log.state().last >= needed
     }
 
     fn take_over(
@@ -324,6 +341,18 @@ impl<M: Machine> Peer for Inner<M> {
         Inner::is_learner(self)
     }
 
+    fn step_move<'a>(
+        &'a self,
+        to: NodeId,
+        is_due: BoxFuture<'a, Result<(), ProposeError>>,
+    ) -> BoxFuture<'a, Result<Option<MoveStep>, ProposeError>> {
+        Box::pin(Inner::step_move(self, to, is_due))
+    }
+
+    fn teach_all(&self) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(Inner::teach_all(self))
+    }
+
     fn led_by(&self) -> Option<NodeId> {
         Inner::led_by(self)
     }
@@ -356,21 +385,26 @@ impl<M: Machine> Peer for Inner<M> {
 }
 
 impl<M: Machine> Inner<M> {
-    /// Delays `requests` by the node's limit on moves, for as long as this replica is a learner.
+    /// Delays `requests` by the node's limit on moves, for as long as this replica is a learner. They end when the disk
+    /// is low, so that a move does not use up the reserve.
     fn paced(
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
     ) -> BoxStream<'static, AppendEntriesRequest<Types>> {
         let (transport, raft, me) = (self.transport.clone(), self.raft.clone(), self.me);
-        Box::pin(requests.then(move |request| {
-            let (transport, is_learner) = (transport.clone(), !is_voter(&raft, me));
+        let (log, floor, room) = (self.log.clone(), self.floor, self.room.clone());
+        let admitted = requests.then(move |request| {
+            let is_learner = !is_voter(&raft, me) || discard::is_below(&log, floor);
+            let (transport, bytes) = (transport.clone(), convert::command_bytes(&request));
+            let has_room = !is_learner || bytes == 0 || !room.is_low();
             async move {
                 if is_learner {
-                    transport.intake.admit(convert::command_bytes(&request)).await;
+                    transport.intake.admit(bytes).await;
                 }
-                request
+                has_room.then_some(request)
             }
-        }))
+        });
+        Box::pin(admitted.scan((), |(), request| std::future::ready(request)))
     }
 }
 

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
-use super::quorum::Voters;
 use crate::members::{PerPeer, Roster};
 
 /// A peer that has not answered for longer may be down.
@@ -46,6 +45,8 @@ struct Life {
     vouched: Option<Instant>,
     /// When its process was last found dead.
     died: Option<Instant>,
+    /// When its drain ends, by its last answer.
+    drained_until: Option<Instant>,
     /// By its last answer. An older program does not.
     knows_pulses: bool,
     knows_dormancy: bool,
@@ -74,7 +75,7 @@ impl Neighbours {
         self.peers.get(node)
     }
 
-    /// The peers that were not replaced.
+    /// The current peers.
     pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, &Neighbour)> {
         self.peers.iter()
     }
@@ -114,11 +115,27 @@ impl Neighbours {
         self.iter().any(|(_, peer)| !peer.has_answered(QUIET))
     }
 
-    /// Whether the peers that `counts` are a quorum with this node, in the groups that have no replica to move.
+    /// For how much longer a peer is drained, as it last said.
+    pub fn drained_for(&self, node: NodeId) -> Duration {
+        let until = self.get(node).and_then(|peer| peer.life.lock().drained_until);
+        until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()))
+    }
+
+    /// Whether this node and the peers that `counts` are in most zones. With one node in each, that is a quorum of the
+    /// groups that have no replica to move.
     pub(super) fn are_majority(&self, counts: impl Fn(&Neighbour) -> bool) -> bool {
         let members = self.roster.now();
-        let counts = |node| node == members.me || self.get(node).is_some_and(&counts);
-        Voters::new(members.ids()).is_quorum(counts)
+        members.has_most_zones(|it| it.node == members.me || self.get(it.node).is_some_and(&counts))
+    }
+
+    /// The peer that vouches for the newest claim to lead `group`, whether this node has a replica of it or not.
+    pub fn claimant(&self, group: GroupId) -> Option<NodeId> {
+        let claim = |(node, peer): (NodeId, &Neighbour)| {
+            let life = peer.life.lock();
+            let (_, term) = life.claims.range((group, 0)..=(group, u64::MAX)).next_back()?;
+            is_within(life.vouched, peer.timeout).then_some((*term, node))
+        };
+        self.iter().filter_map(claim).max().map(|(_, node)| node)
     }
 
     /// Whether a peer has claimed `group` with a newer leadership than that of `leader` in `term`.
@@ -157,6 +174,7 @@ impl Neighbour {
         let mut life = self.life.lock();
         life.knows_pulses = answer.claims_version.is_some();
         life.knows_dormancy = answer.knows_dormancy;
+        life.drained_until = Instant::now().checked_add(Duration::from_millis(answer.drained_ms));
         let before = life.answered.replace(Instant::now());
         drop(life);
         if !is_within(before, self.timeout) {

@@ -80,9 +80,11 @@ impl Repair {
         Repair { log, transport }
     }
 
-    /// The nodes to ask.
+    /// The nodes to ask, those that respond first.
     pub(super) fn others(&self) -> Vec<NodeId> {
-        self.transport.roster.now().others().map(|member| member.node).collect()
+        let mut others: Vec<_> = self.transport.roster.now().others().map(|it| it.node).collect();
+        others.sort_by_cached_key(|node| !self.transport.neighbours.responds(*node));
+        others
     }
 
     /// Asks the peers in turn for these entries of `group`, until all are repaired or all peers were asked.

@@ -142,8 +142,9 @@ impl Lookout {
         if self.peers.iter().any(is_claimed) {
             return 0;
         }
+        let voters = groups.peer(id).map(|group| group.voters().ids()).unwrap_or_default();
         let may_stand = |(node, signs): &&(NodeId, Signs)| {
-            signs.answers && (signs.vouches || Some(*node) != former)
+            signs.answers && (signs.vouches || Some(*node) != former) && voters.contains(node)
         };
         let others = self.peers.iter().filter(may_stand).map(|(node, _)| *node);
         let candidates: Vec<NodeId> = others.chain([groups.me()]).collect();

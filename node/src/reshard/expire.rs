@@ -1,8 +1,9 @@
-//! Removes closed shards from the shard map once all their records have expired: the replica of the metadata leader
+//! Removes closed shards from the shard map once all their records have expired: a replica
 //! has trimmed them, and the seal is older than the retention (`ages`: no wall clock decides).
 //!
 //! Every node then finds the group of such a shard in no stream, and destroys its replica.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -11,7 +12,6 @@ use tristream_proto::domain::{Shard, ShardId};
 use super::work_queue::is_served;
 use crate::metadata::{self, Command, Outcome, Stream, View};
 use crate::router::Router;
-use crate::shard::Retained;
 
 /// Time between two checks; also the pause after a failure.
 const TICK: Duration = Duration::from_secs(1);
@@ -19,18 +19,19 @@ const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Checks the closed shards until the node stops.
 pub(super) async fn run(metadata: &metadata::Handle, router: &Router, day: Option<Duration>) {
-    // Without an open replica this node cannot tell, so the shard stays.
-    let is_over = |shard: &Shard, kept: Duration| {
-        let replica = router.local_shard(shard.group);
-        let retained = replica.map(|replica| replica.retained()).filter(Retained::is_empty);
-        let sealed = retained.and_then(|retained| retained.sealed);
-        sealed.is_some_and(|seal| router.ages().held(shard.group, kept) >= Some(seal))
-    };
-
     let mut failures: u32 = 0;
     loop {
         let mut failed = None;
-        for command in due(&metadata.view(), day, is_over) {
+        let (view, mut summaries) = (metadata.view(), BTreeMap::new());
+        for stream in view.streams.values().filter(|stream| is_served(stream)) {
+            let closed: Vec<&Shard> =
+                stream.map.shards().iter().filter(|it| !it.is_open()).collect();
+            summaries.append(&mut router.summaries(&closed, Some(stream.kept(day))).await);
+        }
+        // A shard of which no replica reports stays.
+        let is_over =
+            |shard: &Shard, _| summaries.get(&shard.group).is_some_and(|it| it.0.is_expired);
+        for command in due(&view, day, is_over) {
             match metadata.propose(&command, PROPOSE_DEADLINE).await {
                 Ok((_, Outcome::Done)) => tracing::info!(?command, "closed shards expired"),
                 Ok((_, outcome)) => failed = Some(format!("{outcome:?}")),

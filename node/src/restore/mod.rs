@@ -192,8 +192,9 @@ impl Restore<'_> {
         streams: &[&Stream],
         rows: Option<Bytes>,
     ) -> anyhow::Result<Vec<RestoredShard>> {
+        let (successors, layout) = Default::default();
         let mut view =
-            View { streams: BTreeMap::new(), successors: Vec::new(), tables: None, ..old.clone() };
+            View { streams: BTreeMap::new(), successors, layout, tables: None, ..old.clone() };
         let mut shards = Vec::new();
         for stream in streams {
             let restored = self.stream(stream, &mut view).await;
@@ -230,9 +231,8 @@ impl Restore<'_> {
             shards.insert(shard.id, restored);
             ends.insert(shard.id, copied.sealed);
         }
-        // A shard may have been sealed long ago, and lost children that were created since.
-        let closed = ends.values().map(|end| end.closed_second).fold(self.now.seconds(), u64::max);
-        plan::continue_in_children(&mut stream, closed + 1, self.voters, view)?;
+        let second = plan::creation_second(ends.values().map(|end| end.closed_second), self.now);
+        plan::continue_in_children(&mut stream, second, self.voters, view)?;
         for child in stream.map.open() {
             let (parent, log) = (child.parents[0], self.log.group(child.group));
             rebuild::begin(child, ends[&parent].last_arrival, log, self.voters).await?;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use tristream_proto::domain::{GroupId, MapVersion, NodeId, Shard, ShardId, ShardMap};
+use tristream_proto::domain::{GroupId, MapVersion, NodeId, Shard, ShardId, ShardMap, Timestamp};
 
 use crate::members::NODE_IDS_MAX;
 use crate::metadata::{Stream, StreamStatus, View};
@@ -38,6 +38,12 @@ pub(super) fn settle(stream: &Stream, opened: &BTreeMap<ShardId, u64>) -> anyhow
     }
     let (status, next_shard) = (StreamStatus::Active, stream.free_index());
     Ok(Stream { map, status, next_shard, reshards: Vec::new(), goal: None, ..stream.clone() })
+}
+
+/// The creation second of the new children, given the seconds in which the restored shards were closed. The lost cluster
+/// may have created shards until `now`, and the creation second of a shard can be one ahead of the clock.
+pub(super) fn creation_second(closed: impl Iterator<Item = u64>, now: Timestamp) -> u64 {
+    closed.fold(now.seconds() + 1, u64::max) + 1
 }
 
 /// Closes the open shards of a settled stream, and gives each a child with the same range. Takes the group ids and the
@@ -75,7 +81,7 @@ pub(super) fn continue_in_children(
 
 #[cfg(test)]
 mod tests {
-    use tristream_proto::domain::{HashKey, Incarnation, StreamName, Timestamp};
+    use tristream_proto::domain::{HashKey, Incarnation, StreamName};
 
     use super::*;
     use crate::members::Successor;
@@ -141,10 +147,17 @@ mod tests {
     }
 
     #[test]
+    fn children_are_younger_than_those_of_a_split_in_the_second_of_the_restore() {
+        // A split in second 50 creates children of second 51.
+        assert_eq!(creation_second([20, 50].into_iter(), Timestamp(50_900)), 52);
+        assert_eq!(creation_second([70].into_iter(), Timestamp(50_900)), 71);
+    }
+
+    #[test]
     fn new_node_ids_follow_the_old_ones_until_they_become_scarce() {
         let first_after = |node| {
-            let (node, replaces) = (NodeId(node), NodeId(1));
-            let successor = Successor { node, az: String::new(), nonce: String::new(), replaces };
+            let (node, replaces) = (NodeId(node), Some(NodeId(1)));
+            let successor = Successor { node, replaces, ..Successor::default() };
             voters(&View { successors: vec![successor], ..View::default() })[0].0
         };
         assert_eq!([9, NODE_IDS_MAX - 1].map(first_after), [10, 1]);

@@ -95,7 +95,7 @@ impl Source {
         };
         let (rows, doubt) = tables::offline::replay(self.pieces(GroupId::TABLES)).await?;
         let learner = directory.identity.node().filter(|node| !placed.replicas.contains(node));
-        Ok((Some(rows), learner.map(|_| "they were still being moved to this node").or(doubt)))
+        Ok((Some(rows), learner.map(|_| "this node held no complete replica of them").or(doubt)))
     }
 
     /// The log of a group, which is empty if the source lacks it.
@@ -129,7 +129,7 @@ impl Source {
                 .then_some("it expired or was deleted while the backup ran"),
             Source::Directory(directory) => {
                 (directory.identity.node()).filter(|node| !shard.replicas.contains(node)).map(
-                    |_| "it was still being moved to this node, so another directory may hold more",
+                    |_| "this node held no complete replica of it, so another directory may hold more",
                 )
             }
         }
@@ -143,6 +143,11 @@ impl Source {
                 backup.cluster(),
                 backup.begun()
             ),
+            Source::Directory(directory) if directory.identity.successors.iter().any(|it| it.replaces.is_none()) => {
+                "The cluster had several nodes in a zone, so all shards that this node did not hold are lost, and so is \
+                 whatever other nodes acknowledged without it. Restore a backup if you have one."
+                    .to_owned()
+            }
             Source::Directory(directory) => format!(
                 "Records and changes of streams that the other two nodes acknowledged without {} are lost{}. The last \
                  records of a shard may never have been acknowledged.",

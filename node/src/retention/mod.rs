@@ -143,8 +143,13 @@ impl Retention {
             return;
         }
         let others = router.ask_ages(&due, AGES_DEADLINE).await;
-        if others.is_empty() {
-            due.keys().for_each(|group| self.memory.entry(*group).or_default().ask_again());
+        let view = router.view();
+        let is_heard = |node: &_| others.iter().any(|it| it.node == view.in_place_of(*node));
+        for (group, _) in view
+            .groups()
+            .filter(|(group, nodes)| due.contains_key(group) && !nodes.iter().any(is_heard))
+        {
+            self.memory.entry(group).or_default().ask_again();
         }
         self.seeds.sow(router, open, &others).await;
     }

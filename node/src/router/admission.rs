@@ -1,7 +1,8 @@
-//! Admits an empty node as the successor of its zone's lost node. Runs on the metadata leader.
+//! Admits an empty node: as the successor of the lost node of its name, or else as an additional one. The metadata
+//! leader decides.
 //!
-//! Invariant: a node is replaced only if it has been silent for a while, its address leads to the applicant, and every
-//! group keeps a quorum without it. Must not know how replicas are moved afterwards.
+//! Invariant: a node is admitted only if its address leads to it. A node is replaced only if it has been silent for a
+//! while, and every group keeps a quorum without it. Must not know how replicas are moved afterwards.
 
 use std::time::Duration;
 
@@ -11,12 +12,12 @@ use tristream_proto::wire;
 
 use super::Router;
 use super::status::spoken;
-use crate::members::{Member, Members, Successor};
+use crate::members::{Member, Members, Successor, check_name};
 use crate::metadata::{Command, Outcome, cluster_version};
 use crate::raft::ProposeError;
 
-/// For how many leases a node must have been silent: 10 s by default.
-const SILENT_LEASES: u32 = 10;
+/// After how many leases without a sign of life a node counts as silent: 10 s by default.
+pub const SILENT_LEASES: u32 = 10;
 const PROBE_TIME: Duration = Duration::from_secs(1);
 const DEADLINE: Duration = Duration::from_secs(5);
 
@@ -29,63 +30,125 @@ impl Router {
         let (metadata, until) = (&self.inner.metadata, Instant::now() + DEADLINE);
         let leadership = *metadata.watch_leader().borrow();
         if !leadership.ready_here {
-            return Err(ProposeError::NotLeader { leader: leadership.leader });
+            return self.pass_on(applicant, leadership.leader).await;
         }
-        self.learn_successors();
+        self.learn_members();
         let members = self.members();
-        if members.successors().any(|known| known.nonce == applicant.nonce) {
+        if members.successors.iter().any(|known| known.nonce == applicant.nonce) {
             return Ok(());
         }
-        let lost = self.vacancy(&members, &applicant).await.map_err(ProposeError::Unavailable)?;
-        self.raise_version_without(lost.node, applicant.cluster_version_max).await?;
-        let node = NodeId(members.ids().last().map_or(0, |newest| newest.0) + 1);
-        let wire::JoinRequest { az, nonce, .. } = applicant;
-        let successor = Successor { node, az, nonce, replaces: lost.node };
+        let wire::JoinRequest { az, nonce, address, cluster_version_max, .. } = applicant;
+        let newest = members.members.iter().chain(&members.former).map(|it| it.node.0).max();
+        let (node, address) = (NodeId(newest.unwrap_or(0) + 1), address.map(Into::into));
+        let mut new = Successor { node, az, nonce, replaces: None, address };
+        new.replaces = members.named(new.name()).map(|lost| lost.node);
+        self.check_applicant(&members, &new).await.map_err(ProposeError::Unavailable)?;
+        let (name, replaces) = (new.name().to_owned(), new.replaces);
+        let command = if let Some(lost) = replaces {
+            self.raise_version_without(lost, cluster_version_max).await?;
+            Command::AdmitNode { successor: new }
+        } else {
+            let current = self.view().cluster_version;
+            if cluster_version_max < current {
+                let why =
+                    format!("this node does not support cluster version {current}: upgrade it");
+                return Err(ProposeError::Unavailable(why));
+            }
+            let zones = members.members.iter().map(|it| (it.node, it.az.clone())).collect();
+            Command::AddNode { new, zones }
+        };
         let left = until.saturating_duration_since(Instant::now());
-        if let (_, Outcome::Invalid { reason }) =
-            metadata.propose(&Command::AdmitNode { successor }, left).await?
-        {
+        if let (_, Outcome::Invalid { reason }) = metadata.propose(&command, left).await? {
             return Err(ProposeError::Unavailable(reason));
         }
-        self.learn_successors();
-        tracing::info!(%node, az = lost.az, replaces = %lost.node, "admitted a node in place of a lost one");
+        self.learn_members();
+        match replaces {
+            Some(lost) => {
+                tracing::info!(%node, name, replaces = %lost, "admitted a node in place of a lost one")
+            }
+            None => tracing::info!(%node, name, "admitted an additional node"),
+        }
         Ok(())
     }
 
-    /// Takes the successors of this node's view into its list of members.
-    pub fn learn_successors(&self) {
-        self.inner.roster.learn(&self.view().successors);
+    /// The applicant's settings need not name a leader that is an additional node.
+    async fn pass_on(
+        &self,
+        applicant: wire::JoinRequest,
+        leader: Option<NodeId>,
+    ) -> Result<(), ProposeError> {
+        let members = self.members();
+        let is_additional = |node: &NodeId| members.get(*node).is_some_and(|it| it.name != it.az);
+        if let Some(node) = leader.filter(is_additional).filter(|_| !applicant.is_forwarded)
+            && let request = (wire::JoinRequest { is_forwarded: true, ..applicant })
+            && let Ok(response) = self.inner.forward.join(node, request, DEADLINE).await
+        {
+            return response
+                .refusal
+                .map_or(Ok(()), |it| Err(ProposeError::Unavailable(it.message)));
+        }
+        Err(ProposeError::NotLeader { leader })
     }
 
-    /// The node that the applicant may replace, or why there is none.
-    async fn vacancy<'a>(
-        &self,
-        members: &'a Members,
-        wire::JoinRequest { az, nonce, .. }: &wire::JoinRequest,
-    ) -> Result<&'a Member, String> {
-        let groups = &self.inner.groups;
-        let lost = members.members.iter().find(|member| member.az == *az);
-        let lost = lost.ok_or_else(|| format!("the cluster has no zone {az:?}"))?;
+    /// Takes the admissions and removals of this node's view into its list of members.
+    pub fn learn_members(&self) {
+        let view = self.view();
+        self.inner.roster.learn(&view.successors, &view.layout.removed);
+    }
+
+    /// Says why the applicant cannot become `new`, if it cannot.
+    async fn check_applicant(&self, members: &Members, new: &Successor) -> Result<(), String> {
+        let (groups, member) = (&self.inner.groups, members.member_for(new));
+        let Member { name, az, peer, .. } = &member;
+        if !members.zones().contains(az.as_str()) {
+            return Err(format!("the cluster has no zone {az:?}"));
+        }
+        if new.address.is_some() {
+            check_name(name)?;
+        }
+        let other_zone = members.named(name).map(|it| &it.az).filter(|zone| *zone != az);
+        if other_zone.is_some() || new.address.is_some() && members.zones().contains(name.as_str())
+        {
+            return Err(format!("the name {name} is taken in another zone: choose another one"));
+        }
+        if let Some(other) = members.members.iter().find(|it| it.peer == *peer && it.name != *name)
+        {
+            return Err(format!("{peer} is the address of {}: remove that node first", other.name));
+        }
         let needed = groups.lease() * SILENT_LEASES;
-        if lost.node == members.me || groups.neighbours().silence(lost.node) < needed {
+        if let Some(lost) = new.replaces
+            && (lost == members.me || groups.neighbours().silence(lost) < needed)
+        {
             return Err(format!(
-                "node {} in {az} must be silent for {} s before it is replaced; stop it if it is still running",
-                lost.node,
+                "node {lost} in {az} must be silent for {} s before it is replaced; stop it if it is still running",
                 needed.as_secs()
             ));
         }
-        if self.inner.forward.nonce_at(lost, PROBE_TIME).await.as_ref() != Some(nonce) {
+        // With one node per zone, a quorum of the metadata shows that the other two are there.
+        let view = self.view();
+        let partners =
+            new.replaces.filter(|_| !view.layout.is_empty()).map(|lost| view.partners(lost));
+        let is_absent = |node: &NodeId| *node != members.me && !groups.neighbours().responds(*node);
+        if let Some(absent) = partners.into_iter().flatten().find(is_absent) {
             return Err(format!(
-                "the other nodes look for {az} at {}, which does not lead to this node",
-                lost.peer
+                "{name} shares shards with {}, which does not respond, so they would lose their majority: start one \
+                 of the two with its own directory",
+                members.name_of(absent)
+            ));
+        }
+        if self.inner.forward.nonce_at(&member, PROBE_TIME).await.as_ref() != Some(&new.nonce) {
+            return Err(format!(
+                "the other nodes look for {name} at {peer}, which does not lead to this node"
             ));
         }
         let voters = groups.status(GroupId::META).map(|status| status.members).unwrap_or_default();
-        let is_pending =
-            |node: &NodeId| members.is_replaced(*node) && members.in_place_of(*node) != lost.node;
+        let is_pending = |node: &NodeId| {
+            members.is_gone(*node)
+                && new.replaces.is_some_and(|it| it != members.in_place_of(*node))
+        };
         match voters.iter().any(is_pending) {
             true => Err("another zone's new node has yet to receive the metadata".to_owned()),
-            false => Ok(lost),
+            false => Ok(()),
         }
     }
 

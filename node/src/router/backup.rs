@@ -72,9 +72,9 @@ impl Router {
                 };
             }
         };
-        let members = self.members();
-        let replicas = replica.shard().replicas.iter().map(|node| members.in_place_of(*node));
-        let replicas: Vec<NodeId> = replicas.collect();
+        let view = self.view();
+        let replicas = view.replicas(group).unwrap_or(&replica.shard().replicas).iter();
+        let replicas: Vec<NodeId> = replicas.map(|node| view.in_place_of(*node)).collect();
         let barrier = self.barrier(group, &replicas, Instant::now() + CUT_TIME).await?;
         if !replica.wait_applied(barrier, CUT_TIME).await {
             return Err(Error::Unavailable("this replica is lagging".to_owned()));

@@ -1,13 +1,14 @@
 //! Turns a stream's encryption on and off, so that no node with lagging metadata breaks a promise.
 //!
 //! ```text
-//!  start: commit a new key --> each leader fences its shard --> this node's replicas have the fences --> return
+//!  start: commit a new key --> each leader fences its shard --> a replica of each has its fence --> return
 //!  stop:  commit the setting --> every node has applied it --> commit the end of the period --> leaders stop encrypting
 //! ```
 //!
 //! Invariants: after a start has returned, no put is stored in the clear. A put is reported as encrypted only if it is.
 //! No key is dropped that a retained record needs. Must not know how keys are wrapped.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tristream_proto::domain::{SequenceNumber, Shard};
+use tristream_proto::domain::{GroupId, SequenceNumber, Shard};
 use tristream_proto::wire;
 
 use super::keys::{CACHE_TIME, MANAGED_KEY};
@@ -51,19 +52,14 @@ impl Router {
             }
             return Ok(());
         };
-        if !stream.map.open().all(|shard| self.has_replica(shard)) {
-            let why = "this node is still receiving the stream's shards: try another node";
-            return Err(Error::Unavailable(why.to_owned()));
-        }
         let epoch = self.add_key(stream, key_id, false, deadline).await?;
-        let is_fenced = |shard: &Shard| {
-            self.local_shard(shard.group).is_some_and(|replica| replica.is_fenced(epoch))
-        };
         let until = Instant::now() + deadline;
         loop {
             let now = self.same_stream(stream);
             let now = now.ok_or_else(|| Error::StreamNotFound(stream.name.clone()))?;
-            if now.settings.data_keys.newest() >= epoch && now.map.open().all(is_fenced) {
+            if now.settings.data_keys.newest() >= epoch
+                && self.unfenced(&now, epoch).await.is_empty()
+            {
                 break;
             }
             if Instant::now() >= until {
@@ -88,11 +84,32 @@ impl Router {
             return false;
         };
         numbers.iter().all(|number| {
-            let replica = || self.local_shard(now.map.get(number.shard)?.group);
+            let (since, index) = (period.since, number.position().index);
+            let follows = |shard: &Shard| match self.complete_replica(shard.group) {
+                Ok(replica) => replica.follows_fence(since, index),
+                Err(_) => (self.inner.fences.lock().get(&shard.group))
+                    .is_some_and(|summary| summary.follows_fence(since, index)),
+            };
             number.shard.index() >= period.first_shard
-                || replica()
-                    .is_some_and(|it| it.follows_fence(period.since, number.position().index))
+                || now.map.get(number.shard).is_some_and(follows)
         })
+    }
+
+    /// The groups of the stream's open shards that are not known to have the fence of `epoch`.
+    async fn unfenced(&self, stream: &Stream, epoch: u32) -> Vec<GroupId> {
+        let fences = &self.inner.fences;
+        let is_known =
+            |shard: &Shard| fences.lock().get(&shard.group).is_some_and(|it| it.is_fenced(epoch));
+        let doubted: Vec<&Shard> = stream.map.open().filter(|shard| !is_known(shard)).collect();
+        let (mut found, mut unfenced) = (self.summaries(&doubted, None).await, Vec::new());
+        for shard @ &Shard { group, .. } in doubted {
+            match found.remove(&group).filter(|summary| summary.is_fenced(epoch)) {
+                Some(_) if shard.replicas.contains(&self.inner.me) => {}
+                Some(summary) => drop(fences.lock().insert(group, summary)),
+                None => unfenced.push(group),
+            }
+        }
+        unfenced
     }
 
     /// Does this node's part in encryption until it stops.
@@ -143,8 +160,9 @@ impl Router {
         };
         // A shard that is created later begins with the newest key, so that one stays.
         let (keys, epoch) = (&stream.settings.data_keys, key.epoch);
+        let summaries = self.summaries(&stream.all_shards().collect::<Vec<_>>(), None).await;
         let is_unused = |epoch: &u32| {
-            let mut replicas = stream.all_shards().map(|shard| self.local_shard(shard.group));
+            let mut replicas = stream.all_shards().map(|shard| summaries.get(&shard.group));
             *epoch < keys.newest() && replicas.all(|it| it.is_some_and(|it| !it.needs_key(*epoch)))
         };
         let drop = keys.all.iter().map(|key| key.epoch).filter(is_unused).collect();
@@ -159,8 +177,7 @@ impl Router {
         }
         let postures = self.postures(wire::GetPostureRequest::default()).await;
         let uses_tls = |it: &wire::Posture| it.has_responded && it.stage() >= wire::Stage::Trial;
-        let why =
-            "encryption cannot start until all three nodes confirm that they connect over TLS";
+        let why = "encryption cannot start until all nodes confirm that they connect over TLS";
         match self.inner.keys.stage() >= Stage::Trial && postures.iter().all(uses_tls) {
             true => Ok(()),
             false => Err(Error::Unavailable(why.to_owned())),
@@ -189,15 +206,17 @@ impl Router {
     /// Fences the shards that this node leads. Returns whether all shards had their fence.
     async fn fence_shards(&self, view: &View) -> bool {
         let (mut is_done, mut fences) = (true, Vec::new());
+        let elsewhere = with_keys(view).flat_map(|stream| stream.map.shards());
+        let elsewhere = elsewhere.filter(|shard| !shard.replicas.contains(&self.inner.me));
+        let elsewhere: BTreeSet<GroupId> = elsewhere.map(|shard| shard.group).collect();
+        self.inner.fences.lock().retain(|group, _| elsewhere.contains(group));
         for stream in with_keys(view) {
             let keys = &stream.settings.data_keys;
             let (epoch, since) = (keys.newest(), keys.period.map_or(0, |period| period.since));
-            for replica in stream.map.open().map(|shard| self.local_shard(shard.group)) {
-                if !replica.as_ref().is_some_and(|replica| replica.is_fenced(epoch)) {
-                    is_done = false;
-                    let led = replica.filter(|replica| replica.leadership().ready_here);
-                    fences.extend(led.map(|led| (led, epoch, since)));
-                }
+            for group in self.unfenced(stream, epoch).await {
+                is_done = false;
+                let led = self.local_shard(group).filter(|replica| replica.leadership().ready_here);
+                fences.extend(led.map(|led| (led, epoch, since)));
             }
         }
         let fences = futures::stream::iter(fences);

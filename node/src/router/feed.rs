@@ -14,7 +14,9 @@ use futures::{StreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tristream_proto::domain::{MapVersion, RecordPosition, Shard, ShardId};
+use tristream_proto::wire;
 
+use super::remote_reads::Remote;
 use super::{Error, Router};
 use crate::metadata::{Stream, StreamStatus, View};
 use crate::raft::Reader;
@@ -37,7 +39,12 @@ pub struct Portion {
     pub children: Vec<Shard>,
     /// A version of the shard map that has the children.
     pub map_version: MapVersion,
+    /// The replica had no leader in sight, so its tip may not be the shard's.
+    pub is_stale: bool,
 }
+
+/// The portions of a feed.
+pub type Portions = BoxStream<'static, Result<Portion, Error>>;
 
 /// The feed of one replica.
 pub struct Feed {
@@ -113,14 +120,15 @@ impl Feed {
                 false => Progress::Reads,
             };
             if !is_silent {
-                return Ok(Portion { page, children, map_version: now.map_version() });
+                let (map_version, is_stale) = (now.map_version(), !self.handle.is_led());
+                return Ok(Portion { page, children, map_version, is_stale });
             }
         }
     }
 
-    /// Where the next portion begins.
-    pub fn position(&self) -> RecordPosition {
-        self.position
+    /// The results of [`Feed::next`], without an end.
+    pub fn into_stream(self) -> Portions {
+        stream::unfold(self, |mut feed| async { Some((feed.next().await, feed)) }).boxed()
     }
 
     fn check_stream(&self) -> Result<Arc<Stream>, Error> {
@@ -153,7 +161,7 @@ fn current(view: &View, stream: &Stream) -> Result<Arc<Stream>, Error> {
     now.cloned().ok_or_else(|| Error::StreamNotFound(stream.name.clone()))
 }
 
-/// A feed that goes on with this node's next replica when one closes.
+/// A feed that goes on with another replica when one closes.
 struct Lasting {
     router: Router,
     stream: Arc<Stream>,
@@ -163,6 +171,10 @@ struct Lasting {
     feed: Option<Feed>,
     broken_since: Option<Instant>,
     has_begun: bool,
+    /// The last portion ended at a tip that was not stale. Until then, a portion without records is news too.
+    is_at_tip: bool,
+    /// The last page from another node ended at its tip, so the next read there waits for records.
+    was_at_tip: bool,
     is_blind: bool,
     ended: bool,
 }
@@ -177,7 +189,7 @@ impl Router {
         shard: Shard,
         position: RecordPosition,
         bytes_max: usize,
-    ) -> BoxStream<'static, Result<Portion, Error>> {
+    ) -> Portions {
         let router = self.clone();
         let lasting = Lasting {
             router,
@@ -188,6 +200,8 @@ impl Router {
             feed: None,
             broken_since: None,
             has_begun: false,
+            is_at_tip: false,
+            was_at_tip: false,
             is_blind: false,
             ended: false,
         };
@@ -205,6 +219,7 @@ impl Lasting {
             match self.attempt().await {
                 Ok(portion) => {
                     (self.broken_since, self.has_begun) = (None, true);
+                    self.is_at_tip = portion.page.at_tip && !portion.is_stale;
                     self.ended = !portion.children.is_empty();
                     return Some(Ok(portion));
                 }
@@ -230,13 +245,20 @@ impl Lasting {
     async fn attempt_there(&mut self) -> Result<Option<Portion>, Error> {
         let size = (PORTION_RECORDS, self.bytes_max);
         let now = current(&self.router.view(), &self.stream)?;
-        let read = self.router.read_there(&self.shard, self.position, size, self.has_begun);
-        let (mut page, is_stale) = read.await?;
+        let how = wire::ReadShardRequest { waits: self.was_at_tip, ..Default::default() };
+        let read = match self.router.read_there(&self.shard, self.position, size, how).await {
+            // This node has had no memory for the page yet.
+            Err(Error::Throttled(_)) => return Ok(None),
+            read => read?,
+        };
+        let Remote { mut page, is_stale, .. } = read;
+        self.was_at_tip = page.at_tip;
         page.next = self.position.max(page.next);
         self.position = page.next;
         let children = now.children_of(self.shard.id).filter(|_| page.at_end).cloned().collect();
-        let portion = Portion { page, children, map_version: now.map_version() };
-        if !self.has_begun || !portion.page.records.is_empty() || !portion.children.is_empty() {
+        let portion = Portion { page, children, map_version: now.map_version(), is_stale };
+        let is_news = !self.has_begun || (!self.is_at_tip && portion.page.at_tip && !is_stale);
+        if is_news || !portion.page.records.is_empty() || !portion.children.is_empty() {
             return Ok(Some(portion));
         }
         if is_stale {
@@ -249,8 +271,16 @@ impl Lasting {
         Ok(None)
     }
 
+    /// Whether this node has a replica. The shard may have moved since the feed began.
+    fn is_here(&mut self) -> Result<bool, Error> {
+        if let Some(now) = current(&self.router.view(), &self.stream)?.map.get(self.shard.id) {
+            self.shard.replicas.clone_from(&now.replicas);
+        }
+        Ok(self.router.has_replica(&self.shard))
+    }
+
     async fn attempt(&mut self) -> Result<Portion, Error> {
-        while self.feed.is_none() && !self.router.has_replica(&self.shard) {
+        while self.feed.is_none() && !self.is_here()? {
             if let Some(portion) = Box::pin(self.attempt_there()).await? {
                 return Ok(portion);
             }

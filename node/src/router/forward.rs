@@ -44,7 +44,7 @@ const ANSWER_SLACK: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(super) struct Forward {
     peers: Peers,
-    /// The AZ of each node, by which errors name it.
+    /// The name of each node, for errors.
     zones: Arc<PerPeer<String>>,
     gather: Gather,
     streams: Arc<PerPeer<Arc<PutStream>>>,
@@ -53,7 +53,7 @@ pub(super) struct Forward {
 
 impl Forward {
     pub(super) fn new(peers: Peers, tasks: Tasks) -> Forward {
-        let zones = Arc::new(PerPeer::new(peers.roster(), |member| Some(member.az.clone())));
+        let zones = Arc::new(PerPeer::new(peers.roster(), |member| Some(member.name.clone())));
         let (members, channels) = (peers.roster().now(), peers.clone());
         let stream = move |&Member { node: to, .. }: &Member| {
             let cluster = members.cluster.clone();

@@ -21,6 +21,7 @@ mod quota;
 mod receipts;
 mod records;
 mod remote_reads;
+mod replicas;
 mod reshard;
 mod route;
 mod security;
@@ -37,7 +38,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
-use tristream_proto::domain::{Effect, GroupId, NodeId, Retry, ShardId, StreamName};
+use tristream_proto::domain::{Effect, GroupId, NodeId, Retry, Shard, ShardId, StreamName};
 use tristream_proto::wire;
 
 use crate::ages::Ages;
@@ -50,9 +51,11 @@ use crate::raft::Groups;
 use crate::shard::{self, Shards};
 use crate::tasks::Tasks;
 
+pub use admission::SILENT_LEASES;
 pub use ages::ClockSample;
-pub use feed::{Feed, Portion};
+pub use feed::{Feed, Portion, Portions};
 pub use keys::Keys;
+pub use replicas::Replica;
 pub use streams::Fresh;
 #[cfg(test)]
 pub(crate) use streams::judge;
@@ -196,6 +199,8 @@ struct Inner {
     keys: Arc<Keys>,
     /// Whether a quorum has confirmed the view since this node started and the cluster got its secret.
     has_confirmed_keys: AtomicBool,
+    /// What other nodes have last reported of the encrypted shards that have no complete replica here.
+    fences: Mutex<BTreeMap<GroupId, shard::Summary>>,
     is_starting: AtomicBool,
     /// Permits: reads that may still begin.
     reads: Semaphore,
@@ -239,6 +244,7 @@ impl Router {
             limited,
             keys,
             has_confirmed_keys: AtomicBool::new(false),
+            fences: Mutex::default(),
             is_starting: AtomicBool::new(true),
             reads: Semaphore::new(records::READS_MAX),
         };
@@ -280,16 +286,16 @@ impl Router {
         if group.is_meta() {
             return self.inner.metadata.watch_leader().borrow().leader;
         }
-        if group == GroupId::TABLES {
-            return self.local_tables()?.watch_leader().borrow().leader;
-        }
-        self.local_shard(group).and_then(|shard| shard.leadership().leader)
+        let known = match group {
+            GroupId::TABLES => self.local_tables().and_then(|it| it.watch_leader().borrow().leader),
+            _ => self.local_shard(group).and_then(|shard| shard.leadership().leader),
+        };
+        known.or_else(|| self.inner.groups.neighbours().claimant(group))
     }
 
-    /// Whether a group is that of a closed shard which this node reads without a leader.
-    pub fn is_retired(&self, group: GroupId) -> bool {
-        self.local_shard(group)
-            .is_some_and(|it| it.is_retired() || (!it.shard().is_open() && it.is_learner()))
+    /// Whether a shard is closed and needs no leader, as far as this node knows.
+    pub fn is_retired(&self, shard: &Shard) -> bool {
+        !shard.is_open() && self.complete_replica(shard.group).ok().is_none_or(|it| it.is_retired())
     }
 
     /// This node's replica of a shard, when it is open.

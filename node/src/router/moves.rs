@@ -3,10 +3,12 @@
 //!
 //! Every call here may be repeated after any failure. Must not know in which order groups are moved.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -19,7 +21,7 @@ use tristream_proto::wire::step_move_response::Stage as WireStage;
 use super::attempt::{AttemptError, at_leader};
 use super::route::{Route, Search};
 use super::{Error, Inner, Router};
-use crate::metadata::{Command, Outcome};
+use crate::metadata::{Command, Order, Reason, View};
 use crate::raft::{MoveStep, ProposeError, Stage};
 
 /// How long one step may take, with the search for the leader and the election of a dormant group.
@@ -45,8 +47,10 @@ impl From<MoveStep> for wire::StepMoveResponse {
 impl Router {
     /// Has the leader of a group take the next step in moving a replica to `to`.
     pub async fn step_move(&self, group: GroupId, to: NodeId) -> Result<MoveStep, Error> {
-        let mut replicas = self.members().ids();
-        replicas.retain(|node| *node != to);
+        let mut replicas = self.view().replicas(group).map_or(self.members().ids(), <[_]>::to_vec);
+        // The destination may lead already.
+        replicas.retain(|node| *node != to && !self.members().is_gone(*node));
+        replicas.push(to);
         let attempt = |route, left| -> BoxFuture<'_, Result<MoveStep, AttemptError>> {
             Box::pin(async move {
                 let Route::There(node) = route else {
@@ -69,14 +73,18 @@ impl Router {
         group: GroupId,
         to: NodeId,
     ) -> Result<MoveStep, ProposeError> {
-        if group.is_meta() {
-            return self.inner.metadata.step_move(to).await;
-        }
-        if group == GroupId::TABLES {
-            return self.open_tables()?.step_move(to).await;
-        }
-        let closed = || ProposeError::Unavailable(format!("group {group} is not open here"));
-        self.local_shard(group).ok_or_else(closed)?.step_move(to).await
+        // A driver that was deposed may ask for a move that has been taken back. Nobody else moves the metadata group.
+        let is_due = async {
+            if group.is_meta() {
+                return Ok(());
+            }
+            let view = self.confirmed_view().await.map_err(|error| error.to_string())?;
+            self.learn_members();
+            let order = view.replicas(group).and_then(|replicas| view.move_of(group, replicas));
+            let is_due = order.is_some_and(|order| order.to == to);
+            is_due.then_some(()).ok_or_else(|| "the move is no longer planned".to_owned())
+        };
+        self.inner.groups.step_move(group, to, is_due.map_err(ProposeError::Unavailable)).await
     }
 
     /// Publishes the progress of the moves that this node drives.
@@ -92,27 +100,48 @@ impl Router {
     /// What this node knows of the moves when no metadata leader reports on them.
     pub fn unreported_moves(&self) -> Option<wire::MoveStatus> {
         let view = self.view();
-        let (_, to) = view.moves().next()?;
-        Some(wire::MoveStatus {
-            node: to.0,
-            az: self.members().get(to)?.az.clone(),
-            groups_left: view.moves().count() as u64,
-            groups: view.group_count() as u64,
-            waits: vec!["no metadata leader is driving the moves".to_owned()],
-            ..Default::default()
-        })
+        let orders: Vec<Order> = view.moves().collect();
+        let waits = vec!["no metadata leader is driving the moves".to_owned()];
+        (!orders.is_empty())
+            .then(|| wire::MoveStatus { waits, ..self.describe_moves(&view, &orders) })
     }
 
-    /// Limits the rate at which a successor receives its replicas.
-    pub async fn set_move_rate(&self, bytes_per_second: Option<u64>) -> Result<(), Error> {
-        let until = Instant::now() + CALL_TIME;
-        let (index, outcome) =
-            self.proposed(&Command::SetMoveRate { bytes_per_second }, until).await?;
-        if let Outcome::Invalid { reason } = outcome {
-            return Err(Error::Invalid(reason));
+    /// The status of these moves, without their speed.
+    pub fn describe_moves(&self, view: &View, orders: &[Order]) -> wire::MoveStatus {
+        let (members, mut counts) = (self.members(), BTreeMap::<_, u64>::new());
+        let mut left = BTreeMap::<NodeId, u64>::new();
+        let listed = BTreeMap::from_iter(view.groups());
+        for &Order { group, to, reason } in orders {
+            let from = listed.get(&group).and_then(|replicas| view.replica_beside(replicas, to));
+            *counts.entry((reason, from.unwrap_or(to), to)).or_default() +=
+                u64::from(!group.is_meta());
+            *left.entry(to).or_default() += 1;
         }
-        self.applied(index, until).await;
-        Ok(())
+        let route = |((reason, from, to), groups): ((Reason, _, _), u64)| wire::MoveRoute {
+            from: members.name_of(from),
+            to: members.name_of(to),
+            reason: reason.name().to_owned(),
+            groups,
+        };
+        let busiest = left.into_iter().max_by_key(|(_, count)| *count).unwrap_or_default().0;
+        wire::MoveStatus {
+            node: busiest.0,
+            az: members.get(busiest).map(|member| member.az.clone()).unwrap_or_default(),
+            groups_left: orders.len() as u64,
+            groups: if view.layout.is_empty() { view.group_count() } else { orders.len() } as u64,
+            routes: counts.into_iter().filter(|(_, groups)| *groups > 0).map(route).collect(),
+            ..Default::default()
+        }
+    }
+
+    /// Limits the rate at which a node receives the replicas that are moved to it.
+    pub async fn set_move_rate(&self, bytes_per_second: Option<u64>) -> Result<(), Error> {
+        self.commit(&Command::SetMoveRate { bytes_per_second }, CALL_TIME).await.map(drop)
+    }
+
+    /// Begins to empty and remove a node, or cancels that.
+    pub async fn set_leaving(&self, node: NodeId, is_leaving: bool) -> Result<(), Error> {
+        self.commit(&Command::SetLeaving { node, is_leaving }, CALL_TIME).await.map(drop)
     }
 
     /// Drains a node, or ends its drain.
@@ -141,7 +170,7 @@ impl Router {
     }
 }
 
-/// The metrics of moves. They are 0 on every node but the metadata leader.
+/// The metrics of placement. Those of moves are 0 on every node but the metadata leader.
 pub struct MoveMetrics(Weak<Inner>);
 
 impl MoveMetrics {
@@ -159,14 +188,19 @@ impl fmt::Debug for MoveMetrics {
 
 impl Collector for MoveMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let moves =
-            self.0.upgrade().and_then(|inner| inner.moves.lock().clone()).unwrap_or_default();
+        let Some(inner) = self.0.upgrade() else { return Ok(()) };
+        let (moves, view) = (inner.moves.lock().clone().unwrap_or_default(), inner.metadata.view());
         let gauges = [
-            ("moves_remaining", "Groups in which a new node does not vote yet", moves.groups_left),
-            ("moves_remaining_bytes", "Bytes that a new node has yet to receive", moves.bytes_left),
+            (
+                "cluster_groups",
+                "Raft groups in the whole cluster that need a leader",
+                view.serving_groups() as u64,
+            ),
+            ("moves_remaining", "Groups that have yet to move to another node", moves.groups_left),
+            ("moves_remaining_bytes", "Bytes that have yet to be moved", moves.bytes_left),
             (
                 "moves_remaining_seconds",
-                "Estimated time until a new node has all its replicas; 0 without an estimate",
+                "Estimated time until all moves have finished; 0 without an estimate",
                 moves.seconds_left.unwrap_or(0),
             ),
             (

@@ -114,7 +114,13 @@ impl Router {
                 return tokio::time::sleep(ANSWER_GRACE).await;
             }
         }
-        std::future::pending().await
+        // Without a replica here, only the claims of the other nodes tell.
+        let neighbours = self.inner.groups.neighbours();
+        let before = neighbours.claimant(group);
+        while neighbours.claimant(group).is_none_or(|now| now == silent || Some(now) == before) {
+            tokio::time::sleep(ANSWER_GRACE).await;
+        }
+        tokio::time::sleep(ANSWER_GRACE).await;
     }
 
     async fn put_here(

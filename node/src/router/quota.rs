@@ -9,7 +9,7 @@ use std::time::Duration;
 use tristream_proto::domain::{GroupId, NodeId, RecordPosition, Shard};
 
 use super::{Error, Router};
-use crate::shard::Page;
+use crate::shard::{self, Page};
 
 /// How long the leader may take to answer.
 const ASK_TIME: Duration = Duration::from_millis(500);
@@ -26,13 +26,26 @@ impl Router {
         count_max: usize,
         bytes_max: usize,
     ) -> Result<(Page, bool), Error> {
-        let local = self.local_shard(shard.group);
-        if let Some(replica) = local.filter(|replica| replica.reads_are_closed()) {
+        if !self.has_replica(shard) {
+            return self.forward_read(shard, from, (count_max, bytes_max), true).await;
+        }
+        self.count_read(&self.replica(shard.group).await?, from, count_max, bytes_max).await
+    }
+
+    /// The same from a replica of this node.
+    pub(super) async fn count_read(
+        &self,
+        replica: &shard::Handle,
+        from: RecordPosition,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<(Page, bool), Error> {
+        if replica.reads_are_closed() {
             replica.observe_refused_read();
             return Err(over_quota());
         }
-        let (page, is_stale) = self.read(shard, from, count_max, bytes_max).await?;
-        let Some(replica) = self.local_shard(shard.group) else { return Ok((page, is_stale)) };
+        let shard = replica.shard();
+        let (page, is_stale) = self.read_here(shard, from, count_max, bytes_max).await?;
         let records = page.records.iter();
         let bytes = records.map(|r| (r.data.len() + r.partition_key.as_str().len()) as u64).sum();
         if replica.limits_reads()
@@ -69,8 +82,8 @@ impl Router {
         }
         let (me, neighbours) = (self.inner.me, self.inner.groups.neighbours());
         let lives = |node: &NodeId| *node == me || neighbours.has_called(*node, 2 * ASK_TIME);
-        let members = self.members();
-        shard.shard().replicas.iter().map(|node| members.in_place_of(*node)).find(lives)
+        let view = self.view();
+        view.replicas(group)?.iter().map(|node| view.in_place_of(*node)).find(lives)
     }
 
     /// Counts an answer to a reader at this node, or returns after which time readers may have more.

@@ -1,4 +1,4 @@
-//! The receipt of a record: its entry from this node's replica, and its ack from the node that made the entry.
+//! The receipt of a record: its entry from a replica, and its ack from the node that made the entry.
 //!
 //! Invariant: only a committed record has a receipt, and a quorum confirms that there is no such record. Must not know
 //! how a receipt is shown.
@@ -29,24 +29,33 @@ impl Router {
         number: SequenceNumber,
     ) -> Result<Option<wire::RecordReceipt>, Error> {
         let Some(shard) = stream.map.get(number.shard) else { return Ok(None) };
-        if !self.has_replica(shard) {
-            let why = "this node is still receiving the shard: ask another node";
+        let place = number.position();
+        let (page, is_stale, id) = if self.has_replica(shard) {
+            let replica = self.replica(shard.group).await?;
+            replica.wait_applied(place.index, COMMIT_TIME).await;
+            let (page, is_stale) = match replica.read(place, 1, 1).await? {
+                page if page.records.is_empty() => self.read(shard, place, 1, 1).await?,
+                page => (page, false),
+            };
+            (page, is_stale, replica.entry_id(place.index))
+        } else {
+            let read = |waits| {
+                let how = wire::ReadShardRequest { waits, ..Default::default() };
+                Box::pin(self.read_there(shard, place, (1, 1), how))
+            };
+            let read = match read(true).await? {
+                found if found.page.records.is_empty() => read(false).await?,
+                found => found,
+            };
+            (read.page, read.is_stale, read.entry)
+        };
+        if is_stale && page.records.is_empty() {
+            let why =
+                "this node does not have the record, and no quorum can confirm whether it exists";
             return Err(Error::Unavailable(why.to_owned()));
         }
-        let (replica, place) = (self.replica(shard.group).await?, number.position());
-        replica.wait_applied(place.index, COMMIT_TIME).await;
-        let mut page = replica.read(place, 1, 1).await?;
-        if page.records.is_empty() {
-            let is_stale;
-            (page, is_stale) = self.read(shard, place, 1, 1).await?;
-            if is_stale && page.records.is_empty() {
-                let why = "this node does not have the record, and no quorum can confirm whether it \
-                     exists";
-                return Err(Error::Unavailable(why.to_owned()));
-            }
-        }
         let record = page.records.first().filter(|record| record.sequence_number == number);
-        let Some((record, id)) = record.zip(replica.entry_id(place.index)) else { return Ok(None) };
+        let Some((record, id)) = record.zip(id) else { return Ok(None) };
         let members = self.members();
         let leader = members.get(id.node);
         let leader = leader.map_or_else(|| format!("node {}", id.node), |node| node.az.clone());

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tristream_proto::domain::{GroupId, ReadFrom, RecordPosition, Shard};
+use tristream_proto::wire;
 
 use super::{Error, Router};
 use crate::shard::{self, Page, ReadError};
@@ -33,8 +34,20 @@ impl Router {
         if self.has_replica(shard) {
             return self.read_here(shard, from, count_max, bytes_max).await;
         }
+        self.forward_read(shard, from, (count_max, bytes_max), false).await
+    }
+
+    pub(super) async fn forward_read(
+        &self,
+        shard: &Shard,
+        from: RecordPosition,
+        size: (usize, usize),
+        is_counted: bool,
+    ) -> Result<(Page, bool), Error> {
         let _reading = self.inner.reads.try_acquire().map_err(|_| ReadError::Busy)?;
-        Box::pin(self.read_there(shard, from, (count_max, bytes_max), false)).await
+        let how = wire::ReadShardRequest { is_counted, ..Default::default() };
+        let read = Box::pin(self.read_there(shard, from, size, how)).await?;
+        Ok((read.page, read.is_stale))
     }
 
     pub(super) async fn read_here(

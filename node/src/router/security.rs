@@ -38,7 +38,7 @@ impl Router {
         let members = self.members();
         let ask = members.others().cloned().map(|member| async move {
             let response = self.inner.forward.posture(member.node, request, RESPONSE_TIME).await;
-            let (az, peer, kinesis) = (member.az, member.peer, member.kinesis);
+            let (az, peer, kinesis) = (member.name, member.peer, member.kinesis);
             wire::Posture { az, peer, kinesis, ..response.unwrap_or_default() }
         });
         join_all(ask).await

@@ -1,10 +1,10 @@
 //! Collects the status of the cluster (nodes, groups, leaders, lag) from this node and from every leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use tristream_proto::domain::{Durability, GroupId, NodeId};
+use tristream_proto::domain::{Durability, GroupId, NodeId, Shard};
 use tristream_proto::wire;
 
 use super::Router;
@@ -12,6 +12,7 @@ use super::loads::{CLIENT_KEYS_MAX, on_demand, thin_all};
 use crate::members::Member;
 use crate::metadata::{View, cluster_version};
 use crate::raft::Status;
+use crate::shard::Summary;
 
 /// A node that does not answer within this time counts as not alive.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
@@ -26,11 +27,23 @@ impl Router {
         let agree = answers.values().all(|answer| Durability::from_wire(&answer.durability) == set);
         let durability = if agree { set } else { Durability::QuorumFsync }.to_string();
         thin_all(&mut groups, CLIENT_KEYS_MAX);
+        let view = self.view();
+        let mut replicas = BTreeMap::<NodeId, u64>::new();
+        for node in view.groups().flat_map(|(_, nodes)| nodes) {
+            *replicas.entry(*node).or_default() += 1;
+        }
         let node = |member: &Member| {
             let answer = answers.get(&member.node);
             let is_me = member.node == members.me;
             wire::NodeStatus {
                 id: member.node.0,
+                name: member.name.clone(),
+                replicas: replicas.get(&member.node).copied().unwrap_or(0),
+                log_bytes: match answer {
+                    None if is_me => self.inner.groups.stored_bytes(),
+                    answer => answer.map_or(0, |answer| answer.log_bytes),
+                },
+                is_leaving: view.node(member.node).is_some_and(|row| row.is_leaving),
                 az: member.az.clone(),
                 kinesis: member.kinesis.clone(),
                 peer: member.peer.clone(),
@@ -68,9 +81,18 @@ impl Router {
         let nodes = members.members.iter().map(node).collect();
         let (cluster, cluster_version) = (members.cluster.clone(), self.view().cluster_version);
         let tables = groups.pop_if(|group| group.group == GroupId::TABLES.0);
-        let (dormant_groups, groups) = groups
-            .into_iter()
-            .partition(|group| group.leader == 0 && self.is_retired(GroupId(group.group)));
+        let shards = view.streams.values().flat_map(|stream| stream.map.shards());
+        let retired: Vec<&Shard> = shards.filter(|shard| self.is_retired(shard)).collect();
+        let ids: BTreeSet<u64> = retired.iter().map(|shard| shard.group.0).collect();
+        let (mut dormant_groups, groups): (Vec<_>, _) =
+            groups.into_iter().partition(|group| group.leader == 0 && ids.contains(&group.group));
+        let mut summaries = Box::pin(self.summaries(&retired, None)).await;
+        for group in &mut dormant_groups {
+            if let Some(Summary(found)) = summaries.remove(&GroupId(group.group)) {
+                (group.records, group.last_sequence_number) =
+                    (found.records, found.last_sequence_number);
+            }
+        }
         let own = self.inner.moves.lock().clone();
         let moves = own.or_else(|| answers.into_values().find_map(|answer| answer.moves));
         wire::ClusterStatusResponse {
@@ -94,11 +116,11 @@ impl Router {
         answers.map(|(_, answer)| Some(spoken(answer?.cluster_version_max))).collect()
     }
 
-    /// The zone of each other node, and the durability that it is set to if it answers.
+    /// The name of each other node, and the durability that it is set to if it answers.
     pub async fn durabilities(&self) -> Vec<(String, Option<Durability>)> {
         let answers = self.probe_others().await.into_iter();
         let level = |answer: wire::ProbeResponse| Durability::from_wire(&answer.durability);
-        answers.map(|(member, answer)| (member.az, answer.map(level))).collect()
+        answers.map(|(member, answer)| (member.name, answer.map(level))).collect()
     }
 
     pub(super) async fn probe_others(&self) -> Vec<(Member, Option<wire::ProbeResponse>)> {
@@ -157,6 +179,7 @@ impl Router {
             durability: self.inner.groups.copies().levels().set.to_string(),
             moves: self.inner.moves.lock().clone(),
             drained_seconds: self.drained_seconds(),
+            log_bytes: self.inner.groups.stored_bytes(),
         }
     }
 
@@ -164,7 +187,7 @@ impl Router {
         self.inner.groups.drained_for().as_millis().div_ceil(1_000) as u64
     }
 
-    fn storage(&self) -> Option<wire::StorageStatus> {
+    pub(super) fn storage(&self) -> Option<wire::StorageStatus> {
         let storage = self.inner.groups.room().storage()?;
         Some(wire::StorageStatus {
             free_bytes: storage.free_bytes,

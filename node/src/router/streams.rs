@@ -341,10 +341,15 @@ impl Router {
         self.inner.metadata.propose(command, deadline).await
     }
 
-    /// Refuses to create a stream while a disk is nearly full. The metadata leader knows the state of all disks, any
-    /// other node at least that of its own.
+    /// Refuses to create a stream while all disks of a zone are nearly full. The metadata leader knows the state of all
+    /// disks, any other node at least that of its own.
     pub fn check_room(&self, command: &Command) -> Result<(), Error> {
-        match (command, self.inner.groups.room().refusal()) {
+        let (room, members) = (self.inner.groups.room(), self.members());
+        let is_low = |node| if node == members.me { room.is_low() } else { room.is_low_at(node) };
+        let is_full =
+            |zone: &str| members.members.iter().all(|it| it.az != zone || is_low(it.node));
+        let lacks_room = members.zones().into_iter().any(is_full);
+        match (command, room.refusal(|_| true).filter(|_| lacks_room)) {
             (Command::CreateStream { .. }, Some(why)) => Err(Error::StorageFull(why)),
             _ => Ok(()),
         }

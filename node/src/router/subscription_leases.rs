@@ -154,6 +154,8 @@ impl Router {
         let mut leadership = shard.watch_leadership();
         let now = *leadership.borrow_and_update();
         if !now.ready_here {
+            // The caller may have no replica to wake.
+            shard.wake();
             return Err(ReadError::NotLeader { leader: now.leader });
         }
         let Some(taken) = self.inner.holds.take(claim) else { return Ok(None) };
@@ -172,11 +174,14 @@ impl Router {
 
     /// Asks the leader of a shard, on this node or one hop away.
     async fn claim(&self, shard: &Shard, claim: Claim) -> Result<Option<Lost>, Error> {
-        let search = Search::new(self.inner.me, &shard.replicas);
+        // The shard may have moved since the subscription began.
+        let search = Search::new(
+            self.inner.me,
+            self.view().replicas(shard.group).unwrap_or(&shard.replicas),
+        );
         let leader = || {
-            let replica = self.local_shard(claim.group)?;
-            replica.wake();
-            replica.leadership().leader
+            self.local_shard(claim.group).inspect(|replica| replica.wake());
+            self.leader_of(claim.group)
         };
         let attempt = |route, left: Duration| -> BoxFuture<'_, Result<_, AttemptError>> {
             let left = left.min(ATTEMPT_TIME);

@@ -12,7 +12,6 @@ use tristream_proto::domain::{Effect, NodeId};
 use super::attempt::AttemptError;
 use super::{Error, Router};
 use crate::members::{Member, Members};
-use crate::raft::Voters;
 
 /// A node that does not answer within this time is absent.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
@@ -24,8 +23,8 @@ const CALL_TIME: Duration = Duration::from_secs(5);
 /// A node that does not answer this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Absent {
-    /// Its availability zone.
-    pub az: String,
+    /// Its name.
+    pub name: String,
     /// Where this node looks for it.
     pub peer: String,
     /// What came in place of an answer, as a sentence.
@@ -70,18 +69,22 @@ impl Router {
             async move {
                 let why = match answer.await {
                     Ok(answer) if answer.cluster != members.cluster || answer.az != member.az => {
-                        format!("a node other than {} responds", member.az)
+                        format!("a node other than {} responds", member.name)
                     }
-                    Ok(_) => return None,
+                    Ok(answer) => {
+                        // A node that was removed no longer gets the metadata that would tell it.
+                        self.inner.roster.learn_from(&answer);
+                        return None;
+                    }
                     Err(AttemptError::Retry { why, .. } | AttemptError::RetryInDoubt(why)) => why,
                     Err(AttemptError::Final(error)) => error.to_string(),
                 };
-                let known = before.iter().find(|absent| absent.az == member.az);
+                let known = before.iter().find(|absent| absent.name == member.name);
                 let since = known.map_or_else(Instant::now, |absent| absent.since);
                 let recently = CALL_TIME.min(since.elapsed());
                 let reaches_us = self.inner.groups.neighbours().has_called(member.node, recently);
-                let (az, peer) = (member.az.clone(), member.peer.clone());
-                Some(Absent { az, peer, why, since, reaches_us })
+                let (name, peer) = (member.name.clone(), member.peer.clone());
+                Some(Absent { name, peer, why, since, reaches_us })
             }
         });
         let absent: Vec<Absent> = join_all(ask).await.into_iter().flatten().collect();
@@ -127,7 +130,8 @@ impl Router {
         let ask = members.others().map(|member| async move {
             let status = self.inner.forward.cluster_status(member.node, STATUS_TIME).await.ok()?;
             let known = status.nodes.into_iter().find(|node| NodeId(node.id) == me.node)?;
-            (known.peer != me.peer).then(|| format!("{} looks for it at {}", member.az, known.peer))
+            (known.peer != me.peer)
+                .then(|| format!("{} looks for it at {}", member.name, known.peer))
         });
         let elsewhere: Vec<String> = join_all(ask).await.into_iter().flatten().collect();
         (!elsewhere.is_empty()).then(|| {
@@ -160,12 +164,12 @@ impl Router {
 }
 
 fn no_majority(members: &Members, absent: &[Absent]) -> Option<String> {
-    let is_absent = |member: &Member| absent.iter().any(|absent| absent.az == member.az);
-    if Voters::new(members.ids()).is_quorum(|node| !members.get(node).is_some_and(is_absent)) {
+    let is_absent = |member: &Member| absent.iter().any(|absent| absent.name == member.name);
+    if members.has_most_zones(|member| !is_absent(member)) {
         return None;
     }
-    let names: Vec<String> = absent.iter().map(|absent| absent.az.clone()).collect();
-    let own = members.get(members.me).map_or("this node", |me: &Member| me.az.as_str());
+    let names: Vec<String> = absent.iter().map(|absent| absent.name.clone()).collect();
+    let own = members.get(members.me).map_or("this node", |me: &Member| me.name.as_str());
     let verb = if names.len() == 1 { "does" } else { "do" };
     Some(format!("no majority: {own} is there, but {} {verb} not answer it", listed(&names)))
 }
@@ -184,7 +188,7 @@ mod tests {
 
     fn absent(az: &str) -> Absent {
         Absent {
-            az: az.to_owned(),
+            name: az.to_owned(),
             peer: "10.0.0.2:5567".to_owned(),
             why: format!("{az} does not respond (timed out)"),
             since: Instant::now(),
@@ -196,12 +200,14 @@ mod tests {
     fn a_majority_is_missed_with_two_of_three_and_they_are_named() {
         let member = |node: u64| Member {
             node: NodeId(node),
+            name: format!("az-{node}"),
             az: format!("az-{node}"),
             peer: String::new(),
             kinesis: String::new(),
         };
         let members = [1, 2, 3].map(member).to_vec();
-        let members = Members { cluster: String::new(), me: NodeId(1), members, replaced: vec![] };
+        let members =
+            Members { cluster: String::new(), me: NodeId(1), members, ..Members::default() };
         assert_eq!(no_majority(&members, &[]), None);
         assert_eq!(no_majority(&members, &[absent("az-2")]), None);
         assert_eq!(

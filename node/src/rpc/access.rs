@@ -65,6 +65,7 @@ const METHODS: &[(&str, Rule, Class)] = &[
     ("GroupAdmin/DeleteGroup", Action(ADMIN), Change),
     ("Operator/Drain", Action(ADMIN), Change),
     ("Operator/SetMoveRate", Action(ADMIN), Change),
+    ("Operator/RemoveNode", Action(ADMIN), Change),
     ("Backup/Begin", Action(ADMIN), Read),
     ("Backup/Tables", Action(ADMIN), Read),
     ("Backup/Cut", Action(ADMIN), Data),

@@ -1,8 +1,9 @@
-//! The gRPC service by which an operator maintains the cluster: drains, and the rate of moves.
+//! The gRPC service by which an operator maintains the cluster: drains, removals, and the rate of moves.
 
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
+use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 use tristream_proto::wire::operator_server::Operator;
 
@@ -39,6 +40,15 @@ impl Operator for OperatorService {
         let (grant, drain) = (Grant::of(&request), request.into_inner());
         let parameters = json!({"node": drain.node, "seconds": drain.seconds});
         respond(&grant, parameters, self.router()?.drain(drain).await)
+    }
+
+    async fn remove_node(
+        &self,
+        request: Request<wire::RemoveNodeRequest>,
+    ) -> Result<Response<wire::OperatorResponse>, Status> {
+        let wire::RemoveNodeRequest { node, cancel } = *request.get_ref();
+        let result = self.router()?.set_leaving(NodeId(node), !cancel).await;
+        respond(&Grant::of(&request), json!({"node": node, "cancel": cancel}), result)
     }
 
     async fn set_move_rate(

@@ -243,6 +243,13 @@ impl Peer for PeerService {
         })))
     }
 
+    async fn inspect(
+        &self,
+        request: Request<wire::InspectRequest>,
+    ) -> Result<Response<wire::InspectResponse>, Status> {
+        Ok(Response::new(self.running()?.inspect_here(&request.into_inner())))
+    }
+
     async fn seek_shard(
         &self,
         request: Request<wire::SeekShardRequest>,

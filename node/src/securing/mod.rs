@@ -241,7 +241,7 @@ impl Securing {
         let members = self.router.members();
         let me = members.get(members.me);
         wire::Posture {
-            az: self.keeper.settings.zone.clone(),
+            az: members.name_of(members.me),
             peer: me.map(|me| me.peer.clone()).unwrap_or_default(),
             kinesis: me.map(|me| me.kinesis.clone()).unwrap_or_default(),
             has_responded: true,

@@ -11,9 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
-use tristream_proto::domain::{
-    NodeId, ReadFrom, Record, RecordPosition, SequenceNumber, Shard, Timestamp,
-};
+use tristream_proto::domain::{ReadFrom, Record, RecordPosition, SequenceNumber, Shard, Timestamp};
 
 use super::appender::Appender;
 use super::keys::ShardKeys;
@@ -27,15 +25,17 @@ use super::{
 use crate::log::{Entry, EntryId};
 use crate::memory::Responses;
 use crate::metrics::{Metrics, Refusal};
-use crate::raft::{Group, Leadership, MoveStep, ProposeError, Reader, Status};
+use crate::raft::{Group, Leadership, Reader, Status};
 use crate::tasks::Tasks;
 
 mod encryption;
 mod export;
-mod pages;
+pub(super) mod pages;
 mod retirement;
+mod summary;
 mod trimming;
 
+pub use summary::Summary;
 pub use trimming::Retained;
 
 /// How often a trim may interrupt one read. Each trim is an entry of the shard's log.
@@ -356,11 +356,6 @@ impl Handle {
     /// Whether this replica is still being moved here, and may lack any part of the shard.
     pub fn is_learner(&self) -> bool {
         self.inner.group.is_learner()
-    }
-
-    /// Takes the next step in moving the replica of a replaced node to its successor `to`. Leader only.
-    pub async fn step_move(&self, to: NodeId) -> Result<MoveStep, ProposeError> {
-        self.inner.group.step_move(to).await
     }
 
     /// The state of the shard's Raft group, as this node sees it.

@@ -42,7 +42,8 @@ use tristream_proto::domain::{NodeId, RecordPosition, StoredRecord, Timestamp};
 use crate::raft::ProposeError;
 
 pub use coalesce::Coalesce;
-pub use handle::{Handle, Retained};
+pub use handle::pages::Size as PageSize;
+pub use handle::{Handle, Retained, Summary};
 pub use handover::{Inheritance, Inherited, Opening, Sealed, WindowPart};
 #[cfg(test)]
 pub(crate) use keys::FakeKeys;

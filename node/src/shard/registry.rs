@@ -15,10 +15,12 @@ use tristream_proto::domain::{GroupId, NodeId, Shard};
 
 use super::Handle;
 use super::appender::{Appender, Depth};
+use super::handle::pages;
 use super::keys::{Keys, ShardKeys};
 use super::load::Load;
 use super::machine::ShardMachine;
 use super::tally::Tally;
+use super::{Page, ReadError};
 use crate::clock::Clock;
 use crate::memory::{Budgets, Responses};
 use crate::metrics::Metrics;
@@ -132,6 +134,23 @@ impl Shards {
         self.get(group)
     }
 
+    /// Gets a page from another node with `read`, within this node's budget for responses: see `pages::fetch`.
+    pub async fn fetch<T, E, F>(
+        &self,
+        size: pages::Size,
+        waits: bool,
+        read: impl Fn(usize, usize) -> F + Send + Sync + 'static,
+    ) -> Result<(Page, T), E>
+    where
+        T: Send + 'static,
+        E: From<ReadError> + Send + 'static,
+        F: Future<Output = Result<(Page, T), E>> + Send + 'static,
+    {
+        let budget = self.inner.responses.clone();
+        let fetch = async move { pages::fetch(&budget, size, waits, read).await };
+        pages::unattended(&self.inner.tasks, fetch).await?
+    }
+
     /// The metrics in which the shards count puts.
     pub fn metrics(&self) -> &Metrics {
         &self.inner.metrics
@@ -145,12 +164,22 @@ impl Shards {
 
     /// Closes the shard and deletes its log, for good.
     pub async fn destroy(&self, group: GroupId) -> anyhow::Result<()> {
+        self.forget(group);
+        self.inner.groups.destroy(group).await?;
+        Ok(())
+    }
+
+    /// Closes the shard, and keeps its log. It can be opened again.
+    pub async fn close(&self, group: GroupId) {
+        self.forget(group);
+        self.inner.groups.close_stopped(group).await;
+    }
+
+    fn forget(&self, group: GroupId) {
         let cell = self.inner.open.lock().remove(&group);
         if let Some(handle) = cell.as_ref().and_then(|cell| cell.get()) {
             handle.close();
         }
-        self.inner.groups.destroy(group).await?;
-        Ok(())
     }
 
     /// Opens a shard again whose group has stopped on this node, or was woken. Until it is open, its old handle reads what

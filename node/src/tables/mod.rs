@@ -26,11 +26,11 @@ use tokio::runtime::{self, RuntimeFlavor};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tristream_aws::Exception;
-use tristream_proto::domain::{GroupId, NodeId, Timestamp};
+use tristream_proto::domain::{GroupId, Timestamp};
 use tristream_tables::{Changes, Draft, Request, Response, Rows};
 
 use crate::clock::Clock;
-use crate::raft::{Group, Groups, Leadership, MoveStep, ProposeError, Seed};
+use crate::raft::{Group, Groups, Leadership, ProposeError, Seed};
 use crate::tasks::Tasks;
 
 pub use calls::{CallId, REMEMBERED_MIN};
@@ -118,11 +118,6 @@ impl Handle {
             return Ok(None);
         }
         group.purge_trimmed(deadline).await
-    }
-
-    /// Takes the next step in moving a replica to a successor. Leader only.
-    pub async fn step_move(&self, to: NodeId) -> Result<MoveStep, ProposeError> {
-        self.replica.group.step_move(to).await
     }
 
     /// Whether this replica is still being moved here.

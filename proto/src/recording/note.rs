@@ -68,6 +68,11 @@ pub enum Note {
         /// The number of shards of the stream.
         of: u64,
     },
+    /// The moves between the nodes of a zone that are under way from now on.
+    Moves {
+        /// Empty when all have ended.
+        routes: Vec<Route>,
+    },
     /// A disk has synced a record. Noted only for the records of a [`Breach`].
     Synced {
         /// Whose disk.
@@ -91,6 +96,26 @@ pub enum Note {
     /// A note of a newer program.
     #[serde(other)]
     Other,
+}
+
+/// Replicas that move from one node to another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Route {
+    /// The name of the node that has them.
+    pub from: String,
+    /// The name of the node that receives them.
+    pub to: String,
+    /// As in `tristream moves --json`.
+    pub reason: String,
+    /// How many have yet to move.
+    pub groups: u64,
+}
+
+impl From<crate::wire::MoveRoute> for Route {
+    fn from(crate::wire::MoveRoute { from, to, reason, groups }: crate::wire::MoveRoute) -> Route {
+        Route { from, to, reason, groups }
+    }
 }
 
 /// The program that recorded.

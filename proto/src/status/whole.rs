@@ -1,11 +1,11 @@
-//! Whether a node is *whole*: it votes in every group, and each of its replicas keeps up with the leader. Pure.
+//! Whether a node is *whole*: it votes in every group that belongs on it, and each of its replicas keeps up with the leader. Pure.
 //!
 //! Under load no replica ever has the newest entry, so a replica keeps up if it has what was committed at an earlier
 //! look. Must not know how a status is fetched.
 
 use std::collections::BTreeMap;
 
-use crate::wire::{ClusterStatusResponse, GroupStatus};
+use crate::wire::{ClusterStatusResponse, GroupStatus, MoveRoute, MoveStatus};
 
 /// Why the node with the id `node` is not whole, as the end of a sentence about it; `None` if it is. `earlier` is a status
 /// from a moment before `now`, or the same one.
@@ -14,10 +14,17 @@ pub fn shortfall(
     now: &ClusterStatusResponse,
     node: u64,
 ) -> Option<String> {
-    if !now.nodes.iter().any(|known| known.id == node && known.alive) {
+    let Some(own) = now.nodes.iter().find(|known| known.id == node && known.alive) else {
         return Some("does not respond".to_owned());
-    }
-    if let Some(moves) = now.moves.as_ref().filter(|moves| moves.node == node) {
+    };
+    // The only node of a zone has every group. Of several, each has those that name it, and a move to it endangers none.
+    let is_alone = now.nodes.iter().filter(|known| known.az == own.az).count() == 1;
+    let is_replacing = |it: &MoveRoute| it.to == own.name() && it.reason == "replacement";
+    let awaits = |moves: &&MoveStatus| match is_alone {
+        true if moves.node == node => true,
+        _ => moves.routes.iter().any(is_replacing),
+    };
+    if let Some(moves) = now.moves.as_ref().filter(awaits) {
         return Some(format!(
             "has yet to receive {} of {} groups",
             moves.groups_left, moves.groups
@@ -32,8 +39,9 @@ pub fn shortfall(
             && group.members.contains(&node)
             && replica.is_some_and(|replica| replica.matched >= goal.max(1))
     };
-    let all = now.running_groups().count();
-    let behind = all - now.running_groups().filter(keeps_up).count();
+    let groups = now.running_groups().filter(|it| is_alone || it.members.contains(&node));
+    let all = groups.clone().count();
+    let behind = all - groups.filter(keeps_up).count();
     (behind > 0).then(|| format!("lags or has no leader in {behind} of {all} groups"))
 }
 

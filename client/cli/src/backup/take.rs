@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, sleep};
 use tonic::transport::Endpoint;
@@ -53,7 +54,7 @@ pub(super) async fn run(
     writer: &Writer,
     previous: Option<&Manifest>,
 ) -> anyhow::Result<Manifest> {
-    let mut nodes = Nodes { access, ..Nodes::default() };
+    let nodes = Nodes { access, ..Nodes::default() };
     nodes.add(endpoints)?;
     let first = nodes.begin().await?;
     let cluster = first.cluster.clone();
@@ -119,9 +120,21 @@ impl Run<'_> {
             (log.checkpoint, log.entries) = (None, Vec::new());
         }
         let mut end = u64::MAX;
-        let attempt = async |node| self.attempt(node, group, &mut log, &mut end).await;
-        let copied =
-            self.nodes.retry(COPY_PATIENCE, || self.progress.bar.position(), attempt).await;
+        let copied = loop {
+            let known = self.nodes.count();
+            let attempt = async |node| self.attempt(node, group, &mut log, &mut end).await;
+            let copied =
+                self.nodes.retry(COPY_PATIENCE, || self.progress.bar.position(), attempt).await;
+            // The shard may have moved to nodes that joined after the backup began.
+            if copied.is_err()
+                && let Ok(again) = self.nodes.begin().await
+            {
+                self.nodes.add(&again.peers)?;
+            }
+            if copied.is_ok() || self.nodes.count() == known {
+                break copied;
+            }
+        };
         copied.with_context(|| format!("cannot back up {}", log.name))?;
         self.progress.finish_one();
         Ok((group, log))
@@ -200,15 +213,20 @@ impl Run<'_> {
 /// The nodes by address, and the one that is asked until it fails.
 #[derive(Default)]
 struct Nodes {
-    all: Vec<(String, Client)>,
+    all: Mutex<Vec<(String, Client)>>,
     current: AtomicUsize,
     access: Option<Access>,
 }
 
 impl Nodes {
-    fn add(&mut self, addresses: &[String]) -> anyhow::Result<()> {
+    fn count(&self) -> usize {
+        self.all.lock().len()
+    }
+
+    fn add(&self, addresses: &[String]) -> anyhow::Result<()> {
+        let mut all = self.all.lock();
         for address in addresses {
-            if self.all.iter().any(|(known, _)| known == address) {
+            if all.iter().any(|(known, _)| known == address) {
                 continue;
             }
             let endpoint = Endpoint::from_shared(format!("http://{address}"));
@@ -221,7 +239,7 @@ impl Nodes {
                 .initial_connection_window_size(WINDOW_BYTES * SHARDS_AT_ONCE as u32);
             let channel = NodeChannel::lazy(&endpoint, self.access.clone());
             let client = Client::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            self.all.push((address.clone(), client));
+            all.push((address.clone(), client));
         }
         Ok(())
     }
@@ -251,10 +269,12 @@ impl Nodes {
         mut attempt: impl AsyncFnMut(Client) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let (mut reasons, mut seen, mut since) = (BTreeMap::new(), copied(), Instant::now());
-        let mut at = self.current.load(Ordering::Relaxed);
+        let first = self.current.load(Ordering::Relaxed);
+        let mut at = first;
         loop {
-            let (address, client) = self.all.get(at).context("no --endpoint is given")?;
-            let status: Status = match attempt(client.clone()).await {
+            let node = self.all.lock().get(at).cloned();
+            let (address, client) = node.context("no --endpoint is given")?;
+            let status: Status = match attempt(client).await {
                 Ok(value) => {
                     self.current.store(at, Ordering::Relaxed);
                     return Ok(value);
@@ -273,11 +293,14 @@ impl Nodes {
             if std::mem::replace(&mut seen, copied()) != seen {
                 since = Instant::now();
             }
-            if reasons.len() == self.all.len() && since.elapsed() > patience {
+            if reasons.len() == self.count() && since.elapsed() > patience {
                 bail!("{}", Vec::from_iter(reasons.into_values()).join("; "));
             }
-            at = (at + 1) % self.all.len();
-            sleep(RETRY_PAUSE).await;
+            at = (at + 1) % self.count();
+            // Most nodes of a large cluster do not hold a given shard, so only a whole round earns a pause.
+            if at == first {
+                sleep(RETRY_PAUSE).await;
+            }
         }
     }
 }

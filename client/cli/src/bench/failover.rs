@@ -33,8 +33,8 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     endpoints: Endpoints,
-    /// Availability zone of the node.
-    #[arg(long, default_value = "az-b")]
+    /// Name of the node.
+    #[arg(long, visible_alias = "node", value_name = "NAME", default_value = "az-b")]
     az: String,
     /// Pause the node (SIGSTOP) instead of killing it (SIGKILL).
     #[arg(long)]

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tristream_client::{Client, Start};
+use tristream_proto::domain::limits::CONSUMERS_MAX;
 use tristream_proto::domain::{PartitionKey, Record, ShardId};
 
 use super::ground::Ground;
@@ -110,11 +111,12 @@ async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Vec<Reader>
         }
         anyhow::Ok(())
     });
-    for node in nodes {
-        let port = Port::of(&native, node.kinesis);
-        let consumer = register(&port, ground, &node.az).await?;
+    // A stream has no room for a consumer at each node of a large cluster.
+    for node in nodes.iter().take(CONSUMERS_MAX) {
+        let port = Port::of(&native, node.kinesis.clone());
+        let consumer = register(&port, ground, node.name()).await?;
         let answer = subscribe(&port, &consumer).await?;
-        let note = seat(format!("SubscribeToShard, {}", node.az));
+        let note = seat(format!("SubscribeToShard, {}", node.name()));
         reading.spawn(async move { follow(answer, note).await });
     }
     // Until every subscriber is where it begins.

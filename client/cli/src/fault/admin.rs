@@ -4,11 +4,14 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request};
 use serde_json::Value;
+use tristream_client::Client;
+use tristream_proto::wire::NodeStatus;
 
+use super::unknown_node;
 use crate::endpoints::{Endpoints, explain};
 use crate::http::{Limits, Port};
 
@@ -19,8 +22,16 @@ const LIMITS: Limits = Limits::new(Duration::from_secs(3), 256 << 10);
 /// A node and its Kinesis port, which also serves admin.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
+    pub(crate) name: String,
     pub(crate) az: String,
     pub(crate) kinesis: Port,
+}
+
+impl Node {
+    pub(crate) fn of(client: &Client, node: &NodeStatus) -> Node {
+        let kinesis = Port::of(client, node.kinesis.clone());
+        Node { name: node.name().to_owned(), az: node.az.clone(), kinesis }
+    }
 }
 
 /// The client.
@@ -46,22 +57,17 @@ impl Admin<'_> {
         let client = self.endpoints.quick_client()?;
         let status = client.cluster_status().await;
         let status = status.map_err(|error| explain(error, self.endpoints))?;
-        let node = |node: tristream_proto::wire::NodeStatus| Node {
-            az: node.az,
-            kinesis: Port::of(&client, node.kinesis),
-        };
-        Ok(status.nodes.into_iter().map(node).collect())
+        Ok(status.nodes.iter().map(|node| Node::of(&client, node)).collect())
     }
 
-    /// The nodes of some zones, or all nodes if no zone is named.
-    pub(super) async fn nodes_in(&self, zones: &[String]) -> anyhow::Result<Vec<Node>> {
+    /// The nodes with these names, or all nodes if none is named.
+    pub(super) async fn named(&self, names: &[String]) -> anyhow::Result<Vec<Node>> {
         let nodes = self.nodes().await?;
-        let known: Vec<&str> = nodes.iter().map(|node| node.az.as_str()).collect();
-        if let Some(unknown) = zones.iter().find(|zone| !known.contains(&zone.as_str())) {
-            bail!("no node is in {unknown:?}: the zones are {}", known.join(", "));
+        let known: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
+        if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
+            return Err(unknown_node(unknown, &known, nodes.iter().all(|it| it.name == it.az)));
         }
-        let named = |node: &Node| zones.is_empty() || zones.contains(&node.az);
-        Ok(nodes.into_iter().filter(named).collect())
+        Ok(nodes.into_iter().filter(|it| names.is_empty() || names.contains(&it.name)).collect())
     }
 
     pub(super) async fn impose(&self, node: &Node, order: &Value) -> anyhow::Result<Value> {
@@ -77,10 +83,10 @@ impl Admin<'_> {
     }
 
     async fn ask(&self, node: &Node, method: Method, body: String) -> anyhow::Result<Value> {
-        let Node { az, kinesis } = node;
+        let Node { name, kinesis, .. } = node;
         let answer = ask(kinesis, method, self.token.as_deref(), &body).await;
         let answer = answer.with_context(|| {
-            format!("node {az} ({}) does not respond (is it paused or down?)", kinesis.address)
+            format!("node {name} ({}) does not respond (is it paused or down?)", kinesis.address)
         })?;
         if answer.status < 300 {
             return Ok(answer.body);
@@ -90,7 +96,7 @@ impl Admin<'_> {
             401 => format!(" ({})", self.endpoints.access_advice()),
             _ => String::new(),
         };
-        Err(anyhow!("node {az} refused the request ({}): {why}{advice}", answer.status))
+        Err(anyhow!("node {name} refused the request ({}): {why}{advice}", answer.status))
     }
 }
 

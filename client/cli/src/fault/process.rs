@@ -2,6 +2,8 @@
 //!
 //! Invariant: it signals only processes that a pid file in the cluster's folder names.
 
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::{Instant, sleep};
 
-use super::{Done, Halt, Nodes};
+use super::{Done, Halt, Nodes, unknown_node};
 use crate::stop_signals::StopSignals;
 use crate::{pid_file, screen};
 
@@ -18,49 +20,53 @@ use crate::{pid_file, screen};
 const CHANGE_MAX: Duration = Duration::from_secs(60);
 /// The zones of `tristream up`.
 const UP_ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
+/// The last message of a node lies within so many bytes of the end of its log.
+const LAST_MESSAGE_BYTES: u64 = 1024;
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
 /// The folder of a cluster.
 pub(super) struct Folder {
     pub(super) dir: PathBuf,
-    zones: Vec<String>,
+    names: Vec<String>,
 }
 
 impl Folder {
     /// Opens the folder of a `tristream up`. Fails if the folder holds no cluster.
     pub(super) fn open(dir: &Path) -> anyhow::Result<Folder> {
-        let mut zones = Vec::new();
+        let mut names = Vec::new();
         for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
             if entry.path().join("node.toml").is_file() {
-                zones.extend(entry.file_name().into_string());
+                names.extend(entry.file_name().into_string());
             }
         }
         // A running `up` also restarts a node whose directory was deleted.
         if pid_file::up(dir).is_some() {
-            zones = UP_ZONES.map(str::to_owned).into();
+            names.extend(UP_ZONES.map(str::to_owned));
         }
-        zones.sort_unstable();
-        if zones.is_empty() {
+        names.sort_unstable();
+        names.dedup();
+        if names.is_empty() {
             bail!(
                 "{} contains no cluster of `tristream up`: specify its directory with --data-dir",
                 dir.display()
             );
         }
-        Ok(Folder { dir: dir.to_owned(), zones })
+        Ok(Folder { dir: dir.to_owned(), names })
     }
 
-    pub(super) fn check(&self, zones: &[String]) -> anyhow::Result<()> {
-        match zones.iter().find(|zone| !self.zones.contains(zone)) {
+    pub(super) fn check(&self, names: &[String]) -> anyhow::Result<()> {
+        match names.iter().find(|name| !self.names.contains(name)) {
             Some(strange) => {
-                bail!("no node is in {strange:?}: the zones are {}", self.zones.join(", "))
+                let are_zones = self.names.iter().all(|name| UP_ZONES.contains(&name.as_str()));
+                Err(unknown_node(strange, &self.names, are_zones))
             }
             None => Ok(()),
         }
     }
 
-    /// The process that runs the node of a zone.
-    fn node(&self, zone: &str) -> Option<Pid> {
-        pid_file::node(&self.dir.join(zone))
+    /// The process that runs a node.
+    fn node(&self, name: &str) -> Option<Pid> {
+        pid_file::node(&self.dir.join(name))
     }
 
     /// The process of the `tristream up` that started the nodes.
@@ -68,29 +74,47 @@ impl Folder {
         pid_file::up(&self.dir)
     }
 
-    /// What keeps the node of a zone from running, as far as the system can tell.
-    pub(super) fn halted(&self, zone: &str) -> Option<Halt> {
-        match self.node(zone) {
+    /// What keeps a node from running, as far as the system can tell.
+    pub(super) fn halted(&self, name: &str) -> Option<Halt> {
+        match self.node(name) {
             Some(pid) => is_in_state(pid, ['T', 't'])?.then_some(Halt::Pause),
             None => Some(Halt::Kill),
         }
     }
 
+    /// Whether a dead node has left the cluster, so that `up` does not restart it: its last message says so, or its
+    /// directory was deleted and its zone has another node.
+    fn is_removed(&self, name: &str) -> bool {
+        let Ok(mut log) = File::open(self.dir.join(name).join("node.log")) else {
+            let is_beside = |other: &String| other != name && zone_of(other) == zone_of(name);
+            return !self.dir.join(name).exists() && self.names.iter().any(is_beside);
+        };
+        let from = log.metadata().map_or(0, |it| it.len().saturating_sub(LAST_MESSAGE_BYTES));
+        let mut end = Vec::new();
+        log.seek(SeekFrom::Start(from)).and_then(|_| log.read_to_end(&mut end)).is_ok()
+            && String::from_utf8_lossy(&end).contains("was removed from the cluster")
+    }
+
     /// Whether no process of the cluster runs.
     fn is_stopped(&self) -> bool {
-        self.up().is_none() && self.zones.iter().all(|zone| self.node(zone).is_none())
+        self.up().is_none() && self.names.iter().all(|name| self.node(name).is_none())
     }
 
-    fn must_run(&self, zone: &str) -> anyhow::Result<Pid> {
+    fn must_run(&self, name: &str) -> anyhow::Result<Pid> {
         let how =
-            || format!("node {zone} is not running: start it with {}", self.start_command(zone));
-        self.node(zone).with_context(how)
+            || format!("node {name} is not running: start it with {}", self.start_command(name));
+        self.node(name).with_context(how)
     }
 
-    fn start_command(&self, zone: &str) -> String {
-        let config = self.dir.join(zone).join("node.toml");
+    fn start_command(&self, name: &str) -> String {
+        let config = self.dir.join(name).join("node.toml");
         format!("`tristream node --config {}`", config.display())
     }
+}
+
+/// The zone of a node of `tristream up`, whose name begins with it.
+pub(super) fn zone_of(name: &str) -> Option<&'static str> {
+    UP_ZONES.into_iter().find(|zone| name.starts_with(zone))
 }
 
 /// Whether a process is paused. `true` if the system cannot tell.
@@ -109,24 +133,24 @@ fn is_in_state(pid: Pid, states: [char; 2]) -> Option<bool> {
     Some(stat.rsplit_once(')').is_some_and(|(_, rest)| rest.trim_start().starts_with(states)))
 }
 
-fn signal(zone: &str, pid: Pid, signal: Signal) -> anyhow::Result<()> {
+fn signal(name: &str, pid: Pid, signal: Signal) -> anyhow::Result<()> {
     kill_process(pid, signal)
-        .with_context(|| format!("cannot signal node {zone} (process {pid:?})"))
+        .with_context(|| format!("cannot signal node {name} (process {pid:?})"))
 }
 
-/// Runs `act` while the node of a zone is paused, and then kills the node, also if `act` fails. Meanwhile the node keeps
+/// Runs `act` while a node is paused, and then kills the node, also if `act` fails. Meanwhile the node keeps
 /// the lock of its directory, so no other process can start there.
 pub(super) async fn kill_after(
     folder: &Folder,
-    zone: &str,
+    name: &str,
     act: impl FnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let (pid, _deferred) = (folder.must_run(zone)?, StopSignals::listen()?);
-    signal(zone, pid, Signal::STOP)?;
-    let paused = wait_until(&format!("node {zone} to pause"), || may_be_stopped(pid)).await;
+    let (pid, _deferred) = (folder.must_run(name)?, StopSignals::listen()?);
+    signal(name, pid, Signal::STOP)?;
+    let paused = wait_until(&format!("node {name} to pause"), || may_be_stopped(pid)).await;
     let acted = paused.and_then(|()| act());
-    signal(zone, pid, Signal::KILL)?;
-    wait_until(&format!("node {zone} to exit"), || is_gone(pid)).await?;
+    signal(name, pid, Signal::KILL)?;
+    wait_until(&format!("node {name} to exit"), || is_gone(pid)).await?;
     acted
 }
 
@@ -135,20 +159,20 @@ pub(super) async fn pause(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> 
     let folder = Folder::open(&data_dir)?;
     folder.check(&az)?;
     let last = last.map(Last::begin).transpose()?;
-    for zone in &az {
-        let pid = folder.must_run(zone)?;
-        signal(zone, pid, Signal::STOP)?;
-        wait_until(&format!("node {zone} to pause"), || may_be_stopped(pid)).await?;
+    for name in &az {
+        let pid = folder.must_run(name)?;
+        signal(name, pid, Signal::STOP)?;
+        wait_until(&format!("node {name} to pause"), || may_be_stopped(pid)).await?;
         let until = match &last {
             Some(last) => format!("for {:?}", last.time),
-            None => format!("until `tristream fault resume --az {zone}`"),
+            None => format!("until `tristream fault resume --az {name}`"),
         };
         let number = pid.as_raw_nonzero();
-        Done::new(zone, format!("{zone}: paused (process {number}), {until}"), "paused")
+        Done::new(name, format!("{name}: paused (process {number}), {until}"), "paused")
             .print(json)
             .or_else(unread)?;
     }
-    let is_on = || az.iter().any(|zone| folder.node(zone).is_some_and(may_be_stopped));
+    let is_on = || az.iter().any(|name| folder.node(name).is_some_and(may_be_stopped));
     if let Some(last) = last
         && last.end(is_on).await
     {
@@ -159,12 +183,12 @@ pub(super) async fn pause(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> 
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn resume(folder: &Folder, zones: &[String]) -> anyhow::Result<Vec<Done>> {
-    folder.check(zones)?;
+pub(super) async fn resume(folder: &Folder, names: &[String]) -> anyhow::Result<Vec<Done>> {
+    folder.check(names)?;
     let mut done = Vec::new();
-    for zone in zones {
-        signal(zone, folder.must_run(zone)?, Signal::CONT)?;
-        done.push(Done::new(zone, format!("{zone}: resumed"), "resumed"));
+    for name in names {
+        signal(name, folder.must_run(name)?, Signal::CONT)?;
+        done.push(Done::new(name, format!("{name}: resumed"), "resumed"));
     }
     Ok(done)
 }
@@ -174,22 +198,22 @@ pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
     let folder = Folder::open(&data_dir)?;
     folder.check(&az)?;
     let last = last.map(Last::begin).transpose()?;
-    for zone in &az {
-        let pid = folder.must_run(zone)?;
-        signal(zone, pid, Signal::KILL)?;
-        wait_until(&format!("node {zone} to exit"), || is_gone(pid)).await?;
+    for name in &az {
+        let pid = folder.must_run(name)?;
+        signal(name, pid, Signal::KILL)?;
+        wait_until(&format!("node {name} to exit"), || is_gone(pid)).await?;
         let back = match &last {
             Some(last) => format!("it will be restarted in {:?}", last.time),
             None => {
-                format!("restart it with `tristream fault heal` or {}", folder.start_command(zone))
+                format!("restart it with `tristream fault heal` or {}", folder.start_command(name))
             }
         };
         let number = pid.as_raw_nonzero();
-        Done::new(zone, format!("{zone}: killed (process {number}); {back}"), "killed")
+        Done::new(name, format!("{name}: killed (process {number}); {back}"), "killed")
             .print(json)
             .or_else(unread)?;
     }
-    let is_on = || !folder.is_stopped() && az.iter().any(|zone| folder.node(zone).is_none());
+    let is_on = || !folder.is_stopped() && az.iter().any(|name| folder.node(name).is_none());
     if let Some(last) = last
         && last.end(is_on).await
     {
@@ -234,34 +258,36 @@ impl Last {
     }
 }
 
-/// Resumes paused nodes and has `tristream up` start dead ones, in some zones or in all. Does nothing if no process
+/// Resumes paused nodes and has `tristream up` start dead ones, the named ones or all. Does nothing if no process
 /// of the cluster runs.
-pub(super) async fn heal(folder: &Folder, zones: &[String]) -> anyhow::Result<Vec<Done>> {
+pub(super) async fn heal(folder: &Folder, names: &[String]) -> anyhow::Result<Vec<Done>> {
     if folder.is_stopped() {
         // The cluster of this folder was stopped, so the faults to heal are those of another one.
         return Ok(Vec::new());
     }
-    folder.check(zones)?;
-    let zones = if zones.is_empty() { &folder.zones } else { zones };
+    folder.check(names)?;
+    let is_all = names.is_empty();
+    let names = if is_all { &folder.names } else { names };
     let mut done = Vec::new();
-    for zone in zones {
-        match folder.node(zone) {
+    for name in names {
+        match folder.node(name) {
             Some(pid) if may_be_stopped(pid) => {
-                signal(zone, pid, Signal::CONT)?;
-                done.push(Done::new(zone, format!("{zone}: resumed"), "resumed"));
+                signal(name, pid, Signal::CONT)?;
+                done.push(Done::new(name, format!("{name}: resumed"), "resumed"));
             }
             Some(_) => {}
-            None => done.push(revive(folder, zone).await?),
+            None if is_all && folder.is_removed(name) => {}
+            None => done.push(revive(folder, name).await?),
         }
     }
     Ok(done)
 }
 
-pub(super) async fn revive(folder: &Folder, zone: &str) -> anyhow::Result<Done> {
-    let start_command = folder.start_command(zone);
+pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> {
+    let start_command = folder.start_command(name);
     let Some(up) = folder.up() else {
         bail!(
-            "node {zone} is down, and no `tristream up` is running to restart it: start it with \
+            "node {name} is down, and no `tristream up` is running to restart it: start it with \
              {start_command}"
         );
     };
@@ -274,13 +300,13 @@ pub(super) async fn revive(folder: &Folder, zone: &str) -> anyhow::Result<Done> 
         }
         std::future::pending().await
     };
-    let what = format!("node {zone} to restart");
+    let what = format!("node {name} to restart");
     let back = tokio::select! {
-        back = wait_until(&what, || folder.node(zone).is_some()) => back,
+        back = wait_until(&what, || folder.node(name).is_some()) => back,
         never = remind => never,
     };
     back.with_context(|| format!("`tristream up` did not start it; try {start_command}"))?;
-    Ok(Done::new(zone, format!("{zone}: restarted"), "revived"))
+    Ok(Done::new(name, format!("{name}: restarted"), "revived"))
 }
 
 async fn wait_until(what: &str, is_so: impl Fn() -> bool) -> anyhow::Result<()> {
@@ -303,18 +329,32 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let text = Folder::open(dir.path()).err().expect("empty").to_string();
         assert!(text.contains("--data-dir"), "{text}");
-        let zone = dir.path().join("az-b");
-        std::fs::create_dir_all(&zone).expect("made");
-        std::fs::write(zone.join("node.toml"), "").expect("written");
+        let name = dir.path().join("az-b");
+        std::fs::create_dir_all(&name).expect("made");
+        std::fs::write(name.join("node.toml"), "").expect("written");
         let folder = Folder::open(dir.path()).expect("a cluster");
         let text = folder.check(&["az-x".to_owned()]).expect_err("strange").to_string();
         assert!(text.contains("az-b"), "{text}");
         let text = folder.must_run("az-b").expect_err("dead").to_string();
         assert!(text.contains("tristream node --config"), "{text}");
-        std::fs::write(zone.join(pid_file::NAME), std::process::id().to_string()).expect("written");
+        std::fs::write(name.join(pid_file::NAME), std::process::id().to_string()).expect("written");
         assert!(folder.must_run("az-b").is_err(), "alive, and no node");
         assert!(heal(&folder, &[]).await.expect("an ended cluster").is_empty());
         let text = revive(&folder, "az-b").await.err().expect("no up").to_string();
         assert!(text.contains("no `tristream up`"), "{text}");
+    }
+
+    #[test]
+    fn a_removed_node_is_told_from_a_killed_one() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let removed = "x".repeat(5_000) + "node 4, which was removed from the cluster.";
+        for (name, log) in [("az-a-2", &*removed), ("az-b", "serving")] {
+            std::fs::create_dir(dir.path().join(name)).expect("made");
+            std::fs::write(dir.path().join(name).join("node.toml"), "").expect("written");
+            std::fs::write(dir.path().join(name).join("node.log"), log).expect("written");
+        }
+        let folder = Folder::open(dir.path()).expect("a cluster");
+        let found = ["az-a-2", "az-b", "az-a", "az-c"].map(|name| folder.is_removed(name));
+        assert_eq!(found, [true, false, true, false]);
     }
 }

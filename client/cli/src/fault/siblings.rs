@@ -33,21 +33,21 @@ impl Siblings {
         folder.up().map(|_| Siblings(folder))
     }
 
-    /// Halts the node of a zone, for a time or until it is healed.
-    pub async fn halt(&self, zone: &str, how: Halt, last: Option<Duration>) -> anyhow::Result<()> {
-        ensure!(self.halted(zone) != Some(how), "{zone} already has this fault: heal it first");
+    /// Halts a node, for a time or until it is healed.
+    pub async fn halt(&self, name: &str, how: Halt, last: Option<Duration>) -> anyhow::Result<()> {
+        ensure!(self.halted(name) != Some(how), "{name} already has this fault: heal it first");
         let verb = match how {
             Halt::Pause => "pause",
             Halt::Kill => "kill",
         };
-        let mut arguments = vec![format!("--az={zone}")];
+        let mut arguments = vec![format!("--az={name}")];
         arguments.extend(last.map(|last| format!("--for={}ms", last.as_millis())));
         self.fault(verb, &arguments).await
     }
 
-    /// Deletes the data of a zone's node, and has it replaced. `endpoint` is the peer address of a node.
-    pub async fn wipe(&self, zone: &str, endpoint: &str) -> anyhow::Result<()> {
-        self.fault("wipe", &[format!("--endpoint={endpoint}"), "--".to_owned(), zone.to_owned()])
+    /// Deletes the data of a node, and has it replaced. `endpoint` is the peer address of a node.
+    pub async fn wipe(&self, name: &str, endpoint: &str) -> anyhow::Result<()> {
+        self.fault("wipe", &[format!("--endpoint={endpoint}"), "--".to_owned(), name.to_owned()])
             .await
     }
 
@@ -77,13 +77,13 @@ impl Siblings {
         &self.0.dir
     }
 
-    /// What keeps the node of a zone from running, if anything.
-    pub fn halted(&self, zone: &str) -> Option<Halt> {
-        self.0.halted(zone)
+    /// What keeps a node from running, if anything.
+    pub fn halted(&self, name: &str) -> Option<Halt> {
+        self.0.halted(name)
     }
 
-    /// Resumes the node of a zone, or has it restarted.
-    pub async fn heal(&self, zone: &str) -> anyhow::Result<()> {
-        process::heal(&self.0, &[zone.to_owned()]).await.map(drop)
+    /// Resumes a node, or has it restarted.
+    pub async fn heal(&self, name: &str) -> anyhow::Result<()> {
+        process::heal(&self.0, &[name.to_owned()]).await.map(drop)
     }
 }

@@ -1,5 +1,6 @@
 //! Faults of messages: sends them to the nodes, which impose them on themselves.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -39,16 +40,21 @@ async fn impose(
     let Between { az, from, direction, last } = between;
     order["direction"] = json!(direction);
     order["for_ms"] = json!(last);
-    let all = admin.nodes_in(&[]).await?;
+    let all = admin.nodes().await?;
     let mut done = Vec::new();
-    for node in admin.nodes_in(&az).await? {
+    for node in admin.named(&az).await? {
         let others = all.iter().map(|node| node.az.clone()).filter(|zone| *zone != node.az);
-        let others = if from.is_empty() { others.collect() } else { from.clone() };
+        let others = if from.is_empty() {
+            Vec::from_iter(BTreeSet::from_iter(others))
+        } else {
+            from.clone()
+        };
         order["az"] = json!(others);
         let imposed = admin.impose(&node, &order).await?;
         let last = Duration::from_millis(last);
         let words = imposed["words"].as_str().unwrap_or_default();
-        let words = format!("{}: {words}, for {last:?} (or until `tristream fault heal`)", node.az);
+        let words =
+            format!("{}: {words}, for {last:?} (or until `tristream fault heal`)", node.name);
         done.push(Done { words, json: with_zone(&node, "imposed", imposed) });
     }
     Ok(done)
@@ -62,20 +68,21 @@ pub(super) async fn list(admin: &Admin<'_>) -> anyhow::Result<Vec<Done>> {
             let words = fault["words"].as_str().unwrap_or_default();
             let heals_s = fault["heals_in_ms"].as_u64().unwrap_or_default().div_ceil(1_000);
             let hits = &fault["hits"];
-            let words = format!("{}: {words}; heals in {heals_s} s; hits so far: {hits}", node.az);
+            let words =
+                format!("{}: {words}; heals in {heals_s} s; hits so far: {hits}", node.name);
             done.push(Done { words, json: with_zone(&node, "on", fault.clone()) });
         }
     }
     Ok(done)
 }
 
-/// Heals the nodes of some zones, or of all. Returns what was healed, and an error for each node that did not answer.
+/// Heals the named nodes, or all. Returns what was healed, and an error for each node that did not answer.
 pub(super) async fn heal(
     admin: &Admin<'_>,
-    zones: &[String],
+    names: &[String],
 ) -> anyhow::Result<(Vec<Done>, Vec<String>)> {
     let (mut done, mut unreached) = (Vec::new(), Vec::new());
-    for node in admin.nodes_in(zones).await? {
+    for node in admin.named(names).await? {
         let answer = match admin.heal(&node).await {
             Ok(answer) => answer,
             Err(error) => {
@@ -85,18 +92,19 @@ pub(super) async fn heal(
         };
         for fault in answer["healed"].as_array().into_iter().flatten() {
             let words = fault["words"].as_str().unwrap_or_default();
-            let words = format!("{}: healed: {words}; hits: {}", node.az, fault["hits"]);
+            let words = format!("{}: healed: {words}; hits: {}", node.name, fault["hits"]);
             done.push(Done { words, json: with_zone(&node, "healed", fault.clone()) });
         }
     }
     Ok((done, unreached))
 }
 
-/// The JSON of a fault for the output: `az` is the node that has it, `about` are the zones that it affects.
+/// The JSON of a fault for the output: `name` and `az` tell the node that has it, `about` are the zones that it affects.
 fn with_zone(node: &Node, what: &str, mut fault: Value) -> Value {
     let about = fault["az"].take();
     fault["about"] = about;
     fault["az"] = json!(node.az);
+    fault["name"] = json!(node.name);
     fault["done"] = json!(what);
     fault
 }

@@ -1,7 +1,7 @@
 //! `tristream fault wipe`: deletes the data of one node of a `tristream up`, which then replaces the node.
 //!
 //! Invariants: it deletes only within that node's directory, only if the node allows faults, and only while the other two
-//! nodes of the same cluster are whole.
+//! zones of the same cluster are whole.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,7 +16,7 @@ use super::{Done, listed};
 use crate::endpoints::Endpoints;
 use crate::http::Port;
 use crate::pid_file;
-use crate::waiting::{Waiting, first_shortfall};
+use crate::waiting::{Waiting, first_shortfall, has_grown};
 
 /// How long the other nodes may take to catch up.
 const WHOLE_MAX: Duration = Duration::from_secs(10);
@@ -35,31 +35,31 @@ pub(super) async fn run(
     // Two commands at once could each find the other's node whole.
     let turn = File::open(folder.dir.join(pid_file::UP_NAME))?;
     turn.try_lock().context("another wipe is in progress, so nothing was deleted")?;
-    let zone = check(endpoints, folder, node).await.context("nothing was deleted")?;
-    let own = folder.dir.join(&zone);
+    let name = check(endpoints, folder, node).await.context("nothing was deleted")?;
+    let own = folder.dir.join(&name);
     let delete = || delete_data(&own).with_context(|| format!("cannot empty {}", own.display()));
-    process::kill_after(folder, &zone, delete).await?;
+    process::kill_after(folder, &name, delete).await?;
     drop(turn);
     let words = format!(
-        "{zone}: killed, and its data deleted; a new node replaces it in about 10 s\n\
+        "{name}: killed, and its data deleted; a new node replaces it in about 10 s\n\
          follow that with `tristream moves --wait`"
     );
-    Done::new(&zone, words, "wiped").print(json).or_else(process::unread)?;
-    process::revive(folder, &zone).await?;
+    Done::new(&name, words, "wiped").print(json).or_else(process::unread)?;
+    process::revive(folder, &name).await?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// The zone of the node, if it may be wiped.
+/// The name of the node, if it may be wiped.
 async fn check(endpoints: &Endpoints, folder: &Folder, node: &str) -> anyhow::Result<String> {
     let mut waiting = Waiting::begin(endpoints, Some(WHOLE_MAX)).await?;
     let node = waiting.node(node)?;
-    let (zone, cluster) = (node.az, waiting.status.cluster.clone());
-    folder.check(std::slice::from_ref(&zone))?;
+    let (name, cluster) = (node.name().to_owned(), waiting.status.cluster.clone());
+    folder.check(std::slice::from_ref(&name))?;
     ensure!(
         node.alive,
-        "{zone} does not respond: run `tristream fault heal`, or wait until it has joined"
+        "{name} does not respond: run `tristream fault heal`, or wait until it has joined"
     );
-    let identity = fs::read_to_string(folder.dir.join(&zone).join(IDENTITY)).unwrap_or_default();
+    let identity = fs::read_to_string(folder.dir.join(&name).join(IDENTITY)).unwrap_or_default();
     ensure!(
         identity.contains(&format!("cluster = \"{cluster}\"")),
         "the cluster at {} is not the one in {}: correct --endpoint or --data-dir",
@@ -67,12 +67,14 @@ async fn check(endpoints: &Endpoints, folder: &Folder, node: &str) -> anyhow::Re
         folder.dir.display()
     );
     ensure!(
-        listed(&Port::of(&waiting.client, node.kinesis)).await?.is_some(),
-        "faults are disabled on {zone}: restart `tristream up` with --enable-faults"
+        listed(&Port::of(&waiting.client, node.kinesis.clone())).await?.is_some(),
+        "faults are disabled on {name}: restart `tristream up` with --enable-faults"
     );
-    let whole = waiting.until(|earlier, now| Ok(first_shortfall(earlier, now, Some(&zone))));
-    whole.await.context("the other two nodes must have every record")?;
-    Ok(zone)
+    let whole = waiting.until(|earlier, now| Ok(first_shortfall(earlier, now, Some(&node.az))));
+    let whole = whole.await;
+    let others = if has_grown(&waiting.status) { "zones" } else { "nodes" };
+    whole.with_context(|| format!("the other two {others} must have every record"))?;
+    Ok(name)
 }
 
 /// Follows no symbolic link. The identity goes last, so that what remains after a failure is never taken for a new node.

@@ -4,9 +4,11 @@
 //! command does.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use futures::{StreamExt, stream};
 use serde_json::Value;
 use tokio::sync::oneshot;
 use tristream_client::{Client, Look, Onlooker};
@@ -21,6 +23,8 @@ use crate::http::Port;
 
 /// Between two questions for a node's faults.
 const FAULTS_PAUSE: Duration = Duration::from_millis(150);
+/// Between two questions for the status of a cluster that has grown.
+const STATUS_PAUSE: Duration = Duration::from_millis(250);
 
 /// Watches until it is dropped. Drops `first_look` once every node has been asked.
 pub(super) async fn run(
@@ -31,11 +35,17 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let (client, addresses) = (endpoints.client()?, endpoints.endpoints.clone());
     let level = durability(writer, &client);
-    let onlooker = Onlooker::connect_with(addresses, stream, client.access().cloned()).await?;
-    writer.note(onlooker.watching())?;
-    let nodes = onlooker.nodes().to_vec();
-    let faults = try_join_all(nodes.iter().map(|node| faults(writer, &client, node)));
-    tokio::try_join!(leaders(writer, onlooker, first_look), faults, level)?;
+    let mut onlooker = Onlooker::connect_with(addresses, stream, client.access().cloned()).await?;
+    let mut moves = Vec::new();
+    if onlooker.wants_status()
+        && let Ok(status) = client.cluster_status().await
+    {
+        moves = onlooker.take_status(status);
+    }
+    [onlooker.watching()].into_iter().chain(moves).try_for_each(|note| writer.note(note))?;
+    let (nodes, names) = (onlooker.nodes().to_vec(), onlooker.names().to_vec());
+    let faults = nodes.iter().zip(&names).map(|(node, name)| faults(writer, &client, node, name));
+    tokio::try_join!(leaders(writer, &client, onlooker, first_look), try_join_all(faults), level)?;
     Ok(())
 }
 
@@ -50,18 +60,30 @@ async fn durability(writer: &Writer, client: &Client) -> anyhow::Result<()> {
 
 async fn leaders(
     writer: &Writer,
+    client: &Client,
     mut onlooker: Onlooker,
     first_look: oneshot::Sender<()>,
 ) -> anyhow::Result<()> {
     let (mut first_look, mut answers) = (Some(first_look), BTreeMap::new());
+    let mut statuses = pin!(stream::repeat(()).then(|()| async {
+        tokio::time::sleep(STATUS_PAUSE).await;
+        client.cluster_status().await
+    }));
     loop {
-        let Look { zone, answered, is_unavailable, notes, .. } = onlooker.look().await;
-        let answered = answered && !is_unavailable;
-        let id = format!("{zone}/silent");
-        match (answers.insert(zone.clone(), answered).unwrap_or(true), answered) {
+        let wants_status = onlooker.wants_status();
+        let Look { name, is_removed, answered, is_unavailable, notes, .. } = tokio::select! {
+            look = onlooker.look() => look,
+            Some(Ok(status)) = statuses.next(), if wants_status => {
+                onlooker.take_status(status).into_iter().try_for_each(|note| writer.note(note))?;
+                continue;
+            }
+        };
+        let answered = is_removed || answered && !is_unavailable;
+        let id = format!("{name}/silent");
+        match (answers.insert(name.clone(), answered).unwrap_or(true), answered) {
             (true, false) => {
-                let (kind, what) = (FaultKind::Silent, format!("{zone} does not answer"));
-                writer.note(Note::FaultBegins { id, kind, zones: vec![zone], what })?;
+                let (kind, what) = (FaultKind::Silent, format!("{name} does not answer"));
+                writer.note(Note::FaultBegins { id, kind, zones: vec![name], what })?;
             }
             (false, true) => writer.note(Note::FaultEnds { id })?,
             _ => {}
@@ -72,7 +94,12 @@ async fn leaders(
 }
 
 /// Follows the faults that are imposed at a node. Ends if the node allows none.
-async fn faults(writer: &Writer, client: &Client, node: &NodeAddress) -> anyhow::Result<()> {
+async fn faults(
+    writer: &Writer,
+    client: &Client,
+    node: &NodeAddress,
+    name: &str,
+) -> anyhow::Result<()> {
     let (port, mut noted) = (Port::of(client, node.kinesis.clone()), BTreeSet::new());
     loop {
         let listed = match fault::listed(&port).await {
@@ -83,9 +110,9 @@ async fn faults(writer: &Writer, client: &Client, node: &NodeAddress) -> anyhow:
         };
         let mut over = std::mem::take(&mut noted);
         for fault in &listed {
-            let id = format!("{}/{}", node.az, fault["id"]);
+            let id = format!("{name}/{}", fault["id"]);
             if !over.remove(&id) {
-                writer.note(begins(id.clone(), &node.az, fault))?;
+                writer.note(begins(id.clone(), name, fault))?;
             }
             noted.insert(id);
         }
@@ -94,13 +121,13 @@ async fn faults(writer: &Writer, client: &Client, node: &NodeAddress) -> anyhow:
     }
 }
 
-fn begins(id: String, zone: &str, fault: &Value) -> Note {
+fn begins(id: String, name: &str, fault: &Value) -> Note {
     let kind = match fault["fault"].as_str() {
         Some("partition") => FaultKind::Cut,
         Some("delay") => FaultKind::Slow,
         Some("loss") => FaultKind::Lossy,
         _ => FaultKind::Other,
     };
-    let what = format!("{zone}: {}", fault["words"].as_str().unwrap_or("a fault"));
-    Note::FaultBegins { id, kind, zones: vec![zone.to_owned()], what }
+    let what = format!("{name}: {}", fault["words"].as_str().unwrap_or("a fault"));
+    Note::FaultBegins { id, kind, zones: vec![name.to_owned()], what }
 }

@@ -65,17 +65,17 @@ impl Lineage {
         stream: &StreamDescription,
         cluster: &wire::ClusterStatusResponse,
     ) -> Lineage {
-        let zones: BTreeMap<u64, &str> =
-            cluster.nodes.iter().map(|node| (node.id, node.az.as_str())).collect();
+        let names: BTreeMap<u64, &str> =
+            cluster.nodes.iter().map(|node| (node.id, node.name())).collect();
         let led = cluster.groups.iter().filter(|group| group.leader != 0);
         let groups: BTreeMap<u64, &wire::GroupStatus> =
             led.chain(&cluster.dormant_groups).map(|group| (group.group, group)).collect();
         let mut nodes: BTreeMap<ShardId, Node> = BTreeMap::new();
         for shard in stream.map.shards() {
             let told = groups.get(&shard.group.0);
-            let az = told.filter(|group| group.leader != 0).map(|group| {
-                match zones.get(&group.leader) {
-                    Some(az) => (*az).to_owned(),
+            let leader = told.filter(|group| group.leader != 0).map(|group| {
+                match names.get(&group.leader) {
+                    Some(name) => (*name).to_owned(),
                     None => format!("node {}", group.leader),
                 }
             });
@@ -84,7 +84,7 @@ impl Lineage {
                 shard: Some(shard.clone()),
                 records: told.map(|group| group.records),
                 last: last.filter(|last| !last.is_empty()),
-                leader: az,
+                leader,
                 ..Node::expired(shard.id)
             };
             nodes.insert(shard.id, node);

@@ -5,14 +5,16 @@
 
 use std::fs;
 use std::io;
+use std::path::Path;
 
 use anyhow::bail;
 
-use super::layout::Place;
+use super::layout::{CONFIG_NAME, Place};
 use crate::cli::node;
 use crate::identity::Identity;
 
-/// The zone whose node has lost its data or is to `rejoin`, if there is one.
+/// The first node of a zone that has lost its data or is to `rejoin`, if there is one. An additional node needs no such
+/// decision, because its settings say `join`.
 ///
 /// # Errors
 /// There are two, so the cluster has no majority.
@@ -20,38 +22,39 @@ pub(super) fn lost<'a>(
     places: &'a [Place],
     rejoin: Option<&str>,
 ) -> anyhow::Result<Option<&'a Place>> {
-    let identities: Vec<Option<Identity>> = places.iter().map(identity).collect();
+    let identities: Vec<Option<Identity>> =
+        places.iter().map(|place| identity(&place.dir)).collect();
     let Some(founding) = identities.iter().flatten().find_map(|it| it.founding.as_ref()) else {
         return Ok(None);
     };
     let is_empty = |it: &Identity| {
         it.founding.is_none() && it.restored_ids_from.is_none() && founding.names(it).is_none()
     };
-    let (lost, kept): (Vec<_>, Vec<_>) = places
-        .iter()
-        .zip(&identities)
-        .partition(|(place, it)| rejoin == Some(&place.az) || it.as_ref().is_some_and(is_empty));
+    let (lost, kept): (Vec<_>, Vec<_>) =
+        places.iter().zip(&identities).filter(|(place, _)| place.number < 3).partition(
+            |(place, it)| rejoin == Some(&place.name) || it.as_ref().is_some_and(is_empty),
+        );
     match (&lost[..], kept.first()) {
         ([], _) => Ok(None),
         ([(place, _)], _) => Ok(Some(place)),
         ([(one, _), (other, _), ..], survivor) => {
             // If all three count, the one that is to rejoin has the only data.
-            let has_data = || lost.iter().find(|(place, _)| rejoin == Some(&place.az));
+            let has_data = || lost.iter().find(|(place, _)| rejoin == Some(&place.name));
             let source = survivor.or_else(has_data).map_or(one, |(place, _)| place).dir.display();
             bail!(
                 "{} and {} both lack their data, and only one node can be replaced at a time. Put their directories \
                  back, or make a new cluster from a backup or from the remaining directory: \
                  tristream restore {source} --data-dir NEW_DIR",
-                one.az,
-                other.az
+                one.name,
+                other.name
             )
         }
     }
 }
 
 /// A blank identity if the directory has none, and `None` if it cannot be read.
-fn identity(place: &Place) -> Option<Identity> {
-    let dir = node::load(&place.config).map_or_else(|_| place.dir.clone(), |it| it.data_dir);
+pub(super) fn identity(dir: &Path) -> Option<Identity> {
+    let dir = node::load(&dir.join(CONFIG_NAME)).map_or_else(|_| dir.to_owned(), |it| it.data_dir);
     match fs::read_to_string(dir.join("identity.toml")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Some(Identity::default()),
         text => toml::from_str(&text.ok()?).ok(),
@@ -71,18 +74,19 @@ mod tests {
     /// has applied, a restored one, or none.
     fn lost_among(states: &str, rejoin: Option<&str>) -> Result<Option<String>, String> {
         let dir = tempfile::tempdir().expect("a directory");
-        let places =
-            Layout::find(dir.path(), None, None, None, &Tuning::default()).expect("found").places;
+        let places = Layout::find(dir.path(), None, None, None, None, &Tuning::default())
+            .expect("found")
+            .places;
         let founder = |(id, place): (u64, &Place)| Founder {
             node: NodeId(id),
-            az: place.az.clone(),
+            az: place.name.clone(),
             nonce: "first".to_owned(),
         };
         let founders = (1..).zip(&places).map(founder).collect();
         let founding = Founding { cluster: "otter".to_owned(), is_restored: false, founders };
         for (place, state) in places.iter().zip(states.chars()).filter(|(_, it)| *it != '-') {
             let identity = Identity {
-                az: place.az.clone(),
+                az: place.name.clone(),
                 nonce: if "mf".contains(state) { "first" } else { "later" }.to_owned(),
                 founding: (state == 'm').then(|| founding.clone()),
                 restored_ids_from: (state == 'r').then_some(NodeId(4)),
@@ -93,7 +97,7 @@ mod tests {
             fs::write(place.dir.join("identity.toml"), text).expect("written");
         }
         let lost = lost(&places, rejoin).map_err(|error| error.to_string())?;
-        Ok(lost.map(|place| place.az.clone()))
+        Ok(lost.map(|place| place.name.clone()))
     }
 
     #[test]

@@ -24,8 +24,10 @@ pub(super) struct Child {
 
 impl Child {
     /// Starts the node of `place` with this program. Its output goes to its log file. `flag` is `--join` or `--rejoin`.
+    /// The memory of the machine is divided among `nodes`.
     pub(super) fn spawn(
         place: &Place,
+        nodes: usize,
         streams: &InitialStreams,
         is_secure: bool,
         flag: Option<&str>,
@@ -44,7 +46,7 @@ impl Child {
             .args(flag)
             .args(is_secure.then_some("--secure"))
             .env("NO_COLOR", "1")
-            .env("TRISTREAM_NODES_ON_MACHINE", "3")
+            .env("TRISTREAM_NODES_ON_MACHINE", nodes.to_string())
             .env(streams::VARIABLE, streams.to_string())
             .stdin(Stdio::null())
             .stdout(log.try_clone().context("cannot share the log")?)
@@ -53,7 +55,7 @@ impl Child {
             // nodes.
             .process_group(0)
             .spawn()
-            .with_context(|| format!("cannot start node {}", place.az))?;
+            .with_context(|| format!("cannot start node {}", place.name))?;
         let pid = process.id().context("the node exited immediately")?;
         Ok(Child { process, pid, log_from })
     }
@@ -106,7 +108,8 @@ mod tests {
     fn only_the_last_lines_of_this_start_are_shown() {
         let dir = tempfile::tempdir().expect("a folder");
         let place = Place {
-            az: "az-a".to_owned(),
+            number: 0,
+            name: "az-a".to_owned(),
             dir: dir.path().to_owned(),
             config: dir.path().join("node.toml"),
             log: dir.path().join("node.log"),

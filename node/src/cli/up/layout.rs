@@ -1,6 +1,6 @@
-//! The folder of a `tristream up`: the settings, files and ports of its three nodes.
+//! The folder of a `tristream up`: the settings, files and ports of its nodes.
 //!
-//! Invariant: a settings file changes only where a flag asks for it, and only after all three new texts are known to be
+//! Invariant: a settings file changes only where a flag asks for it, and only after all new texts are known to be
 //! valid. A start without flags uses the files as they are.
 
 use std::collections::BTreeSet;
@@ -13,16 +13,15 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use tristream_cli::pid_file;
 
-use super::settings;
+use super::{arrival, settings, size};
 use crate::cli::tuning::Tuning;
 use crate::cli::{listen, node, tls_file};
-use crate::config::NodeAddress;
+use crate::config::{Config, NodeAddress};
 use crate::disk::{Disk, RealDisk};
 
-pub(super) const ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
 const PORT_DEFAULT: u16 = 4567;
 const PEER_PORT_DEFAULT: u16 = 5567;
-const CONFIG_NAME: &str = "node.toml";
+pub(super) const CONFIG_NAME: &str = "node.toml";
 
 /// The default of `--endpoint`.
 pub(super) const PEERS_DEFAULT: &str = "127.0.0.1:5567,127.0.0.1:5568,127.0.0.1:5569";
@@ -31,8 +30,10 @@ pub(super) const PEERS_DEFAULT: &str = "127.0.0.1:5567,127.0.0.1:5568,127.0.0.1:
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) dir: PathBuf,
-    /// One per AZ.
+    /// One for each node that is to run.
     pub(super) places: Vec<Place>,
+    /// The length of each range of ports. A node that was removed keeps its ports.
+    pub(super) ports: u16,
     /// The texts of the settings files that are missing or changed.
     unwritten: Vec<(Place, String)>,
     /// The flags that change an existing cluster.
@@ -42,7 +43,9 @@ pub(super) struct Layout {
 /// The folder, files and addresses of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
-    pub(super) az: String,
+    /// Its position in the list of nodes and in each range of ports.
+    pub(super) number: u16,
+    pub(super) name: String,
     pub(super) dir: PathBuf,
     pub(super) config: PathBuf,
     pub(super) log: PathBuf,
@@ -68,44 +71,58 @@ impl Layout {
     /// Reads the settings in `dir`, or chooses those of a new folder, and applies the flags. Writes nothing.
     pub(super) fn find(
         dir: &Path,
+        wanted: Option<u16>,
         listen: Option<IpAddr>,
         port: Option<u16>,
         peer_port: Option<u16>,
         tuning: &Tuning,
     ) -> anyhow::Result<Layout> {
-        let known = read_nodes(dir)?;
-        let is_new = known.is_none();
-        let nodes = addresses(known, listen, port, peer_port)?;
-        let place = |node: &NodeAddress| Place {
-            az: node.az.clone(),
-            dir: dir.join(&node.az),
-            config: dir.join(&node.az).join(CONFIG_NAME),
-            log: dir.join(&node.az).join("node.log"),
-            kinesis: node.kinesis.clone(),
-            kinesis_listen: None,
-            peer: node.peer.clone(),
+        let identity = |number| arrival::identity(&dir.join(size::name(number)));
+        let removed = size::removed(&Vec::from_iter((0..size::MAX).filter_map(identity)));
+        let known = read_nodes(dir, &removed)?;
+        let listed = u16::try_from(known.as_ref().map_or(0, Vec::len))?;
+        let is_empty = |number| identity(number).is_some_and(|it| it.founding.is_none());
+        let numbers = size::choose(listed, wanted, &removed, is_empty)?;
+        let ports = numbers.last().map_or(3, |last| last + 1).max(listed).max(3);
+        let nodes = addresses(known, ports, listen, port, peer_port)?;
+        let place = |number: u16| {
+            let node = &nodes[usize::from(number)];
+            let dir = dir.join(node.name());
+            Place {
+                number,
+                name: node.name().to_owned(),
+                config: dir.join(CONFIG_NAME),
+                log: dir.join("node.log"),
+                dir,
+                kinesis: node.kinesis.clone(),
+                kinesis_listen: None,
+                peer: node.peer.clone(),
+            }
         };
-        let mut places: Vec<Place> = nodes.iter().map(place).collect();
+        let mut places: Vec<Place> = numbers.into_iter().map(place).collect();
         check_tls_ports(&places)?;
+        // A missing file gets the settings of the first node that has one.
+        let model = places.iter().find(|place| place.config.exists());
+        let model = model.map(|place| node::load(&place.config)).transpose()?;
+        let inherited = model.as_ref().map_or_else(|| tuning.clone(), Tuning::of);
         let (mut unwritten, mut changed_by) = (Vec::new(), BTreeSet::new());
-        for at in 0..places.len() {
-            let place = &places[at];
+        for place in &mut places {
             let (path, exists) = (place.config.display(), place.config.exists());
             let text = match exists {
                 true => fs::read_to_string(&place.config)
                     .with_context(|| format!("cannot read {path}"))?,
-                false if is_new => new_settings(&place.az, &nodes, tuning),
-                false => new_settings(&place.az, &nodes, &read_tuning(&places)?),
+                false => new_settings(place.number, &nodes, &inherited),
             };
+            let listen = listen.or(model.as_ref().filter(|_| !exists).and_then(wildcard));
             let edited = settings::apply(&text, tuning, &nodes, listen)
                 .with_context(|| format!("cannot apply the flags to {path}"))?;
             if !exists || !edited.flags.is_empty() {
                 unwritten.push((place.clone(), edited.text));
             }
-            changed_by.extend(edited.flags.into_iter().filter(|_| !is_new));
-            places[at].kinesis_listen = edited.kinesis_listen;
+            changed_by.extend(edited.flags.into_iter().filter(|_| exists));
+            place.kinesis_listen = edited.kinesis_listen;
         }
-        Ok(Layout { dir: dir.to_owned(), places, unwritten, changed_by })
+        Ok(Layout { dir: dir.to_owned(), places, ports, unwritten, changed_by })
     }
 
     /// What the user must know of the durability in the nodes' settings; `None` if all have the default.
@@ -181,7 +198,7 @@ impl Layout {
         let is_taken = |place: &&Place| place.dir.is_dir() && place.is_taken();
         let nodes = self.places.iter().filter(is_taken);
         let mut running: Vec<_> =
-            nodes.map(|place| (place.az.as_str(), pid_file::node(&place.dir))).collect();
+            nodes.map(|place| (place.name.as_str(), pid_file::node(&place.dir))).collect();
         if running.is_empty() {
             return Ok(());
         }
@@ -232,87 +249,102 @@ impl SavedSettings {
     }
 }
 
-/// The addresses of three nodes on this machine: those that the flags name, or else the `known` or default ones.
+/// The addresses of `count` nodes on this machine: those that the flags name, or else the `known` ones and the ports
+/// after them, or else the default ones.
 fn addresses(
     known: Option<Vec<NodeAddress>>,
+    count: u16,
     listen: Option<IpAddr>,
     port: Option<u16>,
     peer_port: Option<u16>,
 ) -> anyhow::Result<Vec<NodeAddress>> {
-    for (flag, first) in [("--port", port), ("--peer-port", peer_port)] {
-        if let Some(first) = first.filter(|first| *first > u16::MAX - 2) {
-            bail!("{flag} {first}: there are not three valid ports starting at this number");
-        }
-    }
-    let node = |(i, az): (u16, &str)| {
-        let known = known.as_ref().map(|nodes| &nodes[usize::from(i)]);
-        let address = |flag: Option<u16>, known: Option<&String>, default, ip: Option<IpAddr>| {
-            let known = known.map(String::as_str);
+    let known = known.unwrap_or_default();
+    let node = |number: u16| -> anyhow::Result<NodeAddress> {
+        // The node itself, or else the last known one, and how far this one is behind it.
+        let model = (0..=number).zip(&known).next_back();
+        let behind = model.map_or(number, |(at, _)| number - at);
+        let address = |flag: &str,
+                       first: Option<u16>,
+                       known: Option<&str>,
+                       default: u16,
+                       ip: Option<IpAddr>| {
             let host = ip.map(|ip| listen::as_host(listen::reachable(ip)));
             let host = host.as_deref().or(known.map(listen::host)).unwrap_or("127.0.0.1");
-            let port = flag.map(|first| first + i).or(known.and_then(listen::port));
-            format!("{host}:{}", port.unwrap_or(default + i))
+            let port = match (first, known.and_then(listen::port)) {
+                (None, Some(known)) => known.checked_add(behind),
+                (first, _) => first.unwrap_or(default).checked_add(number),
+            };
+            port.map(|port| format!("{host}:{port}")).with_context(|| {
+                format!("the ports of {count} nodes would exceed 65535: choose a lower {flag}")
+            })
         };
-        NodeAddress {
-            az: az.to_owned(),
-            peer: address(peer_port, known.map(|node| &node.peer), PEER_PORT_DEFAULT, None),
-            kinesis: address(port, known.map(|node| &node.kinesis), PORT_DEFAULT, listen),
-        }
+        let peer = model.map(|(_, node)| node.peer.as_str());
+        let kinesis = model.map(|(_, node)| node.kinesis.as_str());
+        Ok(NodeAddress {
+            az: size::zone(number).to_owned(),
+            name: (number >= 3).then(|| size::name(number)),
+            peer: address("--peer-port", peer_port, peer, PEER_PORT_DEFAULT, None)?,
+            kinesis: address("--port", port, kinesis, PORT_DEFAULT, listen)?,
+        })
     };
-    let nodes: Vec<NodeAddress> = (0..).zip(ZONES).map(node).collect();
+    let nodes = (0..count).map(node).collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(both) = nodes.iter().find(|one| {
         nodes.iter().any(|other| listen::port(&one.kinesis) == listen::port(&other.peer))
     }) {
         bail!(
-            "--port and --peer-port overlap at {}: each reserves three consecutive ports",
+            "--port and --peer-port overlap at {}: each reserves {count} consecutive ports",
             both.kinesis
         );
     }
     Ok(nodes)
 }
 
-/// The nodes that the settings in the folder name; all files must agree. `None` in a new folder.
-fn read_nodes(dir: &Path) -> anyhow::Result<Option<Vec<NodeAddress>>> {
+/// The nodes that the settings in the directory name, or `None` in a new one. All files must agree, except that some may
+/// lack the last nodes, because a start that added them was interrupted. The files of `removed` nodes are out of date.
+fn read_nodes(dir: &Path, removed: &BTreeSet<u16>) -> anyhow::Result<Option<Vec<NodeAddress>>> {
     let mut known: Option<(PathBuf, Vec<NodeAddress>)> = None;
-    for az in ZONES {
-        let path = dir.join(az).join(CONFIG_NAME);
+    for name in (0..size::MAX).filter(|number| !removed.contains(number)).map(size::name) {
+        let path = dir.join(&name).join(CONFIG_NAME);
         if !path.try_exists().with_context(|| format!("cannot access {}", path.display()))? {
             continue;
         }
         let config = node::load(&path)?;
-        if config.az != az {
+        if config.name() != name {
             bail!(
-                "{} belongs to {}, not to {az}: restore it, or delete it",
+                "{} belongs to {}, not to {name}: restore it, or delete it",
                 path.display(),
-                config.az
+                config.name()
             );
         }
+        let mut nodes = config.nodes;
+        nodes.sort_by_key(|node| size::number(node.name()));
         match &known {
-            None => known = Some((path, config.nodes)),
-            Some((_, nodes)) if *nodes == config.nodes => {}
-            Some((first, _)) => bail!(
+            Some((_, longest)) if longest.starts_with(&nodes) => {}
+            Some((first, longest)) if !nodes.starts_with(longest) => bail!(
                 "{} and {} name different nodes: make them agree, or delete the wrong one",
                 first.display(),
                 path.display()
             ),
+            _ => known = Some((path, nodes)),
         }
     }
-    let Some((path, mut nodes)) = known else { return Ok(None) };
-    nodes.sort_by(|a, b| a.az.cmp(&b.az));
-    if !nodes.iter().map(|node| node.az.as_str()).eq(ZONES) {
+    let Some((path, nodes)) = known else { return Ok(None) };
+    let is_in_place = |(number, node): (u16, &NodeAddress)| {
+        size::number(node.name()) == Some(number) && node.az == size::zone(number)
+    };
+    if !(0..).zip(&nodes).all(is_in_place) {
         bail!(
-            "{} names other AZs than {}: `up` did not write it",
+            "{} names other AZs than {}, or nodes other than az-a-2, az-b-2 and so on: `up` did not write it",
             path.display(),
-            ZONES.join(", ")
+            size::ZONES.join(", ")
         );
     }
     Ok(Some(nodes))
 }
 
-/// The settings of the first node that has a file, as flags. They replace a file that was deleted.
-fn read_tuning(places: &[Place]) -> anyhow::Result<Tuning> {
-    let first = places.iter().find(|place| place.config.exists());
-    first.map_or(Ok(Tuning::default()), |place| Ok(Tuning::of(&node::load(&place.config)?)))
+/// The value of `--listen` with which a node was set to listen on all addresses.
+fn wildcard(config: &Config) -> Option<IpAddr> {
+    listen::parse(listen::host(config.kinesis_listen.as_ref()?)).ok().filter(IpAddr::is_unspecified)
 }
 
 /// Fails if a new address is one at which a node serves TLS.
@@ -321,7 +353,7 @@ fn check_tls_ports(places: &[Place]) -> anyhow::Result<()> {
         let Some(tls) = node::load(&place.config)?.tls_listen else { continue };
         let is_tls = |address: &str| listen::port(address) == listen::port(&tls);
         if places.iter().any(|other| is_tls(&other.kinesis) || is_tls(&other.peer)) {
-            bail!("{tls} is the TLS port of {}: choose another --port or --peer-port", place.az);
+            bail!("{tls} is the TLS port of {}: choose another --port or --peer-port", place.name);
         }
     }
     Ok(())
@@ -349,18 +381,17 @@ fn write_settings(place: &Place, text: &str) -> anyhow::Result<()> {
 
 /// The text of a new `node.toml`. A relative `data_dir` starts from the folder of the file, so that the folder can be
 /// moved.
-fn new_settings(az: &str, nodes: &[NodeAddress], tuning: &Tuning) -> String {
+fn new_settings(number: u16, nodes: &[NodeAddress], tuning: &Tuning) -> String {
+    let az = size::zone(number);
     let mut text = format!(
         "# A node of `tristream up`. Run it alone with `tristream node --config` and this file.\n\
          az = \"{az}\"\ndata_dir = \".\"\n"
     );
-    text += &tuning.lines();
-    for node in nodes {
-        text += &format!(
-            "\n[[nodes]]\naz = \"{}\"\npeer = \"{}\"\nkinesis = \"{}\"\n",
-            node.az, node.peer, node.kinesis
-        );
+    if number >= 3 {
+        text += &format!("name = \"{}\"\njoin = true\n", size::name(number));
     }
+    text += &tuning.lines();
+    text.extend(nodes.iter().map(settings::entry));
     text
 }
 

@@ -28,7 +28,7 @@ pub(super) struct Edited {
     pub(super) kinesis_listen: Option<String>,
 }
 
-/// Makes `text` agree with the flags and with the addresses in `nodes`.
+/// Makes `text` agree with the flags and with the addresses in `nodes`. Appends the nodes that it lacks.
 pub(super) fn apply(
     text: &str,
     tuning: &Tuning,
@@ -39,7 +39,7 @@ pub(super) fn apply(
     let kinesis_listen = kinesis_listen(&config, nodes, listen);
     let mut edited = Edited { text: text.to_owned(), flags: vec![], kinesis_listen };
     for (at, old) in config.nodes.iter().enumerate() {
-        let new = nodes.iter().find(|new| new.az == old.az).unwrap_or(old);
+        let new = nodes.iter().find(|new| new.name() == old.name()).unwrap_or(old);
         let is_moved = listen::port(&old.kinesis) != listen::port(&new.kinesis);
         for (flag, key, old, new) in [
             (if is_moved { "--port" } else { "--listen" }, "kinesis", &old.kinesis, &new.kinesis),
@@ -55,6 +55,10 @@ pub(super) fn apply(
             }
         }
     }
+    for new in nodes.iter().filter(|new| config.nodes.iter().all(|old| old.name() != new.name())) {
+        edited.text += &entry(new);
+        edited.flags.push("--nodes");
+    }
     if let Some(address) = &edited.kinesis_listen
         && config.kinesis_listen != edited.kinesis_listen
     {
@@ -67,11 +71,14 @@ pub(super) fn apply(
             let old = old.map_or(format!("no {key}"), |value| format!("{key} = {value}"));
             bail!(
                 "the cluster was created with {old}, and if {flag} changed that, {harm}: \
-                 omit the flag, edit all three files, or choose another --data-dir"
+                 omit the flag, edit the files of all nodes, or choose another --data-dir"
             );
         }
-        let by_hand =
-            || format!("{flag} cannot change {key} as it is written there: edit all three files");
+        let by_hand = || {
+            format!(
+                "{flag} cannot change {key} as it is written there: edit the files of all nodes"
+            )
+        };
         ensure!(!edited.flags.contains(&flag), by_hand());
         set(&mut edited.text, key, &setting.value);
         config = toml::from_str(&edited.text).ok().with_context(by_hand)?;
@@ -81,10 +88,18 @@ pub(super) fn apply(
     Ok(edited)
 }
 
+/// The text of one entry of `nodes`.
+pub(super) fn entry(node: &NodeAddress) -> String {
+    let NodeAddress { az, name, peer, kinesis } = node;
+    let name = name.as_ref().map(|name| format!("name = \"{name}\"\n")).unwrap_or_default();
+    format!("\n[[nodes]]\naz = \"{az}\"\n{name}peer = \"{peer}\"\nkinesis = \"{kinesis}\"\n")
+}
+
 /// The new value of `kinesis_listen`. Only a wildcard address needs the key, because it cannot be given to clients.
 fn kinesis_listen(old: &Config, nodes: &[NodeAddress], listen: Option<IpAddr>) -> Option<String> {
-    let port =
-        |nodes: &[NodeAddress]| listen::port(&nodes.iter().find(|node| node.az == old.az)?.kinesis);
+    let port = |nodes: &[NodeAddress]| {
+        listen::port(&nodes.iter().find(|node| node.name() == old.name())?.kinesis)
+    };
     let host = match (listen, &old.kinesis_listen) {
         (Some(ip), None) if !ip.is_unspecified() => return None,
         (Some(ip), _) => listen::as_host(ip),
@@ -97,9 +112,13 @@ fn kinesis_listen(old: &Config, nodes: &[NodeAddress], listen: Option<IpAddr>) -
     Some(format!("{host}:{}", port(nodes)?))
 }
 
-/// Replaces the value of a top-level key, or adds the key below the comments at the top.
+/// Replaces the value of a key, which may be `table.key`, or adds the key below the comments at the top.
 fn set(text: &mut String, key: &str, value: &toml::Value) {
-    if let Some(span) = span(text, |root| root.get(key)) {
+    let found = span(text, |root| match key.split_once('.') {
+        Some((table, key)) => root.get(table)?.get_ref().get(key),
+        None => root.get(key),
+    });
+    if let Some(span) = found {
         return text.replace_range(span, &value.to_string());
     }
     let mark = text.len() - text.trim_start_matches('\u{feff}').len();

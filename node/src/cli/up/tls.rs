@@ -13,8 +13,8 @@ use crate::cli::certificates::Files;
 use crate::cli::tls_file::TlsFile;
 use crate::cli::{listen, node};
 
-/// From the first port for Kinesis to the first for TLS: the first of these that fits between the other ports.
-const GAPS: [i32; 4] = [2_000, 2_006, -2_000, -2_006];
+/// From the first port for Kinesis to the first for TLS, unless the other ports are in the way.
+const GAP: i32 = 2_000;
 
 /// The TLS ports that clients can use.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(super) struct TlsPorts {
 }
 
 impl TlsPorts {
-    /// Gives each node a TLS port: `port` and the two after it, by default those that it had, or some beside its others.
+    /// Gives each node a TLS port: `port` and those after it, by default those that it had, or some beside its others.
     /// `listen` replaces their IP address, and `names` are added to the certificate.
     /// `None`, with a word about the reason, if there can be none.
     pub(super) fn prepare(
@@ -52,7 +52,9 @@ impl TlsPorts {
         names.extend(listen.map(|ip| listen::reachable(ip).to_string()));
         let files = Files::find_or_make(&layout.dir.join("tls"), &names)?;
         let mut addresses = Vec::new();
-        for (number, place) in (0..).zip(&layout.places) {
+        // The host and the first port of the range that the earlier nodes use. An added node continues it.
+        let (mut earlier_host, mut earlier_first) = ("127.0.0.1".to_owned(), None);
+        for place in &layout.places {
             let config = node::load(&place.config)?;
             let known = config.tls_listen.as_deref();
             if let Some(own) = known.filter(|_| !config.tls_is_optional) {
@@ -65,12 +67,14 @@ impl TlsPorts {
                 continue;
             }
             let host = listen.map(listen::as_host);
-            let host = host.as_deref().or(known.map(listen::host)).unwrap_or("127.0.0.1");
+            let host = host.as_deref().or(known.map(listen::host)).unwrap_or(&earlier_host);
             let port = match known.and_then(listen::port).filter(|_| port.is_none()) {
                 Some(known) => known,
-                None => first_port(&layout.places[0], port)? + number,
+                None => first_port(layout, port, earlier_first)? + place.number,
             };
             let address = format!("{host}:{port}");
+            earlier_host = listen::host(&address).to_owned();
+            earlier_first = port.checked_sub(place.number);
             if known != Some(&address) {
                 give(place, &address)?;
             }
@@ -117,22 +121,29 @@ fn give(place: &Place, address: &str) -> anyhow::Result<()> {
     .write(&place.dir)
 }
 
-/// The port of the first node; the others have the next two.
-fn first_port(first: &Place, wanted: Option<u16>) -> anyhow::Result<u16> {
-    let others = [listen::port(&first.kinesis), listen::port(&first.peer)];
+/// The first port of the range: the `wanted` one, or else the `earlier` one or another that fits beside the other ranges.
+fn first_port(layout: &Layout, wanted: Option<u16>, earlier: Option<u16>) -> anyhow::Result<u16> {
+    let (place, count) = (&layout.places[0], layout.ports);
+    let first = |address: &str| listen::port(address)?.checked_sub(place.number);
+    let others = [first(&place.kinesis), first(&place.peer)];
     let fits = |port: &u16| {
         let mut others = others.iter().flatten();
-        *port > 0 && *port <= u16::MAX - 2 && others.all(|other| port.abs_diff(*other) > 2)
+        *port > 0
+            && port.checked_add(count - 1).is_some()
+            && others.all(|other| port.abs_diff(*other) >= count)
     };
     if let Some(wanted) = wanted {
         let text = format!(
-            "--tls-port {wanted}: the three ports starting at this number are out of range, or \
+            "--tls-port {wanted}: the {count} ports starting at this number are out of range, or \
              already used by this cluster"
         );
         return Some(wanted).filter(fits).context(text);
     }
-    let beside = |gap: i32| u16::try_from(i32::from(others[0]?) + gap).ok().filter(fits);
-    GAPS.into_iter().find_map(beside).context("no ports are available for TLS (see --tls-port)")
+    let beside = |gap: i32| u16::try_from(i32::from(others[0]?) + gap).ok();
+    let wider = GAP + 2 * i32::from(count);
+    let mut ports =
+        earlier.into_iter().chain([GAP, wider, -GAP, -wider].into_iter().filter_map(beside));
+    ports.find(fits).context("no ports are available for TLS (see --tls-port)")
 }
 
 /// As a word of a shell.
@@ -149,14 +160,14 @@ mod tests {
     fn layout(port: u16, peer_port: u16) -> (tempfile::TempDir, Layout) {
         let dir = tempfile::tempdir().expect("a folder");
         let layout =
-            Layout::find(dir.path(), None, Some(port), Some(peer_port), &Tuning::default())
+            Layout::find(dir.path(), None, None, Some(port), Some(peer_port), &Tuning::default())
                 .expect("found");
         layout.write().expect("written");
         (dir, layout)
     }
 
     fn first(port: u16, peer_port: u16, wanted: Option<u16>) -> Option<u16> {
-        first_port(&layout(port, peer_port).1.places[0], wanted).ok()
+        first_port(&layout(port, peer_port).1, wanted, None).ok()
     }
 
     #[test]
@@ -187,6 +198,12 @@ mod tests {
         let wanted = ["127.0.0.1:8443", "127.0.0.1:8444", "127.0.0.1:8445"];
         assert_eq!(ports(Some(8_443)), wanted);
         assert_eq!(ports(None), wanted);
+        let grown = Layout::find(&layout.dir, Some(4), None, None, None, &Tuning::default());
+        let grown = grown.expect("found");
+        grown.write().expect("written");
+        let _ = TlsPorts::prepare(&grown, None, None, vec![]);
+        let added = node::load(&grown.places[3].config).expect("readable").tls_listen;
+        assert_eq!(added.as_deref(), Some("127.0.0.1:8446"));
     }
 
     #[test]

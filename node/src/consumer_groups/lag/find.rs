@@ -216,7 +216,8 @@ impl Lag {
             let mut score = 0;
             for (id, number) in &numbers {
                 let Some(shard) = stream.map.get(*id) else { continue };
-                let Some(arrival) = self.arrival(shard, number.position(), until).await else {
+                let Ok(replica) = self.parts.router.replica_of(shard).await else { return };
+                let Some(arrival) = self.arrival(&replica, number.position(), until).await else {
                     return;
                 };
                 score +=

@@ -1,20 +1,24 @@
 //! Measures the lag of each shard: the age of the first record after its checkpoint.
 //!
-//! Invariant: it reads only this node's replicas, without a barrier, and reads nothing for a shard that is caught up or
+//! Invariant: it reads without a barrier, and reads nothing for a shard that is caught up or
 //! whose checkpoint has not moved. Must not know where a group is stored.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use futures::{StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 use tristream_proto::domain::{GroupId, RecordPosition, Shard, ShardId, Timestamp};
 use tristream_proto::wire::{GroupLag, ShardLag};
 
 use super::Lag;
 use super::progress::{Checkpoint, Group, Lease, State};
+use crate::router::Replica;
 
 /// A read that takes longer, for example because it waits for a repair, must not use the time of all other shards.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
+/// Shards that are read at a time. Those without a replica on this node take a round trip each.
+const READS_MAX: usize = 8;
 const CANDIDATES_MAX: usize = 16;
 /// Entries in each of the two generations of [`Arrivals`].
 const ARRIVALS_MAX: usize = 32_768;
@@ -41,21 +45,30 @@ impl Arrivals {
 
 impl Lag {
     /// The group with every shard of its stream, or with its leases if the stream is not known.
-    pub(super) async fn measure(&self, group: &Group, until: Instant) -> GroupLag {
+    pub(super) async fn measure<'a>(&self, group: &'a Group, until: Instant) -> GroupLag {
         let mut lag = GroupLag::default();
         if let Some(stream) = group.stream() {
             lag.stream = stream.name.to_string();
             lag.retention_ms = stream.kept(self.parts.day).as_millis() as u64;
             let states = group.states(&stream.map).into_values();
-            for (shard, state) in stream.map.shards().iter().zip(states) {
+            let shards: Vec<&Shard> = stream.map.shards().iter().collect();
+            let replicas =
+                timeout_at(until, self.parts.router.replicas(&shards)).await.unwrap_or_default();
+            let replicas = &replicas;
+            let measure = |(shard, state): (&'a Shard, State)| async move {
                 let lease = group.leases.get(&shard.id);
                 let lag_ms = match state {
                     State::Finished => Some(0),
-                    _ => self.lag_ms(shard, lease.map(|it| &it.checkpoint), until).await,
+                    _ => {
+                        let checkpoint = lease.map(|it| &it.checkpoint);
+                        self.lag_ms(replicas.get(&shard.group), checkpoint, until).await
+                    }
                 };
-                lag.shards.push(row(shard.id, lease, state, lag_ms));
                 tokio::task::coop::consume_budget().await;
-            }
+                row(shard.id, lease, state, lag_ms)
+            };
+            let rows: Vec<_> = shards.iter().copied().zip(states).map(measure).collect();
+            lag.shards = stream::iter(rows).buffered(READS_MAX).collect().await;
         } else {
             let names = group.streams.iter().map(|stream| stream.name.to_string());
             lag.candidates = names.take(CANDIDATES_MAX).collect();
@@ -80,7 +93,7 @@ impl Lag {
 
     async fn lag_ms(
         &self,
-        shard: &Shard,
+        replica: Option<&Replica>,
         checkpoint: Option<&Checkpoint>,
         until: Instant,
     ) -> Option<u64> {
@@ -90,12 +103,12 @@ impl Lag {
             Some(Checkpoint::ShardEnd) => return Some(0),
             // Only the worker knows where it began.
             Some(Checkpoint::Latest) => {
-                let first = self.arrival(shard, RecordPosition::default(), until).await?;
+                let first = self.arrival(replica?, RecordPosition::default(), until).await?;
                 return first.is_none().then_some(0);
             }
             Some(Checkpoint::Unknown(_)) => return None,
         };
-        let Some(arrival) = self.arrival(shard, from, until).await? else { return Some(0) };
+        let Some(arrival) = self.arrival(replica?, from, until).await? else { return Some(0) };
         // 0 means that no record waits, also if the clock of the shard's leader is ahead.
         Some((self.parts.clock.now().since(arrival).as_millis() as u64).max(1))
     }
@@ -103,23 +116,23 @@ impl Lag {
     /// When the first record at or after `from` arrived, if there is one. `None` if this node cannot tell in time.
     pub(super) async fn arrival(
         &self,
-        shard: &Shard,
+        replica: &Replica,
         from: RecordPosition,
         until: Instant,
     ) -> Option<Option<Timestamp>> {
-        let replica = self.parts.router.local_shard(shard.group).filter(|it| !it.is_learner())?;
-        if !replica.has_records_from(from) {
+        if !replica.summary.has_records_from(from) {
             return Some(None);
         }
-        let from = from.max(RecordPosition { index: replica.kept_from(), position: 0 });
-        let (known, now) = (self.arrivals.lock().get((shard.group, from)), Instant::now());
+        let from = from.max(RecordPosition { index: replica.summary.0.kept_from, position: 0 });
+        let (known, now) =
+            (self.arrivals.lock().get((replica.summary.group(), from)), Instant::now());
         if known.is_some() || now >= until {
             return known.map(Some);
         }
         let read = timeout_at(until.min(now + READ_TIME_MAX), Box::pin(replica.arrival_from(from)));
         let arrival = read.await.ok()?.ok()?;
         if let Some(arrival) = arrival {
-            self.arrivals.lock().insert((shard.group, from), arrival);
+            self.arrivals.lock().insert((replica.summary.group(), from), arrival);
         }
         Some(arrival)
     }

@@ -5,6 +5,7 @@
 //! while it has a reshard or a goal. Must not know the tables, or who proposed a command.
 
 mod modes;
+mod moves;
 mod nodes;
 mod rescale;
 mod reshards;
@@ -102,8 +103,13 @@ fn carry_out(view: &View, command: &Command) -> Applied {
             Ok((*to > view.cluster_version).then(raised))
         }
         Command::AdmitNode { successor } => nodes::admit(view, successor),
-        Command::FinishMoves { to, groups } => nodes::finish_moves(view, *to, groups),
-        Command::SetMoveRate { bytes_per_second } => nodes::set_move_rate(view, *bytes_per_second),
+        Command::AddNode { new, zones } => nodes::add(view, new, zones),
+        Command::SetHealth { nodes } => Ok(nodes::set_health(view, nodes)),
+        Command::SetLeaving { node, is_leaving } => nodes::set_leaving(view, *node, *is_leaving),
+        Command::RemoveNode { node } => nodes::remove(view, *node),
+        Command::BeginMoves { orders } => Ok(moves::begin(view, orders)),
+        Command::FinishMoves { to, groups } => moves::finish(view, *to, groups),
+        Command::SetMoveRate { bytes_per_second } => moves::set_rate(view, *bytes_per_second),
         Command::CreateTables { nodes } => Ok(nodes::create_tables(view, nodes)),
         Command::AdoptSecret { replaces, lineage } => {
             security::adopt_secret(view, replaces.as_deref(), lineage)

@@ -1,87 +1,131 @@
-//! Admits the successors of lost nodes, records the replicas that have moved to them, and places the lease tables.
+//! Admits and removes nodes, records their health, and places the lease tables.
 //!
-//! Invariant: no shard ever has two replicas on replaced nodes, so an admission never takes a group's majority away.
-//! Must not know how a replica is moved.
+//! Invariants: no shard ever has two replicas on replaced nodes, so an admission never takes a group's majority away.
+//! Every zone keeps a node, and only an empty node is removed. Must not know how a replica is moved.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tristream_proto::domain::{GroupId, NodeId, Shard, ShardMap};
+use tristream_proto::domain::{GroupId, NodeId};
 
 use super::{Applied, invalid};
-use crate::members::{NODE_IDS_MAX, Successor, succession};
-use crate::metadata::view::{StreamStatus, Tables, View};
+use crate::members::{NODE_IDS_MAX, NODES_MAX, Successor};
+use crate::metadata::command::Outcome;
+use crate::metadata::layout::{Health, Layout, Node, Placer};
+use crate::metadata::view::{Tables, View};
 
-/// At a lower rate, a single replication message would take a minute.
-const MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+const OVERTAKEN: &str = "another node was admitted in the meantime";
 
-pub(super) fn admit(view: &View, new: &Successor) -> Applied {
+/// The view with `new` as its newest node, or `None` if that was admitted before.
+fn with_successor(view: &View, new: &Successor) -> Applied {
     if view.successors.iter().any(|known| known.nonce == new.nonce) {
         return Ok(None);
     }
-    let is_fresh = view.successors.iter().all(|known| known.node < new.node);
-    if !is_fresh || new.node <= new.replaces || view.in_place_of(new.replaces) != new.replaces {
-        return Err(invalid("another node was admitted in the meantime"));
+    if view.successors.iter().any(|known| known.node >= new.node) {
+        return Err(invalid(OVERTAKEN));
     }
     if new.node.0 >= NODE_IDS_MAX {
         return Err(invalid(
             "the cluster has used up its node ids: restore a backup into a new cluster",
         ));
     }
-    let unfinished = view.moves().filter(|(_, to)| *to != new.replaces).count();
+    let mut after = view.clone();
+    after.successors.push(new.clone());
+    Ok(Some(after))
+}
+
+/// The view after `change`, or `None` if that leaves the layout as it is.
+pub(super) fn with_layout(view: &View, change: impl FnOnce(&mut Layout)) -> Option<View> {
+    let mut layout = Layout::clone(&view.layout);
+    change(&mut layout);
+    (layout != *view.layout).then(|| View { layout: Arc::new(layout), ..view.clone() })
+}
+
+pub(super) fn admit(view: &View, new: &Successor) -> Applied {
+    let Some(mut after) = with_successor(view, new)? else { return Ok(None) };
+    let is_current = |lost: &NodeId| {
+        *lost < new.node && view.in_place_of(*lost) == *lost && !view.layout.removed.contains(lost)
+    };
+    let lost = new.replaces.filter(is_current).ok_or_else(|| invalid(OVERTAKEN))?;
+    let awaits_other = |node: &NodeId| ![*node, lost].contains(&view.in_place_of(*node));
+    let unfinished =
+        view.groups_of(lost).filter(|(_, nodes)| nodes.iter().any(awaits_other)).count();
     if unfinished > 0 {
         return Err(invalid(format!(
             "another zone's new node has yet to receive {unfinished} groups, which need the node in {} until then",
             new.az
         )));
     }
-    let mut after = view.clone();
-    after.successors.push(new.clone());
+    let nodes = &mut Arc::make_mut(&mut after.layout).nodes;
+    if let Some(row) = nodes.remove(&lost) {
+        nodes.insert(new.node, Node { health: Health::Active, ..row });
+    }
     Ok(Some(after))
 }
 
-pub(super) fn finish_moves(view: &View, to: NodeId, groups: &[GroupId]) -> Applied {
-    let groups: BTreeSet<GroupId> = groups.iter().copied().collect();
-    let gives_way =
-        |node: NodeId| succession(&view.successors, node).skip(1).any(|next| next == to);
-    let moves = |shard: &Shard| {
-        groups.contains(&shard.group) && shard.replicas.iter().copied().any(gives_way)
-    };
-    let mut after = None;
-    if let Some(mut tables) = view.tables.clone()
-        && groups.contains(&GroupId::TABLES)
-        && let Some(lost) = tables.replicas.iter_mut().find(|node| gives_way(**node))
-    {
-        *lost = to;
-        after = Some(View { tables: Some(tables), ..view.clone() });
+pub(super) fn add(view: &View, new: &Successor, zones: &[(NodeId, String)]) -> Applied {
+    let Some(mut after) = with_successor(view, new)? else { return Ok(None) };
+    let row = |az: &String| Node { az: az.clone(), health: Health::Active, is_leaving: false };
+    let nodes = &mut Arc::make_mut(&mut after.layout).nodes;
+    if nodes.is_empty() {
+        nodes.extend(zones.iter().map(|(node, az)| (view.in_place_of(*node), row(az))));
     }
-    for stream in view.streams.values().filter(|stream| stream.status != StreamStatus::Creating) {
-        if !stream.map.shards().iter().any(moves) {
-            continue;
-        }
-        let mut shards = stream.map.shards().to_vec();
-        let replicas = shards.iter_mut().filter(|it| moves(it)).flat_map(|it| &mut it.replicas);
-        replicas.filter(|node| gives_way(**node)).for_each(|node| *node = to);
-        // The map keeps its version, because every key keeps its shard.
-        let map = ShardMap::new(stream.map_version(), shards).map_err(invalid)?;
-        let after = after.get_or_insert_with(|| view.clone());
-        if let Some(stream) = after.streams.get_mut(&stream.name) {
-            Arc::make_mut(stream).map = map;
-        }
+    if new.replaces.is_some() || !nodes.values().any(|node| node.az == new.az) {
+        return Err(invalid(format!("the cluster has no zone {:?}", new.az)));
     }
-    Ok(after)
+    if nodes.len() >= NODES_MAX {
+        return Err(invalid(format!("a cluster has at most {NODES_MAX} nodes: remove one first")));
+    }
+    nodes.insert(new.node, row(&new.az));
+    Ok(Some(after))
 }
 
-pub(super) fn set_move_rate(view: &View, bytes_per_second: Option<u64>) -> Applied {
-    if bytes_per_second.is_some_and(|rate| rate < MOVE_BYTES_PER_SECOND_MIN) {
-        return Err(invalid("the rate of moves must be at least 1 MiB per second"));
+pub(super) fn set_health(view: &View, nodes: &[(NodeId, Health)]) -> Option<View> {
+    with_layout(view, |layout| {
+        for (node, health) in nodes {
+            layout.nodes.entry(*node).and_modify(|row| row.health = *health);
+        }
+    })
+}
+
+fn last_of_zone() -> Outcome {
+    invalid("it is the last node of its zone, and every zone needs one: add another one first")
+}
+
+pub(super) fn set_leaving(view: &View, node: NodeId, is_leaving: bool) -> Applied {
+    if view.layout.is_empty() {
+        return if is_leaving { Err(last_of_zone()) } else { Ok(None) };
     }
-    let changed = || View { move_bytes_per_second: bytes_per_second, ..view.clone() };
-    Ok((bytes_per_second != view.move_bytes_per_second).then(changed))
+    if !view.layout.nodes.contains_key(&node) {
+        return Err(invalid(format!("node {node} is not a current node of this cluster")));
+    }
+    let set = |layout: &mut Layout| {
+        layout.nodes.entry(node).and_modify(|row| row.is_leaving = is_leaving);
+    };
+    let Some(after) = with_layout(view, set) else { return Ok(None) };
+    let (held, limit) = (after.shards_held(), after.shards_max());
+    match after.layout.nodes_per_zone() {
+        0 => Err(last_of_zone()),
+        _ if is_leaving && held > limit => Err(invalid(format!(
+            "{held} shards are open, and without this node the limit is {limit}: merge or delete some first"
+        ))),
+        _ => Ok(Some(after)),
+    }
+}
+
+pub(super) fn remove(view: &View, node: NodeId) -> Applied {
+    let Some(row) = view.layout.nodes.get(&node) else { return Ok(None) };
+    if !row.is_leaving || !view.is_vacant(node) {
+        return Err(invalid("the node is not leaving, or still holds replicas"));
+    }
+    Ok(with_layout(view, |layout| {
+        layout.nodes.remove(&node);
+        layout.removed.push(node);
+    }))
 }
 
 pub(super) fn create_tables(view: &View, nodes: &[NodeId]) -> Option<View> {
-    let replicas: Vec<NodeId> = nodes.iter().map(|node| view.in_place_of(*node)).collect();
+    let named = || nodes.iter().map(|node| view.in_place_of(*node)).collect();
+    let replicas = Placer::new(view, &[]).place(GroupId::TABLES).unwrap_or_else(named);
     let tables = Some(Tables { founders: replicas.clone(), replicas });
     view.tables.is_none().then(|| View { tables, ..view.clone() })
 }

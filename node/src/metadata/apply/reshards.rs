@@ -10,6 +10,7 @@ use tristream_proto::domain::{
 
 use super::{Applied, invalid, serving, with};
 use crate::metadata::command::Outcome;
+use crate::metadata::layout::Placer;
 use crate::metadata::view::{Reshard, Stream, StreamMode, StreamStatus, View};
 
 /// Past the last index that fits the signed 32 bits of a sequence number.
@@ -107,6 +108,7 @@ fn begin(
         return Err(invalid("the stream has used up its shard ids"));
     }
     let ids: Vec<ShardId> = parents.iter().map(|parent| parent.id).collect();
+    let mut placer = Placer::new(view, parents);
     let child = |(index, (group, &range)): (u32, (u64, &HashKeyRange))| {
         // Sorted first, because the parent's replicas are rotated already. Rotated twice, the children of many splits
         // would all prefer the same leader.
@@ -121,7 +123,7 @@ fn begin(
             range,
             creation_second: 0,
             parents: ids.clone(),
-            replicas,
+            replicas: placer.place(GroupId(group)).unwrap_or(replicas),
             closed_second: None,
         }
     };

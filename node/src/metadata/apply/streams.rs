@@ -12,6 +12,7 @@ use tristream_proto::domain::{
 
 use super::{Applied, invalid, with};
 use crate::metadata::command::Outcome;
+use crate::metadata::layout::Placer;
 use crate::metadata::settings::Settings;
 use crate::metadata::view::{Stream, StreamMode, StreamStatus, View};
 
@@ -45,7 +46,7 @@ pub(super) fn create(view: &View, new: NewStream<'_>) -> Applied {
     after.next_incarnation += 1;
     // The proposer may not have known of a successor yet.
     let nodes: Vec<NodeId> = new.nodes.iter().map(|node| view.in_place_of(*node)).collect();
-    let shards = shards(view.next_group, &NewStream { nodes: &nodes, ..new });
+    let shards = shards(view, &NewStream { nodes: &nodes, ..new });
     let map = match ShardMap::new(MapVersion(after.map_version), shards) {
         Ok(map) => map,
         Err(error) => unreachable!("uniform ranges tile the key space: {error}"),
@@ -84,7 +85,8 @@ fn check(new: &NewStream<'_>) -> Result<(), &'static str> {
     Ok(())
 }
 
-fn shards(first_group: u64, new: &NewStream<'_>) -> Vec<Shard> {
+fn shards(view: &View, new: &NewStream<'_>) -> Vec<Shard> {
+    let (first_group, mut placer) = (view.next_group, Placer::new(view, &[]));
     let creation_second = new.now.before(CREATION_LEAD).seconds();
     let shard = |(i, range): (u32, HashKeyRange)| {
         let group = first_group + u64::from(i);
@@ -97,7 +99,7 @@ fn shards(first_group: u64, new: &NewStream<'_>) -> Vec<Shard> {
             range,
             creation_second,
             parents: Vec::new(),
-            replicas,
+            replicas: placer.place(GroupId(group)).unwrap_or(replicas),
             closed_second: None,
         }
     };

@@ -37,8 +37,8 @@ impl Registry {
         let open: Vec<_> = self.open.read().iter().map(|(id, g)| (*id, g.clone())).collect();
         let (mut running, mut led, mut dormant, mut leads) = (0, 0, 0, BTreeSet::new());
         let members = self.transport.roster.now();
-        let replaced = members.replaced.iter().map(|(member, _)| member);
-        let nodes: Vec<_> = members.members.iter().chain(replaced).map(|it| it.node).collect();
+        let nodes: Vec<_> =
+            members.members.iter().chain(&members.former).map(|it| it.node).collect();
         for (id, group) in &open {
             let status = group.status();
             if status.stopped.is_some() {

@@ -4,6 +4,7 @@ mod at_rest;
 mod barrier;
 mod checkpoint_recovery;
 mod commit_notices;
+mod discarding;
 mod dormancy;
 mod large_states;
 mod lost_memory;
@@ -56,12 +57,13 @@ async fn groups(tasks: &Tasks) -> Groups {
 async fn groups_on(disk: &SimulatedDisk, tasks: &Tasks) -> Groups {
     let me = Member {
         node: NodeId(1),
+        name: "az-a".to_owned(),
         az: "az-a".to_owned(),
         peer: "127.0.0.1:1".to_owned(),
         kinesis: String::new(),
     };
     let members =
-        Members { cluster: "c".to_owned(), me: NodeId(1), members: vec![me], replaced: vec![] };
+        Members { cluster: "c".to_owned(), me: NodeId(1), members: vec![me], ..Members::default() };
     groups_of(disk, Arc::new(MemoryNet::default()), &members, tasks).await
 }
 

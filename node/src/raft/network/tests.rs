@@ -183,6 +183,7 @@ async fn connections(seen: &Seen) -> Factory {
     serve(&net, "az-2:1", seen.clone()).await;
     let member = |node: u64, peer: &str| Member {
         node: NodeId(node),
+        name: format!("az-{node}"),
         az: format!("az-{node}"),
         peer: peer.to_owned(),
         kinesis: String::new(),
@@ -191,7 +192,7 @@ async fn connections(seen: &Seen) -> Factory {
         cluster: "c".to_owned(),
         me: NodeId(1),
         members: vec![member(1, "az-1:1"), member(2, "az-2:1")],
-        replaced: vec![],
+        ..Members::default()
     };
     let net: Arc<dyn Net> = Arc::new(net);
     let peers = Peers::new(&net, &members).expect("peers");

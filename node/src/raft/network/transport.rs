@@ -78,7 +78,7 @@ impl Transport {
             to: 0,
         };
         let parts = (peers.clone(), room.clone(), copies.clone(), tasks.clone());
-        let link = move |&Member { node, ref az, .. }: &Member| {
+        let link = move |&Member { node, ref name, .. }: &Member| {
             let (bulk, control) = (parts.0.bulk(node)?, parts.0.control(node)?);
             let stream = |lane, channel: &Channel| {
                 let (_, room, copies, tasks) = parts.clone();
@@ -92,7 +92,7 @@ impl Transport {
                 pulses: stream(Lane::Heartbeats, &control),
                 control,
                 bulk,
-                acks: Acks::new(node, az),
+                acks: Acks::new(node, name),
                 arrears: Arrears::new(),
             })
         };
@@ -128,6 +128,10 @@ impl Transport {
     pub(in crate::raft) fn failing(&self) -> impl Iterator<Item = GroupId> {
         let answering = self.neighbours.iter().filter(|(_, peer)| peer.signs().answers);
         answering.filter_map(|(node, _)| self.arrears(node)).flat_map(Arrears::failing)
+    }
+
+    pub(in crate::raft) fn forget_acks(&self, of: NodeId, group: GroupId) {
+        self.peers.get(of).inspect(|link| link.acks.forget(group));
     }
 
     pub(in crate::raft) fn forget_closed(&self, is_open: impl Fn(GroupId) -> bool) {

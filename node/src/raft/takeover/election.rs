@@ -51,12 +51,17 @@ pub(super) async fn stand(groups: &Groups, id: GroupId, pause: Duration) {
 async fn would_win(groups: &Groups, id: GroupId, group: &dyn Peer, pause: Duration) -> bool {
     let (voters, request) = (group.voters(), group.pre_vote_request());
     let lease = groups.config().lease();
-    let answering = groups.neighbours().iter().filter(|(_, peer)| peer.signs().answers);
+    // A replica that is empty or dormant may not know the current voters, and they may not know that it needs them.
+    let (known, leader) = (voters.ids(), groups.neighbours().claimant(id));
+    let asks_all = known.is_empty() || group.is_retired();
+    let answering = groups.neighbours().iter().filter(|(node, peer)| {
+        peer.signs().answers && (asks_all || known.contains(node) || leader == Some(*node))
+    });
     let ask = |(to, _): (NodeId, _)| {
         let (connection, request) = (Connection::new(groups.transport().clone(), id, to), &request);
         async move {
             let answer = connection.ask_pre_vote(request, lease).await;
-            answer.is_ok_and(|answer| answer.vote_granted).then_some(to)
+            (to, answer.is_ok_and(|answer| answer.vote_granted))
         }
     };
     let mut answers: FuturesUnordered<_> = answering.map(ask).collect();
@@ -66,16 +71,16 @@ async fn would_win(groups: &Groups, id: GroupId, group: &dyn Peer, pause: Durati
     // A replica without entries knows no voters and never has a quorum. It asks all the same, because that wakes dormant
     // ones. The answer of a candidate that this replica backs may free it of its pledge.
     while !has_quorum(&backers) || group.pledge().lock().excludes(me, Instant::now()) {
-        let Ok(Some(backer)) = timeout_at(until, answers.next()).await else { return false };
-        if let Some(peer) = backer {
+        let Ok(Some((peer, backs))) = timeout_at(until, answers.next()).await else { return false };
+        if backs {
             backers.push(peer);
             group.pledge().lock().returned_by(peer, me);
         }
-        if backer.is_none() || has_quorum(&backers) {
+        if !backs && known.contains(&peer) || has_quorum(&backers) {
             until = until.min(Instant::now() + pause);
         }
     }
-    voters.ids().contains(&me)
+    known.contains(&me)
 }
 
 /// Answers whether a peer would get this replica's vote. Changes no vote and no log.

@@ -104,6 +104,7 @@ async fn serve(peer: Peer, connection: DuplexStream) {
 fn forward(peer: Peer) -> Forward {
     let member = |id: u64| Member {
         node: NodeId(id),
+        name: format!("az-{id}"),
         az: format!("az-{id}"),
         peer: format!("node-{id}:1"),
         kinesis: format!("node-{id}:2"),
@@ -112,7 +113,7 @@ fn forward(peer: Peer) -> Forward {
         cluster: "test".to_owned(),
         me: NodeId(1),
         members: vec![member(1), member(2)],
-        replaced: vec![],
+        ..Members::default()
     };
     let net: Arc<dyn Net> = Arc::new(peer);
     let peers = Peers::new(&net, &members).expect("addresses are legal");

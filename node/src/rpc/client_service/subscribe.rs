@@ -6,11 +6,11 @@
 #[cfg(test)]
 mod reopened_tests;
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tristream_proto::domain::{
@@ -24,7 +24,7 @@ use crate::access::Need;
 use crate::clock::Clock;
 use crate::memory::Outlet;
 use crate::metadata::{Stream, StreamStatus, View};
-use crate::router::{Feed, Portion, Router};
+use crate::router::{Feed, Portion, Portions, Router};
 use crate::rpc::status;
 use crate::shard;
 use crate::tasks::Kind as TaskKind;
@@ -74,7 +74,7 @@ impl ClientService {
             }
         };
         let from = read_from(shard, request.from)?;
-        let handle = open_here(&router, shard)?;
+        let handle = router.has_replica(shard).then(|| open_here(&router, shard)).transpose()?;
         let position = router.seek(shard, from).await.map_err(|e| status::of_router(&e))?;
         // A position past this replica's tip is kept: the subscriber has already read up to it from another replica.
         let position = match from {
@@ -82,12 +82,17 @@ impl ClientService {
             _ => position,
         };
         let (shard, clock, views) = (shard.clone(), self.clock.clone(), router.watch_view());
-        let feed = Feed::new(stream, shard.id, handle.clone(), views, position, PORTION_BYTES);
+        let feed = match handle.clone() {
+            Some(handle) => {
+                Feed::new(stream, shard.id, handle, views, position, PORTION_BYTES).into_stream()
+            }
+            None => router.feed(stream, shard.clone(), position, PORTION_BYTES),
+        };
         let pusher = Pusher { shard, handle, clock };
         tokio::select! {
             biased;
             refusal = revocation => Err(refusal),
-            ended = pusher.run(feed, events) => ended,
+            ended = pusher.run(feed, position, events) => ended,
         }
     }
 }
@@ -133,33 +138,44 @@ fn find_shard(stream: &Stream, id: ShardId) -> Result<&Shard, wire::Refusal> {
 struct Pusher {
     /// As in the map. The shard in `handle` may lack its creation second.
     shard: Shard,
-    handle: shard::Handle,
+    /// `None` if another node has the replica that is read.
+    handle: Option<shard::Handle>,
     clock: Arc<dyn Clock>,
 }
 
 impl Pusher {
     /// Sends what `feed` gives, and heartbeats. Returns `Ok` when the subscription is complete or the subscriber is gone.
-    async fn run(&self, mut feed: Feed, events: &Events) -> Result<(), wire::Refusal> {
+    async fn run(
+        &self,
+        mut feed: Portions,
+        mut position: RecordPosition,
+        events: &Events,
+    ) -> Result<(), wire::Refusal> {
+        let (mut is_behind, mut is_stale) = (true, true);
         loop {
-            let position = feed.position();
-            let mut next = pin!(feed.next());
             let portion = loop {
                 let news = tokio::select! {
                     () = events.closed() => return Ok(()),
-                    news = timeout(HEARTBEAT, next.as_mut()) => news,
+                    news = timeout(HEARTBEAT, feed.next()) => news,
                 };
                 match news {
-                    Ok(portion) => break portion.map_err(|e| status::of_router(&e))?,
+                    Ok(None) => return Ok(()),
+                    Ok(Some(portion)) => break portion.map_err(|e| status::of_router(&e))?,
                     // Only a subscriber at the tip may be told that it is not behind.
                     Err(_) => {
-                        let is_behind = self.handle.has_records_from(position);
-                        let heartbeat = self.event(vec![], is_behind.into(), position);
+                        if let Some(handle) = &self.handle {
+                            (is_behind, is_stale) =
+                                (handle.has_records_from(position), !handle.is_led());
+                        }
+                        let heartbeat = self.event(vec![], is_behind.into(), position, is_stale);
                         if events.offer(heartbeat).is_err() {
                             return Ok(());
                         }
                     }
                 }
             };
+            (position, is_behind, is_stale) =
+                (portion.page.next, !portion.page.at_tip, portion.is_stale);
             let is_last = !portion.children.is_empty();
             if events.send(self.tell(portion)).await.is_err() || is_last {
                 return Ok(());
@@ -168,14 +184,18 @@ impl Pusher {
     }
 
     fn tell(&self, portion: Portion) -> wire::SubscribeEvent {
-        let Portion { page, children, map_version } = portion;
+        let Portion { page, children, map_version, is_stale } = portion;
         let sent = page.records.last().map(|record| record.arrival);
         let behind = millis_behind(page.at_tip, sent, self.clock.now());
         let records = page.records.iter().map(wire::StoredRecord::from).collect();
         let map_version = if children.is_empty() { 0 } else { map_version.0 };
         let child = |shard: &Shard| wire::ChildShard { shard: Some(wire::Shard::from(shard)) };
         let children = children.iter().map(child).collect();
-        wire::SubscribeEvent { children, map_version, ..self.event(records, behind, page.next) }
+        wire::SubscribeEvent {
+            children,
+            map_version,
+            ..self.event(records, behind, page.next, is_stale)
+        }
     }
 
     fn event(
@@ -183,11 +203,12 @@ impl Pusher {
         records: Vec<wire::StoredRecord>,
         millis_behind: u64,
         next: RecordPosition,
+        stale: bool,
     ) -> wire::SubscribeEvent {
         wire::SubscribeEvent {
             records,
             millis_behind,
-            stale: !self.handle.is_led(),
+            stale,
             next_sequence_number: name_position(&self.shard, next).to_string(),
             ..Default::default()
         }

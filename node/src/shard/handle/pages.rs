@@ -15,10 +15,11 @@ use tristream_proto::domain::limits::{GET_RECORDS_BYTES_MAX, GET_RECORDS_COUNT_M
 use tristream_proto::domain::{PartitionKey, RecordPosition, StoredRecord, Timestamp};
 
 use super::Handle;
+use crate::memory::{Responses, Share};
 use crate::shard::machine::ShardMachine;
 use crate::shard::reader::{self, Extent};
 use crate::shard::{Page, ReadError};
-use crate::tasks::Kind;
+use crate::tasks::{Kind, Tasks};
 
 /// How long a reader waits for room.
 const ROOM_WAIT: Duration = Duration::from_secs(10);
@@ -31,10 +32,24 @@ const COPY_BYTES_MAX: usize = 4 << 20;
 
 /// The bounds of a page.
 #[derive(Clone, Copy)]
-struct Size {
-    count_max: usize,
-    bytes_max: usize,
-    may_shrink: bool,
+pub struct Size {
+    /// The most records.
+    pub count_max: usize,
+    /// About the most bytes.
+    pub bytes_max: usize,
+    /// Whether the page may be smaller while memory is short.
+    pub may_shrink: bool,
+}
+
+impl Size {
+    /// The records and bytes that the page may have now, and the room to set aside for it.
+    fn within(self, budget: &Responses) -> (usize, usize, usize) {
+        let Size { count_max, bytes_max, may_shrink } = self;
+        let bytes = if may_shrink { budget.page_bytes(bytes_max) } else { bytes_max };
+        let count =
+            if bytes < bytes_max { count_max.min(bytes / RECORD_COST_BYTES) } else { count_max };
+        (count, bytes, cost(0, budget.page_bytes(bytes)))
+    }
 }
 
 /// The memory of a page and of its encoding in Base64.
@@ -102,27 +117,10 @@ impl Handle {
             return reader::page(&self.inner.group, &self.inner.keys, &extent, from, 1, 0).await;
         }
         let handle = self.clone();
-        let mut fill = Box::pin(async move { handle.fill(from, last, size).await });
-        if let Poll::Ready(page) = poll!(&mut fill) {
-            return page;
-        }
-        // The caller is not polled while its client does not read. That must not hold up those behind it in line.
-        let (mut sender, page) = oneshot::channel();
-        self.inner.tasks.spawn(Kind::Connection, async move {
-            tokio::select! {
-                page = fill => drop(sender.send(page)),
-                () = sender.closed() => {}
-            }
-        });
-        page.await.map_err(|_| ReadError::Unavailable("the node is stopping".to_owned()))?
+        unattended(&self.inner.tasks, async move { handle.fill(from, last, size).await }).await?
     }
 
-    async fn fill(
-        &self,
-        from: RecordPosition,
-        last: u64,
-        Size { count_max, bytes_max, may_shrink }: Size,
-    ) -> Result<Page, ReadError> {
+    async fn fill(&self, from: RecordPosition, last: u64, size: Size) -> Result<Page, ReadError> {
         let (group, budget) = (&self.inner.group, &self.inner.responses);
         // The cost of a page that turned out larger than its share.
         let mut needed = 0;
@@ -131,20 +129,15 @@ impl Handle {
             let is_cold = is_on_disk();
             let room = async {
                 let turn = if is_cold { budget.disk_read().await } else { None };
-                let bytes = if may_shrink { budget.page_bytes(bytes_max) } else { bytes_max };
-                let expected = cost(0, budget.page_bytes(bytes));
-                (turn, bytes, budget.reserve(expected.max(needed)).await)
+                let (count, bytes, expected) = size.within(budget);
+                (turn, count, bytes, budget.reserve(expected.max(needed)).await)
             };
-            let (turn, bytes, mut share) =
+            let (turn, count, bytes, mut share) =
                 timeout(ROOM_WAIT, room).await.map_err(|_| ReadError::Busy)?;
             // The entry may have left memory during the wait.
             if !is_cold && is_on_disk() {
                 continue;
             }
-            let count = match bytes < bytes_max {
-                true => count_max.min(bytes / RECORD_COST_BYTES),
-                false => count_max,
-            };
             let mut read = pin!(self.within_horizon(|extent: Extent| async move {
                 let extent = Extent { applied: extent.applied.min(Some(last)), ..extent };
                 reader::page(group, &self.inner.keys, &extent, from, count, bytes).await
@@ -164,11 +157,61 @@ impl Handle {
             if (is_cold || !page.encrypted.is_empty()) && bytes < COPY_BYTES_MAX {
                 page.records.iter_mut().for_each(detach);
             }
-            if let Some(first) = page.records.first_mut() {
-                first.data = share.attach(std::mem::take(&mut first.data));
-            }
+            attach(share, &mut page);
             return Ok(page);
         }
+    }
+}
+
+/// Gets a page from another node within this node's budget. `read` is given the page's bounds, and is called again if
+/// the page turns out larger than the room. No room is set aside for a read that `waits` for records.
+pub(in crate::shard) async fn fetch<
+    T,
+    E: From<ReadError>,
+    F: Future<Output = Result<(Page, T), E>>,
+>(
+    budget: &Responses,
+    size: Size,
+    waits: bool,
+    read: impl Fn(usize, usize) -> F,
+) -> Result<(Page, T), E> {
+    let mut needed = 0;
+    loop {
+        let (count, bytes, expected) = size.within(budget);
+        let room = budget.reserve(if waits { needed } else { expected.max(needed) });
+        let mut share = timeout(ROOM_WAIT, room).await.map_err(|_| ReadError::Busy)?;
+        let (mut page, rest) = read(count, bytes).await?;
+        needed = cost(page.records.len(), page.records.iter().map(key_and_data_bytes).sum());
+        if share.try_resize(needed) {
+            attach(share, &mut page);
+            return Ok((page, rest));
+        }
+    }
+}
+
+/// Runs a read to its end. The caller is not polled while its client does not read, and that must not hold up those
+/// behind it in line.
+pub(in crate::shard) async fn unattended<T: Send + 'static>(
+    tasks: &Tasks,
+    read: impl Future<Output = T> + Send + 'static,
+) -> Result<T, ReadError> {
+    let mut read = Box::pin(read);
+    if let Poll::Ready(result) = poll!(&mut read) {
+        return Ok(result);
+    }
+    let (mut sender, result) = oneshot::channel();
+    tasks.spawn(Kind::Connection, async move {
+        tokio::select! {
+            result = read => drop(sender.send(result)),
+            () = sender.closed() => {}
+        }
+    });
+    result.await.map_err(|_| ReadError::Unavailable("the node is stopping".to_owned()))
+}
+
+fn attach(share: Share, page: &mut Page) {
+    if let Some(first) = page.records.first_mut() {
+        first.data = share.attach(std::mem::take(&mut first.data));
     }
 }
 

@@ -3,7 +3,6 @@
 use super::*;
 use crate::cli::fake_process::Fake;
 use crate::cli::tuning::Switch;
-use crate::config::Config;
 use crate::quotas::Quotas;
 
 fn prepare(dir: &Path, port: Option<u16>, peer: Option<u16>) -> anyhow::Result<Layout> {
@@ -16,7 +15,7 @@ fn prepare_with(
     peer: Option<u16>,
     tuning: &Tuning,
 ) -> anyhow::Result<Layout> {
-    let layout = Layout::find(dir, None, port, peer, tuning)?;
+    let layout = Layout::find(dir, None, None, port, peer, tuning)?;
     layout.write()?;
     Ok(layout)
 }
@@ -24,8 +23,9 @@ fn prepare_with(
 #[test]
 fn looking_touches_nothing() {
     let dir = tempfile::tempdir().expect("a folder");
-    let layout = Layout::find(&dir.path().join("new"), None, Some(7000), None, &Tuning::default())
-        .expect("found");
+    let layout =
+        Layout::find(&dir.path().join("new"), None, None, Some(7000), None, &Tuning::default())
+            .expect("found");
     assert_eq!(layout.places.len(), 3);
     let _ = layout.check_free();
     assert!(!dir.path().join("new").exists());
@@ -37,9 +37,9 @@ fn kinesis(layout: &Layout) -> Vec<&str> {
 
 #[test]
 fn settings_are_written_so_that_a_node_can_read_them() {
-    let nodes = addresses(None, None, Some(7000), Some(8000)).expect("valid");
+    let nodes = addresses(None, 3, None, Some(7000), Some(8000)).expect("valid");
     let config: Config =
-        toml::from_str(&new_settings("az-b", &nodes, &Tuning::default())).expect("a node reads it");
+        toml::from_str(&new_settings(1, &nodes, &Tuning::default())).expect("a node reads it");
     config.validate().expect("valid");
     assert_eq!(config.az, "az-b");
     assert_eq!(config.nodes, nodes);
@@ -107,6 +107,8 @@ fn a_later_start_saves_its_flags_and_keeps_the_rest_of_each_file() {
         dedupe: Some(Switch::Off),
         durability: "leader-fsync".parse().ok(),
         http_idle: Some(240),
+        repair_after: Some(0),
+        balance: Some(Switch::Off),
         on_demand_window: Some(60),
         enable_faults: Some(Switch::On),
         fault_token: Some("quote \" and sixteen".to_owned()),
@@ -138,7 +140,7 @@ fn flags_that_cannot_be_applied_change_no_file() {
     for (flags, why) in [
         (short, "fault_token"),
         (Tuning { account: Some("123456789012".to_owned()), ..Tuning::default() }, "visible"),
-        (Tuning { quotas: Some(Quotas::Off), ..Tuning::default() }, "edit all three"),
+        (Tuning { quotas: Some(Quotas::Off), ..Tuning::default() }, "edit the files"),
     ] {
         let flags = Tuning { enable_faults: Some(Switch::On), ..flags };
         let refused = format!("{:#}", prepare_with(dir.path(), None, None, &flags).unwrap_err());
@@ -173,6 +175,8 @@ fn tuning_is_written_once_and_stands() {
         durability: "leader-fsync".parse().ok(),
         kms_endpoint: Some("http://kms.example".to_owned()),
         http_idle: Some(240),
+        repair_after: Some(0),
+        balance: Some(Switch::Off),
         retention_override: Some(90),
         on_demand_window: Some(60),
         enable_faults: Some(Switch::On),
@@ -195,6 +199,36 @@ fn tuning_is_written_once_and_stands() {
 }
 
 #[test]
+fn a_later_start_adds_nodes_that_are_set_up_like_the_first() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let find = |nodes| Layout::find(dir.path(), nodes, None, None, None, &Tuning::default());
+    let tuning = Tuning { repair_after: Some(5), ..Tuning::default() };
+    let all = "0.0.0.0".parse().ok();
+    let first = Layout::find(dir.path(), None, all, Some(7000), None, &tuning).expect("found");
+    first.write().expect("written");
+    let before = fs::read(&first.places[0].config).expect("written");
+    let grown = find(Some(5)).expect("grown");
+    grown.write().expect("written");
+    assert!(grown.change_notice().expect("a change").contains("--nodes"));
+    let added = node::load(&dir.path().join("az-b-2/node.toml")).expect("a node reads it");
+    assert_eq!((added.az.as_str(), added.name(), added.join), ("az-b", "az-b-2", true));
+    assert_eq!(added.own().peer, "127.0.0.1:5571");
+    assert_eq!(added.kinesis_listen.as_deref(), Some("0.0.0.0:7004"));
+    assert_eq!(added.placement.repair_after_seconds, 5);
+    assert_eq!(added.secret_file, Some(dir.path().join("secrets/secret")));
+    assert_eq!(node::load(&first.places[0].config).expect("readable").nodes, added.nodes);
+    // As if that start had been interrupted.
+    fs::write(&first.places[0].config, before).expect("written");
+    assert_eq!(find(None).expect("read").places, grown.places);
+    assert!(find(Some(4)).expect_err("fewer").to_string().contains("tristream node remove"));
+
+    let later = Tuning { repair_after: Some(6), ..Tuning::default() };
+    prepare_with(dir.path(), None, None, &later).expect("changed");
+    let config = node::load(&first.places[0].config).expect("readable");
+    assert_eq!((config.placement.repair_after_seconds, config.nodes.len()), (6, 5));
+}
+
+#[test]
 fn settings_that_do_not_agree_are_refused() {
     let dir = tempfile::tempdir().expect("a folder");
     let layout = prepare(dir.path(), None, None).expect("prepared");
@@ -209,10 +243,13 @@ fn settings_that_do_not_agree_are_refused() {
 #[test]
 fn ports_that_cannot_be_are_refused() {
     for (port, peer_port) in [(65534, 5567), (4567, 65534), (5000, 5002), (5002, 5000)] {
-        assert!(addresses(None, None, Some(port), Some(peer_port)).is_err(), "{port} {peer_port}");
+        assert!(
+            addresses(None, 3, None, Some(port), Some(peer_port)).is_err(),
+            "{port} {peer_port}"
+        );
     }
-    let known = addresses(None, None, Some(5000), Some(5003)).expect("adjacent");
-    assert!(addresses(Some(known), None, Some(5001), None).is_err());
+    let known = addresses(None, 3, None, Some(5000), Some(5003)).expect("adjacent");
+    assert!(addresses(Some(known), 3, None, Some(5001), None).is_err());
 }
 
 #[test]
@@ -265,7 +302,7 @@ fn the_listen_address_is_saved_follows_the_port_and_can_be_undone() {
     let start = |listen: Option<&str>, port| {
         let listen = listen.map(|ip| ip.parse().expect("an address"));
         let layout =
-            Layout::find(dir.path(), listen, port, None, &Tuning::default()).expect("found");
+            Layout::find(dir.path(), None, listen, port, None, &Tuning::default()).expect("found");
         layout.write().expect("written");
         let config = node::load(&layout.places[1].config).expect("a node reads it");
         assert_eq!(config.own().peer, "127.0.0.1:5568");

@@ -21,7 +21,7 @@ export function durability() {
   if (cluster.zones.every(({ health }) => !health || health.durability === level)) {
     return `Durability is reduced to ${level}: a record is acknowledged once ${RISKS[level]}.`;
   }
-  return `Durability is reduced on ${listed(weak.map(({ name, health }) => `${name} (${health.durability})`))}. The nodes disagree: use the same setting on all three.`;
+  return `Durability is reduced on ${listed(weak.map(({ name, health }) => `${name} (${health.durability})`))}. The nodes disagree: use the same setting on all of them.`;
 }
 
 function ofMoves({ name, moves }) {
@@ -32,6 +32,7 @@ function ofMoves({ name, moves }) {
 
 /** What follows from a silent zone. A group that a new node has yet to receive needs both other zones. */
 function without(zone) {
+  if (!cluster.groups.some(({ holders, id }) => id && (holders?.includes(zone.index) ?? true)) && cluster.zones.length > 3) return 'it holds no replicas. Start it, or remove it.';
   const moving = cluster.zones.find((other) => other.moves && other !== zone);
   if (moving) return `the groups that ${moving.name} has yet to receive have no majority.`;
   return unled() ? 'the others are electing new leaders.' : 'puts continue with two copies.';
@@ -47,7 +48,7 @@ export function troubles() {
   const each = (which, words) => heard.filter(which).map(words);
   const deaf = heard.flatMap((zone) => each((other) => other.index > zone.index && (isDeaf(zone, other) || isDeaf(other, zone)), (other) => [zone, other]));
   return [
-    ...each(({ health }) => health?.is_disk_low, ({ name }) => [`The disk of ${name} is nearly full;`, 'puts are refused.']),
+    ...each(({ health }) => health?.is_disk_low, ({ name }) => [`The disk of ${name} is nearly full;`, zones.length > 3 ? 'puts to its shards are refused.' : 'puts are refused.']),
     ...silent.map((zone) => [`${zone.name} has not responded for ${lasting(zone.silent_ms)};`, without(zone)]),
     ...zones.filter(({ moves }) => moves).map(ofMoves),
     ...deaf.map(([one, other]) => [`${one.name} and ${other.name} cannot reach each other;`, 'the groups that they lead have two copies.']),
@@ -62,11 +63,13 @@ function remark() {
   const { zones } = cluster;
   const [faulty, late, warning] = [({ faults }) => faults.length, ({ lacks }) => lacks, ({ health }) => health?.warnings.length].map((is) => zones.find(is));
   if (faulty) return [`Fault on ${faulty.name}:`, `${visible(faulty.faults[0].words)}.`];
+  const [route, ...more] = cluster.moves?.routes ?? [];
+  if (route) return ['', `${several(cluster.moves.groups_left, 'group is', 'groups are')} moving${more.length ? '' : ` from ${visible(route.from)} to ${visible(route.to)}`} (${route.reason.replace('_', ' ')}).`];
   const drained = zones.find(({ health }) => health?.drained_ms);
   if (drained) return ['', `${drained.name} is drained for another ${lasting(drained.health.drained_ms)}.`];
   if (late) return ['', `${late.name} is catching up.`];
   if (warning) return [`${warning.name} has a warning.`, ''];
-  return ['', zones.every(({ health }) => health) ? 'All three zones are in sync.' : 'Metrics from a zone are missing.'];
+  return ['', zones.every(({ health }) => health) ? `All ${zones.length > 3 ? `${zones.length} nodes` : 'three zones'} are in sync.` : 'Metrics from a zone are missing.'];
 }
 
 /** The sentence at the top of a view. */

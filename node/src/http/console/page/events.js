@@ -6,7 +6,7 @@ import { listed, several, visible } from './words.js';
 /** Of one point: kind, subject, number, and the words for the sum of such numbers. */
 function* happenings({ elected, returned, faults, silent, throttled, busy }) {
   for (const words of faults) yield ['fault', words, 1, () => visible(words)];
-  for (const zone of silent) yield ['fault', zone, 1, () => `${cluster.zones[zone].name} did not respond`];
+  for (const zone of silent) yield ['fault', zone, 1, () => `${cluster.zones[zone]?.name ?? 'A node'} did not respond`];
   if (elected) yield ['elected', '', elected, (sum) => `${several(sum, 'group')} elected a new leader`];
   if (returned) yield ['returned', '', returned, (sum) => `leadership of ${several(sum, 'group')} returned to the preferred leader`];
   if (throttled) yield ['throttled', '', (throttled * STEP) / 1000, (sum) => `${several(Math.round(sum), 'put')} throttled`];

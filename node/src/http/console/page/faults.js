@@ -17,7 +17,7 @@ const folder = () => (!cluster.folder || cluster.folder.endsWith('/tristream-dat
 
 /** What the form says, as an order to the node and as a command. */
 function plan() {
-  const [{ az }, other] = target();
+  const [{ id: az, az: ownZone }, other] = target();
   const [fault, for_ms] = [kind.value, seconds.value * SECOND];
   if (fault === 'wipe') return { body: { do: 'wipe', az }, command: ['tristream fault wipe', quoted(az), ...endpoint(), ...folder()] };
   const command = [`tristream fault ${fault}`, flag('az', az), ...(other ? [flag('from', other.az)] : []), `--for ${seconds.value}s`];
@@ -27,7 +27,7 @@ function plan() {
     delay: [{ delay_ms: Number(delay.value) }, `--by ${delay.value}ms`],
     loss: [{ share: loss.value / 100 }, `--share ${loss.value}%`],
   }[fault];
-  const others = (other ? [other] : cluster.zones).map((zone) => zone.az).filter((name) => name !== az);
+  const others = (other ? [other] : cluster.firsts).map((zone) => zone.az).filter((name) => name !== ownZone);
   return { body: { do: 'impose', az, order: { fault, az: others, for_ms, ...amount } }, command: [...command, ...flags, ...endpoint()] };
 }
 
@@ -64,7 +64,7 @@ export function draw() {
   drawForm();
   fill('imposed-title', imposed.length ? 'Active faults' : 'No active faults');
   fill('imposed', ...imposed);
-  offer(healed, [['everything', ''], ...cluster.zones.map(({ name, az }) => [name, az])]);
+  offer(healed, [['everything', ''], ...cluster.zones.map(({ name, id }) => [name, id])]);
   showCommand($('heal'), ['tristream fault heal', ...(healed.value ? [flag('az', healed.value)] : []), ...endpoint(), ...folder()]);
 }
 

@@ -1,4 +1,4 @@
-// A lane for each zone, and in it a square for each group. A filled square travels when its group changes leader.
+// A lane for each node, by zone, and in it a square for each of its groups. A filled square travels when its group changes leader.
 
 import { $, badge, fill, make } from './dom.js';
 import { address, cluster } from './model.js';
@@ -11,7 +11,7 @@ const SQUARES = 66;
 const TRAVEL_MS = 700;
 
 const canvas = $('lane-canvas');
-const labels = ['a', 'b', 'c'].map((colour) => $('lane-board').appendChild(make(`div.lane.${colour}`)));
+const labels = [];
 const stillness = matchMedia('(prefers-reduced-motion: reduce)');
 /** By group: the zone that led it last, the one before, and when that changed. */
 let moves = new Map();
@@ -46,8 +46,8 @@ function arrange(width) {
 function noteMoves() {
   moves = new Map(cluster.groups.map(({ id, leader }) => {
     const last = moves.get(id);
-    if (!leader || last?.to === leader.index) return [id, last];
-    return [id, { from: last?.to, to: leader.index, at: last && !stillness.matches ? performance.now() : -Infinity }];
+    if (!leader || last?.to === leader.lane) return [id, last];
+    return [id, { from: last?.to, to: leader.lane, at: last && !stillness.matches ? performance.now() : -Infinity }];
   }));
 }
 
@@ -57,10 +57,12 @@ function paint() {
   const dot = size > 12 ? 4 - (size % 2) : size > 4 ? 2 : 1;
   const middle = Math.floor((size - dot) / 2);
   for (const { name, x, room } of names) sheet.text('soft', sheet.fitted(name, room), x, 13);
-  for (const { index, colour, isSilent } of cluster.zones) {
-    const top = HEAD + index * lane;
-    sheet.box('line', 0, top, sheet.width, 1);
+  for (const zone of cluster.lanes) {
+    const { index, colour, isSilent } = zone;
+    const top = HEAD + zone.lane * lane;
+    if (cluster.firsts.includes(zone)) sheet.box('line', 0, top, sheet.width, 1);
     for (const { group, x, y } of cells) {
+      if (group.holders && !group.holders.includes(index) && !group.missing.includes(index)) continue;
       const isAbsent = isSilent || group.missing.includes(index);
       // A very small outline would look filled.
       if (!isAbsent && size > 6) sheet.frame(colour, x, top + y, size, size);
@@ -81,9 +83,11 @@ function paint() {
   if (isMoving) frame = requestAnimationFrame(paint);
 }
 
-function state({ isSilent, silent_ms, health, copies, lacks, moves }) {
+function state({ isSilent, silent_ms, health, copies, lacks, moves, arriving, is_leaving }) {
   if (isSilent) return `unreachable for ${lasting(silent_ms)}`;
   if (moves) return `has ${received(moves)}`;
+  if (is_leaving) return 'being removed';
+  if (arriving) return `receiving ${several(arriving, 'group')}`;
   if (health?.drained_ms) return `drained for ${lasting(health.drained_ms)}`;
   if (health?.damaged) return `repairing ${several(health.damaged, 'entry', 'entries')}`;
   if (copies) return `copying ${several(copies, 'checkpoint')}`;
@@ -103,12 +107,16 @@ function point(id) {
 /** Draws the lanes within an element: two views have them. */
 export function drawLanes(parent) {
   if ($('lanes').parentNode !== parent) parent.append($('lanes'));
-  for (const zone of cluster.zones) {
+  for (const label of labels.splice(cluster.lanes.length)) label.remove();
+  for (const zone of cluster.lanes) {
+    labels[zone.lane] ??= $('lane-board').appendChild(make('div'));
+    labels[zone.lane].className = `lane ${zone.colour}`;
     const leads = make('p', make('bdi.wide', zone.name), make('span.wide', ' leads '), make('b', count(zone.leads)));
-    fill(labels[zone.index], badge(zone), make('div', leads, make(`small.wide.${zone.isSilent ? 'trouble' : 'soft'}`, state(zone))));
+    fill(labels[zone.lane], badge(zone), make('div', leads, make(`small.wide.${zone.isSilent ? 'trouble' : 'soft'}`, state(zone))));
   }
   layout = arrange(canvas.clientWidth);
   document.body.style.setProperty('--lane', `${layout.lane}px`);
+  document.body.style.setProperty('--lanes', cluster.lanes.length);
   noteMoves();
   point(pointed);
 }

@@ -1,4 +1,4 @@
-// The triangle of the zones and their links. One of the six is the target of the next fault.
+// The triangle of the zones and their links, with the first node of each zone. One of the six is the target of the next fault.
 
 import { $, all, badge, fill, make } from './dom.js';
 import { cluster, redraw } from './model.js';
@@ -12,7 +12,7 @@ export const HALTS = { pause: 'paused', kill: 'dead' };
 let chosen = null;
 
 /** One zone, or the two ends of a link. At first a zone that does not serve this page. */
-export const target = () => (chosen ?? [cluster.me.index === 1 ? 2 : 1]).map((index) => cluster.zones[index]);
+export const target = () => (chosen ?? [cluster.me === cluster.firsts[1] ? 2 : 1]).map((index) => cluster.firsts[index]);
 export const titleOf = ([one, other]) => (other ? `The link between ${one.name} and ${other.name}` : one.name);
 
 const buttons = [[0], [1], [2], ...LINKS].map((ends) => {
@@ -40,7 +40,7 @@ const ofZone = ({ halted, leads }) => [HALTS[halted] ?? `leads ${count(leads)}`,
 
 export function drawLinks() {
   for (const [ends, button] of buttons) {
-    const zones = ends.map((index) => cluster.zones[index]);
+    const zones = ends.map((index) => cluster.firsts[index]);
     const [note, trouble] = zones.length > 1 ? ofLink(...zones) : ofZone(...zones);
     fill(button, make('span.unseen', titleOf(zones)), zones.length > 1 ? '' : badge(...zones), note);
     button.className = trouble ? 'trouble' : 'soft';

@@ -22,7 +22,7 @@ export async function fetchCluster() {
   const group = (name, [zone, [id, term, rate, percent]]) => {
     const leader = zones[zone]?.isSilent === false ? zones[zone] : null;
     if (leader) leader.leads += 1;
-    return { name, id, leader, term, rate, percent, behind: [], missing: [] };
+    return { name, id, leader, term, rate, percent, behind: [], missing: [], holders: told.holders[id] ?? null };
   };
   const streams = told.streams.map((stream) => {
     const groups = stream.shards.map(([shard, state]) => Object.assign(group(`${stream.name} shard ${shard}`, state), { stream: stream.name, shard }));
@@ -40,23 +40,32 @@ export async function fetchCluster() {
     zones[zone].copies += isCopied;
   }
   for (const [id, zone] of told.missing) byId.get(id)?.missing.push(zone);
-  cluster = { ...told, me: zones[told.me], zones, streams, system, groups, byId };
+  const lanes = zones.toSorted((one, other) => one.colour.localeCompare(other.colour));
+  lanes.forEach((zone, lane) => Object.assign(zone, { lane }));
+  const firsts = lanes.filter((zone, at) => zone.az !== lanes[at - 1]?.az);
+  cluster = { ...told, me: zones[told.me], zones, lanes, firsts, streams, system, groups, byId };
 }
 
+/** One entry for each node. The nodes of a zone share its letter and its colour. */
 function zonesOf({ zones, moves }) {
-  const endings = zones.map(({ az }) => /[a-z\d]$/i.exec(az)?.[0].toUpperCase());
-  const letters = new Set(endings.filter(Boolean)).size === zones.length ? endings : 'ABC';
+  const azs = [...new Set(zones.map(({ az }) => az))].sort();
+  const endings = azs.map((az) => /[a-z\d]$/i.exec(az)?.[0].toUpperCase());
+  const letters = new Set(endings.filter(Boolean)).size === azs.length ? endings : 'ABC';
+  const routes = (name) => moves?.routes?.filter(({ to }) => to === name) ?? [];
+  const isReplaced = ({ az, name }) => (zones.length === azs.length ? moves?.az === az : routes(name).some(({ reason }) => reason === 'replacement'));
   return zones.map((zone, index) => ({
     ...zone,
     index,
+    id: zone.name,
     // Isolated, so that a name that runs from right to left does not reorder its sentence.
-    name: /^[ -~]*$/.test(zone.az) ? zone.az : `\u2068${visible(zone.az)}\u2069`,
-    letter: letters[index],
-    colour: 'abc'[index],
+    name: /^[ -~]*$/.test(zone.name) ? zone.name : `\u2068${visible(zone.name)}\u2069`,
+    letter: letters[azs.indexOf(zone.az)],
+    colour: 'abc'[azs.indexOf(zone.az)],
     isSilent: zone.silent_ms !== null,
     faults: zone.health?.faults ?? [],
-    // Set while its new node receives its replicas.
-    moves: moves?.az === zone.az ? moves : null,
+    // Set while a new node receives the replicas of a lost one.
+    moves: isReplaced(zone) ? moves : null,
+    arriving: routes(zone.name).reduce((sum, { groups }) => sum + groups, 0),
     leads: 0,
     lacks: 0,
     copies: 0,

@@ -24,8 +24,8 @@ export async function chooseRecord(stream, record) {
 }
 
 function drawAck({ after_us, zones }) {
-  const copies = cluster.zones.map((zone) => ({ zone, ...zones.find(({ az }) => az === zone.az) }));
-  const had = copies.filter((copy) => copy.on_disk_at_ack).map(({ zone }) => zone.name);
+  const copies = cluster.firsts.map((zone) => ({ zone, ...zones.find(({ az }) => az === zone.az) }));
+  const had = copies.filter((copy) => copy.on_disk_at_ack).map(({ zone }) => (zone.id === zone.az ? zone.name : zone.az));
   // A zone that got it much later must not squeeze the others.
   const longest = 1.1 * Math.min(Math.max(4 * after_us, 5_000), Math.max(1, after_us, ...zones.map((copy) => copy.on_disk_after_us)));
   fill('record-words', `Acknowledged after ${millis(after_us / 1000)}, when ${had.length ? listed(had) : 'no zone'} had it on disk.`);

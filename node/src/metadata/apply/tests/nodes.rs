@@ -23,8 +23,8 @@ impl Cluster {
     }
 
     fn admit(&mut self, node: u64, replaces: u64) -> bool {
-        let (nonce, node, replaces) = (node.to_string(), NodeId(node), NodeId(replaces));
-        let successor = Successor { node, az: "az".to_owned(), nonce, replaces };
+        let (nonce, node, replaces) = (node.to_string(), NodeId(node), Some(NodeId(replaces)));
+        let successor = Successor { node, az: "az".to_owned(), nonce, replaces, address: None };
         self.apply(Command::AdmitNode { successor }) == Outcome::Done
     }
 
@@ -34,7 +34,7 @@ impl Cluster {
     }
 
     fn moves(&self) -> Vec<(u64, u64)> {
-        self.0.moves().map(|(group, to)| (group.0, to.0)).collect()
+        self.0.moves().map(|order| (order.group.0, order.to.0)).collect()
     }
 
     fn a(&self) -> Stream {

@@ -82,9 +82,13 @@ async fn seats() -> Vec<Seat> {
         let (inbound, now) = watch::channel(None);
         let (line, line_now) = watch::channel(Line::default());
         serve(&net, &peer, PeerPort { inbound: now, line: line_now }).await;
-        members.push(Member { node, az, peer, kinesis: String::new() });
-        let members =
-            Members { cluster: "c".to_owned(), me: node, members: Vec::new(), replaced: vec![] };
+        members.push(Member { node, name: az.clone(), az, peer, kinesis: String::new() });
+        let members = Members {
+            cluster: "c".to_owned(),
+            me: node,
+            members: Vec::new(),
+            ..Members::default()
+        };
         seats.push(Seat { disk: SimulatedDisk::new(), inbound, line, members, net: net.clone() });
     }
     seats.iter_mut().for_each(|seat| seat.members.members = members.clone());

@@ -13,7 +13,7 @@ async fn a_subscription_ends_when_the_group_of_its_shard_is_opened_again() {
     let shard = stream.map.shards()[0].clone();
     let begin = RecordPosition::default();
     let feed = Feed::new(stream, shard.id, handle.clone(), views, begin, PORTION_BYTES);
-    let pusher = Pusher { shard, handle: handle.clone(), clock: Arc::new(StillClock) };
+    let pusher = Pusher { shard, handle: Some(handle.clone()), clock: Arc::new(StillClock) };
     let (events, mut receiver) =
         Events::new(Outlet::new(&crate::memory::Budgets::default().responses, || ()));
     let subscriber = async {
@@ -22,7 +22,7 @@ async fn a_subscription_ends_when_the_group_of_its_shard_is_opened_again() {
         while receiver.recv().await.is_some() {}
     };
     let ended = tokio::select! {
-        ended = timeout(LONG, pusher.run(feed, &events)) => ended.expect("it hears of no new record"),
+        ended = timeout(LONG, pusher.run(feed.into_stream(), begin, &events)) => ended.expect("it hears of no new record"),
         () = subscriber => unreachable!("the feed has not ended"),
     };
     let refusal = ended.expect_err("the shard is open");

@@ -7,7 +7,7 @@ async fn a_key_is_needed_until_a_later_one_is_fenced_and_its_records_are_trimmed
     let bench = bench(SimulatedDisk::new()).await;
     let handle = bench.open(0, &shard()).await;
     let store = async |key| put(&handle, records(&[key])).await[0].position().index;
-    let needed = |handle: &Handle| [1, 2, 3].map(|epoch| handle.needs_key(epoch));
+    let needed = |handle: &Handle| [1, 2, 3].map(|epoch| handle.summary().needs_key(epoch));
     let clear = store("clear").await;
     *bench.keys.newest.lock() = (1, true);
     handle.fence(1, 1, LONG).await.expect("fenced");
@@ -24,7 +24,7 @@ async fn a_key_is_needed_until_a_later_one_is_fenced_and_its_records_are_trimmed
     let handle = bench.open(0, &shard()).await;
     assert_eq!(keys(&handle).await.0, ["clear", "first", "third"]);
     assert_eq!(needed(&handle), [true, false, true]);
-    assert!(handle.is_fenced(3) && !handle.follows_fence(1, clear));
+    assert!(handle.summary().is_fenced(3) && !handle.follows_fence(1, clear));
     handle.trim(first - 1, LONG).await.expect("trimmed");
     assert_eq!(needed(&handle), [true, false, true]);
     handle.trim(first, LONG).await.expect("trimmed");
