@@ -1,4 +1,4 @@
-//! Three nodes in one process, each with a disk and links that a test can break.
+//! Three or more nodes in one process, each with a disk and links that a test can break.
 //!
 //! Owns starting, stopping, crashing and restarting single nodes, their disks, and the links between them. Each node
 //! has a tokio runtime of its own, so a crash ends all of its tasks at any await. Must not know what a test checks.
@@ -51,7 +51,7 @@ pub enum Storage {
     Simulated,
 }
 
-/// Three nodes. Dropping it stops them hard.
+/// Three nodes, and those that a test adds. Dropping it stops them hard.
 pub struct Cluster {
     seats: Vec<Seat>,
     wires: Wires,
@@ -97,6 +97,7 @@ impl Cluster {
         let nodes: Vec<NodeAddress> = (0..3)
             .map(|seat| NodeAddress {
                 az: ZONES[usize::from(seat)].to_owned(),
+                name: None,
                 peer: format!("127.0.0.1:{}", first + seat),
                 kinesis: format!("127.0.0.1:{}", first + 3 + seat),
             })
@@ -120,7 +121,28 @@ impl Cluster {
         Ok(Cluster { seats, wires, stops: Stops::default(), folder })
     }
 
-    /// The links between the nodes.
+    /// Starts an additional node in the next zone, which the others have no address of. Returns its seat once it serves.
+    pub async fn add(&mut self) -> anyhow::Result<usize> {
+        let (seat, port) = (self.seats.len(), crate::ports::free(2, None)?);
+        let first = &self.seats[seat % 3];
+        let mut config = first.config.clone();
+        let name = format!("{}-{}", config.az, seat / 3 + 1);
+        (config.data_dir, config.join) = (self.folder.path().join(&name), true);
+        config.name = Some(name);
+        config.nodes.push(NodeAddress {
+            az: config.az.clone(),
+            name: config.name.clone(),
+            peer: format!("127.0.0.1:{port}"),
+            kinesis: format!("127.0.0.1:{}", port + 1),
+        });
+        let disk = first.disk.as_ref().map(|_| SimulatedDisk::new());
+        self.seats.push(Seat { config, disk, clock: Arc::default(), running: None });
+        self.run(seat).await?;
+        self.wait_ready(&[seat]).await?;
+        Ok(seat)
+    }
+
+    /// The links between the first three nodes.
     pub fn wires(&self) -> &Wires {
         &self.wires
     }
@@ -171,7 +193,8 @@ impl Cluster {
         let at = &mut self.seats[seat];
         anyhow::ensure!(at.running.is_none(), "node {seat} runs already");
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
-        let runtime = runtime.worker_threads(2).thread_name(ZONES[seat]).enable_all().build()?;
+        let runtime =
+            runtime.worker_threads(2).thread_name(at.config.name()).enable_all().build()?;
         let started = runtime.spawn(Node::start(at.config.clone(), world)).await?;
         match started {
             Ok(node) => {
@@ -255,10 +278,10 @@ impl Cluster {
 
     /// Cuts the power of all nodes at once.
     pub async fn power_loss_everywhere(&mut self, seed: u64) -> anyhow::Result<()> {
-        for seat in 0..3 {
+        for seat in 0..self.seats.len() {
             self.disk(seat).power_loss(seed.wrapping_add(seat as u64));
         }
-        for seat in 0..3 {
+        for seat in 0..self.seats.len() {
             self.bury(seat).await?;
         }
         Ok(())

@@ -3,6 +3,7 @@
 //! Owns the processes and their folder. Invariant: dropping a `Cluster` ends all of its processes. Must not know what
 //! is stored.
 
+mod added;
 mod compose;
 
 use std::fs::File;
@@ -16,6 +17,7 @@ use futures::future::try_join_all;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{admin, binary, command, ports, raw_http};
+pub use added::Added;
 
 /// The three availability zones, in the order of their ports.
 pub const ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];

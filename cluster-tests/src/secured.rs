@@ -1,7 +1,7 @@
 //! The administrator of a cluster that `tristream up --secure` has started: its root key, its users and its audit logs.
 //!
-//! Invariant: users, keys and policies are created with the commands that an operator uses. [`sdk()`] and [`view`] also
-//! serve an open cluster, so that one scenario runs on both.
+//! Invariant: users, keys and policies are created with the commands that an operator uses. [`sdk()`], [`view`] and
+//! [`call`] also serve an open cluster, so that one scenario runs on both.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -72,19 +72,45 @@ pub fn sdk(cluster: &Cluster, zone: &str) -> anyhow::Result<aws_sdk_kinesis::Cli
 
 /// Like [`admin::view`] of a zone's node, with the root key if there is one.
 pub async fn view(cluster: &Cluster, zone: &str) -> anyhow::Result<admin::View> {
-    let (address, path) = (cluster.kinesis(zone)?, "/admin/v1/cluster");
-    let Some(key) = root_key(cluster)? else { return admin::view(&address).await };
-    let (mut head, ()) =
-        hyper::Request::get(format!("http://{address}{path}")).body(())?.into_parts();
-    let now = Timestamp(SystemTime::UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
-    let scope = (sigv4::OWN_REGION, sigv4::NATIVE_SERVICE);
-    sigv4::sign(&mut head, &sigv4::payload_hash(b""), &key, scope, now)?;
+    let request =
+        hyper::Request::get(format!("http://{}/admin/v1/cluster", cluster.kinesis(zone)?));
+    let view = send(cluster, request.body(Vec::new())?, sigv4::NATIVE_SERVICE).await?;
+    Ok(serde_json::from_value(view)?)
+}
+
+/// One call to an AWS service of a zone's node, with the root key if there is one.
+pub async fn call(
+    cluster: &Cluster,
+    zone: &str,
+    service: &str,
+    target: &str,
+    input: &Value,
+) -> anyhow::Result<Value> {
+    let request = hyper::Request::post(format!("http://{}/", cluster.kinesis(zone)?))
+        .header("content-type", "application/x-amz-json-1.1")
+        .header("x-amz-target", target);
+    send(cluster, request.body(serde_json::to_vec(input)?)?, service).await
+}
+
+async fn send(
+    cluster: &Cluster,
+    request: hyper::Request<Vec<u8>>,
+    service: &str,
+) -> anyhow::Result<Value> {
+    let (mut head, body) = request.into_parts();
+    if let Some(key) = root_key(cluster)? {
+        let now = Timestamp(SystemTime::UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
+        let scope = (sigv4::OWN_REGION, service);
+        sigv4::sign(&mut head, &sigv4::payload_hash(&body), &key, scope, now)?;
+    }
     let headers = head.headers.iter().map(|(name, value)| Ok((name.as_str(), value.to_str()?)));
     let headers = headers.collect::<anyhow::Result<Vec<_>>>()?;
-    let response = raw_http::send(&address, "GET", path, &headers, b"", ASK_LIMIT).await?;
+    let (address, path) = (head.uri.authority().context("no address")?.as_str(), head.uri.path());
+    let response =
+        raw_http::send(address, head.method.as_str(), path, &headers, &body, ASK_LIMIT).await?;
     let text = String::from_utf8_lossy(&response.body);
     ensure!(response.status == 200, "{address}{path} returns {}: {text}", response.status);
-    serde_json::from_str(&text).with_context(|| format!("{address}{path} returns {text}"))
+    response.json()
 }
 
 /// Creates a user with one policy of the same name, and returns the user's key.

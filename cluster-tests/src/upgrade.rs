@@ -37,6 +37,8 @@ pub struct Settings {
     pub producers: usize,
     /// Shards of the stream.
     pub shards: usize,
+    /// Whether three nodes are added after the upgrade. The records are then read back through these.
+    pub grows: bool,
     /// Decides the records.
     pub seed: u64,
 }
@@ -98,9 +100,16 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
                 .with_context(|| format!("{zone} with the {to} program"))?;
         }
         progress("all nodes have the newer program");
-        cluster_version(&run.addresses[0]).await
+        let version = cluster_version(&run.addresses[0]).await?;
+        let mut added = Vec::new();
+        if settings.grows {
+            progress("three nodes are added");
+            added = run.cluster.grow(&[]).await?;
+            run.addresses = added.iter().map(|node| node.kinesis.clone()).collect();
+        }
+        Ok((version, added))
     };
-    let cluster_version = run.finish(progress, restarts).await.flatten();
+    let cluster_version = run.finish(progress, restarts).await.and_then(|(version, _)| version);
     run.demand_recovery().with_context(|| format!("seed {}", settings.seed))?;
     let complaints = run.producers.complaints();
     let told = complaints.iter().take(TOLD_MAX);

@@ -161,6 +161,8 @@ pub const CLIENTS: &[Client] = &[
     worker("kcl-python", &KCL_PYTHON, &["java", "-cp", CLASSES, DAEMON, "worker.properties"]),
     worker("kcl-example", &KCL_EXAMPLE, &["java", "-cp", CLASSES, "Reader", "orders", "billing"]),
     Client { kcl: Some(Scenario::Restore), ..worker("kcl-restore", &JAVA, POLLING) },
+    Client { kcl: Some(Scenario::Growth), ..worker("kcl-growth", &JAVA, POLLING) },
+    Client { kcl: Some(Scenario::Growth), ..worker("kcl-growth-fan-out", &JAVA, FAN_OUT) },
 ];
 
 /// The client of this name.

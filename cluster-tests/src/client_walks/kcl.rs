@@ -1,11 +1,13 @@
-//! Runs a worker of the Kinesis Client Library (KCL) on a cluster of its own, through a failover or across a restore.
+//! Runs a worker of the Kinesis Client Library (KCL) on a cluster of its own, through a failover, a restore or growth.
 //!
 //! The lab puts the records and the worker only reads. Invariant: a run passes only if every record was delivered once,
 //! each key in order, and checkpointed, and no running worker lost a lease.
 
+mod delivery;
 mod progress;
 mod worker;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -16,6 +18,7 @@ use super::process::{Servers, Walked};
 use super::rust_sdk::Walk;
 use crate::processes::{Cluster, PROCESS_LIMIT, ZONES};
 use crate::{admin, command, sdk, secured};
+use delivery::Delivery;
 use worker::Worker;
 
 /// The stream that every worker reads.
@@ -38,6 +41,8 @@ pub enum Scenario {
     Failover,
     /// The worker and the cluster are lost, and a new worker continues on a cluster that is restored from a backup.
     Restore,
+    /// The cluster grows to six nodes and shrinks to three, while a delivery reads too and a shard is split.
+    Growth,
 }
 
 /// Runs the scenario. Also returns what the report says about the nodes.
@@ -53,6 +58,7 @@ pub(super) async fn run(
     let ended = match scenario {
         Scenario::Failover => Box::pin(run.failover()).await,
         Scenario::Restore => Box::pin(run.restore()).await,
+        Scenario::Growth => Box::pin(run.growth()).await,
     };
     let audited = run.check_audit().await;
     run.cluster.kill_all().await?;
@@ -165,6 +171,38 @@ impl Run<'_> {
         worker.stop(&stream.sent).await
     }
 
+    async fn growth(&mut self) -> anyhow::Result<()> {
+        self.step = "read the first records";
+        let kinesis = secured::sdk(&self.cluster, WORKER_ZONE)?;
+        let mut stream = Walk::create(kinesis.clone(), STREAM).await?;
+        let delivery = Delivery::create(&self.cluster, STREAM).await?;
+        stream.put("first").await?;
+        let mut worker = self.start_worker("worker")?;
+        worker.wait_checkpointed(&stream.sent).await?;
+
+        self.step = "read while three nodes become six";
+        let added = under_load(&mut stream, "growing", self.cluster.grow(&[])).await?;
+        stream.split().await?;
+        stream.put("after the split").await?;
+
+        self.step = "read while six nodes become three";
+        let shrink = async {
+            for node in added {
+                self.cluster.remove(node).await?;
+            }
+            Ok(())
+        };
+        under_load(&mut stream, "shrinking", shrink).await?;
+        worker.wait_checkpointed(&stream.sent).await?;
+        worker.wait_took(&sdk::shards(&kinesis, STREAM).await?).await?;
+        delivery.wait_delivered(&stream.sent).await?;
+        let records: usize = stream.sent.values().map(Vec::len).sum();
+        self.nodes = format!("{WORKER_ZONE}, {records} records with 3, 6 and 3 nodes");
+
+        self.step = "stop the worker";
+        worker.stop(&stream.sent).await
+    }
+
     /// The zone that leads the tables. If that is the worker's node, it is paused until another has taken over, because
     /// a worker cannot survive the loss of its only endpoint.
     async fn leader_elsewhere(&self) -> anyhow::Result<&'static str> {
@@ -177,6 +215,23 @@ impl Run<'_> {
         self.cluster.resume(WORKER_ZONE)?;
         successor
     }
+}
+
+/// Puts records without pause until `change` has ended.
+async fn under_load<T>(
+    stream: &mut Walk<'_>,
+    label: &str,
+    change: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let has_ended = Cell::new(false);
+    let load = async {
+        for round in (0..).take_while(|_| !has_ended.get()) {
+            stream.put(&format!("{label} {round}")).await?;
+        }
+        Ok(())
+    };
+    let change = async { change.await.inspect(|_| has_ended.set(true)) };
+    Ok(tokio::try_join!(change, load)?.0)
 }
 
 /// Waits until a zone other than `not` leads the tables, and returns it.

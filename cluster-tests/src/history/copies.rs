@@ -12,9 +12,9 @@ use super::{History, RecordId, SequenceNumber};
 /// A disk has synced a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copy {
-    /// Whose disk.
+    /// The name of the disk's node. The first node of a zone is named after it.
     pub zone: &'static str,
-    /// The zone's node, unless it is a founder.
+    /// The node's id, if it may be a learner.
     pub successor: Option<NodeId>,
     /// The record's place in its shard's log.
     pub at: RecordPosition,

@@ -11,7 +11,9 @@ use tristream_client::domain::{GroupId, NodeId};
 pub struct Replicas {
     /// The block numbers that node ids have reported to their peers, in order.
     pub told: Vec<(NodeId, u64)>,
-    /// By zone: the newest successor that has run there.
+    /// The zone of each node, by name. The first node of a zone is named after it, and may be missing.
+    pub zones: BTreeMap<&'static str, &'static str>,
+    /// By name: the newest id of a node that may be a learner. In a cluster of three only successors may.
     pub successors: BTreeMap<&'static str, NodeId>,
     /// The shards that were to move to a successor, each with the number of events before it took its predecessor's vote.
     pub moved: BTreeMap<(NodeId, String), Option<usize>>,
@@ -30,7 +32,7 @@ pub struct Promotion {
     pub group: GroupId,
     /// What calls it a voter: a membership or the view.
     pub by: &'static str,
-    /// The newest entry that was committed when the successor was admitted.
+    /// The newest entry that was committed when the move was ordered.
     pub committed: Option<u64>,
     /// The newest entry that the successor has received.
     pub held: Option<u64>,
@@ -45,15 +47,17 @@ pub struct Census {
     pub group: GroupId,
     /// Its replicas according to the view.
     pub listed: Vec<NodeId>,
-    /// The replica of each zone that has one.
+    /// Its replicas that are open.
     pub replicas: Vec<Replica>,
 }
 
-/// A replica on the node that currently runs in its zone.
+/// A replica on a running node.
 #[derive(Clone, Debug)]
 pub struct Replica {
     /// That node.
     pub node: NodeId,
+    /// Its zone.
+    pub zone: &'static str,
     /// The voters according to its log, rising.
     pub voters: Vec<NodeId>,
     /// Its newest entry.
@@ -65,6 +69,11 @@ pub struct Replica {
 }
 
 impl Replicas {
+    /// The zone of the node with this name.
+    pub fn zone_of(&self, name: &'static str) -> &'static str {
+        self.zones.get(name).copied().unwrap_or(name)
+    }
+
     /// Whether the copies of a successor counted in a shard after so many events.
     pub fn votes(&self, successor: NodeId, shard: &str, after: usize) -> bool {
         let moved = self.moved.get(&(successor, shard.to_owned()));

@@ -127,7 +127,9 @@ impl Net for NodeNet {
     ) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move {
             let target = self.wires.peers.iter().position(|peer| peer == addr);
-            let Some(target) = target.filter(|target| *target != self.me) else {
+            // The links of additional nodes cannot be broken.
+            let is_wired = |target: &usize| *target != self.me && self.me < self.wires.peers.len();
+            let Some(target) = target.filter(is_wired) else {
                 return TcpNet.connect(addr).await;
             };
             let link = self.wires.link(self.me, target);

@@ -1,4 +1,4 @@
-//! When a client learns that a record is stored, the disks of a quorum have it at the place that the acknowledgement
+//! When a client learns that a record is stored, disks in two zones have it at the place that the acknowledgement
 //! names, so that a power loss of all nodes does not lose it.
 //!
 //! Compares acknowledgements with the disks, not with readers, so no power loss is needed to find one that is early.
@@ -26,7 +26,8 @@ pub fn check(history: &History) -> Verdict {
         let there = copies.filter(|copy| copy.after <= place && Some(copy.at) == acked);
         let votes = |node| history.replicas.votes(node, &position.shard, place);
         let of_voters = there.filter(|copy| copy.successor.is_none_or(votes));
-        let zones: BTreeSet<&str> = of_voters.map(|copy| copy.zone).collect();
+        let zones: BTreeSet<&str> =
+            of_voters.map(|copy| history.replicas.zone_of(copy.zone)).collect();
         verdict.check_about(zones.len() >= QUORUM, || {
             let by = match zones.first() {
                 None => "no disk kept it".to_owned(),
@@ -77,6 +78,17 @@ mod tests {
         assert_eq!((verdict.checked, verdict.broken), (2, 2));
         assert!(verdict.told[0].ends_with("no disk kept it"), "{verdict}");
         assert!(verdict.told[1].ends_with("only the disk of az-a kept it"), "{verdict}");
+    }
+
+    #[test]
+    fn two_disks_of_one_zone_count_as_one() {
+        let mut story = Story::new();
+        story.0.replicas.zones.insert("az-a-2", "az-a");
+        let a = story.send("k", "a");
+        story.0.note_copy("az-a", a, HERE);
+        story.0.note_copy("az-a-2", a, HERE);
+        ack(&mut story, a);
+        assert_eq!(check(&story.0).broken, 1);
     }
 
     #[test]

@@ -5,6 +5,8 @@
 //! A replica of a closed shard is complete with the seal: it may be dormant, and miss later entries, which hold no
 //! records. Only the simulation sees replicas.
 
+use std::collections::BTreeSet;
+
 use super::Verdict;
 use crate::history::{Census, History, Promotion, Replica};
 
@@ -40,6 +42,10 @@ pub fn flaw(Census { listed, replicas, .. }: &Census) -> Option<String> {
     if nodes.len() != COPIES || nodes != listed {
         return Some(format!("its replicas are on {nodes:?}, and the view lists {listed:?}"));
     }
+    let zones = BTreeSet::from_iter(replicas.iter().map(|it| it.zone));
+    if zones.len() != COPIES {
+        return Some(format!("its replicas are only in the zones {zones:?}"));
+    }
     // A dormant replica may have missed the last membership, which is committed on two.
     let mut outdated = replicas.iter().filter(|it| it.voters != nodes);
     if let Some(Replica { voters, .. }) = outdated.nth(1) {
@@ -74,14 +80,15 @@ mod tests {
     /// The breaches in a group on nodes 1, 2 and 4, after `change`.
     fn told(change: impl FnOnce(&mut Census)) -> String {
         let (voters, last) = (ids(&[1, 2, 4]), Some(9));
-        let replica = |node| Replica {
+        let replica = |(node, zone)| Replica {
             node,
+            zone,
             voters: voters.clone(),
             last,
             committed: last,
             is_sealed: false,
         };
-        let replicas = ids(&[1, 2, 4]).into_iter().map(replica).collect();
+        let replicas = ids(&[1, 2, 4]).into_iter().zip(["a", "b", "c"]).map(replica).collect();
         let mut census = Census { group: GroupId(7), listed: ids(&[4, 1, 2]), replicas };
         change(&mut census);
         let mut history = History::new();
@@ -94,6 +101,7 @@ mod tests {
         assert_eq!(told(|_| {}), "");
         assert!(told(|it| it.replicas.truncate(2)).contains("its replicas are on"));
         assert!(told(|it| it.listed = ids(&[1, 2, 3])).contains("the view lists"));
+        assert!(told(|it| it.replicas[2].zone = "a").contains("only in the zones"));
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The nodes of a run: who watched them when, the faults that were on them, and their replacements.
+//! The nodes of a run: who watched them when, the faults that were on them, their replacements, and the moves
+//! between them.
 //!
 //! Invariants: at any time the word of one watcher counts, or of none; a fault that several saw is one fault. Must not
 //! know shards.
@@ -6,17 +7,21 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::Serialize;
-use tristream_client::recording::{Event, FaultKind, Note};
+use tristream_client::recording::{Event, FaultKind, Note, Route};
 
 use super::{Span, Timeline};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Nodes {
+    /// The names of the nodes, zone by zone. The first node of a zone is named after it, and others like `az-a-2`.
     pub(super) zones: Vec<String>,
+    /// For each of them: the number of its zone, and the zone's name.
+    pub(super) homes: Vec<(usize, String)>,
     pub(super) watches: Vec<Watch>,
     /// By their beginnings.
     pub(super) faults: Vec<Fault>,
     pub(super) replacements: Vec<Replacement>,
+    moves: Vec<Move>,
     /// What an older recording says of faults: times and words only.
     remarks: Vec<(u64, String)>,
 }
@@ -54,6 +59,14 @@ pub(super) struct Replacement {
     steps: Vec<(u64, u64, u64)>,
 }
 
+/// A time in which the same number of replicas had yet to move along a route.
+#[derive(Debug, Serialize)]
+struct Move {
+    #[serde(flatten)]
+    span: Span,
+    route: Route,
+}
+
 impl Nodes {
     pub(super) fn of(run: &Timeline<'_>) -> Nodes {
         let (mut zones, mut watches) = (BTreeSet::new(), Vec::<Watch>::new());
@@ -71,9 +84,25 @@ impl Nodes {
             _ => None,
         });
         let remarks = remarks.collect();
-        let (zones, replacements) = (zones.into_iter().collect(), replacements(run));
-        Nodes { zones, watches, faults, replacements, remarks }
+        let (zones, homes) = by_zone(&zones);
+        let (replacements, moves) = (replacements(run), moves(run, &watches));
+        Nodes { zones, homes, watches, faults, replacements, moves, remarks }
     }
+}
+
+/// [`Nodes::zones`] and [`Nodes::homes`].
+fn by_zone(names: &BTreeSet<String>) -> (Vec<String>, Vec<(usize, String)>) {
+    let mut zones = BTreeMap::<&str, BTreeSet<(u32, &String)>>::new();
+    for name in names {
+        let split = name.rsplit_once('-').filter(|(zone, _)| names.contains(*zone));
+        let numbered = split.and_then(|(zone, number)| Some((zone, number.parse().ok()?)));
+        let (zone, number) = numbered.unwrap_or((name.as_str(), 0));
+        zones.entry(zone).or_default().insert((number, name));
+    }
+    let rows = zones.into_iter().enumerate().flat_map(|(at, (zone, nodes))| {
+        nodes.into_iter().map(move |(_, name)| (name.clone(), (at, zone.to_owned())))
+    });
+    rows.unzip()
 }
 
 /// One that was not seen to end lasts for as long as somebody watched.
@@ -91,6 +120,27 @@ fn replacements(run: &Timeline<'_>) -> Vec<Replacement> {
         }
     }
     by_node.into_values().collect()
+}
+
+fn moves(run: &Timeline<'_>, watches: &[Watch]) -> Vec<Move> {
+    let mut moves = Vec::new();
+    for watch in watches {
+        let mut open: Vec<Move> = Vec::new();
+        for (at, _, note) in run.notes().filter(|(_, by, _)| *by == watch.by) {
+            let Note::Moves { routes } = note else { continue };
+            let (from, to) = (at.max(watch.span.from), watch.span.to);
+            let ended = open.extract_if(.., |it| !routes.contains(&it.route));
+            moves.extend(ended.map(|it| Move { span: Span { to: from, ..it.span }, ..it }));
+            for route in routes {
+                if open.iter().all(|it| it.route != *route) {
+                    open.push(Move { span: Span { from, to }, route: route.clone() });
+                }
+            }
+        }
+        moves.append(&mut open);
+    }
+    moves.retain(|it| it.span.from < it.span.to);
+    moves
 }
 
 fn faults(run: &Timeline<'_>) -> Vec<Fault> {

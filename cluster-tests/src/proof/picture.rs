@@ -95,14 +95,15 @@ impl Picture<'_> {
                     self.band("nobody", reign.span, top, height);
                     continue;
                 };
-                self.band(&format!("zone{} tint", node % 3), reign.span, top, height);
-                self.band(&format!("zone{}", node % 3), reign.span, top, (height / 3.0).min(3.0));
+                let (number, home) = &self.proof.nodes.homes[node];
+                self.band(&format!("zone{} tint", number % 3), reign.span, top, height);
+                self.band(&format!("zone{}", number % 3), reign.span, top, (height / 3.0).min(3.0));
                 let (zone, left) = (&self.proof.nodes.zones[node], self.x(reign.span.from) + 4.0);
                 let room = self.x(reign.span.to) - left;
                 let labels = [
                     format!("{}: {zone}", shard.name),
                     zone.clone(),
-                    zone.chars().rev().take(1).collect(),
+                    home.chars().rev().take(1).collect(),
                 ];
                 let fits = |label: &&String| height >= 17.0 && label.len() as f64 * LETTER <= room;
                 if let Some(label) = labels.iter().find(fits) {

@@ -149,6 +149,19 @@ fn watchers_take_turns_and_nobody_is_said_to_lead_between_them() {
 }
 
 #[test]
+fn a_move_lasts_until_its_count_changes_or_nobody_watches() {
+    let route = |to, groups| json!({"from": "a", "to": to, "reason": "balance", "groups": groups});
+    let moves = |routes: &[Value]| json!({"note": "moves", "routes": routes});
+    let mut lines = Lines::default();
+    lines.watch(0, "one", "a").add(5, "one", moves(&[route("a-2", 2), route("a-3", 1)]));
+    lines.add(8, "one", moves(&[route("a-2", 1), route("a-3", 1)]));
+    lines.add(12, "one", moves(&[route("a-2", 1)])).add(20, "one", json!({"note": "end"}));
+    let shown = &lines.shown()["moves"];
+    assert_eq!(column(shown, "from"), json!([5, 5, 8]));
+    assert_eq!(column(shown, "to"), json!([8, 12, 20]));
+}
+
+#[test]
 fn a_gap_needs_a_call_that_waits() {
     let shown =
         Lines::default().put(0, 5, "s0").put(5_000, 5_900, "s0").put(9_000, 9_005, "s0").shown();

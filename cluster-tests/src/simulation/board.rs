@@ -11,11 +11,13 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
-use tristream_client::domain::{HashKey, StreamName};
+use tristream_client::domain::{HashKey, ShardId, StreamName};
 use tristream_client::recording::Note;
+use tristream_node::metadata::View;
 
 use super::blocks::Copy;
 use super::encryption::Secrecy;
+use super::names::{first_in, node_of};
 use crate::history::{
     Begun, Event, History, Hope, Position, RecordId, SequenceNumber, ShardSeen, Source, Tip,
 };
@@ -86,6 +88,9 @@ struct State {
     resharder_waits_for: &'static str,
     /// What the clients of tables must still achieve before the run ends, by client.
     owed: BTreeMap<&'static str, String>,
+    /// The newest view of a run with added nodes.
+    view: Arc<View>,
+    removals: Vec<(&'static str, bool)>,
 }
 
 impl Board {
@@ -104,6 +109,8 @@ impl Board {
             operator_waits_for: "nothing yet".to_owned(),
             resharder_waits_for: "nothing yet",
             owed: BTreeMap::new(),
+            view: Arc::default(),
+            removals: Vec::new(),
         };
         let shard_count = 1 + (seed % 4) as u32;
         let stream = STREAM.parse()?;
@@ -117,6 +124,26 @@ impl Board {
 
     pub(super) fn secrecy(&self) -> MutexGuard<'_, Secrecy> {
         self.secrecy.lock()
+    }
+
+    /// Sets the newest view, and the [`Board::removals`].
+    pub(super) fn steer(&self, view: Arc<View>, removals: Vec<(&'static str, bool)>) {
+        let mut state = self.state.lock();
+        (state.view, state.removals) = (view, removals);
+    }
+
+    /// The nodes that the operator is to remove now, each with whether to cancel that instead.
+    pub(super) fn removals(&self) -> Vec<(&'static str, bool)> {
+        self.state.lock().removals.clone()
+    }
+
+    /// The node that holds a shard of the main stream in a zone.
+    pub(super) fn holder(&self, shard: ShardId, zone: usize) -> usize {
+        let view = self.state.lock().view.clone();
+        let shard = view.stream(&self.stream).and_then(|stream| stream.map.get(shard));
+        let replicas = shard.into_iter().flat_map(|shard| &shard.replicas);
+        let holder = replicas.filter_map(|id| node_of(&view, *id)).find(|node| node % 3 == zone);
+        holder.unwrap_or_else(|| first_in(zone))
     }
 
     /// Whether records expire.
@@ -318,7 +345,7 @@ impl Board {
         self.state.lock().history.note_tip(tip);
     }
 
-    /// A zone's disk has synced a record, at this place of its shard's log.
+    /// A node's disk has synced a record, at this place of its shard's log.
     pub(super) fn note_copy(&self, zone: &'static str, copy: &Copy) {
         let mut state = self.state.lock();
         if let Some(id) = state.history.find(&copy.data) {

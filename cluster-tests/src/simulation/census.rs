@@ -2,16 +2,16 @@
 //!
 //! Invariant: it looks between two ticks, before any process is killed, and changes nothing in a node. Must not judge.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tristream_client::domain::{GroupId, NodeId};
-use tristream_node::metadata::{StreamStatus, View};
+use tristream_node::metadata::{Order, View};
 use tristream_node::node::Window;
 use tristream_node::raft::Status;
 
 use super::board::Board;
 use super::cluster::Cluster;
-use super::place::AZS;
+use super::names::{AZS, name};
 use crate::history::{Census, History, Promotion, Replica};
 
 const VIEW: &str = "the view";
@@ -19,18 +19,20 @@ const VIEW: &str = "the view";
 /// What has been noted so far.
 #[derive(Default)]
 pub(super) struct Observer {
-    /// The mark of each zone's process, and of the second copy.
-    marks: [Option<(NodeId, u64)>; 4],
+    /// The mark of each node's process, and after these that of the second copy.
+    marks: BTreeMap<usize, Option<(NodeId, u64)>>,
     /// How many successors were admitted.
     admitted: usize,
     moves: BTreeMap<(NodeId, GroupId), Move>,
+    /// The replicas that the view of a grown cluster has ever listed or ordered.
+    known: BTreeSet<(NodeId, GroupId)>,
     /// The number of voters and of replicas of each group, as its leader last saw them.
     sizes: BTreeMap<GroupId, (usize, usize)>,
-    /// The zone of the leader whose group changed its membership last.
+    /// The leader whose group changed its membership last.
     pub(super) newest_mover: usize,
 }
 
-/// A group that was to move to a successor when that was admitted.
+/// A group that is to move to a node that never held it.
 #[derive(Default)]
 struct Move {
     /// Its name, if it is a shard of the main stream.
@@ -43,22 +45,22 @@ struct Move {
     called_by: Vec<&'static str>,
 }
 
-/// An open replica: its zone, node and group.
+/// An open replica: the number and the id of its node, and its group.
 type Seen = (usize, NodeId, GroupId, Status);
 
-/// The groups that must have three replicas, besides the metadata, with the replicas that the view lists.
-fn groups(view: &View) -> impl Iterator<Item = (GroupId, &Vec<NodeId>)> {
-    let alive = view.streams.values().filter(|stream| stream.status != StreamStatus::Deleting);
-    let shards = alive.flat_map(|stream| stream.all_shards()).map(|it| (it.group, &it.replicas));
-    shards.chain(view.tables.iter().map(|tables| (GroupId::TABLES, &tables.replicas)))
-}
-
 impl Cluster {
-    /// Notes what has changed in this tick.
-    pub(super) fn observe(&mut self, board: &Board) {
+    /// Notes what has changed in this tick. `is_news`: whether the view of a run with added nodes has.
+    pub(super) fn observe(&mut self, board: &Board, is_news: bool) {
         board.change_history(|history| {
             self.note_marks(history);
-            if self.replacement.zone().is_some() {
+            if !self.growth.view.layout.is_empty() {
+                if is_news {
+                    self.note_orders(board, history);
+                }
+                if is_news || self.growth.view.moves().next().is_some() {
+                    self.note_promotions(history);
+                }
+            } else if self.replacement.node().is_some() {
                 self.note_admissions(board, history);
                 self.note_promotions(history);
             } else {
@@ -71,15 +73,15 @@ impl Cluster {
         let places = self.places.iter().map(|place| &**place).chain(self.replacement.twin());
         for (at, window) in places.map(|place| place.window()).enumerate() {
             // A process on a copy may open its log while no peer is reachable, and has then told nobody.
-            let is_copy = at == AZS.len() || self.is_stale(at);
+            let is_copy = at == self.places.len() || self.is_stale(at);
             let mark = window.mark().filter(|_| !is_copy || window.has_met_a_peer());
-            if std::mem::replace(&mut self.observer.marks[at], mark) == mark {
+            if self.observer.marks.insert(at, mark).flatten() == mark {
                 continue;
             }
             history.replicas.told.extend(mark);
-            if let Some((node, _)) = mark.filter(|(node, _)| !is_copy && node.0 > AZS.len() as u64)
-            {
-                history.replicas.successors.insert(AZS[at], node);
+            let may_learn = |node: NodeId| node.0 > AZS.len() as u64 || self.growth.is_on();
+            if let Some((node, _)) = mark.filter(|(node, _)| !is_copy && may_learn(*node)) {
+                history.replicas.successors.insert(name(at), node);
             }
         }
     }
@@ -93,10 +95,36 @@ impl Cluster {
         };
         self.observer.admitted = view.successors.len();
         let Some(node) = view.successors.last().map(|successor| successor.node) else { return };
+        let groups = view.moves().map(|order| order.group).chain([GroupId::META]);
+        self.watch_moves(groups.map(|group| (node, group)).collect(), &view, board, history);
+    }
+
+    /// A replica that returns to a node is not watched, because old memberships and views call it a voter.
+    fn note_orders(&mut self, board: &Board, history: &mut History) {
+        let view = self.growth.view.clone();
+        let Observer { known, moves, .. } = &mut self.observer;
+        known.extend(moves.keys().copied());
+        for (group, nodes) in view.groups() {
+            known.extend(nodes.iter().map(|node| (*node, group)));
+        }
+        let ordered = view.moves().map(|Order { group, to, .. }| (to, group));
+        let new: Vec<_> = ordered.filter(|replica| known.insert(*replica)).collect();
+        if !new.is_empty() {
+            self.watch_moves(new, &view, board, history);
+        }
+    }
+
+    fn watch_moves(
+        &mut self,
+        new: Vec<(NodeId, GroupId)>,
+        view: &View,
+        board: &Board,
+        history: &mut History,
+    ) {
         let replicas = self.replicas();
         let main = view.stream(&board.stream).into_iter().flat_map(|stream| stream.all_shards());
         let names: BTreeMap<_, _> = main.map(|shard| (shard.group, shard.id.to_string())).collect();
-        for group in view.moves().map(|(group, _)| group).chain([GroupId::META]) {
+        for (node, group) in new {
             let of_group = replicas.iter().filter(|(_, _, id, _)| *id == group);
             let committed = of_group.filter_map(|(.., status)| status.committed).max();
             let shard = names.get(&group).cloned();
@@ -112,19 +140,19 @@ impl Cluster {
         let (replicas, now) = (self.replicas(), history.events().len());
         let views: Vec<_> = self.windows().filter_map(|window| window.view()).collect();
         let Observer { moves, sizes, newest_mover, .. } = &mut self.observer;
-        for (zone, node, group, status) in &replicas {
+        for (at, node, group, status) in &replicas {
             if let Some(to_it) = moves.get_mut(&(*node, *group)) {
                 to_it.held = to_it.held.max(status.last_index);
                 to_it.is_aware |= status.members.contains(node);
             }
             let size = (status.members.len(), status.matched.len());
             if status.leader == Some(*node) && sizes.insert(*group, size) != Some(size) {
-                *newest_mover = *zone;
+                *newest_mover = *at;
             }
         }
         let memberships =
-            replicas.iter().map(|(_, _, group, it)| ("a membership", *group, &it.members));
-        let listings = views.iter().flat_map(|view| groups(view));
+            replicas.iter().map(|(_, _, group, it)| ("a membership", *group, &it.members[..]));
+        let listings = views.iter().flat_map(|view| view.groups());
         for (by, group, voters) in
             memberships.chain(listings.map(|(group, nodes)| (VIEW, group, nodes)))
         {
@@ -147,7 +175,7 @@ impl Cluster {
                         is_unaware,
                     });
                 }
-                // In a joint membership every quorum still needs both other nodes.
+                // In a joint membership every quorum still needs two of the old voters.
                 if let Some(shard) = shard.take_if(|_| voters.len() == AZS.len()) {
                     history.replicas.moved.insert((node, shard), Some(now));
                 }
@@ -160,21 +188,33 @@ impl Cluster {
         let view =
             self.windows().filter_map(|window| window.view()).max_by_key(|view| view.applied);
         let (view, seen) = (view.unwrap_or_default(), self.replicas());
-        let current =
-            (1..=AZS.len() as u64).map(|founder| view.in_place_of(NodeId(founder))).collect();
-        let groups = groups(&view).map(|(group, nodes)| (group, nodes.clone()));
-        let census = |(group, listed)| {
-            let running = seen.iter().filter(|(_, _, id, it)| *id == group && it.stopped.is_none());
-            let replicas = running.map(|(_, node, _, status)| Replica {
+        let metadata = seen.iter().filter(|(_, _, id, _)| *id == GroupId::META);
+        let newest = metadata.map(|(.., status)| status).max_by_key(|status| status.committed);
+        // In a grown cluster every node has the metadata, and only the membership says which three vote.
+        let is_grown = !view.layout.is_empty();
+        let mut voters: Vec<NodeId> = match newest.filter(|_| is_grown) {
+            Some(status) => status.members.clone(),
+            None => (1..=3).map(|founder| view.in_place_of(NodeId(founder))).collect(),
+        };
+        voters.retain(|node| !view.layout.removed.contains(node));
+        let groups = view.groups().map(|(group, nodes)| (group, nodes.to_vec()));
+        let census = |(group, listed): (GroupId, Vec<NodeId>)| {
+            let learns = |node: &NodeId| is_grown && group.is_meta() && !listed.contains(node);
+            let running = seen
+                .iter()
+                .filter(|(_, node, id, it)| *id == group && it.stopped.is_none() && !learns(node));
+            let replicas = running.map(|(at, node, _, status)| Replica {
                 node: *node,
+                zone: AZS[at % 3],
                 voters: status.members.clone(),
                 last: status.last_index,
                 committed: status.committed,
                 is_sealed: status.is_retired,
             });
-            Census { group, listed, replicas: replicas.collect() }
+            let replicas = replicas.collect();
+            Census { group, listed, replicas }
         };
-        groups.chain([(GroupId::META, current)]).map(census).collect()
+        groups.chain([(GroupId::META, voters)]).map(census).collect()
     }
 
     /// How many replicas of the tables have purged their log.
@@ -188,15 +228,12 @@ impl Cluster {
     }
 
     fn replicas(&self) -> Vec<Seen> {
-        let of_zone = |(zone, window): (usize, Window)| {
+        let of_node = |(at, window): (usize, Window)| {
             let (node, _) = window.mark()?;
             Some(
-                window
-                    .replicas()
-                    .into_iter()
-                    .map(move |(group, status)| (zone, node, group, status)),
+                window.replicas().into_iter().map(move |(group, status)| (at, node, group, status)),
             )
         };
-        self.windows().enumerate().filter_map(of_zone).flatten().collect()
+        self.windows().enumerate().filter_map(of_node).flatten().collect()
     }
 }

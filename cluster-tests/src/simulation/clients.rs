@@ -20,7 +20,7 @@ use tristream_node::net::Net;
 
 use super::board::{Board, Outcome, Phase, explicit_hash};
 use super::link::Link;
-use super::place::{AZS, peer_address};
+use super::names::{AZS, first_in, peer_address};
 use super::subscription::Subscription;
 use super::world::SimulatedNet;
 use crate::history::{self, Event, Position, ShardSeen};
@@ -61,7 +61,7 @@ fn client_over(
         connector: Some(Connector::new(connect)),
         ..Options::default()
     };
-    Client::connect((0..3).map(peer_address), options)
+    Client::connect((0..3).map(first_in).map(peer_address), options)
 }
 
 /// Creates the stream, and lets the faults begin when it is active.
@@ -186,10 +186,10 @@ pub(super) async fn auditor(board: Arc<Board>) -> turmoil::Result {
     board.push(Event::Map(description.map.shards().iter().map(ShardSeen::from).collect()));
     for shard in description.map.shards() {
         let ends = board.newest_ack(&shard.id.to_string());
-        for (node, az) in AZS.into_iter().enumerate() {
+        for (zone, az) in AZS.into_iter().enumerate() {
             let upto = ends.as_ref().map_or("its end".to_owned(), ToString::to_string);
             board.wait_for(format!("{} of {az}, up to {upto}", shard.id));
-            let records = read_replica(&client, &board, node, shard, ends.as_ref()).await;
+            let records = read_replica(&client, &board, zone, shard, ends.as_ref()).await;
             let Some(records) = records else { break };
             records.into_iter().for_each(|record| board.push(Event::Read(az, record)));
             board.push(Event::ReadAll(az, shard.id.to_string()));
@@ -223,15 +223,16 @@ async fn described(client: &Client, board: &Board) -> Arc<StreamDescription> {
     }
 }
 
-/// All that a replica has of a shard; none if the shard expired meanwhile.
+/// All that a zone's replica has of a shard; none if the shard expired meanwhile.
 async fn read_replica(
     client: &Client,
     board: &Board,
-    node: usize,
+    zone: usize,
     shard: &Shard,
     ends: Option<&history::SequenceNumber>,
 ) -> Option<Vec<history::Stored>> {
     loop {
+        let node = board.holder(shard.id, zone);
         match read_replica_once(board, node, shard, ends).await {
             Ok(records) => return Some(records),
             Err(error) => tracing::info!(node, %error, "not read to its end"),

@@ -1,4 +1,4 @@
-//! Three nodes on three simulated disks: starts them, ends their faults, and restarts those that are down.
+//! The nodes on their simulated disks: starts them, ends their faults, and restarts those that are down.
 //!
 //! Owns turmoil's simulation. Invariant: a node that stops by itself is a violation, unless a fault of its disk
 //! explains it. Must not know what clients do.
@@ -20,9 +20,11 @@ use super::board::Board;
 use super::census::Observer;
 use super::encryption::Decryptor;
 use super::fault::Fault;
+use super::growth::Growth;
 use super::inject::{SOON_MS, STOP_MAX_MS};
+use super::names::{AZS, name};
 use super::onlooker::Onlooker;
-use super::place::{AZS, Ended, Place, RESERVE_BYTES};
+use super::place::{Ended, Place, RESERVE_BYTES};
 use super::replacement::Replacement;
 use super::watched::WatchedDisk;
 
@@ -35,9 +37,9 @@ pub(super) const LATENCY_MIN: Duration = Duration::from_micros(300);
 pub(super) const SYNC_MIN: Duration = Duration::from_micros(100);
 const SYNC_MAX_MS: [u64; 4] = [1, 3, 10, 30];
 
-/// A host's name: clients are number 3.
-pub(super) fn host(number: usize) -> &'static str {
-    AZS.get(number).copied().unwrap_or(CLIENTS)
+/// A host's name in a run with so many nodes. The clients come after the last one.
+pub(super) fn host(number: usize, nodes: usize) -> &'static str {
+    if number < nodes { name(number) } else { CLIENTS }
 }
 
 /// The disk fault that a node names when it stops by itself.
@@ -52,7 +54,7 @@ fn excuse(faults: &BTreeSet<&'static str>, reason: &str) -> Option<&'static str>
     faults.iter().copied().find(|fault| reason.contains(words(fault)))
 }
 
-/// Gets every record that a zone's disk has synced, with its place in its shard's log.
+/// Gets every record that a node's disk has synced, with its place in its shard's log.
 pub(super) type Tell = Arc<dyn Fn(&'static str, &Copy) + Send + Sync>;
 
 /// A client of the cluster. Its error stops the simulation.
@@ -74,6 +76,8 @@ pub(super) enum Undo {
     /// Restarts a node on the earlier copy of its disk.
     Restore,
     StartCopy,
+    /// Cancels the removal of a node.
+    Removal(usize),
     /// Kills the life of this number, if it has not stopped.
     StopByForce(usize, u64),
 }
@@ -99,6 +103,7 @@ pub(super) struct Cluster {
     /// Power losses that wait for unsynced bytes.
     pub(super) armed: Vec<Fault>,
     pub(super) replacement: Replacement,
+    pub(super) growth: Growth,
     pub(super) observer: Observer,
     coverage: BTreeMap<String, u64>,
     /// Violations by the nodes.
@@ -108,8 +113,14 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Three nodes with empty disks. They keep records for so long, or for longer than a run takes if none is given.
-    pub(super) fn new(seed: u64, retention_seconds: Option<u64>, tell: Tell) -> Cluster {
+    /// So many nodes with empty disks, of which three start. They keep records for so long, or for longer than a run takes
+    /// if none is given.
+    pub(super) fn new(
+        seed: u64,
+        nodes: usize,
+        retention_seconds: Option<u64>,
+        tell: Tell,
+    ) -> Cluster {
         let mut random = SmallRng::seed_from_u64(seed ^ 0xc1);
         let latency_max = Duration::from_millis(random.random_range(2..30));
         let sync_max = Duration::from_millis(SYNC_MAX_MS[random.random_range(0..4)]);
@@ -148,23 +159,27 @@ impl Cluster {
             footers_rot: None,
             armed: Vec::new(),
             replacement: Replacement::default(),
+            growth: Growth::new(nodes),
             observer: Observer::default(),
             coverage: BTreeMap::new(),
             violations: Vec::new(),
             onlooker: None,
         };
-        (0..3).for_each(|node| cluster.add_node(node, seed, log.clone(), retention_seconds));
+        (0..nodes).for_each(|node| cluster.add_place(node, seed, log.clone(), retention_seconds));
         cluster
     }
 
-    fn add_node(&mut self, node: usize, seed: u64, log: Log, retention_seconds: Option<u64>) {
+    fn add_place(&mut self, node: usize, seed: u64, log: Log, retention_seconds: Option<u64>) {
         let disk = SimulatedDisk::new();
         disk.set_sync_latency(self.random.random(), SYNC_MIN, self.sync_max);
         let disk = self.watch(node, disk);
         let place = Arc::new(Place::new(node, seed, log, retention_seconds, disk));
         self.places.push(place.clone());
         self.decryptor.places.lock().push(Arc::downgrade(&place));
-        self.add_host(AZS[node], place);
+        self.add_host(name(node), place);
+        if node >= AZS.len() {
+            self.sim.crash(name(node));
+        }
     }
 
     pub(super) fn add_host(&mut self, name: &str, place: Arc<Place>) {
@@ -181,16 +196,16 @@ impl Cluster {
     pub(super) fn watch(&self, node: usize, disk: SimulatedDisk) -> WatchedDisk {
         let (tell, decryptor) = (self.tell.clone(), self.decryptor.clone());
         let tell =
-            move |copy: &_| decryptor.records(copy).iter().for_each(|it| tell(AZS[node], it));
+            move |copy: &_| decryptor.records(copy).iter().for_each(|it| tell(name(node), it));
         WatchedDisk::new(disk, Arc::new(tell))
     }
 
-    /// What each node's disk keeps, by zone.
+    /// What each node's disk keeps, by name.
     pub(super) fn kept(&self) -> impl Iterator<Item = (&'static str, Vec<Copy>)> {
         let records = |place: &Arc<Place>| {
             place.watched().kept().iter().flat_map(|copy| self.decryptor.records(copy)).collect()
         };
-        AZS.into_iter().zip(self.places.iter().map(records))
+        (0..self.places.len()).map(name).zip(self.places.iter().map(records))
     }
 
     /// Adds all clients, on one host: every host costs time in every tick. Clients are cut off and delayed together.
@@ -240,6 +255,15 @@ impl Cluster {
         ]
     }
 
+    pub(super) fn host(&self, number: usize) -> &'static str {
+        host(number, self.places.len())
+    }
+
+    /// All nodes except this one.
+    pub(super) fn others(&self, node: usize) -> impl Iterator<Item = usize> + use<> {
+        (0..self.places.len()).filter(move |other| *other != node)
+    }
+
     pub(super) fn runs(&self, node: usize) -> bool {
         self.places[node].state.lock().running
     }
@@ -249,9 +273,10 @@ impl Cluster {
         tristream_interpose::set_clock(self.sim.elapsed());
         self.sim.step()?;
         self.now = self.sim.elapsed().as_millis() as u64;
-        self.observe(board);
+        let is_news = self.follow_view(board);
+        self.observe(board, is_news);
         self.spring_traps();
-        (0..3).for_each(|node| self.heed_end(node));
+        (0..self.places.len()).for_each(|node| self.heed_end(node));
         while let Some(entry) = self.undo.first_entry().filter(|entry| entry.key().0 <= self.now) {
             let undo = entry.remove();
             self.undo(undo);
@@ -279,16 +304,16 @@ impl Cluster {
 
     fn undo(&mut self, undo: Undo) {
         match undo {
-            Undo::Start(node) if !self.runs(node) => {
+            Undo::Start(node) if !self.runs(node) && self.growth.is_present(node) => {
                 self.count("restarts", 1);
                 tracing::info!(node, "restart");
-                self.sim.bounce(AZS[node]);
+                self.sim.bounce(name(node));
             }
             Undo::Start(_) => {}
             Undo::Join(from, to) => {
                 if self.cuts.get(&(from, to)).is_some_and(|until| *until <= self.now) {
                     self.cuts.remove(&(from, to));
-                    self.sim.repair_oneway(host(from), host(to));
+                    self.sim.repair_oneway(self.host(from), self.host(to));
                 }
             }
             Undo::Latency(node) => self.set_latency(node, self.latency_max),
@@ -315,10 +340,11 @@ impl Cluster {
             }
             Undo::Restore => self.restore(),
             Undo::StartCopy => self.start_copy(),
+            Undo::Removal(node) => self.growth.cancel_removal(node),
             Undo::StopByForce(node, life) => {
                 if self.runs(node) && self.places[node].state.lock().lives == life {
                     self.violations
-                        .push(format!("{} did not stop within {STOP_MAX_MS} ms", AZS[node]));
+                        .push(format!("{} did not stop within {STOP_MAX_MS} ms", name(node)));
                     self.process_crash(node, 0);
                 }
             }
@@ -347,11 +373,16 @@ impl Cluster {
                 self.count("stale_directories_refused", 1);
                 self.rejoin();
             }
+            Ended::Failed(reason) | Ended::NotStarted(reason)
+                if reason.contains("was removed") && self.growth.was_asked_to_leave(node) =>
+            {
+                self.count("removed_nodes_stopped", 1);
+            }
             Ended::Failed(reason) => {
-                self.violate(format!("{} stopped itself: {reason}", AZS[node]));
+                self.violate(format!("{} stopped itself: {reason}", name(node)));
             }
             Ended::NotStarted(reason) => {
-                self.violate(format!("{} did not start: {reason}", AZS[node]));
+                self.violate(format!("{} did not start: {reason}", name(node)));
             }
         }
         let by_itself = self.random.random_range(20..1_000);
@@ -382,9 +413,9 @@ impl Cluster {
             }
         }
         for (from, to) in std::mem::take(&mut self.cuts).into_keys() {
-            self.sim.repair_oneway(host(from), host(to));
+            self.sim.repair_oneway(self.host(from), self.host(to));
         }
-        for node in 0..3 {
+        for node in 0..self.places.len() {
             self.heal_disk(node);
             self.places[node].clock.drift(0);
         }

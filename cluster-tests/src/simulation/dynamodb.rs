@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use turmoil::net::TcpStream;
 
 use super::board::Board;
-use super::place::{AZS, KINESIS_PORT};
+use super::names::{AZS, kinesis_address, next_in};
 use crate::history::tables::{Lease, Request, Response, Take};
 use crate::raw_http::{Answer, dynamodb_over};
 
@@ -50,7 +50,7 @@ pub(super) async fn call(
             1 => PATIENCE_MAX_MS,
             _ => 1_000,
         });
-        let address = format!("{}:{KINESIS_PORT}", AZS[node]);
+        let address = kinesis_address(next_in(node));
         if let Ok(Ok(connection)) = timeout(CONNECT_PATIENCE, TcpStream::connect(&*address)).await {
             let attempt = dynamodb_over(connection, &address, operation, &body, &invocation);
             match timeout(patience, attempt).await {

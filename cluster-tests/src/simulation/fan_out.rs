@@ -19,7 +19,7 @@ use turmoil::net::TcpStream;
 
 use super::board::{Board, Phase};
 use super::kinesis::{answered, call, position};
-use super::place::{AZS, KINESIS_PORT};
+use super::names::{kinesis_address, next_in};
 use crate::event_stream::{Answer, EventStream, Message, subscribe};
 use crate::history::{Event, Stored};
 
@@ -139,7 +139,7 @@ async fn begin(
     shard: &str,
     from: &Value,
 ) -> anyhow::Result<Option<EventStream<TcpStream>>> {
-    let address = format!("{}:{KINESIS_PORT}", AZS[node]);
+    let address = kinesis_address(next_in(node));
     let input = json!({ "ConsumerARN": consumer, "ShardId": shard, "StartingPosition": from });
     let begun = async {
         let connection = TcpStream::connect(address.as_str()).await?;

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
-/// `node` is the number of a zone, 0, 1 or 2, whichever node runs in it. Times are in milliseconds.
+/// Node `n` is in zone `n % 3`, and its successors keep its number. In a run with three nodes, 3 at the end of a cut link
+/// stands for the clients. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fault", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Fault {
@@ -16,13 +17,13 @@ pub enum Fault {
     PowerLoss { nodes: Vec<usize>, back_after: u64 },
     /// The same, as soon as the first of them has unsynced bytes.
     PowerLossUnsynced { nodes: Vec<usize>, back_after: u64 },
-    /// All three nodes lose power, as soon as all run and one has unsynced bytes. Each is back after its own time.
+    /// All nodes lose power, as soon as all run and one has unsynced bytes. Each zone is back after its own time.
     PowerLossEverywhere { back_after: [u64; 3] },
     /// The process dies: unsynced bytes stay readable, but are not durable.
     ProcessCrash { node: usize, back_after: u64 },
     /// The process gets SIGTERM, and is started again.
     Stop { node: usize, back_after: u64 },
-    /// A node is cut off from the other two, and perhaps from clients.
+    /// A node is cut off from the others, and perhaps from clients.
     Isolate { node: usize, clients: bool, lasts: u64 },
     /// One direction between two nodes is cut.
     OneWay { from: usize, to: usize, lasts: u64 },
@@ -78,7 +79,17 @@ pub enum Fault {
         skip: u32,
         back_after: u64,
     },
-    /// Not a fault: all later events are postponed until a replacement has come this far.
+    /// A further node starts on an empty disk with `--join`.
+    AddNode { node: usize },
+    /// An operator removes a node, and perhaps cancels that. Its zone must have another one.
+    RemoveNode {
+        node: usize,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cancel_after: Option<u64>,
+    },
+    /// A node never comes back. Its zone must have another one. An operator removes it once it has been repaired.
+    LostNode { node: usize },
+    /// Not a fault: all later events are postponed until the changes of nodes have come this far.
     Wait { until: Milestone },
 }
 
@@ -106,19 +117,21 @@ pub enum Victim {
     Driver,
     /// The leader of the group whose membership changed last.
     Leader,
-    /// The new node.
+    /// The node that a replica leaves.
+    Source,
+    /// The node that receives a replica.
     Successor,
     /// The new node, which also loses its disk.
     SuccessorDisk,
 }
 
-/// How far a replacement has come.
+/// How far the replacements, additions, removals and repairs have come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Milestone {
-    /// The successor runs under its new id, so its moves begin.
+    /// Every new node runs under its id, so its moves begin.
     Admitted,
-    /// The view has no moves left.
+    /// The view has no moves left, and no node that is lost or leaving.
     Whole,
 }
 
@@ -153,6 +166,9 @@ impl Fault {
             "old_disk",
             "second_copy",
             "crash_in_move",
+            "add_node",
+            "remove_node",
+            "lost_node",
         ]
         .into_iter()
     }
@@ -187,7 +203,47 @@ impl Fault {
             Fault::OldDisk { .. } => "old_disk",
             Fault::SecondCopy { .. } => "second_copy",
             Fault::CrashInMove { .. } => "crash_in_move",
+            Fault::AddNode { .. } => "add_node",
+            Fault::RemoveNode { .. } => "remove_node",
+            Fault::LostNode { .. } => "lost_node",
             Fault::Wait { .. } => "wait",
+        }
+    }
+
+    /// The nodes that it hits, unless it adds, removes or loses one.
+    pub(super) fn targets(&mut self) -> Vec<&mut usize> {
+        match self {
+            Fault::PowerLoss { nodes, .. } | Fault::PowerLossUnsynced { nodes, .. } => {
+                nodes.iter_mut().collect()
+            }
+            Fault::OneWay { from: a, to: b, .. } | Fault::Bridge { a, b, .. } => vec![a, b],
+            Fault::ProcessCrash { node, .. }
+            | Fault::Stop { node, .. }
+            | Fault::Isolate { node, .. }
+            | Fault::Delay { node, .. }
+            | Fault::SlowZone { node, .. }
+            | Fault::Loss { node, .. }
+            | Fault::SlowSync { node, .. }
+            | Fault::StalledSync { node, .. }
+            | Fault::StalledDisk { node, .. }
+            | Fault::FailedSync { node, .. }
+            | Fault::FailedReads { node, .. }
+            | Fault::NearlyFullDisk { node, .. }
+            | Fault::FullDisk { node, .. }
+            | Fault::Rot { node, .. }
+            | Fault::EmptyDisk { node, .. }
+            | Fault::ClockJump { node, .. }
+            | Fault::ClockDrift { node, .. }
+            | Fault::LostDisk { node, .. }
+            | Fault::OldDisk { node, .. }
+            | Fault::SecondCopy { node, .. } => vec![node],
+            Fault::PowerLossEverywhere { .. }
+            | Fault::ClockJumpEverywhere { .. }
+            | Fault::CrashInMove { .. }
+            | Fault::AddNode { .. }
+            | Fault::RemoveNode { .. }
+            | Fault::LostNode { .. }
+            | Fault::Wait { .. } => Vec::new(),
         }
     }
 }
@@ -385,7 +441,7 @@ fn draw_of_disk(random: &mut SmallRng, node: usize) -> Fault {
 }
 
 /// Often at once, so that a restarted node meets its peers' old state, otherwise after they have elected another leader.
-fn back_after(random: &mut SmallRng) -> u64 {
+pub(super) fn back_after(random: &mut SmallRng) -> u64 {
     if random.random() { random.random_range(2..80) } else { random.random_range(80..3_000) }
 }
 
@@ -427,7 +483,8 @@ mod tests {
 
     #[test]
     fn every_kind_is_drawn() {
-        let events = (0..50).flat_map(mixed);
+        let events =
+            (0..50).flat_map(|seed| super::super::with_growth(mixed(seed), seed, 20_000, None));
         let drawn: BTreeSet<&str> = events.map(|event| event.fault.kind()).collect();
         assert_eq!(drawn, Fault::kinds().chain(["wait"]).collect());
     }

@@ -10,9 +10,10 @@ use std::time::Duration;
 use rand::Rng;
 use tristream_node::disk::{Disk, SimulatedDisk};
 
-use super::cluster::{CLIENTS, Cluster, SYNC_MIN, Undo, host};
+use super::cluster::{CLIENTS, Cluster, SYNC_MIN, Undo};
 use super::fault::Fault;
-use super::place::{AZS, LOG_DIR, RESERVE_BYTES};
+use super::names::name;
+use super::place::{LOG_DIR, RESERVE_BYTES};
 use super::rot;
 use super::traps::Trap;
 
@@ -65,13 +66,16 @@ impl Cluster {
             }
             Fault::ClockJumpEverywhere { by } => {
                 self.places.iter().for_each(|place| place.clock.jump(by));
-                (0..3).any(|node| self.runs(node))
+                self.growth.present().any(|node| self.runs(node))
             }
             Fault::ClockDrift { node, ppm } => {
                 self.places[node].clock.drift(ppm);
                 self.runs(node)
             }
             Fault::LostDisk { node, back_after } => self.destroy_disk(node, back_after),
+            Fault::AddNode { node } => self.add_node(node),
+            Fault::RemoveNode { node, cancel_after } => self.remove_node(node, cancel_after),
+            Fault::LostNode { node } => self.lose_node(node),
             // The next three are counted when they happen.
             Fault::OldDisk { node, age, back_after } => {
                 self.copy_to_restore(node, age, back_after);
@@ -184,7 +188,7 @@ impl Cluster {
     /// Ends the process after its disk has lost power.
     fn end(&mut self, node: usize, back_after: u64) {
         self.places[node].end();
-        self.sim.crash(AZS[node]);
+        self.sim.crash(name(node));
         self.after(back_after, Undo::Start(node));
     }
 
@@ -206,7 +210,7 @@ impl Cluster {
     fn lose_disk(&mut self, node: usize, back_after: u64, found_after: u64) {
         let strange = self.places.iter().any(|place| place.has_a_strange_disk());
         if strange
-            || self.replacement.zone() == Some(node)
+            || self.replacement.node() == Some(node)
             || !self.power_loss(&[(node, back_after)])
         {
             return;
@@ -227,16 +231,14 @@ impl Cluster {
         self.places[node].state.lock().excuses.clear();
         let log = strange.restarted().list(Path::new(LOG_DIR));
         if log.is_ok_and(|names| !names.is_empty()) {
-            self.violate(format!("{} began a log on an empty disk", AZS[node]));
+            self.violate(format!("{} began a log on an empty disk", name(node)));
         }
     }
 
     /// Damages one node, the same one until its disk is replaced, so that two undamaged copies of each record remain. Besides
     /// payloads, bits flip either in the heads of entries or in footers, since a node repairs each from the other.
     fn rot(&mut self, node: usize, bits: usize) -> bool {
-        if self.rotten.into_iter().chain(self.replacement.zone()).any(|other| other != node)
-            || self.places[node].has_a_strange_disk()
-        {
+        if self.damaged().any(|other| other != node) || self.places[node].has_a_strange_disk() {
             return false;
         }
         let disk = self.places[node].disk().restarted();
@@ -271,7 +273,7 @@ impl Cluster {
 
     fn isolate(&mut self, node: usize, clients: bool, lasts: u64) -> bool {
         let mut hit = false;
-        for other in (0..3 + usize::from(clients)).filter(|other| *other != node) {
+        for other in self.others(node).chain(clients.then_some(self.places.len())) {
             hit |= self.cut(node, other, lasts) | self.cut(other, node, lasts);
         }
         hit
@@ -279,16 +281,19 @@ impl Cluster {
 
     /// Cuts one direction. Gives whether both ends run, which counts as a hit.
     fn cut(&mut self, from: usize, to: usize, lasts: u64) -> bool {
-        self.sim.partition_oneway(host(from), host(to));
+        if from == to {
+            return false;
+        }
+        self.sim.partition_oneway(self.host(from), self.host(to));
         let until = self.cuts.entry((from, to)).or_default();
         *until = (*until).max(self.now + lasts);
         self.after(lasts, Undo::Join(from, to));
-        [from, to].into_iter().all(|end| end >= 3 || self.runs(end))
+        [from, to].into_iter().all(|end| end >= self.places.len() || self.runs(end))
     }
 
     pub(super) fn set_loss(&mut self, node: usize, rate: f64) {
-        for other in (0..3).filter(|other| *other != node) {
-            self.sim.set_link_fail_rate(AZS[node], AZS[other], rate);
+        for other in self.others(node) {
+            self.sim.set_link_fail_rate(name(node), name(other), rate);
         }
     }
 
@@ -319,9 +324,11 @@ impl Cluster {
             Fault::PowerLossUnsynced { nodes, back_after } => {
                 has_unsynced(*nodes.first()?).then(|| all_at(nodes, *back_after))
             }
-            Fault::PowerLossEverywhere { back_after } => ((0..3).all(whole)
-                && (0..3).any(has_unsynced))
-            .then(|| back_after.iter().copied().enumerate().collect()),
+            Fault::PowerLossEverywhere { back_after } => {
+                let all = || self.growth.present();
+                (all().all(whole) && all().any(has_unsynced))
+                    .then(|| all().map(|node| (node, back_after[node % 3])).collect())
+            }
             _ => None,
         }
     }
@@ -348,17 +355,17 @@ impl Cluster {
     pub(super) fn set_latency(&mut self, node: usize, max: Duration) {
         // turmoil sets the shortest time only together with the longest.
         self.fix_latency(node, super::cluster::LATENCY_MIN);
-        for other in (0..3).filter(|other| *other != node) {
-            self.sim.set_link_max_message_latency(AZS[node], AZS[other], max);
+        for other in self.others(node) {
+            self.sim.set_link_max_message_latency(name(node), name(other), max);
         }
-        self.sim.set_link_max_message_latency(AZS[node], CLIENTS, max);
+        self.sim.set_link_max_message_latency(name(node), CLIENTS, max);
     }
 
     /// Every message to and from the node takes this long.
     fn fix_latency(&mut self, node: usize, latency: Duration) {
-        for other in (0..3).filter(|other| *other != node) {
-            self.sim.set_link_latency(AZS[node], AZS[other], latency);
+        for other in self.others(node) {
+            self.sim.set_link_latency(name(node), name(other), latency);
         }
-        self.sim.set_link_latency(AZS[node], CLIENTS, latency);
+        self.sim.set_link_latency(name(node), CLIENTS, latency);
     }
 }

@@ -18,6 +18,7 @@ use tristream_client::wire::subscribe_request::From as WireFrom;
 
 use super::board::{Board, Phase};
 use super::kinesis::{EXPIRED, STALE, Silence, answered, call, position};
+use super::names::next_in;
 use super::resharder::open_shard;
 use super::subscription::Subscription;
 use crate::history::{Asked, Begun, RecordId, SequenceNumber};
@@ -274,7 +275,7 @@ async fn subscribe(
 ) -> anyhow::Result<()> {
     let index = shard.rsplit('-').next().and_then(|digits| digits.parse().ok());
     let index: u32 = index.with_context(|| format!("{shard} is no shard"))?;
-    let node = random.random_range(0..3);
+    let node = next_in(random.random_range(0..3));
     let begun = Subscription::begin(board, node, index, place.from.clone()).await;
     let Ok(mut subscription) = begun else { return Ok(()) };
     let (mut told, until) = (None, Instant::now() + PATIENCE);

@@ -18,7 +18,7 @@ use turmoil::net::TcpStream;
 
 use super::board::{Board, Outcome, Phase, explicit_hash};
 use super::clients::PUT_PAUSE_MAX_MS;
-use super::place::{AZS, KINESIS_PORT};
+use super::names::{kinesis_address, next_in};
 use crate::history::{Event, Position, RecordId, SequenceNumber, Stored, Tip};
 use crate::raw_http::{Answer, kinesis_over};
 
@@ -51,13 +51,14 @@ pub(super) enum Silence {
     Broken,
 }
 
+/// Calls one of the nodes of a zone.
 pub(super) async fn call(
-    node: usize,
+    zone: usize,
     operation: &str,
     body: &Value,
     invocation: Option<&str>,
 ) -> Result<Answer, Silence> {
-    let address = format!("{}:{KINESIS_PORT}", AZS[node]);
+    let address = kinesis_address(next_in(zone));
     let connected = timeout(CONNECT_PATIENCE, TcpStream::connect(address.as_str())).await;
     let Ok(Ok(connection)) = connected else { return Err(Silence::NotConnected) };
     match timeout(PATIENCE, kinesis_over(connection, &address, operation, body, invocation)).await {

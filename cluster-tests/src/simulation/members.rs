@@ -19,7 +19,7 @@ use super::board::{Board, Phase};
 use super::clients::{linked_client, stored};
 use super::dynamodb;
 use super::link::Link;
-use super::place::AZS;
+use super::names::AZS;
 use crate::history::SequenceNumber;
 use crate::promises::groups_deliver_in_order::undelivered;
 

@@ -12,11 +12,14 @@
 //! | faults, read from a script | `script.rs` |
 //! | carries out each fault | `inject.rs` |
 //! | lost, old and copied disks, and what an operator does about them | `replacement.rs` |
+//! | additions, removals and losses of nodes, drawn from a seed | `growth_faults.rs` |
+//! | what an operator does about them | `growth.rs` |
+//! | the names of nodes, and which one a client reaches | `names.rs` |
 //! | crashes at the steps of a move | `traps.rs` |
 //! | notes what replicas hold and who votes | `census.rs` |
 //! | finds the fewest faults that still break a promise | `shrink.rs` |
 //! | planted bugs | `plant.rs` |
-//! | three nodes: start, end of faults, restart | `cluster.rs` |
+//! | the nodes: start, end of faults, restart | `cluster.rs` |
 //! | network, clock and randomness of a node | `world.rs` |
 //! | a node's disk and clock, which outlive its process | `place.rs` |
 //! | which bits of a log may flip | `rot.rs` |
@@ -32,7 +35,7 @@
 //! | the members of a consumer group | `members.rs` |
 //! | connections of one client that can be held up | `link.rs` |
 //! | one subscription to one node | `subscription.rs` |
-//! | creates and deletes streams | `operator.rs` |
+//! | creates and deletes streams, and removes nodes | `operator.rs` |
 //! | splits and merges shards | `resharder.rs` |
 //! | watches each node's list of shards | `surveyor.rs` |
 //! | changes retention, sizes, tags and consumers | `tuner.rs` |
@@ -50,11 +53,14 @@ mod dynamodb;
 mod encryption;
 mod fan_out;
 mod fault;
+mod growth;
+mod growth_faults;
 mod inject;
 mod iterator_client;
 mod kinesis;
 mod link;
 mod members;
+mod names;
 mod onlooker;
 mod operator;
 mod place;
@@ -76,6 +82,7 @@ mod watched;
 mod world;
 
 pub use fault::{Event, Fault, Milestone, Step, Storm, Victim, schedule};
+pub use growth_faults::with_growth;
 pub use plant::Plant;
 pub use report::{EVERYWHERE, Report, Sum};
 pub use run::{Settings, older_nodes, retention_seconds, run, workloads};

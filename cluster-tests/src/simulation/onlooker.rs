@@ -1,26 +1,33 @@
-//! Notes phases, faults, shards and leaders of a run that is recorded.
+//! Notes phases, faults, moves, shards and leaders of a run that is recorded.
 //!
 //! Invariant: it looks between two ticks, and neither sends, logs nor draws a random number, so a seed is the same run
 //! with and without it. Must not judge.
 
-use tristream_client::recording::{Changes, FaultKind, Note, Sight};
+use std::collections::BTreeMap;
+
+use tristream_client::recording::{Changes, FaultKind, Note, Route, Sight};
+use tristream_client::wire::MoveRoute;
+use tristream_node::metadata::View;
 
 use super::board::{Board, Phase};
 use super::cluster::{Cluster, host};
 use super::fault::Fault;
-use super::place::AZS;
+use super::growth::Standing;
+use super::names;
 
 /// What has been noted so far.
 #[derive(Default)]
 pub(super) struct Onlooker {
     changes: Changes,
     phase: Option<Phase>,
-    down: [bool; 3],
+    down: Vec<bool>,
     faults: u64,
-    /// The zone and the words of the replacement and of the second copy that are shown.
+    /// The node and the words of the replacement and of the second copy that are shown.
     shown: [Option<(usize, &'static str)>; 2],
     /// The faults that are on: until when, and their ids.
     lasting: Vec<(u64, String)>,
+    /// The version of the newest view, and its moves.
+    moves: (u64, Vec<Route>),
 }
 
 impl Cluster {
@@ -29,7 +36,9 @@ impl Cluster {
         let Some(onlooker) = &mut self.onlooker else { return };
         let phase = board.phase();
         if onlooker.phase.is_none() {
-            board.aside(Note::Watching { zones: AZS.map(str::to_owned).into() });
+            let zones = (0..self.places.len()).map(|node| names::name(node).to_owned()).collect();
+            board.aside(Note::Watching { zones });
+            onlooker.down.resize(self.places.len(), false);
         }
         if onlooker.phase.replace(phase) != Some(phase) {
             name(phase).into_iter().for_each(|name| board.aside(Note::Phase { name: name.into() }));
@@ -45,7 +54,8 @@ impl Cluster {
                 board.aside(Note::FaultEnds { id: id.to_owned() });
             }
             if let Some((node, what)) = now {
-                let (zones, what) = (vec![AZS[node].to_owned()], format!("{} {what}", AZS[node]));
+                let (zones, what) =
+                    (vec![names::name(node).to_owned()], format!("{} {what}", names::name(node)));
                 board.aside(Note::FaultBegins {
                     id: id.to_owned(),
                     kind: FaultKind::BadDisk,
@@ -55,18 +65,34 @@ impl Cluster {
             }
         }
         let mut sights: Vec<Sight> = Vec::new();
-        for ((place, zone), was_down) in self.places.iter().zip(AZS).zip(&mut onlooker.down) {
-            let state = place.state.lock();
+        for (node, (place, was_down)) in self.places.iter().zip(&mut onlooker.down).enumerate() {
+            let (state, zone) = (place.state.lock(), names::name(node));
+            if state.lives == 0 {
+                continue;
+            }
             let id = zone.to_owned();
             match (std::mem::replace(was_down, !state.running), state.running) {
                 (false, false) => {
-                    let how = if state.lost_power { "loses power" } else { "goes down" };
+                    let how = match self.growth.standings[node] {
+                        Standing::Lost => "is lost for good",
+                        Standing::Removed => "has been removed",
+                        _ if state.lost_power => "loses power",
+                        _ => "goes down",
+                    };
                     let (zones, what) = (vec![id.clone()], format!("{zone} {how}"));
                     board.aside(Note::FaultBegins { id, kind: FaultKind::Down, zones, what });
                 }
                 (true, true) => board.aside(Note::FaultEnds { id }),
                 (false, true) => sights.extend(state.window.sight(zone, &board.stream)),
                 (true, false) => {}
+            }
+        }
+        let views = self.places.iter().filter_map(|place| place.state.lock().window.view());
+        let newer = views.filter(|view| view.applied > onlooker.moves.0 && !view.layout.is_empty());
+        if let Some(view) = newer.max_by_key(|view| view.applied) {
+            let routes = routes(&view);
+            if std::mem::replace(&mut onlooker.moves, (view.applied, routes.clone())).1 != routes {
+                board.aside(Note::Moves { routes });
             }
         }
         let notes = onlooker.changes.notes(&sights.iter().collect::<Vec<_>>());
@@ -77,21 +103,38 @@ impl Cluster {
     pub(super) fn look_at(&mut self, fault: &Fault, hit: bool, board: &Board) {
         let Some(onlooker) = &mut self.onlooker else { return };
         let runs = |node: usize| self.places[node].state.lock().running;
+        let count = self.places.len();
         let missed = match *fault {
             Fault::Rot { .. } => !hit,
             Fault::FailedSync { node, .. } => !runs(node),
             Fault::EmptyDisk { node, .. } => !self.places[node].has_a_strange_disk(),
             _ => false,
         };
-        if let Some((kind, nodes, lasts, what)) = band(fault).filter(|_| !missed) {
+        if let Some((kind, nodes, lasts, what)) = band(fault, count).filter(|_| !missed) {
             onlooker.faults += 1;
             let id = onlooker.faults.to_string();
             onlooker.lasting.push((self.now + lasts, id.clone()));
-            let zones = nodes.into_iter().map(|node| host(node).to_owned()).collect();
+            let zones = nodes.into_iter().map(|node| host(node, count).to_owned()).collect();
             board.aside(Note::FaultBegins { id, kind, zones, what });
         }
         self.look(board);
     }
+}
+
+fn routes(view: &View) -> Vec<Route> {
+    let mut counts = BTreeMap::<_, u64>::new();
+    for order in view.moves() {
+        let from = view.replicas(order.group).and_then(|it| view.replica_beside(it, order.to));
+        *counts.entry((from.unwrap_or(order.to), order.to, order.reason)).or_default() += 1;
+    }
+    let name = |id| names::node_of(view, id).map_or("", names::name).to_owned();
+    let routes = counts.into_iter().map(|((from, to, reason), groups)| MoveRoute {
+        from: name(from),
+        to: name(to),
+        reason: reason.name().to_owned(),
+        groups,
+    });
+    routes.map(Route::from).collect()
 }
 
 fn name(phase: Phase) -> Option<&'static str> {
@@ -106,8 +149,9 @@ fn name(phase: Phase) -> Option<&'static str> {
 
 /// Kind, nodes, milliseconds and words of a fault. None for one that ends a process or replaces a disk: that is noted
 /// when it happens.
-fn band(fault: &Fault) -> Option<(FaultKind, Vec<usize>, u64, String)> {
+fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, String)> {
     use FaultKind::{BadDisk, Clock, Cut, Lossy, Slow, SlowDisk};
+    let host = |number: usize| host(number, count);
     let on =
         |kind, node, lasts, what: &str| (kind, vec![node], lasts, format!("{} {what}", host(node)));
     Some(match *fault {
@@ -120,6 +164,9 @@ fn band(fault: &Fault) -> Option<(FaultKind, Vec<usize>, u64, String)> {
         | Fault::OldDisk { .. }
         | Fault::SecondCopy { .. }
         | Fault::CrashInMove { .. }
+        | Fault::AddNode { .. }
+        | Fault::RemoveNode { .. }
+        | Fault::LostNode { .. }
         | Fault::Wait { .. } => return None,
         Fault::Isolate { node, clients: true, lasts } => {
             on(Cut, node, lasts, "is cut off from nodes and clients")
@@ -157,7 +204,7 @@ fn band(fault: &Fault) -> Option<(FaultKind, Vec<usize>, u64, String)> {
         }
         Fault::ClockJump { node, by } => on(Clock, node, 0, &format!("sets its clock by {by} ms")),
         Fault::ClockJumpEverywhere { by } => {
-            (Clock, vec![0, 1, 2], 0, format!("all clocks are set by {by} ms"))
+            (Clock, (0..count).collect(), 0, format!("all clocks are set by {by} ms"))
         }
         Fault::ClockDrift { node, ppm } => {
             on(Clock, node, 0, &format!("has a clock that drifts by {ppm} ppm from here on"))

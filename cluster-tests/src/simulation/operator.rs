@@ -1,4 +1,4 @@
-//! Creates and deletes streams during a run.
+//! Creates and deletes streams, and removes nodes, during a run.
 //!
 //! Must not know faults.
 
@@ -41,6 +41,22 @@ pub(super) async fn operator(seed: u64, board: Arc<Board>) -> turmoil::Result {
         }
         board.count("streams_cycled", 1);
         sleep(Duration::from_millis(random.random_range(0..PAUSE_MAX_MS))).await;
+    }
+    Ok(())
+}
+
+/// Begins and cancels the removals that the board asks for.
+pub(super) async fn remover(board: Arc<Board>) -> turmoil::Result {
+    board.reached(Phase::Storm).await;
+    let client = native_client()?;
+    while board.phase() < Phase::Done {
+        for (name, cancel) in board.removals() {
+            match client.remove_node(name, cancel).await {
+                Ok(()) => board.count("removals_cancelled", cancel.into()),
+                Err(error) => tracing::info!(name, cancel, %error, "the removal was refused"),
+            }
+        }
+        sleep(PAUSE).await;
     }
     Ok(())
 }

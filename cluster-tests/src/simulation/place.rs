@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tristream_client::domain::{Durability, NodeId};
-use tristream_node::config::{Config, Log, NodeAddress, Raft};
+use tristream_node::config::{Config, Log, NodeAddress, Placement, Raft};
 use tristream_node::disk::{Damage, Disk, SimulatedDisk};
 use tristream_node::identity::Identity;
 use tristream_node::metadata::cluster_version;
@@ -18,13 +18,13 @@ use tristream_node::node::Window;
 use tristream_node::{Node, World};
 
 use super::encryption::SECRET_FILE;
+use super::names::{AZS, KINESIS_PORT, PEER_PORT, first_in, kinesis_address, name, peer_address};
 use super::traps::Traps;
 use super::watched::WatchedDisk;
 use super::world::{SeededEntropy, SimulatedClock, SimulatedNet};
 
-/// The availability zones, which are also the names of their hosts.
-pub(super) const AZS: [&str; 3] = ["az-a", "az-b", "az-c"];
-const PEER_PORT: u16 = 5567;
+/// Shorter than some faults last, so that nodes also come back during their repair.
+const REPAIR_AFTER_SECONDS: u64 = 3;
 /// The window of the load of on-demand streams: shorter than a run, so that shards are also merged again.
 const ON_DEMAND_WINDOW_SECONDS: u64 = 10;
 pub(super) const DATA_DIR: &str = "/data";
@@ -32,7 +32,6 @@ pub(super) const DATA_DIR: &str = "/data";
 pub(super) const RESERVE_BYTES: u64 = 64 << 20;
 /// The folder of a node's log.
 pub(super) const LOG_DIR: &str = "/data/log";
-pub(super) const KINESIS_PORT: u16 = 4567;
 
 /// Metrics of the nodes that count as coverage.
 const COUNTED: [(&str, &str); 8] = [
@@ -45,11 +44,6 @@ const COUNTED: [(&str, &str); 8] = [
     ("trims", "tristream_trims_total"),
     ("purges", "tristream_purges_total"),
 ];
-
-/// The address of a node's peer port.
-pub(super) fn peer_address(node: usize) -> String {
-    format!("{}:{PEER_PORT}", AZS[node])
-}
 
 /// How a node stopped by itself.
 pub(super) enum Ended {
@@ -241,13 +235,12 @@ impl Place {
         let mut disk = self.watched().restarted();
         disk.secrets = self.secrets.get().cloned();
         let secured = disk.secrets.is_some().then(|| disk.disk.clone());
+        let process = life * 3 + self.node as u64 % 3 + ((self.node as u64 / 3) << 32);
         let world = World {
             disk: Arc::new(disk),
             net: Arc::new(SimulatedNet { secured }),
             clock: self.clock.clone(),
-            entropy: SeededEntropy::new(
-                self.seed.wrapping_mul(1_000_003).wrapping_add(life * 3 + self.node as u64),
-            ),
+            entropy: SeededEntropy::new(self.seed.wrapping_mul(1_000_003).wrapping_add(process)),
             failpoints: self.traps.clone(),
         };
         let node = match Node::start(self.config(), world).await {
@@ -290,14 +283,20 @@ impl Place {
     }
 
     fn config(&self) -> Config {
+        let added = |node: usize| (node >= AZS.len()).then(|| name(node).to_owned());
+        // The node must learn the addresses of all others from the cluster.
+        let named: BTreeSet<usize> =
+            (0..3).flat_map(|zone| [zone, first_in(zone)]).chain([self.node]).collect();
         let address = |node: usize| NodeAddress {
-            az: AZS[node].to_owned(),
+            az: AZS[node % 3].to_owned(),
+            name: added(node),
             peer: peer_address(node),
-            kinesis: format!("{}:{KINESIS_PORT}", AZS[node]),
+            kinesis: kinesis_address(node),
         };
         let Flags { join, rejoin } = *self.flags.lock();
         Config {
-            az: AZS[self.node].to_owned(),
+            az: AZS[self.node % 3].to_owned(),
+            name: added(self.node),
             data_dir: PathBuf::from(DATA_DIR),
             join: join && !self.has_a_strange_disk(),
             rejoin: rejoin.is_some() && rejoin == self.id(),
@@ -314,6 +313,7 @@ impl Place {
                 Some(()) => Raft { renew_after_entries: 8, renew_quiet_ms: 100, ..Raft::default() },
                 None => Raft::default(),
             },
+            placement: Placement { repair_after_seconds: REPAIR_AFTER_SECONDS, balance: true },
             log: self.log.clone(),
             iterator_seconds: 300,
             aws_quirks: false,
@@ -338,7 +338,7 @@ impl Place {
             } else {
                 cluster_version::NEWEST
             },
-            nodes: (0..3).map(address).collect(),
+            nodes: named.into_iter().map(address).collect(),
         }
     }
 }

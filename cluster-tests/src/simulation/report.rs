@@ -34,7 +34,7 @@ pub struct Report {
 }
 
 /// Events that a sweep must show, besides a fault of each kind.
-const MUST_HAPPEN: [&str; 46] = [
+const MUST_HAPPEN: [&str; 52] = [
     "acked_records",
     "terms",
     "elections",
@@ -66,6 +66,12 @@ const MUST_HAPPEN: [&str; 46] = [
     "older_programs",
     "cluster_version_raised",
     "nodes_replaced",
+    "nodes_added",
+    "nodes_removed",
+    "nodes_repaired",
+    "moves_for_balance",
+    "moves_for_removal",
+    "moves_for_repair",
     "stale_directories_refused",
     "second_copies_refused",
     "table_calls",

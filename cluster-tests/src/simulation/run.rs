@@ -23,9 +23,9 @@ use super::blocks::Copy;
 use super::board::{Board, Phase, STREAM};
 use super::clients;
 use super::cluster::{Client, Cluster};
-use super::fault::{Event, Fault, Milestone, Storm, schedule};
+use super::fault::{Event, Fault, Milestone};
+use super::names::{AZS, NODES_MAX, name};
 use super::onlooker::Onlooker;
-use super::place::AZS;
 use super::plant::Plant;
 use super::report::Report;
 use super::script::Workload;
@@ -52,7 +52,7 @@ const WHOLE: &str = "each replica of each shard read whole";
 const AUDIT_MAX_MS: u64 = 60_000;
 /// A lost node is replaced within this time: ten seconds of silence, perhaps twice, and the moves.
 const REPLACED_MAX_MS: u64 = 40_000;
-const REPLACED: &str = "a lost node replaced";
+const REPLACED: &str = "every node replaced, added, removed or repaired";
 /// The clients of the tables have finished within this time of the audit.
 const SERVED_MAX_MS: u64 = 30_000;
 const SERVED: &str = "the tables and consumer groups served";
@@ -73,10 +73,10 @@ pub struct Settings {
     pub seed: u64,
     /// How long faults come.
     pub storm_ms: u64,
-    /// The faults; none: by the seed.
-    pub script: Option<Vec<Event>>,
-    /// Which faults the seed draws, where there is no script.
-    pub storm: Storm,
+    /// The faults.
+    pub script: Vec<Event>,
+    /// How many nodes the cluster has when the faults begin.
+    pub nodes: usize,
     /// For how many seconds records are kept; none: for longer than a run takes.
     pub retention_seconds: Option<u64>,
     /// The nodes that run an older program until they restart.
@@ -95,6 +95,17 @@ pub struct Settings {
     pub durability: Option<Durability>,
     /// Shards of a second stream, if there is one. Its records must not expire.
     pub shards: Option<u32>,
+}
+
+impl Settings {
+    /// The number of nodes, with those that the faults add.
+    fn places(&self) -> usize {
+        let added = self.script.iter().filter_map(|event| match event.fault {
+            Fault::AddNode { node } => Some(node.saturating_add(1)),
+            _ => None,
+        });
+        added.fold(self.nodes, usize::max)
+    }
 }
 
 /// For how many seconds a seed keeps records. In one seed of three they expire while faults come.
@@ -130,6 +141,10 @@ pub fn workloads(seed: u64) -> Vec<Workload> {
 /// # Errors
 /// When it could not be run; a broken promise is in the report.
 pub fn run(settings: Settings) -> anyhow::Result<Report> {
+    anyhow::ensure!(
+        settings.nodes >= AZS.len() && settings.places() <= NODES_MAX,
+        "a cluster has 3 to {NODES_MAX} nodes"
+    );
     let level = if settings.full { Level::DEBUG } else { Level::INFO };
     let trace = Trace::new(level, settings.log.as_deref())?;
     tracing::subscriber::set_global_default(trace.clone())?;
@@ -149,7 +164,9 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     let board = Board::new(seed, settings.retention_seconds)?;
     let heard = board.clone();
     let tell = Arc::new(move |zone, copy: &_| heard.note_copy(zone, copy));
-    let mut cluster = Cluster::new(seed, settings.retention_seconds, tell);
+    let mut cluster = Cluster::new(seed, settings.places(), settings.retention_seconds, tell);
+    let zones = (0..settings.places()).map(|node| (name(node), AZS[node % 3]));
+    board.change_history(|history| history.replicas.zones.extend(zones));
     cluster.begin_older(&settings.older);
     let level = settings.durability.unwrap_or_default();
     for place in &cluster.places {
@@ -165,10 +182,8 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     let is_watched = settings.history.is_some() || settings.durability.is_some();
     cluster.onlooker = is_watched.then(Onlooker::default);
     cluster.add_clients(all_clients(settings, &board));
-    let script = settings.script.clone();
-    let script = script.unwrap_or_else(|| schedule(seed, settings.storm_ms, settings.storm));
     let (mut violations, mut fault_notes) = (Vec::new(), Vec::new());
-    if let Err(error) = phases(settings, &script, &mut cluster, &board, &mut fault_notes) {
+    if let Err(error) = phases(settings, &mut cluster, &board, &mut fault_notes) {
         violations.push(error);
     }
     violations.append(&mut cluster.violations);
@@ -234,6 +249,9 @@ fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
     all.push(fan_out::reader(seed, board.clone()).boxed_local());
     all.push(iterator_client::iterator_client(seed, board.clone()).boxed_local());
     all.push(auditor);
+    if settings.places() > AZS.len() {
+        all.push(operator::remover(board.clone()).boxed_local());
+    }
     if board.expires() {
         all.extend((0..3).map(|node| surveyor::surveyor(node, board.clone()).boxed_local()));
     }
@@ -249,7 +267,6 @@ fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
 /// Goes through the phases. The error says why the run could not continue.
 fn phases(
     settings: &Settings,
-    script: &[Event],
     cluster: &mut Cluster,
     board: &Arc<Board>,
     fault_notes: &mut Vec<FaultNote>,
@@ -265,12 +282,20 @@ fn phases(
             until(cluster, ENCRYPTED_MAX_MS, board, |_| board.secrecy().from.is_some())?;
         }
     }
+    for node in AZS.len()..settings.nodes {
+        cluster.add_node(node);
+    }
+    let unadmitted = |cluster: &Cluster| cluster.awaits(Milestone::Admitted);
+    until(cluster, FORMING_MAX_MS, board, |it| unadmitted(it).is_none())?;
+    if let Some(why) = unadmitted(cluster) {
+        return Err(format!("no cluster of {} nodes: {why}", settings.nodes));
+    }
     if settings.plant == Some(Plant::DisksLie) {
         cluster.let_disks_lie();
     }
     let mut begin = cluster.now();
-    let last = script.last().map_or(0, |event| event.at);
-    let mut events = script.iter().peekable();
+    let last = settings.script.last().map_or(0, |event| event.at);
+    let mut events = settings.script.iter().peekable();
     while cluster.now() < begin + settings.storm_ms.max(last) {
         while let Some(event) = events.next_if(|event| begin + event.at <= cluster.now()) {
             if let Fault::Wait { until: milestone } = event.fault {
@@ -279,14 +304,15 @@ fn phases(
                 begin += cluster.now() - paused;
                 continue;
             }
+            let fault = cluster.aim(event.fault.clone());
             let after = board.with_history(|history| history.events().len());
-            let (at, what) = (Duration::from_millis(cluster.now()), format!("{:?}", event.fault));
+            let (at, what) = (Duration::from_millis(cluster.now()), format!("{fault:?}"));
             fault_notes.push(FaultNote { after, at, what });
             if let Fault::ClockJumpEverywhere { .. } = event.fault {
                 board.clocks_are_set();
             }
-            let hit = cluster.inflict(&event.fault);
-            cluster.look_at(&event.fault, hit, board);
+            let hit = cluster.inflict(&fault);
+            cluster.look_at(&fault, hit, board);
         }
         step(cluster, board)?;
     }
@@ -436,7 +462,7 @@ fn stories(
     broken.iter().flat_map(told).collect()
 }
 
-/// The zones whose disks have the record at the end.
+/// The nodes whose disks have the record at the end.
 fn kept_at_last(history: &History, id: RecordId, at_last: &[(&'static str, Vec<Copy>)]) -> String {
     let data = &history.intent(id).data;
     let keep = |copies: &[Copy]| copies.iter().any(|copy| copy.data == *data);

@@ -40,6 +40,9 @@ pub struct Script {
     /// For how many seconds records are kept; none: for longer than a run takes.
     #[serde(default)]
     pub retention_seconds: Option<u64>,
+    /// How many nodes the cluster has when the faults begin; none: three.
+    #[serde(default)]
+    pub nodes: Option<usize>,
     /// The nodes that run an older program until they restart.
     #[serde(default)]
     pub older: Vec<usize>,
@@ -97,6 +100,7 @@ impl Script {
             ("seeds", self.seeds),
             ("seconds", self.seconds),
             ("retention_seconds", self.retention_seconds),
+            ("nodes", self.nodes.map(|nodes| nodes as u64)),
         ];
         for (name, number) in numbers.into_iter().filter_map(|(name, n)| Some((name, n?))) {
             let _ = writeln!(text, "  \"{name}\": {number},");
@@ -131,13 +135,14 @@ mod tests {
             seeds: Some(2),
             seconds: Some(5),
             retention_seconds: Some(6),
+            nodes: Some(6),
             older: vec![0, 2],
             workloads: vec![Workload::Table, Workload::Group],
             events: schedule(3, 10_000, Storm::Mixed),
         };
         let text = script.print().unwrap();
         assert_eq!(Script::parse(&text).unwrap(), script);
-        assert_eq!(text.lines().count(), script.events.len() + 12, "{text}");
+        assert_eq!(text.lines().count(), script.events.len() + 13, "{text}");
         let empty = Script::default();
         assert_eq!(Script::parse(&empty.print().unwrap()).unwrap(), empty);
     }

@@ -13,7 +13,7 @@ use tristream_node::net::{Net, channel};
 
 use super::board::Board;
 use super::clients::stored;
-use super::place::peer_address;
+use super::names::peer_address;
 use super::world::SimulatedNet;
 use crate::history;
 

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::board::{Board, Phase};
 use super::dynamodb::{self, Failure};
-use super::place::AZS;
+use super::names::AZS;
 use crate::history::tables::{KEYS, Lease, Outcome, Request, Response, Take};
 
 const ROUND_MS: u64 = 500;

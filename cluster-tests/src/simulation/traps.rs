@@ -23,7 +23,7 @@ pub(super) struct Trap {
     pub(super) back_after: u64,
 }
 
-/// The failpoints of one zone's processes. All zones have the same traps, since any may drive the moves.
+/// The failpoints of one node's processes. All nodes have the same traps, since any may drive the moves.
 #[derive(Default)]
 pub(super) struct Traps {
     set: Mutex<Vec<Trap>>,
@@ -90,10 +90,12 @@ impl Cluster {
 
     fn spring(&mut self, trap: Trap, driver: usize) {
         tracing::info!(?trap, driver, "crash in a move");
-        let (successor, back_after) = (self.replacement.newest_zone(), trap.back_after);
+        let (replaced, back_after) = (self.replacement.newest_node(), trap.back_after);
+        let (source, successor) = self.growth.ends_of_a_move().unwrap_or((replaced, replaced));
         let hit = match trap.victim {
             Victim::Driver => self.power_loss(&[(driver, back_after)]),
             Victim::Leader => self.power_loss(&[(self.observer.newest_mover, back_after)]),
+            Victim::Source => self.power_loss(&[(source, back_after)]),
             Victim::Successor => self.power_loss(&[(successor, back_after)]),
             Victim::SuccessorDisk => self.destroy_disk(successor, back_after),
         };

@@ -11,6 +11,7 @@ mod durability;
 mod forwarding;
 mod founding;
 mod full_disk;
+mod growth;
 mod large_records;
 mod old_folder;
 mod overload;

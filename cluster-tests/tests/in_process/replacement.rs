@@ -52,7 +52,7 @@ async fn set_rate(cluster: &Cluster, bytes_per_second: u64) -> anyhow::Result<()
     Ok(())
 }
 
-async fn waits_for(cluster: &Cluster, seat: usize, reason: &str) -> anyhow::Result<()> {
+pub(super) async fn waits_for(cluster: &Cluster, seat: usize, reason: &str) -> anyhow::Result<()> {
     let ready = cluster.node(seat).readiness();
     let says = async || ready.borrow().as_ref().is_err_and(|why| why.contains(reason));
     wait_until(reason, says).await.with_context(|| format!("{:?}", *ready.borrow()))

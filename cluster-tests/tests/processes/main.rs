@@ -13,6 +13,7 @@ mod encryption;
 mod failover;
 mod faults;
 mod group_members;
+mod growth;
 mod kill_all;
 mod lag;
 mod memory;

@@ -1,6 +1,8 @@
 //! Whole clusters in simulation: random seeds keep every promise, and planted bugs are found.
 
 mod durability;
+mod growth;
+mod lab;
 mod planted;
 mod planted_log;
 mod simulation;

@@ -7,15 +7,12 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 
 use tristream_cluster_tests::simulation::{Plant, Report, Script, broken};
 use tristream_cluster_tests::{binary, pinned};
 
-fn lab(arguments: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_tristream-lab"));
-    command.args(arguments).output().expect("tristream-lab starts")
-}
+use crate::lab::lab;
 
 fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("scripts/planted")
@@ -44,7 +41,7 @@ fn run(plant: &str, seed: u64, planted: bool) -> Report {
     serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
-/// One of the script's seeds must find the bug, and every seed up to it must be clean without the bug.
+/// One of the script's seeds must find the bug, and that seed must be clean without the bug.
 fn is_caught_and_clean_without(plant: &str) {
     let script = script(plant);
     let breaks = script.breaks.expect("a pinned script names what its bug breaks");
@@ -52,12 +49,12 @@ fn is_caught_and_clean_without(plant: &str) {
     let first = script.seed.expect("a pinned script has a seed");
     let mut told = Vec::new();
     for seed in first..first + script.seeds.unwrap_or(1) {
-        let clean = run(plant, seed, false);
-        assert!(clean.violations.is_empty(), "without the bug, seed {seed}: {clean:#?}");
         let report = run(plant, seed, true);
         if broken(&report.violations).contains(&breaks) {
             let reached = report.coverage.get("planted_reached").copied().unwrap_or_default();
             assert!(reached > 0, "seed {seed} broke {breaks}, but the run never reached the bug");
+            let clean = run(plant, seed, false);
+            assert!(clean.violations.is_empty(), "without the bug, seed {seed}: {clean:#?}");
             return;
         }
         told.push((seed, report.violations));

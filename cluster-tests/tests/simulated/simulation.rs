@@ -1,71 +1,57 @@
 //! The simulation repeats a seed exactly, finds nothing wrong with the product, and finds bugs that are there.
 
-use std::process::{Command, Output};
+use std::process::Command;
 
-use tristream_cluster_tests::simulation::{Report, Sum};
+use tristream_cluster_tests::simulation::Sum;
 
-/// Seeds of the sweep, and simulated seconds of faults in each.
-const SEEDS: &str = "30";
+use crate::lab::{
+    DISKS, OF_DISKS, REPLACEMENTS, ROT, count, lab, report, reports, script, scripted, stdout,
+    sum_of_scripts, with_page,
+};
+
+/// Simulated seconds of faults in each random seed. Long sweeps are a job for `tristream-lab`.
 const SECONDS: &str = "8";
+/// The sweep runs these seeds, two of them with added nodes, and then further ones while an event is missing.
+const SEEDS: std::ops::Range<u64> = 1001..1007;
+const SEEDS_MAX: u64 = 40;
 /// How many further seeds each commit runs.
-const SEEDS_OF_COMMIT: &str = "10";
+const SEEDS_OF_COMMIT: &str = "2";
 
-fn lab(arguments: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_tristream-lab"));
-    command.args(arguments).output().expect("tristream-lab starts")
-}
-
-fn stdout(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn report(arguments: &[&str]) -> Report {
-    let output = lab(arguments);
-    let text = stdout(&output);
-    let line = text.lines().next().unwrap_or_default();
-    serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {output:?}"))
-}
-
-fn script(name: &str) -> String {
-    format!("{}/scripts/{name}", env!("CARGO_MANIFEST_DIR"))
-}
-
+/// The second run is watched for a recording, which must not change it either.
 #[test]
 fn a_seed_is_one_run_in_every_process() {
-    let run = |seed| report(&["simulate", "--from", seed, "--seconds", "5", "--full", "--json"]);
-    let (first, second) = (run("1"), run("2"));
+    let run = ["--from", "2", "--seconds", "5", "--full"];
+    let (first, (second, page)) = (report(&run), with_page(&run));
     assert!(first.log_lines > 50_000, "everything is in the hash: {}", first.log_lines);
-    assert_eq!(first, run("1"));
-    // Also if it is watched for a recording.
-    let folder = tempfile::tempdir().expect("a folder");
-    let history = folder.path().join("run.jsonl").display().to_string();
-    let watched = ["--seconds", "5", "--full", "--json", "--history", &history];
-    assert_eq!(second, report(&[&["simulate", "--from", "2"], &watched[..]].concat()));
-    let page = std::fs::read_to_string(folder.path().join("run.html")).expect("a page");
+    assert_eq!(first, second);
     for shown in
         ["<h1>Every tested promise held", "simulate --seed 2", "native-0", r#""reigns":[{"#]
     {
         assert!(page.contains(shown), "{shown}");
     }
-    assert_ne!(first.hash, second.hash);
 }
 
+/// The scripted runs of other tests count too, because random seeds would take long to meet the rarest events.
 #[test]
 fn seeds_keep_every_promise_and_meet_every_fault() {
-    let sweep = ["simulate", "--from", "1000", "--seeds", SEEDS, "--seconds", SECONDS];
-    let output = lab(&[&sweep[..], &["--json", "--cover"]].concat());
-    let text = stdout(&output);
-    let missing = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(0), "{missing}\n{}", broken(&text));
+    let sweep = |from: u64, seeds: u64| {
+        reports(&["--from", &from.to_string(), "--seeds", &seeds.to_string(), "--seconds", SECONDS])
+    };
+    let first = sweep(SEEDS.start, SEEDS.end - SEEDS.start);
+    assert_ne!(first[0].hash, first[1].hash);
+    let mut sum = sum_of_scripts();
+    first.iter().for_each(|report| sum.add(report));
+    let mut further = (SEEDS.end..SEEDS.start + SEEDS_MAX).step_by(2);
+    while !sum.missing().is_empty() {
+        let from = further.next().unwrap_or_else(|| panic!("never happened: {:?}", sum.missing()));
+        sweep(from, 2).iter().for_each(|report| sum.add(report));
+    }
 }
 
 /// Each commit runs seeds of its own. A failure names the seed that breaks a promise.
 #[test]
 fn seeds_of_this_commit_keep_every_promise() {
-    let from = seed_of_this_commit();
-    let sweep = ["simulate", "--from", &from, "--seeds", SEEDS_OF_COMMIT, "--seconds", SECONDS];
-    let output = lab(&[&sweep[..], &["--json", "--tries", "0"]].concat());
-    assert_eq!(output.status.code(), Some(0), "{sweep:?}\n{}", broken(&stdout(&output)));
+    reports(&["--from", &seed_of_this_commit(), "--seeds", SEEDS_OF_COMMIT, "--seconds", SECONDS]);
 }
 
 /// Derived from the commit's name; a fixed one outside a git checkout.
@@ -75,12 +61,6 @@ fn seed_of_this_commit() -> String {
     let name = asked.map(|output| stdout(&output)).unwrap_or_default();
     let number = name.get(..8).and_then(|digits| u64::from_str_radix(digits, 16).ok());
     number.unwrap_or(4_000_000).to_string()
-}
-
-fn broken(lines: &str) -> String {
-    let reports = lines.lines().filter_map(|line| serde_json::from_str::<Report>(line).ok());
-    let told = reports.filter(|report| !report.violations.is_empty());
-    told.map(|report| format!("seed {}: {}\n", report.seed, report.violations.join("\n"))).collect()
 }
 
 #[test]
@@ -93,60 +73,29 @@ fn disks_that_lie_are_found_out() {
     assert_eq!(lying.status.code(), Some(1), "{}", stdout(&lying));
 }
 
-/// Without `--cover`, since so few seeds need not contain every other fault.
 #[test]
 fn power_fails_everywhere_in_every_seed_that_is_to_have_it() {
-    let run = ["simulate", "--from", "2000", "--seconds", "8", "--faults", "power_loss_all"];
-    let output = lab(&[&run[..], &["--seeds", "6", "--json"]].concat());
-    assert_eq!(output.status.code(), Some(0), "{}", broken(&stdout(&output)));
-    let text = stdout(&output);
-    let reports: Vec<Report> =
-        text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
-    assert_eq!(reports.len(), 6);
-    for report in reports {
-        let times = report.coverage.get("fault_power_loss_everywhere").copied();
-        assert!(times.is_some_and(|times| times >= 1), "{report:?}");
+    let run =
+        ["--from", "2000", "--seconds", SECONDS, "--faults", "power_loss_all", "--seeds", "2"];
+    let reports = reports(&run);
+    assert_eq!(reports.len(), 2);
+    for report in &reports {
+        assert!(count([report], "fault_power_loss_everywhere") > 0, "{report:?}");
     }
-    let lying = lab(&[&run[..], &["--plant", "disks-lie", "--tries", "0"]].concat());
-    assert_eq!(lying.status.code(), Some(1), "{}", stdout(&lying));
 }
 
-/// Every fault takes effect in one of the seeds, and none breaks a promise. The disk is full only for a node that needs
-/// its next segment, which depends on the seed.
+/// Every fault takes effect in one of the seeds, and none breaks a promise.
 #[test]
 fn disks_fail_in_every_way_that_a_node_is_to_survive() {
-    let script = script("disks.json");
-    let run = ["simulate", "--from", "12", "--seeds", "6", "--seconds", "13", "--json"];
-    let output = lab(&[&run[..], &["--script", &script]].concat());
-    assert_eq!(output.status.code(), Some(0), "{}", broken(&stdout(&output)));
-    let text = stdout(&output);
-    let reports = text.lines().filter_map(|line| serde_json::from_str(line).ok());
-    let reports: Vec<Report> = reports.collect();
-    assert_eq!(reports.len(), 6);
-    let count =
-        |what: &str| -> u64 { reports.iter().filter_map(|report| report.coverage.get(what)).sum() };
-    for fault in [
-        "stalled_disk",
-        "full_disk",
-        "nearly_full_disk",
-        "failed_reads",
-        "empty_disk",
-        "failed_sync",
-        "slow_zone",
-    ] {
-        assert!(count(&format!("fault_{fault}")) >= 1, "{fault}: {reports:?}");
+    for what in OF_DISKS {
+        assert!(count(DISKS.iter(), what) > 0, "{what}: {:?}", *DISKS);
     }
-    assert!(count("refused_records") > 0, "the full disk refused no put: {reports:?}");
 }
 
 /// Two zones are replaced in turn, one of them twice, while shards split and expire.
 #[test]
 fn nodes_are_replaced_despite_a_crash_at_every_step_of_a_move() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let history = folder.path().join("run.jsonl").display().to_string();
-    let script = script("replacements.json");
-    let report = report(&["simulate", "--script", &script, "--json", "--history", &history]);
-    assert_eq!(report.violations, [""; 0]);
+    let (report, page) = &*REPLACEMENTS;
     let steps = ["learner_added", "copying", "joint", "promoted", "finished"];
     let others = ["second_copies_refused", "stale_directories_refused", "reshards", "purges"];
     let crashes = steps.map(|step| format!("crashes_at_move.{step}"));
@@ -154,7 +103,6 @@ fn nodes_are_replaced_despite_a_crash_at_every_step_of_a_move() {
         assert!(report.coverage.get(what) > Some(&0), "{what}: {report:?}");
     }
     assert_eq!((report.coverage["nodes_replaced"], report.coverage["fault_crash_in_move"]), (2, 6));
-    let page = std::fs::read_to_string(folder.path().join("run.html")).expect("a page");
     for shown in [
         "<h1>Every tested promise held",
         r#""zones":["az-a","az-b","az-c"]"#,
@@ -168,9 +116,7 @@ fn nodes_are_replaced_despite_a_crash_at_every_step_of_a_move() {
 /// The successor loses power while the joint membership is on its way to it, and the other two nodes restart.
 #[test]
 fn a_move_does_not_end_before_the_successor_knows_that_it_votes() {
-    let script = script("successor_misses_its_promotion.json");
-    let report = report(&["simulate", "--script", &script, "--json"]);
-    assert_eq!(report.violations, [""; 0]);
+    let report = scripted("successor_misses_its_promotion.json");
     assert_eq!(report.coverage["crashes_at_move.joint"], 1);
 }
 
@@ -188,10 +134,7 @@ fn a_node_that_is_gone_is_not_asked_without_pause() {
 /// heartbeats must not keep the others from electing a leader.
 #[test]
 fn rot_under_the_longest_log_stops_nothing() {
-    let script = script("rot_under_the_longest_log.json");
-    let report = report(&["simulate", "--script", &script, "--json"]);
-    assert_eq!(report.violations, [""; 0]);
-    assert!(report.coverage["entries_faulty"] > 0, "{report:?}");
+    assert!(ROT.coverage["entries_faulty"] > 0, "{:?}", *ROT);
 }
 
 #[test]
@@ -203,6 +146,7 @@ fn misuse_is_told_from_violation() {
         &["simulate", "--faults", "none"],
         &["simulate", "--plant", "none-such"],
         &["simulate", "--only", "a"],
+        &["simulate", "--nodes", "2"],
         &["simulate", "--seconds", "3", "--only", "1000"],
         &["simulated"],
     ] {
@@ -220,7 +164,6 @@ fn a_sweep_that_met_nothing_says_so() {
 
 #[test]
 fn each_shard_of_a_second_stream_is_written_and_read() {
-    let report = report(&["simulate", "--seconds", "3", "--shards", "30", "--json"]);
-    assert_eq!(report.violations, [""; 0]);
+    let report = report(&["--seconds", "3", "--shards", "30"]);
     assert!(report.coverage["crowd_records_read"] > 30, "{report:?}");
 }

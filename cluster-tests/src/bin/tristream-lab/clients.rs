@@ -14,7 +14,8 @@ records, splits a shard, reads on, tags the stream, changes its retention, subsc
 the stream: through each of the three nodes, and once more while the leader of a shard is killed. \
 OpenTofu instead creates, changes and destroys a stream with tags and a consumer. Each KCL worker \
 gets a cluster of its own, and must keep its leases through a split while the leader of the tables \
-is killed; kcl-restore continues from its checkpoints after a restore. A client whose runtime is \
+is killed; kcl-restore continues from its checkpoints after a restore, and kcl-growth reads beside \
+a delivery while three nodes become six and three again. A client whose runtime is \
 missing on this machine is skipped. The exit status is 0 if no walk failed.";
 
 #[derive(Args)]

@@ -95,11 +95,8 @@ pub(super) fn one_seed(arguments: &OneSeed) -> anyhow::Result<bool> {
     let report = simulation::run(Settings {
         seed: arguments.seed,
         storm_ms: arguments.run.seconds()? * 1000,
-        script: match arguments.run.only {
-            None => arguments.run.script()?.map(|script| script.events),
-            Some(_) => Some(arguments.run.faults(arguments.seed)?),
-        },
-        storm: arguments.run.faults.storm(),
+        script: arguments.run.faults(arguments.seed)?,
+        nodes: arguments.run.nodes()?.unwrap_or(3),
         retention_seconds: arguments.run.retention_seconds(arguments.seed)?,
         older: arguments.run.older(arguments.seed)?,
         workloads: arguments.run.workloads(arguments.seed)?,
@@ -221,6 +218,7 @@ impl Arguments {
         // Without expiry, or with fixed faults, some events cannot happen.
         let random =
             random && self.run.durability.is_none() && self.run.faults != Faults::EarlyAcks;
+        let random = random && self.run.nodes.is_none();
         self.cover || (random && seeds >= COVERING_SEEDS && !self.no_cover)
     }
 

@@ -20,6 +20,9 @@ pub(super) struct Arguments {
     /// Shards of the stream.
     #[arg(long, default_value_t = 4)]
     shards: usize,
+    /// Then add a node to each zone, and wait until shards have moved there.
+    #[arg(long)]
+    grow: bool,
     /// Decides the records.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -35,6 +38,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         to: arguments.to.clone(),
         producers: arguments.producers.max(1),
         shards: arguments.shards.max(1),
+        grows: arguments.grow,
         seed: arguments.seed,
     };
     let begun = Instant::now();

@@ -2,7 +2,7 @@
 
 const PATTERNS = { down: 'dense', silent: 'dense', paused: 'upright', cut: 'slant', slow_disk: 'level', bad_disk: 'level' };
 const shareOf = shard => shard.range[1] - shard.range[0];
-const zoneClass = node => `zone${node % 3}`;
+const zoneClass = node => `zone${proof.homes[node][0] % 3}`;
 
 function phaseLane() {
   const phases = proof.head.phases.map(([from, name], i, all) => ({ from, name, to: all[i + 1]?.[0] ?? proof.length }));
@@ -23,6 +23,7 @@ function nodeLane(zone, node) {
   const top = 15, floor = 38;
   const faults = proof.faults.filter(fault => fault.zones.includes(zone));
   const replacements = proof.replacements.filter(replacement => replacement.zone === zone);
+  const moves = proof.moves.filter(({ route }) => route.to === zone || route.from === zone);
   const reigns = proof.shards.flatMap(shard => shard.reigns.filter(reign => reign.node === node).map(reign => ({ ...reign, shard })));
   const changes = new Map();
   for (const { from, to, shard } of reigns) {
@@ -35,7 +36,7 @@ function nodeLane(zone, node) {
     if (!proof.watches.some(during(time))) return 'Nobody watched the nodes.';
     if (led.length) return `${zone} leads ${counted(led.length, 'shard')}, ${percent(total(led.map(shareOf)))} of all keys.`;
     const isLed = proof.shards.some(shard => shard.reigns.some(reign => reign.node !== null && during(time)(reign)));
-    return faults.some(during(time)) || !isLed ? `${zone} leads no shard.` : `${zone} only follows.`;
+    return faults.some(during(time)) || !isLed || proof.zones.length > 3 ? `${zone} leads no shard.` : `${zone} only follows.`;
   };
   const told = fault => lengthOf(fault)
     ? `${fault.what}, for ${fault.ended ? '' : 'at least '}${duration(lengthOf(fault))}.` : `${fault.what}.`;
@@ -44,7 +45,7 @@ function nodeLane(zone, node) {
     return `Node ${replacement.node} replaces the lost one, and has ${has} of ${counted(of, 'shard')}.`;
   };
   return {
-    kind: 'node', name: zone, height: 40, middle: () => 27, stops: bordersOf([...reigns, ...faults, ...replacements]),
+    kind: 'node', name: zone, height: 40, middle: () => 27, stops: bordersOf([...reigns, ...faults, ...replacements, ...moves]),
     draw(pen) {
       const outline = levels.map(([at, share]) => `H${view.x(at)}V${floor - share * (floor - top)}`);
       pen.path(`share ${zoneClass(node)}`, `M${view.x(0)},${floor}${outline.join('')}H${view.x(proof.length)}`);
@@ -59,11 +60,19 @@ function nodeLane(zone, node) {
         pen.path('sign', `M${view.x(replacement.from)},${floor}${steps.join('')}H${view.x(replacement.to)}`);
         pen.near('copying', replacement.from, top - 4);
       }
+      for (const move of moves.filter(view.shows)) {
+        const receives = move.route.to === zone;
+        pen.box('move', move, receives ? top : floor - 4, 4);
+        const isFirst = !moves.some(other => other.to === move.from && other.route.to === move.route.to);
+        if (isFirst) pen.near(receives ? 'receives' : 'gives', move.from, top - 4);
+      }
     },
     tell: time => [
       role(time),
       ...faults.filter(during(time, 2 * view.pixel)).map(told),
       ...replacements.filter(during(time, 2 * view.pixel)).map(replacement => received(replacement, time)),
+      ...moves.filter(during(time)).map(({ route }) =>
+        `${counted(route.groups, 'replica')} to move from ${route.from} to ${route.to} (${route.reason.replace('_', ' ')}).`),
     ],
   };
 }
@@ -91,7 +100,7 @@ function shardLane() {
       pen.box(zone ? `reign ${zoneClass(reign.node)}` : '', reign, top, tall, !zone && 'nobody');
       if (!zone) continue;
       pen.box(`rim ${zoneClass(reign.node)}`, reign, top, Math.min(3, tall / 3));
-      name([`${shard.name}: ${zone}`, zone, zone.at(-1)], reign);
+      name([`${shard.name}: ${zone}`, zone, proof.homes[reign.node][1].at(-1)], reign);
     }
     if (tall >= 6) pen.box('edge', shard, top, tall);
   };

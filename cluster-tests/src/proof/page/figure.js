@@ -6,7 +6,7 @@
 
 const GROUPS = [
   ['', '', [axisLane(), proof.head.phases.length && phaseLane()]],
-  ['Nodes', 'height: the share of all keys that each one leads; hatched: a fault; steps: a new node receives its shards', proof.zones.map(nodeLane)],
+  ['Nodes', 'one colour for each zone; height: the share of all keys that each one leads; hatched: a fault; steps: a new node receives its shards; bars: moves', proof.zones.map(nodeLane)],
   ['Faults', 'this recording has only their words; point at one', [proof.remarks.length && remarkLane()]],
   ['Shards', `height: hash keys${proof.watches.length ? '; colour and name: the leader; hatched: none; grey: not watched' : ''}`,
     [proof.shards.length && shardLane()]],

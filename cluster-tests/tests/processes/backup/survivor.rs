@@ -100,7 +100,7 @@ async fn in_mid_move(point: &'static str) -> anyhow::Result<()> {
     }
     let (new, report) = start_from(&old.data_dir(2), 2).await?;
     let warning = report["shards"][0]["incomplete"].as_str().unwrap_or_default();
-    ensure!(warning.contains("still being moved"), "{report}");
+    ensure!(warning.contains("held no complete replica"), "{report}");
     fill(&new, "later", 16).await.map(drop)
 }
 

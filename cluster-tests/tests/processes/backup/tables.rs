@@ -74,7 +74,10 @@ async fn a_directory_that_was_still_receiving_the_tables_says_so() -> anyhow::Re
     old.crash(2).await?;
     let new = tempfile::tempdir()?;
     let report = succeeds(restore(&old.data_dir(2), new.path(), 2)).await?;
-    ensure!(report["tables_incomplete"] == "they were still being moved to this node", "{report}");
+    ensure!(
+        report["tables_incomplete"] == "this node held no complete replica of them",
+        "{report}"
+    );
     Ok(())
 }
 

@@ -94,6 +94,25 @@ async fn nodes_that_fail_one_after_the_other() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn two_of_six_nodes_that_share_shards() -> anyhow::Result<()> {
+    if !has_promtool() {
+        return Ok(());
+    }
+    let mut cluster = Cluster::start(Storage::Simulated).await?;
+    for _ in 0..3 {
+        cluster.add().await?;
+    }
+    cluster.create_stream(STREAM, 4).await?;
+    let targets = (0..6).map(|seat| cluster.kinesis(seat).to_owned()).collect();
+    let mut prometheus = Prometheus::new(targets);
+    prometheus.wait(&[Silent("TristreamGroupsWithoutLeader")]).await?;
+    // Half of the shards are on the added nodes, and the others keep their leaders.
+    cluster.crash(3).await?;
+    cluster.crash(4).await?;
+    prometheus.wait(&[Fires("TristreamGroupsWithoutLeader", JOB)]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn puts_through_a_partitioned_node() -> anyhow::Result<()> {
     if !has_promtool() {
         return Ok(());

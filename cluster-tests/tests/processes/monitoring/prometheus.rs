@@ -69,8 +69,9 @@ impl Prometheus {
     /// Adds one minute to the samples.
     pub(super) async fn scrape(&mut self) -> anyhow::Result<()> {
         let mut scrape = Scrape::new();
-        for (zone, target) in ZONES.iter().zip(&self.targets) {
-            let own = format!(r#"job="tristream",instance="{zone}""#);
+        for (seat, target) in self.targets.iter().enumerate() {
+            let name = ZONES.get(seat).copied().unwrap_or(target);
+            let own = format!(r#"job="tristream",instance="{name}""#);
             let page = page(target).await;
             scrape.insert(format!("up{{{own}}}"), f64::from(page.is_ok()));
             for line in page.unwrap_or_default().lines().filter(|line| !line.starts_with('#')) {

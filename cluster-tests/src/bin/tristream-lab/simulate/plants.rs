@@ -148,5 +148,6 @@ fn settings(plant: &Plant, arguments: &Arguments) -> Run {
         pinned: false,
         durability: None,
         shards: None,
+        nodes: None,
     }
 }

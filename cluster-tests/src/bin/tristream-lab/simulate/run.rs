@@ -54,6 +54,10 @@ pub(super) struct Run {
     /// Also write and read a second stream of so many shards. Then no record expires, and no node runs an older program.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=5_000))]
     pub(super) shards: Option<u32>,
+    /// How many nodes the cluster has when the faults begin; no fault then adds one. By default three, or as many as the
+    /// script says, and one seed of three adds up to six.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(3..=48), conflicts_with = "durability")]
+    pub(super) nodes: Option<u8>,
 }
 
 /// Places in a list of faults.
@@ -86,7 +90,7 @@ pub(super) enum Faults {
     /// Faults of every kind.
     #[default]
     Mixed,
-    /// Faults of every kind; in each seed all three nodes also lose power at once, two to four times.
+    /// Faults of every kind; in each seed all nodes also lose power at once, two to four times.
     #[value(name = "power_loss_all")]
     PowerLossAll,
     /// The same for every seed: those of the command `durability`.
@@ -101,7 +105,7 @@ impl Faults {
         Some(value.get_name().to_owned())
     }
 
-    pub(super) fn storm(self) -> Storm {
+    fn storm(self) -> Storm {
         match self {
             Faults::Mixed | Faults::EarlyAcks => Storm::Mixed,
             Faults::PowerLossAll => Storm::PowerLossAll,
@@ -145,9 +149,14 @@ impl Run {
             .map_or_else(|| simulation::retention_seconds(seed), |script| script.retention_seconds))
     }
 
+    /// The number of nodes at the beginning, if the option or the script gives one.
+    pub(super) fn nodes(&self) -> anyhow::Result<Option<usize>> {
+        Ok(self.nodes.map(usize::from).or(self.script()?.and_then(|script| script.nodes)))
+    }
+
     /// A script's, or the seed's where there is none.
     pub(super) fn older(&self, seed: u64) -> anyhow::Result<Vec<usize>> {
-        if self.shards.is_some() {
+        if self.shards.is_some() || self.nodes > Some(3) {
             return Ok(Vec::new());
         }
         let script = self.script()?;
@@ -172,7 +181,14 @@ impl Run {
     pub(super) fn faults(&self, seed: u64) -> anyhow::Result<Vec<Event>> {
         let all = match self.script()? {
             Some(script) => script.events,
-            None => simulation::schedule(seed, self.seconds()? * 1000, self.faults.storm()),
+            None => {
+                let span_ms = self.seconds()? * 1000;
+                let events = simulation::schedule(seed, span_ms, self.faults.storm());
+                // Planted bugs and lower levels of durability are measured on three nodes.
+                let is_fixed = self.plant.is_some() || self.durability.is_some();
+                let nodes = self.nodes()?.or(is_fixed.then_some(3));
+                simulation::with_growth(events, seed, span_ms, nodes)
+            }
         };
         let Some(Only(places)) = &self.only else { return Ok(all) };
         let found = places.iter().map(|place| all.get(*place).cloned());
@@ -189,7 +205,9 @@ impl Run {
         let faults = self.faults.word().map(|word| ("faults", word));
         let durability = self.durability.map(|level| ("durability", level.to_string()));
         let shards = self.shards.map(|count| ("shards", count.to_string()));
-        let options = [faults, script, plant, only, durability, shards].into_iter().flatten();
+        let nodes = self.nodes.map(|count| ("nodes", count.to_string()));
+        let options =
+            [faults, script, plant, only, durability, shards, nodes].into_iter().flatten();
         let options = options.map(|(name, value)| format!(" --{name} {value}"));
         let (seconds, options) = (self.seconds()?, options.collect::<String>());
         Ok(format!(
@@ -243,6 +261,9 @@ pub(super) fn in_a_process(seed: u64, run: &Run) -> anyhow::Result<Report> {
     }
     if let Some(count) = run.shards {
         command.args(["--shards", &count.to_string()]);
+    }
+    if let Some(count) = run.nodes {
+        command.args(["--nodes", &count.to_string()]);
     }
     if let Some(level) = run.durability {
         command.args(["--durability", level.name()]);

@@ -32,6 +32,7 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
             seeds: None,
             seconds: Some(run.seconds()?),
             retention_seconds: run.retention_seconds(report.seed)?,
+            nodes: run.nodes()?,
             older: run.older(report.seed)?,
             workloads: run.workloads(report.seed)?,
             events,
