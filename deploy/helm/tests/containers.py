@@ -6,11 +6,12 @@ import re
 import shutil
 import urllib.request
 
-from kubernetes import SECURED, WORKERS, ZONES, http
+from kubernetes import SECURED, SIX, WORKERS, ZONES, http, node_names
 from processes import free_port, until
 
 BINARY = os.environ["TRISTREAM_BIN"]
 ADDRESS = re.compile(r"([\w.-]+):(\d+)")
+REFERENCE = re.compile(r"\$\((\w+)\)")
 UNSIGNED = "MissingAuthenticationToken"
 
 
@@ -19,7 +20,7 @@ class Container:
 
     def __init__(self, processes, workload, host, ports, secrets):
         self.processes, self.host, self.ports = processes, host, ports
-        self.name, pod = workload["metadata"]["name"], workload["spec"]["template"]["spec"]
+        self.name, pod = host.partition(".")[0], workload["spec"]["template"]["spec"]
         [self.spec] = pod["containers"]
         self.grace_seconds = pod["terminationGracePeriodSeconds"]
         self.root, self.read_only = processes.directory / self.name, {}
@@ -37,9 +38,23 @@ class Container:
                     os.chmod(shutil.copy(file, directory / "..data"), secret["defaultMode"])
                     (directory / file.name).symlink_to(f"..data/{file.name}")
                 self.read_only[directory] = sorted(directory.iterdir())
-        self.env = {it["name"]: self.substitute(it["value"]) for it in self.spec["env"]}
+        # Scripts find the binary by the name that it has in the image.
+        binaries = self.root / "bin"
+        binaries.mkdir(exist_ok=True)
+        (binaries / "tristream").unlink(missing_ok=True)
+        (binaries / "tristream").symlink_to(BINARY)
+        self.env = {"PATH": f"{binaries}:{os.environ['PATH']}"}
+        for variable in self.spec["env"]:
+            self.env[variable["name"]] = self.value(variable)
         # The default ports may belong to another cluster on this machine.
         assert "TRISTREAM_ENDPOINTS" in self.env
+
+    def value(self, variable):
+        """As a kubelet computes it, from the pod's name or from earlier variables."""
+        if source := variable.get("valueFrom"):
+            assert source["fieldRef"]["fieldPath"] == "metadata.name"
+            return self.name
+        return self.substitute(REFERENCE.sub(lambda it: self.env[it[1]], variable["value"]))
 
     def substitute(self, text):
         if text.startswith("/"):
@@ -51,8 +66,8 @@ class Container:
         return f"127.0.0.1:{self.ports[self.host if host == '0.0.0.0' else host, port]}"
 
     def words(self, command):
-        assert command[0] == "tristream"
-        return [BINARY, *map(self.substitute, command[1:])]
+        assert command[0] in ("tristream", "sh")
+        return list(map(self.substitute, command))
 
     def start(self):
         words = self.words(self.spec["command"] + self.spec.get("args", []))
@@ -63,7 +78,7 @@ class Container:
 
     def pre_stop(self):
         command = self.spec["lifecycle"]["preStop"]["exec"]["command"]
-        assert int(command[command.index("--timeout") + 1].removesuffix("s")) < self.grace_seconds
+        assert int(re.search(r"--timeout (\d+)s", command[-1])[1]) < self.grace_seconds
         self.execute(*command)
 
     def url(self, port, scheme="http"):
@@ -78,7 +93,7 @@ class Container:
 
 
 def containers(release, secrets, ports, *values):
-    """The three nodes and a worker. Adds their addresses to `ports`."""
+    """The nodes, zone by zone, and a worker. Adds their addresses to `ports`."""
     processes, objects = release.processes, release.render(WORKERS, *values)
     config = processes.directory / "worker.toml"
     config.touch()
@@ -87,10 +102,11 @@ def containers(release, secrets, ports, *values):
         workload = objects["StatefulSet", f"ts-{az}"]
         service = workload["spec"]["serviceName"]
         assert objects["Service", service]["spec"]["clusterIP"] == "None"
-        host = f"ts-{az}-0.{service}.{release.namespace}.svc"
-        workloads[host] = workload
-        for port in workload["spec"]["template"]["spec"]["containers"][0]["ports"]:
-            ports.setdefault((host, port["containerPort"]), free_port())
+        for ordinal in range(workload["spec"]["replicas"]):
+            host = f"ts-{az}-{ordinal}.{service}.{release.namespace}.svc"
+            workloads[host] = workload
+            for port in workload["spec"]["template"]["spec"]["containers"][0]["ports"]:
+                ports.setdefault((host, port["containerPort"]), free_port())
     workloads["worker"] = objects["Deployment", "ts-worker"]
     secrets = secrets | {"config": [config]}
     return [Container(processes, it, host, ports, secrets) for host, it in workloads.items()]
@@ -155,6 +171,26 @@ def test_an_open_cluster_drains_and_replaces_a_lost_volume(release):
     shutil.rmtree(node.env["TRISTREAM_DATA_DIR"])
     start([node])
     assert "orders" in list_streams_unsigned(node.url("kinesis"))
+
+
+def test_further_pods_join_drain_and_leave_under_their_own_names(release):
+    *nodes, _ = containers(release, {}, {}, SIX)
+    first, leaving = nodes[0], nodes[3]
+
+    def listed():
+        return json.loads(first.execute("tristream", "status", "--json"))["nodes"]
+
+    start(nodes)
+    assert sorted(it["name"] for it in listed()) == node_names(2)
+    first.execute("tristream", "stream", "create", "orders", "--shards", "4", "--wait")
+    leaving.pre_stop()
+    assert [it["name"] for it in listed() if it.get("drained_seconds")] == ["az-b-1"]
+
+    first.execute("tristream", "node", "remove", "az-b-1")
+    # The chart lowers `nodesPerZone` only over pods that are not ready.
+    leaving.process.status()
+    leaving.start()
+    assert leaving.process.status() and leaving.process.said("was removed from the cluster")
 
 
 def test_a_secured_cluster_drains_and_restarts(release):

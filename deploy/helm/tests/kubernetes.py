@@ -16,6 +16,7 @@ ZONE_LABEL = "topology.kubernetes.io/zone"
 ZONES = {"az-a": "west", "az-b": "east", "az-c": "north"}
 REQUIRED = {"image": "tristream:1", "zones": ZONES, "restart": {"image": "kubectl:1"}}
 WORKERS = {"workers": {"replicas": 1, "configSecret": "config", "keySecret": "key"}}
+SIX = {"nodesPerZone": 2}
 SECURED = {"clusterSecret": "cluster", "tlsSecret": "tls"}
 CONTROLLERS = (
     "statefulset,deployment,replicaset,job,disruption,endpointslice,serviceaccount,"
@@ -38,6 +39,15 @@ PROMETHEUS_RULE = {
         }],
     },
 }
+
+
+def pod_name(node):
+    """The pod of the node `az-a` is `ts-az-a-0`, and that of `az-a-1` is `ts-az-a-1`."""
+    return f"ts-{node}-0" if node in ZONES else f"ts-{node}"
+
+
+def node_names(per_zone):
+    return [f"{az}-{n}" if n else az for az in ZONES for n in range(per_zone)]
 
 
 def http(request, trusted=None):
@@ -180,55 +190,57 @@ class Release:
         return found
 
     def install(self, *values):
-        """Installs the chart, with a volume in each zone, and waits until the pods are placed."""
-        for zone in ZONES.values():
+        """Installs the chart, with a volume for each node, and waits until the pods are placed."""
+        self.values = [{"storage": {"className": "local"}}, *values]
+        self.nodes = node_names(max(it.get("nodesPerZone", 1) for it in self.values))
+        for node in self.nodes:
+            zone = ZONES[node[:len("az-a")]]
             term = {"matchExpressions": [{"key": ZONE_LABEL, "operator": "In", "values": [zone]}]}
             self.kubernetes.create("/api/v1/persistentvolumes", {
-                "metadata": {"name": f"{self.namespace}-{zone}"},
+                "metadata": {"name": f"{self.namespace}-{node}"},
                 "spec": {
                     "storageClassName": "local", "capacity": {"storage": "100Gi"},
                     "accessModes": ["ReadWriteOnce"], "local": {"path": "/made-up"},
                     "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
                 },
             })
-        self.values = [{"storage": {"className": "local"}}, *values]
         self.processes.run(*self.helm("install", *self.values))
-        for az in ZONES:
-            self.placed(az)
+        for node in self.nodes:
+            self.placed(node)
 
-    def pod(self, az):
-        return self.kubernetes.find(self.path(f"pods/ts-{az}-0"))
+    def pod(self, node):
+        return self.kubernetes.find(self.path(f"pods/{pod_name(node)}"))
 
     def pods(self, component):
         path = self.path(f"pods?labelSelector=app.kubernetes.io/component={component}")
         return self.kubernetes.find(path)["items"]
 
-    def placed(self, az):
-        return until(f"{az} is placed",
-                     lambda: (pod := self.pod(az)) and "nodeName" in pod["spec"] and pod)
+    def placed(self, node):
+        return until(f"{node} is placed",
+                     lambda: (pod := self.pod(node)) and "nodeName" in pod["spec"] and pod)
 
     def report(self, name, status):
         self.kubernetes.must("PATCH", self.path(f"pods/{name}/status"), {"status": status})
 
-    def set_ready(self, *zones, ready=True):
-        for az in zones:
-            self.report(f"ts-{az}-0", {
+    def set_ready(self, *nodes, ready=True):
+        for node in nodes:
+            self.report(pod_name(node), {
                 "phase": "Running",
-                "podIP": f"192.0.2.{list(ZONES).index(az) + 1}",
+                "podIP": f"192.0.2.{self.nodes.index(node) + 1}",
                 "conditions": [{"type": "Ready", "status": str(ready)}],
             })
 
     def stopping(self):
-        return [az for az in ZONES if "deletionTimestamp" in self.pod(az)["metadata"]]
+        return [it for it in self.nodes if "deletionTimestamp" in self.pod(it)["metadata"]]
 
-    def finish_stop(self, az):
+    def finish_stop(self, node):
         def is_noticed():
             budget = self.kubernetes.find(self.path("poddisruptionbudgets/ts", "policy"))
             return not (budget and budget["status"].get("disruptedPods"))
 
         # Otherwise, the budget would take the successor for the evicted pod, for two minutes.
         until("the budget has noticed the stop", is_noticed)
-        self.kubernetes.must("DELETE", self.path(f"pods/ts-{az}-0?gracePeriodSeconds=0"))
+        self.kubernetes.must("DELETE", self.path(f"pods/{pod_name(node)}?gracePeriodSeconds=0"))
 
     def evict(self, name, token=None):
         body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}

@@ -3,7 +3,7 @@
 import pathlib
 import re
 
-from kubernetes import SECURED, WORKERS, ZONE_LABEL, ZONES
+from kubernetes import SECURED, SIX, WORKERS, ZONE_LABEL, ZONES, pod_name
 from processes import until
 
 ALERTS = pathlib.Path(__file__).resolve().parents[3] / "docs/monitoring/alerts.yml"
@@ -22,6 +22,8 @@ def test_wrong_values_are_refused(release):
         ({"zones": {"az-b": ""}}, "zones.az-b is required"),
         ({"zones": {"az-b": "west"}}, "three different zones"),
         ({"zones": {"az-d": "south"}}, "'az-d' not allowed"),
+        ({"nodesPerZone": 0}, "minimum"),
+        ({"nodesPerZone": 17}, "maximum"),
         ({"replicas": 2}, "'replicas' not allowed"),
         ({"terminationGracePeriodSeconds": 30}, "minimum"),
         ({"workers": {"replicas": 1}}, "workers.configSecret is required"),
@@ -39,7 +41,7 @@ def test_no_field_is_unknown_and_all_pods_are_restricted(release):
 
     until("pods can be created",
           lambda: release.kubernetes.find(release.path("serviceaccounts/default")))
-    for values in [(), (SECURED, WORKERS, RULES, EXTRAS)]:
+    for values in [(), (SECURED, SIX, WORKERS, RULES, EXTRAS)]:
         for item in release.render(*values).values():
             if template := item.get("spec", {}).get("template"):
                 spec = template["spec"] | {"serviceAccountName": "default"}
@@ -65,7 +67,7 @@ def test_pods_land_in_their_zones_and_get_names_before_they_are_ready(release):
         assert pod["nodeName"] == zone and pod.get("nodeSelector") == {ZONE_LABEL: zone}, pod
         [claim] = [it["persistentVolumeClaim"]["claimName"] for it in pod["volumes"]]
         volume = find(release.path(f"persistentvolumeclaims/{claim}"))["spec"]["volumeName"]
-        assert volume == f"{release.namespace}-{zone}"
+        assert volume == f"{release.namespace}-{az}"
 
     def published(service):
         rest = f"endpointslices?labelSelector=kubernetes.io/service-name={service}"
@@ -79,31 +81,62 @@ def test_pods_land_in_their_zones_and_get_names_before_they_are_ready(release):
     until("clients reach only the ready node", lambda: published("ts") == {"ts-az-c-0"})
 
 
-def test_a_second_eviction_is_refused(release):
-    def budget_counts(**counts):
-        path = release.path("poddisruptionbudgets/ts", "policy")
-        until(f"the budget has {counts}",
-              lambda: counts.items() <= release.kubernetes.find(path)["status"].items())
+def budget_counts(release, **counts):
+    path = release.path("poddisruptionbudgets/ts", "policy")
+    until(f"the budget has {counts}",
+          lambda: counts.items() <= release.kubernetes.find(path)["status"].items())
 
+
+def test_a_second_eviction_is_refused(release):
     release.install(WORKERS)
     # A worker must not count as a node.
     [worker] = until("a worker exists", lambda: release.pods("worker"))
     ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
     release.report(worker["metadata"]["name"], ready)
     release.set_ready(*ZONES)
-    budget_counts(currentHealthy=3, expectedPods=3)
+    budget_counts(release, currentHealthy=3, expectedPods=3)
     assert release.evict("ts-az-a-0") == 201
     assert release.evict("ts-az-b-0") == 429
 
     release.finish_stop("az-a")
     release.placed("az-a")
     release.set_ready("az-a", ready=False)
-    budget_counts(currentHealthy=2, expectedPods=3)
+    budget_counts(release, currentHealthy=2, expectedPods=3)
     assert release.evict("ts-az-b-0") == 429
 
     release.set_ready("az-a")
-    budget_counts(currentHealthy=3)
+    budget_counts(release, currentHealthy=3)
     assert release.evict("ts-az-b-0") == 201
+
+
+def test_a_second_eviction_is_refused_among_six_nodes(release):
+    release.install(SIX)
+    release.set_ready(*release.nodes)
+    budget_counts(release, currentHealthy=6, expectedPods=6)
+    assert release.evict("ts-az-a-1") == 201
+    assert release.evict("ts-az-b-0") == 429
+
+
+def test_more_nodes_outdate_no_pod(release):
+    three, six = release.render(), release.render(SIX)
+    for az in ZONES:
+        before, after = (it["StatefulSet", f"ts-{az}"]["spec"] for it in (three, six))
+        assert (before["replicas"], after["replicas"]) == (1, 2)
+        assert before["template"] == after["template"]
+
+
+def test_only_removed_nodes_are_scaled_away(release):
+    release.install(SIX)
+    release.set_ready(*release.nodes)
+    shrink = [*release.helm("upgrade", *release.values, {"nodesPerZone": 1}), "--no-hooks"]
+    # A node exits when it has been removed.
+    release.set_ready("az-a-1", "az-c-1", ready=False)
+    done = release.processes.run(*shrink, check=False)
+    assert done.returncode and "tristream node remove az-b-1" in done.stderr, done.stderr
+
+    release.set_ready("az-b-1", ready=False)
+    release.processes.run(*shrink)
+    until("the last pods stop", lambda: release.stopping() == ["az-a-1", "az-b-1", "az-c-1"])
 
 
 class Upgrade:
@@ -137,13 +170,13 @@ class Upgrade:
         words = container["command"] + container["args"]
         self.job = self.release.processes.start("job", *words, env=rights)
 
-    def replace(self, az):
+    def replace(self, node):
         """Expects that this pod alone stops, and returns its successor, which is not ready."""
-        until("the job waits for the pod", lambda: self.job.said(f"ts-{az}-0 is back"))
-        assert self.release.stopping() == [az]
-        self.release.finish_stop(az)
-        pod = self.release.placed(az)
-        self.release.set_ready(az, ready=False)
+        until("the job waits for the pod", lambda: self.job.said(f"{pod_name(node)} is back"))
+        assert self.release.stopping() == [node]
+        self.release.finish_stop(node)
+        pod = self.release.placed(node)
+        self.release.set_ready(node, ready=False)
         return pod
 
     def end(self):
@@ -155,12 +188,12 @@ class Upgrade:
 
 
 def uids(release):
-    return {az: release.pod(az)["metadata"]["uid"] for az in ZONES}
+    return {node: release.pod(node)["metadata"]["uid"] for node in release.nodes}
 
 
 def test_an_upgrade_restarts_one_pod_at_a_time(release):
-    release.install()
-    release.set_ready(*ZONES)
+    release.install(SIX)
+    release.set_ready(*release.nodes)
     upgrade = Upgrade(release, release.helm("upgrade", *release.values, {"image": "tristream:2"}))
     call, token = release.kubernetes.call, upgrade.token
     for method, path in [
@@ -173,10 +206,10 @@ def test_an_upgrade_restarts_one_pod_at_a_time(release):
     assert release.evict("another", token) == 403
 
     upgrade.start_job()
-    for az in ZONES:
-        assert upgrade.replace(az)["spec"]["containers"][0]["image"] == "tristream:2"
+    for node in release.nodes:
+        assert upgrade.replace(node)["spec"]["containers"][0]["image"] == "tristream:2"
         assert not release.stopping()
-        release.set_ready(az)
+        release.set_ready(node)
     assert upgrade.job.status() == 0
 
     # A second run finds nothing to do.

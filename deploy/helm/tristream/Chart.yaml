@@ -1,5 +1,5 @@
 apiVersion: v2
 name: tristream
-description: A self-hosted, replicated Kinesis, with one node in each of three zones
-version: 0.1.0
+description: A self-hosted, replicated Kinesis, with nodes in three zones
+version: 0.2.0
 kubeVersion: ">=1.27.0-0"

@@ -5,12 +5,14 @@ image: ""
 # For all images, such as [{name: registry}].
 imagePullSecrets: []
 
-# Required: the value of `zoneLabel` on the machines of each of the three nodes. A node's volume stays in its zone.
+# Required: the value of `zoneLabel` on the machines of each of the three zones. A node's volume stays in its zone.
 zones:
   az-a: ""
   az-b: ""
   az-c: ""
 zoneLabel: topology.kubernetes.io/zone
+# Pods in each zone, 1 to 16. Before you lower it, remove the last nodes of each zone with `tristream node remove`.
+nodesPerZone: 1
 # For all pods.
 tolerations: []
 

@@ -5,10 +5,30 @@ app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 app.kubernetes.io/component: {{ last . }}
 {{- end }}
 
-{{/* The host name of a node, given (list $ AZ). */}}
+{{/* `helm upgrade --reuse-values` from chart 0.1.0 leaves the value unset. */}}
+{{- define "tristream.nodesPerZone" -}}
+{{ .Values.nodesPerZone | default 1 | int }}
+{{- end }}
+
+{{/* The names of the pods of all nodes, separated by spaces. */}}
+{{- define "tristream.pods" -}}
+{{- $all := list }}
+{{- range $az, $_ := .Values.zones }}
+{{- range until (include "tristream.nodesPerZone" $ | int) }}
+{{- $all = append $all (printf "%s-%s-%d" $.Release.Name $az .) }}
+{{- end }}
+{{- end }}
+{{- join " " $all }}
+{{- end }}
+
+{{/* What follows the name of a pod in its host name. */}}
+{{- define "tristream.domain" -}}
+{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{/* The host name of a zone's first node, given (list $ AZ). */}}
 {{- define "tristream.host" -}}
-{{- $release := (first .).Release -}}
-{{ $release.Name }}-{{ last . }}-0.{{ $release.Name }}-nodes.{{ $release.Namespace }}.svc
+{{ (first .).Release.Name }}-{{ last . }}-0.{{ include "tristream.domain" (first .) }}
 {{- end }}
 
 {{- define "tristream.endpoints" -}}

@@ -3,13 +3,27 @@
 {{- end }}
 {{- $nodes := list }}
 {{- range $az, $zone := .Values.zones }}
-{{- $_ := required (printf "zones.%s is required: the value of %s on this node's machines" $az $.Values.zoneLabel) $zone }}
+{{- $_ := required (printf "zones.%s is required: the value of %s on this zone's machines" $az $.Values.zoneLabel) $zone }}
 {{- $host := include "tristream.host" (list $ $az) }}
 {{- $nodes = append $nodes (printf "%s=%s:5567/%s:4567" $az $host $host) }}
 {{- end }}
 {{- if ne (values .Values.zones | uniq | len) 3 }}
 {{- fail "zones must name three different zones, or the loss of one would stop the cluster" }}
 {{- end }}
+{{- $count := include "tristream.nodesPerZone" . | int }}
+{{- /* A node exits when it has been removed, so a ready pod is still a member. `helm template` finds no pods. */}}
+{{- range $az, $_ := .Values.zones }}
+{{- $set := lookup "apps/v1" "StatefulSet" $.Release.Namespace (printf "%s-%s" $.Release.Name $az) }}
+{{- range $ordinal := untilStep $count (dig "spec" "replicas" 0 $set | int) 1 }}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%s-%d" $.Release.Name $az $ordinal) }}
+{{- range dig "status" "conditions" list $pod }}
+{{- if and (eq .type "Ready") (eq .status "True") }}
+{{- fail (printf "%s is still a node of the cluster: run `tristream node remove %s-%d` before you lower nodesPerZone" $pod.metadata.name $az $ordinal) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $domain := include "tristream.domain" . }}
 {{- range $az, $zone := .Values.zones }}
 {{- with $ }}
 ---
@@ -19,8 +33,8 @@ metadata:
   name: {{ .Release.Name }}-{{ $az }}
   labels: {{- include "tristream.labels" (list . "node") | nindent 4 }}
 spec:
-  # A zone has exactly one node.
-  replicas: 1
+  # The template does not depend on this number, so a change restarts no pod.
+  replicas: {{ $count }}
   serviceName: {{ .Release.Name }}-nodes
   podManagementPolicy: Parallel
   # Rolling updates ignore the disruption budget, and would stop all three zones at once. See restart.yaml.
@@ -37,12 +51,29 @@ spec:
       automountServiceAccountToken: false
       nodeSelector:
         {{ quote .Values.zoneLabel }}: {{ quote $zone }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "tristream.labels" (list . "node") | nindent 20 }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       containers:
         - name: node
           image: {{ include "tristream.image" . | quote }}
-          command: [tristream, node, --join]
+          # Pod 0 is named after its zone, and founds the cluster. Pod N joins it as ZONE-N.
+          command:
+            - sh
+            - -c
+            - |
+              ordinal=${POD_NAME##*-}
+              [ "$ordinal" = 0 ] || set -- --name "{{ $az }}-$ordinal" --advertise "$POD_ADDRESSES"
+              exec tristream node --join "$@"
           env:
+            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: POD_ADDRESSES, value: "$(POD_NAME).{{ $domain }}:5567/$(POD_NAME).{{ $domain }}:4567" }
             - { name: TRISTREAM_AZ, value: {{ $az }} }
             - { name: TRISTREAM_NODES, value: {{ join "," $nodes | quote }} }
             # The node creates this subdirectory with mode 0700; the volume itself is open to fsGroup.
@@ -79,7 +110,12 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [tristream, drain, {{ $az }}, --timeout, {{ sub .Values.terminationGracePeriodSeconds 30 }}s]
+                command:
+                  - sh
+                  - -c
+                  - |
+                    name={{ $az }}-${POD_NAME##*-}
+                    exec tristream drain "${name%-0}" --timeout {{ sub .Values.terminationGracePeriodSeconds 30 }}s
           resources: {{ toJson .Values.resources }}
           {{- include "tristream.container" . | nindent 10 }}
           volumeMounts:
@@ -121,6 +157,6 @@ metadata:
   labels: {{- include "tristream.labels" (list . "node") | nindent 4 }}
 spec:
   # `maxUnavailable: 1` would not count a StatefulSet whose pod is missing, and then allow a second eviction.
-  minAvailable: 2
+  minAvailable: {{ sub (mul 3 $count) 1 }}
   selector:
     matchLabels: {{- include "tristream.labels" (list . "node") | nindent 6 }}

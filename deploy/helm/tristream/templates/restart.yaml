@@ -1,10 +1,9 @@
 {{- if .Values.restart.enabled }}
 {{- $name := printf "%s-restart" .Release.Name }}
 {{- $sets := list }}
-{{- $pods := list }}
+{{- $pods := include "tristream.pods" . | splitList " " }}
 {{- range $az, $_ := .Values.zones }}
 {{- $sets = append $sets (printf "%s-%s" $.Release.Name $az) }}
-{{- $pods = append $pods (printf "%s-%s-0" $.Release.Name $az) }}
 {{- end }}
 apiVersion: v1
 kind: ServiceAccount
@@ -57,7 +56,7 @@ spec:
             - -c
             - | {{- .Files.Get "files/restart.sh" | nindent 14 }}
             - restart.sh
-          args: {{ concat (list .Release.Namespace (int .Values.restart.timeoutSeconds | toString)) $sets | toJson }}
+          args: {{ concat (list .Release.Namespace (int .Values.restart.timeoutSeconds | toString)) $pods | toJson }}
           env:
             # For the cache of kubectl.
             - { name: HOME, value: /tmp }
