@@ -8,7 +8,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is not responding"
-          description: "The next failure stops all writes. The node's log says why it exited."
+          description: "A failure in another zone would stop writes. The node's log says why it exited."
       - alert: TristreamNoMajority
         expr: sum by (job) (up{job=~"tristream.*"}) < 2
         for: 30s
@@ -17,14 +17,20 @@ groups:
           summary: "Fewer than two nodes are responding"
           description: "Nothing can be written. Start the missing nodes with their own data directories."
       - alert: TristreamGroupsWithoutLeader
-        expr: sum by (job) (tristream_led_groups) < max by (job) (tristream_groups)
+        # The first line is for nodes before 0.7.0, which lack the second gauge.
+        expr: |
+          sum by (job) (tristream_led_groups) < max by (job) (tristream_groups)
+          or sum by (job) (tristream_led_groups) < max by (job) (tristream_cluster_groups)
         for: 30s
         labels: { severity: critical }
         annotations:
           summary: "Shards have no leader with a majority"
           description: "They accept no puts. `tristream status` names them."
       - alert: TristreamGroupStopped
-        expr: min by (job) (tristream_groups) < max by (job) (tristream_groups)
+        # Fewer than three replicas run for each group that has a leader, not counting the metadata group.
+        expr: |
+          sum by (job) (tristream_groups - 1) < 3 * (sum by (job) (tristream_led_groups) - 1)
+          unless min by (job) (up{job=~"tristream.*"}) == 0
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -62,7 +68,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is set to a lower durability than the other nodes have confirmed"
-          description: "It continues to use quorum-fsync. Give all three nodes the same setting."
+          description: "It continues to use quorum-fsync. Give all nodes the same setting."
       - alert: TristreamPeerLostMemory
         expr: tristream_peers_with_lost_memory > 0
         labels: { severity: critical }
@@ -81,8 +87,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "A new node is not receiving its replicas"
-          description: "Shards have only two copies until it has them. `tristream moves` says why the moves wait."
+          summary: "Replicas are not moving"
+          description: "The shards of a lost node have only two copies until they have moved. `tristream moves` says why the moves wait."
   - name: tristream-disks
     rules:
       - alert: TristreamDiskFull
