@@ -1,5 +1,5 @@
-//! Readiness, as `/readyz` and the `ready` line report it: the node can bring every put and every read to its end,
-//! through whatever node leads.
+//! Readiness, as `/readyz` and the `ready` line report it: the node can complete every put and every read of the shards
+//! that it holds, through whatever node leads.
 //!
 //! Owns what is told while it cannot: the text of `/readyz`, one line in the log when it begins and one when it is
 //! over, and the warnings of `tristream status`. Streams in CREATING and the children of reshards under way do not count:
