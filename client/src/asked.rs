@@ -17,6 +17,10 @@ impl Asked {
         self.words.push((node, error.clone()));
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.words.is_empty()
+    }
+
     /// The error of the call, which ends with `last`. Nobody is named in an error that is about the request itself.
     pub(crate) fn conclude(&self, last: Error) -> Error {
         let text = self.text();

@@ -434,16 +434,19 @@ impl Client {
         let until = Instant::now() + options.deadline;
         let (mut retries, mut asked) = (Retries::new(policy, options), Asked::default());
         let mut longest = Duration::ZERO;
+        let mut last = Error::Unavailable("no node address is known".to_owned());
         loop {
-            let mut last = Error::Unavailable("no node address is known".to_owned());
             for address in self.inner.connections.addresses() {
                 let rest = until.saturating_duration_since(Instant::now());
+                if rest.is_zero() && !asked.is_empty() {
+                    break;
+                }
                 let time = match policy {
                     Policy::Always => options.attempt_timeout.min(rest),
                     // There may be no retry, so the first attempt gets all the time.
                     Policy::OnlyWithoutEffect => rest,
                 };
-                let node = self.inner.connections.route(&address)?;
+                let (node, was_sent) = self.inner.connections.route(&address)?.tracked();
                 let begun = Instant::now();
                 last = match timeout(time, question(node)).await {
                     Ok(Ok(answer)) => {
@@ -451,7 +454,10 @@ impl Client {
                         return Ok(answer);
                     }
                     Ok(Err(error)) => error,
-                    Err(_) => Error::from_silence(time),
+                    Err(_) if was_sent() => Error::from_silence(time),
+                    // The deadline came while connecting, so the earlier attempts say more about the cause.
+                    Err(_) if time == rest && !asked.is_empty() => break,
+                    Err(_) => Error::unreachable("no connection (timed out)"),
                 };
                 longest = longest.max(begun.elapsed());
                 tracing::debug!(error = %last, %address, "node did not respond");

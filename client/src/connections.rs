@@ -174,7 +174,7 @@ impl Connections {
                 link
             }
         };
-        Ok(Route(link))
+        Ok(Route::new(link))
     }
 }
 

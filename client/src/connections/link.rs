@@ -69,7 +69,22 @@ pub(super) struct Session {
 
 /// A link as the service below a stub.
 #[derive(Clone)]
-pub(crate) struct Route(pub(super) Arc<Link>);
+pub(crate) struct Route {
+    link: Arc<Link>,
+    was_sent: Option<Arc<AtomicBool>>,
+}
+
+impl Route {
+    pub(super) fn new(link: Arc<Link>) -> Route {
+        Route { link, was_sent: None }
+    }
+
+    /// Also returns a function that tells whether a call over this route has been handed to a connection.
+    pub(crate) fn tracked(self) -> (Route, impl Fn() -> bool) {
+        let flag = Arc::new(AtomicBool::new(false));
+        (Route { was_sent: Some(flag.clone()), ..self }, move || flag.load(Ordering::Relaxed))
+    }
+}
 
 impl Service<Request<Body>> for Route {
     type Response = Response<Body>;
@@ -81,10 +96,15 @@ impl Service<Request<Body>> for Route {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let link = self.0.clone();
+        let Route { link, was_sent } = self.clone();
         Box::pin(async move {
             match link.channel().await {
-                Ok(mut channel) => channel.call(request).await,
+                Ok(mut channel) => {
+                    if let Some(was_sent) = was_sent {
+                        was_sent.store(true, Ordering::Relaxed);
+                    }
+                    channel.call(request).await
+                }
                 Err(Failure::Unreachable(why)) => Err(ConnectError(why.into()).into()),
                 Err(Failure::Denied(status)) => Err(status.into()),
             }

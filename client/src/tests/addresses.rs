@@ -44,8 +44,12 @@ impl Network {
         self.0.lock().names = names.into_iter().zip(addresses.map(str::to_owned)).collect();
     }
 
-    #[allow(clippy::disallowed_methods)]
     fn client(&self, given: &[&str]) -> Client {
+        self.client_with(given, Options::default())
+    }
+
+    #[allow(clippy::disallowed_methods)]
+    fn client_with(&self, given: &[&str], options: Options) -> Client {
         let (network, resolver) = (self.clone(), self.clone());
         let connector = Connector::new(move |address: String| {
             let network = network.clone();
@@ -71,12 +75,13 @@ impl Network {
                 Ok(vec![address])
             }
         });
-        let options = Options { connector: Some(connector), ..Options::default() };
+        let options = Options { connector: Some(connector), ..options };
         Client::connect(given.iter().copied(), options).unwrap()
     }
 }
 
-/// Serves `Probe` and `ClusterStatus`. The latter has the node's address in `durability`.
+/// Serves `Probe` and `ClusterStatus`. The latter has the node's address in `durability`, and never returns in the
+/// cluster `hung`.
 async fn respond(
     (cluster, az): (String, String),
     request: Request<Body>,
@@ -90,6 +95,7 @@ async fn respond(
     };
     let message = match request.uri().path().ends_with("/Probe") {
         true => field(1, &az) + &field(3, &cluster),
+        false if cluster == "hung" => std::future::pending().await,
         false => {
             ('\x01'..).zip(ZONES).map(node).collect::<String>()
                 + &field(5, &format!("{cluster}/{az}"))
@@ -166,4 +172,34 @@ async fn lookups_of_five_seconds_fit_into_the_default_deadline() {
     network.point(["down", "down", "ours/c"]);
     network.0.lock().lookup_time = Duration::from_secs(5);
     assert_eq!(any(&network.client(&["a:1", "b:1", "c:1"])).await.as_deref(), Ok("ours/c"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deadline_that_ends_while_connecting_keeps_the_cause_and_leaves_no_doubt() {
+    let network = Network::default();
+    network.point(["down"; 3]);
+    network.0.lock().lookup_time = Duration::from_millis(100);
+    for millis in (10..700).step_by(20) {
+        let options = || Options { deadline: Duration::from_millis(millis), ..Options::default() };
+        let client = || network.client_with(&["a:1", "b:1"], options());
+        let read = any(&client()).await.unwrap_err();
+        let write = client().create_stream(&"orders".parse().unwrap(), None).await.unwrap_err();
+        let cause = if millis < 100 { "timed out" } else { "connection refused" };
+        for error in [read, write] {
+            let text = error.to_string();
+            assert!(
+                error.is_unreachable() && text.ends_with(&format!("({cause})")),
+                "{millis}: {text}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_was_sent_stays_in_doubt_and_no_node_is_asked_after_the_deadline() {
+    let network = Network::default();
+    network.point(["hung/a", "hung/b", "down"]);
+    let options = Options { deadline: Duration::from_secs(1), ..Options::default() };
+    let error = any(&network.client_with(&["a:1", "b:1", "c:1"], options)).await.unwrap_err();
+    assert_eq!(error, Error::Unknown("a:1: no response within 1000 ms".to_owned()));
 }
