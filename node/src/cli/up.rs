@@ -1,6 +1,6 @@
 //! `tristream up`: runs a cluster of three or more nodes on this machine, each as a process of its own.
 //!
-//! Owns the processes. Invariant: when the command ends by itself or by a signal of `StopSignals`, it has stopped
+//! Invariant: when the command ends by itself or by a signal of `StopSignals`, it has stopped
 //! all nodes. When it is killed they continue, and the next `up` reports them. A node that dies stays dead, so that
 //! failures can be studied, unless `--respawn` is given.
 
@@ -10,41 +10,29 @@ mod layout;
 mod probe;
 mod settings;
 mod size;
+mod supervisor;
 mod tls;
 mod worker;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::process::{ExitCode, ExitStatus};
-use std::time::Duration;
+use std::process::ExitCode;
 
 use anyhow::{Context, bail};
-use futures::StreamExt;
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::signal::unix::{SignalKind, signal};
 use tristream_cli::pid_file::PidFile;
+use tristream_cli::screen;
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{InitialStreams, screen, secrets};
 
 use super::certificates::NameFlag;
 use super::streams::StreamFlag;
 use super::tuning::Tuning;
 use super::{listen, security};
-use child::Child;
-use layout::{Layout, Place, SavedSettings};
+use layout::Layout;
+use supervisor::Up;
 use tls::TlsPorts;
 
 const DIR_DEFAULT: &str = "tristream-data";
-/// Longest wait until three nodes are ready, and what each additional node adds to it.
-const READY_MAX: Duration = Duration::from_secs(60);
-const READY_PER_NODE: Duration = Duration::from_secs(5);
-/// Longest wait for a graceful shutdown. After it the nodes are killed.
-const STOP_MAX: Duration = Duration::from_secs(15);
-/// Pause before a node is started again. It doubles while the node keeps dying early.
-const RESPAWN_MIN: Duration = Duration::from_millis(500);
-const RESPAWN_MAX: Duration = Duration::from_secs(10);
 
 /// Variables of `tristream node` that have no effect here, and the flags to use instead.
 const NODE_VARIABLES: [(&str, &str); 3] = [
@@ -201,347 +189,4 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     up.stop(&mut signals).await;
     outcome?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// A node process has ended, or it is time to start it again.
-enum Event {
-    Ended(usize, std::io::Result<ExitStatus>),
-    Respawn(usize),
-}
-
-struct Up {
-    layout: Layout,
-    tls: Option<TlsPorts>,
-    is_secure: bool,
-    settings: Vec<SavedSettings>,
-    nodes: Vec<Running>,
-    events: FuturesUnordered<BoxFuture<'static, Event>>,
-}
-
-/// The process of a node.
-struct Running {
-    /// Its id, or `None` after its end.
-    pid: Option<u32>,
-    started: Instant,
-    /// Length of its log file before this start.
-    log_from: u64,
-    respawn_wait: Duration,
-    /// Whether it has left the cluster, so that it must not be started again.
-    is_removed: bool,
-}
-
-impl Up {
-    fn start(
-        layout: Layout,
-        tls: Option<TlsPorts>,
-        is_secure: bool,
-        streams: &InitialStreams,
-        rejoin: Option<&str>,
-    ) -> anyhow::Result<Up> {
-        let settings = layout.places.iter().map(SavedSettings::of).collect::<Result<_, _>>()?;
-        let mut up =
-            Up { layout, tls, is_secure, settings, nodes: vec![], events: FuturesUnordered::new() };
-        for at in 0..up.layout.places.len() {
-            let started = up.spawn(at, streams, rejoin);
-            if let Err(error) = started {
-                up.kill(rustix::process::Signal::KILL);
-                return Err(error);
-            }
-        }
-        Ok(up)
-    }
-
-    /// Only the first start passes `streams` and `rejoin`, so that a restarted node neither recreates a deleted stream nor
-    /// is replaced again.
-    fn spawn(
-        &mut self,
-        at: usize,
-        streams: &InitialStreams,
-        rejoin: Option<&str>,
-    ) -> anyhow::Result<()> {
-        let place = &self.layout.places[at];
-        let rejoins = rejoin == Some(&place.name);
-        let is_lost = rejoins || arrival::lost(&self.layout.places, rejoin)? == Some(place);
-        let (flag, why) = match rejoins {
-            true => ("--rejoin", "sets its data aside"),
-            false => ("--join", "has no data"),
-        };
-        if is_lost {
-            screen::say(format!(
-                "tristream: {} {why}, so a new node replaces it in about 10 s and copies the data from the \
-                 other two (see `tristream moves`)",
-                place.name
-            ));
-        }
-        self.settings[at].restore(place)?;
-        let child = Child::spawn(
-            place,
-            self.layout.places.len(),
-            streams,
-            self.is_secure,
-            is_lost.then_some(flag),
-        )?;
-        let running = Running {
-            pid: Some(child.pid),
-            started: Instant::now(),
-            log_from: child.log_from,
-            respawn_wait: self.nodes.get(at).map_or(RESPAWN_MIN, |node| node.respawn_wait),
-            is_removed: false,
-        };
-        match self.nodes.get_mut(at) {
-            Some(node) => *node = running,
-            None => self.nodes.push(running),
-        }
-        self.events.push(Box::pin(async move { Event::Ended(at, child.wait().await) }));
-        Ok(())
-    }
-
-    /// Waits until all nodes are ready, prints the `ready` line, and then watches the processes. Returns only with an
-    /// error.
-    async fn watch(
-        &mut self,
-        respawn: bool,
-        revive: &mut Signal,
-        worker: Option<&mut worker::Worker>,
-    ) -> anyhow::Result<()> {
-        self.await_ready().await?;
-        self.announce()?;
-        let mut worker = std::pin::pin!(worker::keep_running(worker));
-        loop {
-            let event = tokio::select! {
-                // Without events all nodes are dead, until SIGUSR1 starts them again.
-                Some(event) = self.events.next() => event,
-                Some(()) = revive.recv() => {
-                    self.revive();
-                    continue;
-                }
-                never = &mut worker => match never {},
-            };
-            match event {
-                Event::Ended(at, status) => self.ended(at, status, respawn),
-                Event::Respawn(at) => self.spawn_or_later(at),
-            }
-        }
-    }
-
-    fn spawn_or_later(&mut self, at: usize) {
-        // SIGUSR1 may have started it in the meantime.
-        if self.nodes[at].pid.is_none()
-            && let Err(error) = self.spawn(at, &InitialStreams::default(), None)
-        {
-            screen::say(format!("tristream: {error:#}"));
-            self.respawn_later(at);
-        }
-    }
-
-    /// Starts every dead node, except one that was removed or that the user started with `tristream node`.
-    fn revive(&mut self) {
-        for at in 0..self.nodes.len() {
-            let place = &self.layout.places[at];
-            if self.nodes[at].pid.is_some() || self.nodes[at].is_removed || place.is_taken() {
-                continue;
-            }
-            screen::say(format!("tristream: node {} is being restarted", place.name));
-            if let Err(error) = self.spawn(at, &InitialStreams::default(), None) {
-                screen::say(format!("tristream: {error:#}"));
-            }
-        }
-    }
-
-    /// The nodes that belong to the cluster, with their indexes.
-    fn members(&self) -> impl Iterator<Item = (usize, &Place)> {
-        self.layout.places.iter().enumerate().filter(|(at, _)| !self.nodes[*at].is_removed)
-    }
-
-    async fn await_ready(&mut self) -> anyhow::Result<()> {
-        let limit = READY_MAX + READY_PER_NODE * u32::from(self.layout.ports - 3);
-        let until = Instant::now() + limit;
-        loop {
-            let (indexes, addresses): (Vec<usize>, Vec<String>) =
-                self.members().map(|(at, place)| (at, place.kinesis.clone())).unzip();
-            let secured = self.members().filter(|_| self.is_secure);
-            let secured: Vec<PathBuf> = secured.map(|(_, place)| place.dir.clone()).collect();
-            let event = tokio::select! {
-                () = probe::all_ready(&addresses, &secured) => return Ok(()),
-                event = self.events.next() => event,
-                () = sleep_until(until) => {
-                    let mut text = format!("the cluster is not ready after {} s", limit.as_secs());
-                    for (late, why) in probe::not_ready(&addresses).await {
-                        let at = indexes[late];
-                        let place = &self.layout.places[at];
-                        let tail = child::log_tail(place, self.nodes[at].log_from);
-                        text += &format!("\nnode {} is not ready: {why}\n{tail}", place.name);
-                    }
-                    bail!("{text}");
-                }
-            };
-            let Some(Event::Ended(at, status)) = event else { bail!("the nodes have exited") };
-            let Some(tail) = self.record_end(at) else { continue };
-            let place = &self.layout.places[at];
-            let advice = rejoin_advice(place, &tail).unwrap_or_default();
-            bail!(
-                "node {} exited ({}) before it was ready:\n{tail}{advice}",
-                place.name,
-                ending(status)
-            );
-        }
-    }
-
-    /// Records the end of a node's process, and returns the end of its log. A removal is reported here instead.
-    fn record_end(&mut self, at: usize) -> Option<String> {
-        let (node, place) = (&mut self.nodes[at], &self.layout.places[at]);
-        let tail = child::log_tail(place, node.log_from);
-        node.pid = None;
-        node.is_removed = tail.contains("was removed from the cluster");
-        if node.is_removed {
-            screen::say(format!(
-                "tristream: node {} was removed from the cluster and has stopped; you can delete {}",
-                place.name,
-                place.dir.display()
-            ));
-        }
-        (!node.is_removed).then_some(tail)
-    }
-
-    /// Prints the `ready` line, for which scripts wait, and some commands to try.
-    fn announce(&self) -> anyhow::Result<()> {
-        let join = |address: fn(&Place) -> &str| {
-            self.members().map(|(_, place)| address(place)).collect::<Vec<_>>().join(",")
-        };
-        let (kinesis, peer) = (join(|place| &place.kinesis), join(|place| &place.peer));
-        let first = kinesis.split(',').next().unwrap_or_default();
-        let running = match self.members().count() {
-            3 => "Three nodes are running, one per AZ".to_owned(),
-            count => format!("{count} nodes are running in three AZs"),
-        };
-        let tls = self.tls.as_ref().map(|tls| format!(" tls={}", tls.addresses.join(",")));
-        screen::line(format!("ready kinesis={kinesis} native={peer}{}", tls.unwrap_or_default()))?;
-        let endpoint = if peer.split(',').take(3).eq(layout::PEERS_DEFAULT.split(',')) {
-            String::new()
-        } else {
-            format!(" --endpoint {peer}")
-        };
-        let tls = self.tls.as_ref().map(|tls| format!("\n{}", tls.advice())).unwrap_or_default();
-        let secrets = self.layout.dir.join(security::UP_SECRETS);
-        let (endpoint, console) = match self.is_secure {
-            true => {
-                let credentials = std::path::absolute(secrets.join(secrets::CREDENTIALS))?;
-                screen::say(format!(
-                    "The cluster is secured, so every request needs a key. For the root key:\n  \
-                     export AWS_SHARED_CREDENTIALS_FILE={}",
-                    tls::quoted(&credentials.display().to_string())
-                ));
-                let endpoint = match self.layout.dir.as_os_str() == DIR_DEFAULT {
-                    true => endpoint,
-                    false => format!(
-                        "{endpoint} --secrets {}",
-                        tls::quoted(&secrets.display().to_string())
-                    ),
-                };
-                (endpoint.clone(), format!("tristream console{endpoint}"))
-            }
-            false => (endpoint, format!("http://{first}/console/")),
-        };
-        screen::say(format!(
-            "{running}; their files and logs are in {}/az-*/ (node.log). Try:\n  \
-             tristream stream create demo --shards 3 --wait{endpoint}\n  \
-             tristream put demo hello{endpoint}\n  \
-             tristream tail demo --from trim-horizon{endpoint}\n  \
-             aws kinesis list-streams --endpoint-url http://{first}{tls}\n\
-             Watch them in the console: {console}\n\
-             Ctrl-C stops them.",
-            self.layout.dir.display()
-        ));
-        if let Some(warning) = self.layout.durability_warning()? {
-            screen::say(format!("\n{warning}"));
-        }
-        Ok(())
-    }
-
-    fn ended(&mut self, at: usize, status: std::io::Result<ExitStatus>, respawn: bool) {
-        let Some(tail) = self.record_end(at) else { return };
-        let place = &self.layout.places[at];
-        let what = format!("tristream: node {} exited ({})", place.name, ending(status));
-        if let Some(advice) = rejoin_advice(place, &tail) {
-            screen::say(format!("{what}:\n{tail}{advice}"));
-        } else if respawn {
-            screen::say(format!("{what}; restarting it"));
-            self.respawn_later(at);
-        } else {
-            let config = place.config.display();
-            screen::say(format!(
-                "{what}; restart it with: tristream node --config {config} \
-                 (or `tristream fault heal`)"
-            ));
-        }
-    }
-
-    fn respawn_later(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
-        if node.started.elapsed() > 2 * RESPAWN_MAX {
-            node.respawn_wait = RESPAWN_MIN;
-        }
-        let wait = node.respawn_wait;
-        node.respawn_wait = (2 * wait).min(RESPAWN_MAX);
-        self.events.push(Box::pin(async move {
-            sleep(wait).await;
-            Event::Respawn(at)
-        }));
-    }
-
-    fn kill(&self, signal: rustix::process::Signal) {
-        for pid in self.nodes.iter().filter_map(|node| node.pid) {
-            child::kill(pid, signal);
-        }
-    }
-
-    /// Stops all nodes gracefully. Kills them after `STOP_MAX`, or when somebody insists.
-    async fn stop(&mut self, signals: &mut StopSignals) {
-        self.kill(rustix::process::Signal::TERM);
-        // A paused node must run to stop.
-        self.kill(rustix::process::Signal::CONT);
-        let until = Instant::now() + STOP_MAX;
-        let forced = tokio::select! {
-            () = self.all_ended() => false,
-            () = sleep_until(until) => true,
-            () = signals.next_urgent() => true,
-        };
-        if forced {
-            for (node, place) in self.nodes.iter().zip(&self.layout.places) {
-                if node.pid.is_some() {
-                    screen::say(format!(
-                        "tristream: node {} did not stop and was killed",
-                        place.name
-                    ));
-                }
-            }
-            self.kill(rustix::process::Signal::KILL);
-            self.all_ended().await;
-        }
-    }
-
-    async fn all_ended(&mut self) {
-        while self.nodes.iter().any(|node| node.pid.is_some()) {
-            match self.events.next().await {
-                Some(Event::Ended(at, _)) => self.nodes[at].pid = None,
-                Some(Event::Respawn(_)) => {}
-                None => return,
-            }
-        }
-    }
-}
-
-/// What to do if the end of a node's log says that its directory can only rejoin.
-fn rejoin_advice(place: &Place, tail: &str) -> Option<String> {
-    let advice =
-        format!("\nTo replace this node, start `tristream up` with --rejoin {}", place.name);
-    tail.contains("start with --rejoin").then_some(advice)
-}
-
-/// `exit status: 1` or `signal: 9 (SIGKILL)`.
-fn ending(status: std::io::Result<ExitStatus>) -> String {
-    match status {
-        Ok(status) => status.to_string(),
-        Err(error) => format!("exit status unknown: {error}"),
-    }
 }

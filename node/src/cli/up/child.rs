@@ -100,6 +100,14 @@ fn last_lines(text: &str) -> String {
     }
 }
 
+/// `exit status: 1` or `signal: 9 (SIGKILL)`.
+pub(super) fn ending(status: std::io::Result<ExitStatus>) -> String {
+    match status {
+        Ok(status) => status.to_string(),
+        Err(error) => format!("exit status unknown: {error}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -86,7 +86,7 @@ pub(super) async fn keep_running(worker: Option<&mut Worker>) -> Infallible {
     let Some(worker) = worker else { return std::future::pending().await };
     let mut reported = String::new();
     loop {
-        let ending = super::ending(worker.run().await);
+        let ending = super::child::ending(worker.run().await);
         if std::mem::replace(&mut reported, ending) != reported {
             let log = worker.dir.join("worker.log");
             screen::say(format!(
