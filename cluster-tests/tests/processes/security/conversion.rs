@@ -1,4 +1,4 @@
-//! A running cluster is secured, and its secret is rotated, while clients with a valid key put without pause.
+//! A running cluster is secured, grows, and has its secret rotated, while clients with a valid key put without pause.
 //!
 //! If `TRISTREAM_OLDER_BIN` names an older binary, the cluster begins with that one and is upgraded first.
 
@@ -16,7 +16,7 @@ use tristream_cluster_tests::processes::{self, ZONES};
 use tristream_cluster_tests::{admin, binary, sdk};
 use tristream_security::{Secret, Secrets};
 
-use super::requests::{Grpc, LIMIT, Signer, kinesis, once};
+use super::requests::{Grpc, Http, LIMIT, Signer, kinesis, once};
 use super::*;
 
 /// Attempts of the AWS SDK. With its pauses they outlast the restart of its node.
@@ -183,17 +183,74 @@ async fn a_cluster_is_secured_under_load_although_a_node_is_killed_midway() -> R
     let refused =
         kinesis(&cluster, Signer::Key(&secret.root_key()), "ListStreams", json!({})).await;
     assert!(refused.is_err_and(|error| error.starts_with("UnrecognizedClientException")));
+    read_back(&cluster, &acked).await?;
+    println!("no put failed, and each was read once and in order: {acked:?}");
+    Ok(())
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_secured_cluster_grows_rotates_its_keys_and_shrinks_under_load() -> Result<()> {
+    let cluster = Cluster::start(secured::options(true)).await?;
+    run(&cluster, "stream create orders --shards 4 --wait").await?;
+    let encrypt = async || {
+        let start =
+            json!({"StreamName": "orders", "EncryptionType": "KMS", "KeyId": "alias/aws/kinesis"});
+        kinesis(&cluster, Signer::Key(&root(&cluster)), "StartStreamEncryption", start)
+            .await
+            .unwrap();
+    };
+    encrypt().await;
+    let key = secured::create_user(&cluster, "app", &Policy::Producer("orders")).await?;
+    let mut producers = vec![Producer::with_sdk("first", &cluster.kinesis("az-a")?, &key)?];
+    progress(&producers).await?;
+
+    let mut added = cluster.grow(&[]).await?;
+    let address = added[0].kinesis.clone();
+    let unsigned = Http::kinesis("ListStreams", &json!({})).send(&address, Signer::Nobody).await?;
+    assert_eq!(unsigned.json()?["__type"], "MissingAuthenticationTokenException");
+    producers.push(Producer::with_sdk("added", &address, &key)?);
+    encrypt().await;
+    for step in ["secure --rotate", "secure --retire"] {
+        run(&cluster, step).await?;
+        progress(&producers).await?;
+    }
+    cluster.remove(added.remove(1)).await?;
+    progress(&producers).await?;
+    let mut acked = BTreeMap::new();
+    for producer in producers {
+        acked.extend([producer.finish().await?]);
+    }
+
+    // The added node holds only some of the shards, and forwards the other reads.
+    let aws = sdk::client_with(&format!("http://{address}"), &root(&cluster), None, ATTEMPTS)?;
+    for shard in aws.list_shards().stream_name("orders").send().await?.shards() {
+        let put = aws.put_record().stream_name("orders").partition_key(shard.shard_id());
+        let put = put.explicit_hash_key(shard.hash_key_range().unwrap().starting_hash_key());
+        let number = put.data(b"0".to_vec().into()).send().await?.sequence_number;
+        acked.insert(shard.shard_id().to_owned(), 1);
+        let from = aws.get_shard_iterator().stream_name("orders").shard_id(shard.shard_id());
+        let from =
+            from.shard_iterator_type("AT_SEQUENCE_NUMBER".into()).starting_sequence_number(number);
+        let read = aws.get_records().set_shard_iterator(from.send().await?.shard_iterator);
+        let record =
+            admin::wait("the record", LIMIT, async || Ok(read.clone().send().await?.records.pop()))
+                .await?;
+        assert_eq!((record.data.as_ref(), record.encryption_type), (&b"0"[..], Some("KMS".into())));
+    }
+    read_back(&cluster, &acked).await
+}
+
+/// Checks that the stream has the records 0, 1, 2 and so on of each key, as many as were acknowledged.
+async fn read_back(cluster: &Cluster, acked: &BTreeMap<String, usize>) -> Result<()> {
     let mut consumer =
-        native(&cluster, &root(&cluster))?.consumer(&"orders".parse()?, Start::TrimHorizon).await?;
+        native(cluster, &root(cluster))?.consumer(&"orders".parse()?, Start::TrimHorizon).await?;
     let mut read: BTreeMap<String, usize> = BTreeMap::new();
-    while read != acked {
+    while read != *acked {
         for record in tokio::time::timeout(LIMIT, consumer.next()).await?.unwrap()?.records {
             let count = read.entry(record.partition_key.as_str().to_owned()).or_default();
             assert_eq!(record.data, count.to_string(), "of {:?}", record.partition_key);
             *count += 1;
         }
     }
-    println!("no put failed, and each was read once and in order: {acked:?}");
     Ok(())
 }

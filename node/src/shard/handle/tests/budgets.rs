@@ -90,3 +90,26 @@ async fn a_reader_whose_entry_leaves_memory_while_it_waits_takes_its_turn_at_the
     assert_eq!(read.await.map(|page| page.records.len()), Ok(1));
     assert!(!handle.has_records_from(last.next()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_page_from_another_node_counts_against_the_budget() {
+    let (holder, here) = (bench(SimulatedDisk::new()).await, bench(SimulatedDisk::new()).await);
+    let (handle, budget) = (holder.open(3, &shard()).await, &here.budgets.responses);
+    put(&handle, large(4, 500_000)).await;
+    let size = pages::Size { count_max: 100, bytes_max: 10 << 20, may_shrink: true };
+    let fetch = |waits| {
+        let handle = handle.clone();
+        here.shards.fetch(size, waits, move |count, bytes| {
+            let handle = handle.clone();
+            async move { handle.read(BEGIN, count, bytes).await.map(|page| (page, ())) }
+        })
+    };
+    for waits in [false, true] {
+        let (page, ()) = fetch(waits).await.expect("there is room");
+        assert!(page.records.len() == 4 && budget.used_bytes() > 2_000_000);
+        drop(page);
+        assert_eq!(budget.used_bytes(), 0);
+        let _others = budget.charge(budget.budget_bytes());
+        assert_eq!(fetch(waits).await.err(), Some(ReadError::Busy));
+    }
+}
