@@ -88,6 +88,7 @@ async fn lead(parts: Parts) {
             is_open = Box::pin(work) => is_open,
         };
         parts.router.show_moves(None);
+        parts.router.show_settled(None);
         parts.groups.warnings().clear(steward::WARNING);
         if !is_open {
             return;

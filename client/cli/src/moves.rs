@@ -99,6 +99,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.wait {
         let obstacle = |earlier: &Status, now: &Status| match &now.moves {
             Some(moves) => Ok(Some(progress(now, moves).join("\n"))),
+            None if now.is_planning => Ok(Some("the cluster is planning moves".to_owned())),
             None => Ok(first_shortfall(earlier, now, None)),
         };
         waiting.until(obstacle).await?;

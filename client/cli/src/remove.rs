@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use serde_json::json;
-use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus};
+use tristream_proto::wire::ClusterStatusResponse as Status;
 
 use crate::endpoints::{Endpoints, explain};
 use crate::waiting::Waiting;
@@ -16,6 +16,9 @@ use crate::{moves, screen, when};
 
 /// The cluster version that introduced several nodes in a zone.
 const CLUSTER_VERSION_MIN: u32 = 7;
+/// A status may come from a node that has not heard of the removal yet, so it counts as cancelled only after this many
+/// in a row show the node as staying.
+const DENIALS_MAX: u32 = 10;
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
@@ -69,7 +72,8 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let words = "is being removed; keep it running until `tristream status` no longer lists it";
         ("leaving", words.to_owned())
     } else {
-        let gone = waiting.until(|earlier, now| obstacle(earlier, now, name)).await;
+        let mut denials = 0;
+        let gone = waiting.until(|_, now| obstacle(now, name, &mut denials)).await;
         gone.map_err(|error| anyhow!("{name} has not been removed: {error:#}"))?;
         let words = "has been removed; you can stop its process and delete its data directory";
         ("removed", words.to_owned())
@@ -82,13 +86,12 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// What remains to be done before the node is gone. Fails if the removal was cancelled.
-fn obstacle(earlier: &Status, now: &Status, name: &str) -> anyhow::Result<Option<String>> {
-    let is_it = |node: &&NodeStatus| node.name() == name;
-    let Some(node) = now.nodes.iter().find(is_it) else { return Ok(None) };
-    // The first statuses may come from a node that has not heard of the removal yet.
-    let was_leaving = earlier.nodes.iter().find(is_it).is_some_and(|node| node.is_leaving);
+fn obstacle(now: &Status, name: &str, denials: &mut u32) -> anyhow::Result<Option<String>> {
+    let Some(node) = now.nodes.iter().find(|node| node.name() == name) else { return Ok(None) };
+    let sees_metadata_leader = now.groups.iter().any(|it| it.group == 0 && it.leader != 0);
+    *denials = if sees_metadata_leader && !node.is_leaving { *denials + 1 } else { 0 };
     ensure!(
-        node.is_leaving || !was_leaving,
+        *denials < DENIALS_MAX,
         "the removal was cancelled. Run `tristream node remove {name}` to begin again"
     );
     let own = match node.replicas {
@@ -106,14 +109,17 @@ mod tests {
 
     #[test]
     fn the_wait_ends_when_the_node_is_gone_and_fails_when_it_stays() {
-        let (staying, mut leaving, mut gone) = (six_nodes(), six_nodes(), six_nodes());
+        let (cut_off, mut staying) = (six_nodes(), six_nodes());
+        staying.groups[0].group = 0;
+        let (mut leaving, mut gone, mut denials) = (staying.clone(), staying.clone(), 0);
         leaving.nodes[0].is_leaving = true;
         gone.nodes.remove(0);
-        for now in [&staying, &leaving] {
-            let why = obstacle(&staying, now, "az-a").expect("not cancelled");
+        let mut look = |now| obstacle(now, "az-a", &mut denials);
+        for now in [[&leaving, &staying].repeat(20), vec![&cut_off; 20]].concat() {
+            let why = look(now).expect("a node that lags cancels nothing");
             assert_eq!(why.as_deref(), Some("az-a still has 1 replicas"));
         }
-        assert_eq!(obstacle(&leaving, &gone, "az-a").expect("removed"), None);
-        assert!(obstacle(&leaving, &staying, "az-a").is_err());
+        assert_eq!(look(&gone).expect("removed"), None);
+        assert!((0..DENIALS_MAX).any(|_| look(&staying).is_err()));
     }
 }

@@ -45,7 +45,7 @@ impl Waiting {
     /// The error of `obstacle`, or the last obstacle when the time is over.
     pub(super) async fn until(
         &mut self,
-        obstacle: impl Fn(&Status, &Status) -> anyhow::Result<Option<String>>,
+        mut obstacle: impl FnMut(&Status, &Status) -> anyhow::Result<Option<String>>,
     ) -> anyhow::Result<()> {
         let (mut said, mut quiet_until) = (String::new(), Instant::now());
         loop {

@@ -1,5 +1,6 @@
 //! Several nodes in each zone: additions, removals, balance and repair, while writes go on.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -236,4 +237,78 @@ async fn a_recording_names_an_added_node_and_notes_its_moves() -> anyhow::Result
     let zones = ["az-a", "az-b", "az-c", "az-a-2"].map(str::to_owned).into();
     ensure!(notes.contains(&Note::Watching { zones }), "{notes:?}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_shown_as_leaving_until_it_is_no_longer_listed() -> anyhow::Result<()> {
+    let (mut cluster, client) = start(1, |it| it.placement.balance = false).await?;
+    cluster.add().await?;
+    holds(&client, |held| held.len() == 4).await?;
+    client.remove_node("az-a-2", false).await?;
+    let watch = async |_| {
+        let mut informed = None;
+        loop {
+            let status = client.cluster_status().await?;
+            let Some(node) = status.nodes.get(3) else { return Ok(()) };
+            ensure!(node.is_leaving || informed != Some(status.collected_by), "{node:?}");
+            informed = node.is_leaving.then_some(status.collected_by);
+        }
+    };
+    // With several at a time, one is being collected when the removal is applied.
+    tokio::time::timeout(PATIENCE, futures::future::try_join_all((0..4).map(watch))).await??;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_shows_moves_or_planning_until_new_nodes_have_their_share() -> anyhow::Result<()>
+{
+    let (mut cluster, client) = start(2, |_| {}).await?;
+    for _ in 0..3 {
+        let seat = cluster.add().await?;
+        let mut status = wire::ClusterStatusResponse::default();
+        wait_until("the metadata leader has nothing to move", async || {
+            status = client.cluster_status().await.unwrap_or_default();
+            // Only a leader reports the replicas of its group.
+            let is_from_leader =
+                status.groups.first().is_some_and(|it| it.leader != 0 && !it.replicas.is_empty());
+            is_from_leader
+                && status.nodes.len() > seat
+                && status.moves.is_none()
+                && !status.is_planning
+        })
+        .await?;
+        let new = status.nodes[seat].id;
+        ensure!(status.groups[1..].iter().any(|it| it.members.contains(&new)), "{status:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_pauses_while_the_disk_of_its_destination_is_full() -> anyhow::Result<()> {
+    const BYTES: u64 = 30_000_000;
+    let (mut cluster, client) = start(1, |config| {
+        (config.placement.balance, config.log.reserve_bytes) = (false, Some(1 << 30));
+    })
+    .await?;
+    for _ in 0..BYTES / 1_000_000 {
+        put(&client, STREAM, "key", vec![b'x'; 1_000_000].into()).await?;
+    }
+    let seat = cluster.add().await?;
+    client.set_move_rate(NonZeroU64::new(1 << 20)).await?;
+    client.remove_node("az-a", false).await?;
+    let new_node = async || {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let nodes = client.cluster_status().await.unwrap_or_default().nodes;
+        nodes.into_iter().find(|it| it.name() == "az-a-2").unwrap_or_default()
+    };
+    wait_until("the copy has begun", async || new_node().await.log_bytes > 1_000_000).await?;
+    cluster.disk(seat).set_capacity(1 << 29);
+    wait_until("the disk is full", async || new_node().await.storage.is_some_and(|it| it.low))
+        .await?;
+    client.set_move_rate(None).await?;
+    for _ in 0..40 {
+        ensure!(new_node().await.log_bytes < BYTES, "the copy went on into the reserve");
+    }
+    cluster.disk(seat).set_capacity(1 << 40);
+    holds(&client, |held| held == [1; 3]).await
 }

@@ -78,7 +78,7 @@ impl Console {
         let zones = members.iter().enumerate().map(|(zone, member)| Zone {
             az: member.az.clone(),
             name: member.name.clone(),
-            is_leaving: view.node(member.node).is_some_and(|row| row.is_leaving),
+            is_leaving: view.is_leaving(member.node),
             kinesis: member.kinesis.clone(),
             peer: member.peer.clone(),
             silent_ms: silent_ms(&reports, zone),

@@ -162,6 +162,12 @@ impl View {
         self.layout.nodes.get(&self.in_place_of(node))
     }
 
+    /// Whether a node is being removed or has been. A list of members that is older than this view may still name it.
+    pub fn is_leaving(&self, node: NodeId) -> bool {
+        self.node(node).is_some_and(|row| row.is_leaving)
+            || self.layout.removed.contains(&self.in_place_of(node))
+    }
+
     /// Which of `replicas` is in the zone of the current node `node`.
     pub fn replica_beside(&self, replicas: &[NodeId], node: NodeId) -> Option<NodeId> {
         let zone = |node| self.node(node).map(|row| &row.az);

@@ -156,10 +156,16 @@ impl Steward<'_> {
             false => groups.warnings().set(WARNING, warnings.join("; ")),
         }
         self.arrivals.retain(|_, at| now - *at < SETTLE_TIME);
-        if orders.is_empty() && *balances && view.moves().next().is_none() {
+        let is_idle = view.moves().next().is_none();
+        if orders.is_empty() && *balances && is_idle {
             let is_settled = |group, node| !self.arrivals.contains_key(&(group, node));
             orders = plan::balance(&view, &self.survey, is_settled);
         }
+        let mut takers = view.layout.nodes.iter().filter(|(_, row)| row.takes_replicas());
+        let is_surveyed = takers.all(|(node, _)| self.survey.room.contains_key(node));
+        router.show_settled(
+            (orders.is_empty() && is_idle && is_surveyed).then(|| view.layout.clone()),
+        );
         if !orders.is_empty() {
             propose(self.parts, Command::BeginMoves { orders }).await;
         }

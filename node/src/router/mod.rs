@@ -181,6 +181,8 @@ struct Inner {
     roster: Roster,
     /// The progress of moves, while this node drives them.
     moves: Mutex<Option<wire::MoveStatus>>,
+    /// The layout in which this node, as the metadata leader, has found nothing to move.
+    settled: Mutex<Option<Arc<metadata::Layout>>>,
     forward: Forward,
     metadata: metadata::Handle,
     shards: Shards,
@@ -230,6 +232,7 @@ impl Router {
             me: roster.now().me,
             roster,
             moves: Mutex::default(),
+            settled: Mutex::default(),
             forward,
             metadata,
             shards,

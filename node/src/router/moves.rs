@@ -21,7 +21,7 @@ use tristream_proto::wire::step_move_response::Stage as WireStage;
 use super::attempt::{AttemptError, at_leader};
 use super::route::{Route, Search};
 use super::{Error, Inner, Router};
-use crate::metadata::{Command, Order, Reason, View};
+use crate::metadata::{Command, Layout, Order, Reason, View};
 use crate::raft::{MoveStep, ProposeError, Stage};
 
 /// How long one step may take, with the search for the leader and the election of a dormant group.
@@ -95,6 +95,19 @@ impl Router {
     /// The progress of the moves that this node drives.
     pub fn driven_moves(&self) -> Option<wire::MoveStatus> {
         self.inner.moves.lock().clone()
+    }
+
+    /// Publishes the layout in which this node's last plan has found nothing to move, if it has.
+    pub fn show_settled(&self, layout: Option<Arc<Layout>>) {
+        *self.inner.settled.lock() = layout;
+    }
+
+    /// Whether this node leads the metadata group, and may yet begin moves for the current layout.
+    pub(super) fn is_planning(&self) -> bool {
+        let layout = &self.view().layout;
+        !layout.is_empty()
+            && self.led_by(GroupId::META) == Some(self.inner.me)
+            && self.inner.settled.lock().as_ref() != Some(layout)
     }
 
     /// What this node knows of the moves when no metadata leader reports on them.

@@ -43,7 +43,7 @@ impl Router {
                     None if is_me => self.inner.groups.stored_bytes(),
                     answer => answer.map_or(0, |answer| answer.log_bytes),
                 },
-                is_leaving: view.node(member.node).is_some_and(|row| row.is_leaving),
+                is_leaving: view.is_leaving(member.node),
                 az: member.az.clone(),
                 kinesis: member.kinesis.clone(),
                 peer: member.peer.clone(),
@@ -93,12 +93,14 @@ impl Router {
                     (found.records, found.last_sequence_number);
             }
         }
+        let is_planning = self.is_planning() || answers.values().any(|answer| answer.is_planning);
         let own = self.inner.moves.lock().clone();
         let moves = own.or_else(|| answers.into_values().find_map(|answer| answer.moves));
         wire::ClusterStatusResponse {
             moves: moves.or_else(|| self.unreported_moves()),
             move_bytes_per_second: self.view().move_bytes_per_second.unwrap_or(0),
             collected_by: members.me.0,
+            is_planning,
             cluster,
             nodes,
             groups,
@@ -178,6 +180,7 @@ impl Router {
             warnings,
             durability: self.inner.groups.copies().levels().set.to_string(),
             moves: self.inner.moves.lock().clone(),
+            is_planning: self.is_planning(),
             drained_seconds: self.drained_seconds(),
             log_bytes: self.inner.groups.stored_bytes(),
         }
