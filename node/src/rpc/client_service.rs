@@ -23,7 +23,7 @@ use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::tristream_server::{Tristream, TristreamServer};
 
 use self::budget::{Budgeted, Encoded};
-use self::put_checks::{Routed, check_records, explained, find_shard, not_stored};
+use self::put_checks::{Routed, check_records, explained, find_shard, not_stored, settings_allow};
 use super::access::Grant;
 use super::status;
 use crate::access::{Need, Resource};
@@ -163,7 +163,7 @@ impl ClientService {
         if let Some(refusal) = another(&router, &stream, &name, routed.incarnation).await {
             return Err(refusal);
         }
-        let stream = with_room(&router, stream, &request.records).await;
+        let stream = with_newest_settings(&router, stream, &request.records).await;
         let shard = match find_shard(&stream, &routed) {
             Ok(shard) => shard,
             Err(refusal) => {
@@ -380,10 +380,13 @@ async fn another(
     (fresh.is_confirmed && !lives).then(|| status::stream_not_found(name))
 }
 
-/// The stream with its newest limit on sizes, if this node knows of a lower one than the records need.
-async fn with_room(router: &Router, stream: Arc<Stream>, records: &[wire::Record]) -> Arc<Stream> {
-    let bytes = |record: &wire::Record| record.partition_key.len() + record.data.len();
-    if records.iter().all(|record| bytes(record) <= stream.record_bytes_max) {
+/// The stream with its newest settings, if those that this node knows would refuse a record.
+async fn with_newest_settings(
+    router: &Router,
+    stream: Arc<Stream>,
+    records: &[wire::Record],
+) -> Arc<Stream> {
+    if settings_allow(&stream, records) {
         return stream;
     }
     let newest = router.fresh_view().await.view.streams.get(&stream.name).cloned();

@@ -86,6 +86,26 @@ pub(super) fn explained(router: &Router, refusal: wire::Refusal) -> wire::Refusa
     }
 }
 
+/// The checks of a record that depend on settings of its stream, which may have just changed.
+fn check_settings(stream: &Stream, is_keyless: bool, bytes: usize) -> Result<(), wire::Refusal> {
+    let Stream { name, record_bytes_max: max, .. } = stream;
+    let why = if is_keyless && stream.settings.distribution != Distribution::Auto {
+        format!("a record of stream {name} needs a partition key")
+    } else if bytes > *max {
+        format!("a record has {bytes} bytes with its key, and stream {name} accepts at most {max}")
+    } else {
+        return Ok(());
+    };
+    Err(status::refusal(Kind::Invalid, why))
+}
+
+/// Whether the stream's settings allow all records.
+pub(super) fn settings_allow(stream: &Stream, records: &[wire::Record]) -> bool {
+    records.iter().all(|wire::Record { partition_key: key, data, .. }| {
+        check_settings(stream, key.is_empty(), key.len() + data.len()).is_ok()
+    })
+}
+
 /// Checks that all records may be stored in `shard`.
 pub(super) fn check_records(
     stream: &Stream,
@@ -104,18 +124,7 @@ pub(super) fn check_records(
         .map_err(|error| status::refusal(Kind::Invalid, error))?;
     let (mut bytes, mut origins) = (0, HashSet::with_capacity(records.len()));
     for record in &records {
-        let is_keyless = record.partition_key.as_str().is_empty();
-        if is_keyless && stream.settings.distribution != Distribution::Auto {
-            return invalid(format!("a record of stream {} needs a partition key", stream.name));
-        }
-        if record.bytes() > stream.record_bytes_max {
-            return invalid(format!(
-                "a record has {} bytes with its key, and stream {} accepts at most {}",
-                record.bytes(),
-                stream.name,
-                stream.record_bytes_max
-            ));
-        }
+        check_settings(stream, record.partition_key.as_str().is_empty(), record.bytes())?;
         bytes += record.bytes();
         if !shard.range.contains(record.hash_key()) {
             let why = "a record's hash key is not in the shard's range";

@@ -174,3 +174,17 @@ async fn before_the_node_has_joined_everything_is_unavailable() {
     assert_eq!(event.refusal.expect("refused").kind(), Kind::Unavailable);
     assert!(events.recv().await.is_none(), "a refusal ends the subscription");
 }
+
+#[test]
+fn a_missing_key_and_a_large_record_both_call_for_newer_settings() {
+    let allows = |stream: &Stream| {
+        [("k", 99), ("k", 100), ("", 1)].map(|(key, bytes)| {
+            let (partition_key, data) = (key.into(), vec![0_u8; bytes].into());
+            settings_allow(stream, &[wire::Record { partition_key, data, ..Default::default() }])
+        })
+    };
+    let mut stream = stream(1);
+    assert_eq!(allows(&stream), [true, false, false]);
+    stream.settings.distribution = crate::metadata::Distribution::Auto;
+    assert_eq!(allows(&stream), [true, false, true]);
+}
