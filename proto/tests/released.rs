@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use protox::prost_reflect::{DescriptorPool, FieldDescriptor, Kind};
 
-const FILES: [&str; 4] = ["v1/types.proto", "v1/client.proto", "v1/peer.proto", "v1/raft.proto"];
 const RELEASED: &str = "tests/released.txt";
 
 fn field_line(field: &FieldDescriptor) -> String {
@@ -47,7 +46,9 @@ fn lines(pool: &DescriptorPool) -> BTreeSet<String> {
 
 #[test]
 fn the_wire_has_everything_that_was_released() {
-    let descriptors = protox::compile(FILES, ["."]).unwrap();
+    let files = std::fs::read_dir("v1").unwrap().map(|entry| entry.unwrap().path());
+    let files = files.filter(|path| path.extension().is_some_and(|it| it == "proto"));
+    let descriptors = protox::compile(files, ["."]).unwrap();
     let now = lines(&DescriptorPool::from_file_descriptor_set(descriptors).unwrap());
     let released = std::fs::read_to_string(RELEASED).unwrap();
     let missing: Vec<&str> = released.lines().filter(|line| !now.contains(*line)).collect();

@@ -1,4 +1,4 @@
-//! A program written against release 0.4.0 still compiles.
+//! A program written against release 0.4.0 or 0.7.0 still compiles.
 //!
 //! Every public item is used with its types, every struct with public fields is built by a literal, and every enum is
 //! matched exhaustively, unless it is `#[non_exhaustive]`. If this does not compile, a change breaks users: add a new type or method instead. Lines are
@@ -15,8 +15,10 @@ macro_rules! implements {
     };
 }
 
+mod added_in_0_7;
 mod client;
 mod domain;
 mod recording;
+mod reexported_in_0_7;
 
 fn has_type<T>(_: T) {}
