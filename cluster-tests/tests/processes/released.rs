@@ -5,37 +5,74 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tristream_cluster_tests::binary::workspace_root;
 use tristream_cluster_tests::processes::{Cluster, Options};
-use tristream_cluster_tests::{command, raw_http};
+use tristream_cluster_tests::{command, ports, raw_http, secured};
 
 const RELEASED: &str = "cluster-tests/tests/processes/released.txt";
 const LIMIT: Duration = Duration::from_secs(180);
 
 /// Commands that change the stream, in this order, and commands that only show it.
-const CHANGES: [&str; 4] = [
+const CHANGES: [&str; 6] = [
     "stream create s --shards 3 --wait",
     "put s data --key k --json",
+    "stream tags s team=a --json",
+    "stream consumers s --register c --json",
     "stream split s 0",
     "fault delay --az az-b --by 1ms --for 10m --json",
 ];
-const VIEWS: [&str; 6] = [
+const VIEWS: [&str; 12] = [
     "status --json",
     "stream list --json",
     "stream describe s --json",
     "stream shards s --json",
     "tail s --from trim-horizon --no-follow --json",
     "fault list --json",
+    "stream settings s --json",
+    "stream account --json",
+    "tail s --from trim-horizon --no-follow --unpack --json",
+    "group list --json",
+    "group show g --json",
+    "moves --json",
 ];
-const ROUTES: [&str; 9] = [
+/// Creates the group `g`, and never ends by itself.
+const MEMBER: &str = "tail s --group g --from trim-horizon --json";
+/// Commands for a secured cluster, in this order.
+const SECURED: [&str; 12] = [
+    "stream create s --shards 1 --wait",
+    "put s data --key k",
+    "user create u --json",
+    "policy create p --producer s --attach u --json",
+    "key create u --json",
+    "user list --json",
+    "policy list --json",
+    "key list u --json",
+    "policy check u kinesis:PutRecord s --json",
+    "secure --json",
+    "backup copy --json",
+    "restore copy --secret-file secrets --data-dir restored --json",
+];
+/// The tables of the settings file of each command, and how their lines in `released.txt` begin.
+const SETTINGS: [(&str, &str, &[&str]); 2] = [
+    ("node", "setting", &["", "[raft]", "[log]", "[placement]", "[quotas]", "[[nodes]]"]),
+    (
+        "worker",
+        "worker setting",
+        &["", "[buckets.x]", "[functions.x]", "[urls.x]", "[databases.x]", "[tables.x]"],
+    ),
+];
+const ROUTES: [&str; 11] = [
     "/healthz",
     "/readyz",
+    "/readyz?whole",
     "/metrics",
     "/admin/v1/cluster",
     "/admin/v1/faults",
@@ -43,6 +80,7 @@ const ROUTES: [&str; 9] = [
     "/console/api/token",
     "/console/api/map?stream=s",
     "/console/api/records?stream=s",
+    "/console/api/consumers",
 ];
 
 type Lines = BTreeSet<String>;
@@ -51,6 +89,22 @@ async fn run(binary: &Path, peers: &[String], words: &str) -> anyhow::Result<Str
     let mut tristream = Command::new(binary);
     tristream.args(words.split_whitespace()).env("TRISTREAM_ENDPOINTS", peers.join(","));
     command::stdout(&mut tristream, LIMIT).await
+}
+
+/// Runs a client command until it has printed `count` lines.
+pub(crate) async fn first_lines(
+    cluster: &Cluster,
+    words: &str,
+    count: usize,
+) -> anyhow::Result<Vec<String>> {
+    let mut child = cluster.tristream(words).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let mut output = BufReader::new(child.stdout.take().context("no output")?).lines();
+    let mut lines = Vec::new();
+    while lines.len() < count {
+        let line = timeout(LIMIT, output.next_line()).await.unwrap_or(Ok(None))?;
+        lines.push(line.with_context(|| format!("`{words}` printed only {lines:#?}"))?);
+    }
+    Ok(lines)
 }
 
 /// The flags and variables in the help of every command.
@@ -76,17 +130,20 @@ async fn flags(binary: &Path, lines: &mut Lines) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The keys of `node.toml`, as the node lists them when it meets an unknown one.
-async fn settings(binary: &Path, lines: &mut Lines) -> anyhow::Result<()> {
+/// The keys of `node.toml` and `worker.toml`, as the binary lists them when it meets an unknown one.
+async fn settings(cluster: &Cluster, lines: &mut Lines) -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
-    for table in ["", "[raft]", "[log]", "[[nodes]]"] {
-        std::fs::write(&file, format!("{table}\nunknown = 1\n"))?;
-        let mut node = Command::new(binary);
-        let refusal =
-            command::output(node.args(["node", "--config"]).arg(file.path()), LIMIT).await?;
-        let refusal = String::from_utf8(refusal.stderr)?;
-        let keys = refusal.split_once("expected").context(refusal.clone())?.1;
-        lines.extend(keys.split('`').skip(1).step_by(2).map(|key| format!("setting {table}{key}")));
+    for (name, kind, tables) in SETTINGS {
+        for table in tables {
+            std::fs::write(&file, format!("{table}\nunknown = 1\n"))?;
+            let mut start = cluster.tristream(name);
+            let refusal = command::output(start.arg("--config").arg(file.path()), LIMIT).await?;
+            let refusal = String::from_utf8(refusal.stderr)?;
+            let keys = refusal.split_once("expected").context(refusal.clone())?.1;
+            lines.extend(
+                keys.split('`').skip(1).step_by(2).map(|key| format!("{kind} {table}{key}")),
+            );
+        }
     }
     Ok(())
 }
@@ -126,6 +183,9 @@ fn metrics(text: &str, lines: &mut Lines) {
 }
 
 async fn views(cluster: &Cluster, lines: &mut Lines) -> anyhow::Result<()> {
+    // Keeps the delivery's on-demand stream awake, so that it reports its load. It fails until the delivery is active.
+    let put = json!({ "DeliveryStreamName": "d", "Record": { "Data": "eA==" } });
+    let _ = secured::call(cluster, "az-a", "firehose", "Firehose_20150804.PutRecord", &put).await;
     for view in VIEWS {
         keys(view, run(cluster.binary(), &cluster.peers(), view).await?.as_bytes(), lines);
     }
@@ -143,16 +203,40 @@ async fn views(cluster: &Cluster, lines: &mut Lines) -> anyhow::Result<()> {
     Ok(())
 }
 
+async fn secured_commands(lines: &mut Lines) -> anyhow::Result<()> {
+    let cluster = Cluster::start(secured::options(true)).await?;
+    for line in SECURED {
+        let mut tristream = cluster.tristream(line);
+        let output = command::stdout(tristream.current_dir(cluster.data_dir()), LIMIT).await?;
+        keys(line, output.as_bytes(), lines);
+    }
+    Ok(())
+}
+
+/// Creates a job, which has metrics and JSON keys of its own. Its bucket is a directory of the cluster.
+async fn create_delivery(cluster: &Cluster) -> anyhow::Result<()> {
+    let s3 =
+        json!({ "BucketARN": "arn:aws:s3:::lake", "RoleARN": "arn:aws:iam::000000000000:role/r" });
+    let input = json!({ "DeliveryStreamName": "d", "ExtendedS3DestinationConfiguration": s3 });
+    let target = "Firehose_20150804.CreateDeliveryStream";
+    secured::call(cluster, "az-a", "firehose", target, &input).await.map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_binary_has_everything_that_was_released() -> anyhow::Result<()> {
-    let up_arguments = vec!["--enable-faults".to_owned()];
-    let cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
     let mut lines = Lines::new();
+    secured_commands(&mut lines).await?;
+    // A metric needs TLS, which `up` would skip if its default ports were in use.
+    let up_arguments =
+        vec!["--enable-faults".to_owned(), format!("--tls-port={}", ports::free(3, None)?)];
+    let cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
     flags(cluster.binary(), &mut lines).await?;
-    settings(cluster.binary(), &mut lines).await?;
+    settings(&cluster, &mut lines).await?;
     for change in CHANGES {
         keys(change, run(cluster.binary(), &cluster.peers(), change).await?.as_bytes(), &mut lines);
     }
+    keys(MEMBER, first_lines(&cluster, MEMBER, 1).await?[0].as_bytes(), &mut lines);
+    create_delivery(&cluster).await?;
     let path = workspace_root().join(RELEASED);
     let released = std::fs::read_to_string(&path)?;
     let until = Instant::now() + LIMIT;
