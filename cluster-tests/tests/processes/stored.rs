@@ -5,6 +5,8 @@
 //! the start of its data's SHA-256. Newer archives also have the settings of each stream, and a record in another account
 //! and region. A new format on disk adds an archive; none is ever changed.
 
+mod secured;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
@@ -15,6 +17,7 @@ use aws_sdk_kinesis::config::{Credentials, Region};
 use aws_sdk_kinesis::primitives::Blob;
 use flate2::read::GzDecoder;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
@@ -64,9 +67,14 @@ async fn data_of_0cdde0a_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_84a29e9_opens_whole() -> anyhow::Result<()> {
+    opens_whole("84a29e9").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_directory_of_each_release_restores_whole() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
-    for commit in ["19e5a39", "0cdde0a"] {
+    for commit in ["19e5a39", "0cdde0a", "84a29e9"] {
         let (folder, expected) = unpack(commit)?;
         cluster.stop().await?;
         fs::remove_dir_all(cluster.data_dir())?;
@@ -79,13 +87,18 @@ async fn one_directory_of_each_release_restores_whole() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-fn unpack(commit: &str) -> anyhow::Result<(tempfile::TempDir, Expected)> {
+/// The files of an archive, and its `expected.json`.
+fn extract<T: DeserializeOwned>(name: &str) -> anyhow::Result<(tempfile::TempDir, T)> {
     let folder = tempfile::tempdir()?;
-    let archive = format!("{}/stored/{commit}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let archive = format!("{}/stored/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     tar::Archive::new(GzDecoder::new(File::open(&archive)?)).unpack(folder.path())?;
     let expected = fs::read_to_string(folder.path().join("expected.json"))?;
-    let expected: Expected = serde_json::from_str(&expected)?;
-    ensure!(expected.commit == commit, "{archive} has the data of {}", expected.commit);
+    Ok((folder, serde_json::from_str(&expected)?))
+}
+
+fn unpack(commit: &str) -> anyhow::Result<(tempfile::TempDir, Expected)> {
+    let (folder, expected) = extract::<Expected>(commit)?;
+    ensure!(expected.commit == commit, "{commit}.tar.gz has the data of {}", expected.commit);
     Ok((folder, expected))
 }
 
@@ -226,6 +239,10 @@ async fn list_shards(address: &str, stream: &str) -> anyhow::Result<Vec<Value>> 
     Ok(shards.iter().map(|shard| told.iter().map(|name| shard[name].clone()).collect()).collect())
 }
 
+fn digest(data: &[u8]) -> String {
+    Sha256::digest(data).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+}
+
 async fn read(
     client: &aws_sdk_kinesis::Client,
     stream: &str,
@@ -236,8 +253,7 @@ async fn read(
     while let Some(from) = iterator {
         let answer = client.get_records().shard_iterator(from).send().await?;
         for record in answer.records() {
-            let digest = Sha256::digest(record.data().as_ref());
-            let digest = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+            let digest = digest(record.data().as_ref());
             let key = record.partition_key().context("a record without its key")?.to_owned();
             records.push((shard.to_owned(), record.sequence_number().to_owned(), key, digest));
         }
