@@ -9,6 +9,8 @@ use aws_smithy_eventstream::frame::read_message_from;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use crate::raw_http;
+
 /// No head of an answer is longer.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
@@ -46,12 +48,7 @@ pub async fn subscribe<C: AsyncRead + AsyncWrite + Unpin>(
     host: &str,
     input: &Value,
 ) -> anyhow::Result<Answer<C>> {
-    let body = input.to_string();
-    let request = format!(
-        "POST / HTTP/1.1\r\nhost: {host}\r\ncontent-type: application/x-amz-json-1.1\r\n\
-         x-amz-target: Kinesis_20131202.SubscribeToShard\r\ncontent-length: {}\r\n\r\n{body}",
-        body.len()
-    );
+    let request = raw_http::kinesis_request(host, "SubscribeToShard", &[], &input.to_string());
     connection.write_all(request.as_bytes()).await?;
     let mut stream = EventStream { connection, raw: vec![], body: vec![], ended: false };
     let head = loop {

@@ -85,6 +85,19 @@ pub async fn dynamodb_over(
     parse(&exchange(connection, address, "POST", "/", &headers, &body).await?)
 }
 
+/// The text of a Kinesis request, for a caller that manages the connection and reads the response itself.
+pub fn kinesis_request(host: &str, operation: &str, extra: &[(&str, &str)], body: &str) -> String {
+    let (target, length) = (target(operation), body.len().to_string());
+    let length = [("content-length", length.as_str())];
+    head("POST", "/", host, &[&kinesis_headers(&target), extra, &length].concat()) + body
+}
+
+fn head(method: &str, path: &str, host: &str, headers: &[(&str, &str)]) -> String {
+    let lines: String =
+        headers.iter().flat_map(|&(name, value)| [name, ": ", value, "\r\n"]).collect();
+    format!("{method} {path} HTTP/1.1\r\nhost: {host}\r\n{lines}\r\n")
+}
+
 fn target(operation: &str) -> String {
     format!("Kinesis_20131202.{operation}")
 }
@@ -122,14 +135,9 @@ pub async fn exchange(
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> anyhow::Result<Vec<u8>> {
-    let mut request = format!(
-        "{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-length: {}\r\n",
-        body.len()
-    );
-    for (name, value) in headers {
-        request.push_str(&format!("{name}: {value}\r\n"));
-    }
-    request.push_str("\r\n");
+    let length = body.len().to_string();
+    let own = [("connection", "close"), ("content-length", length.as_str())];
+    let request = head(method, path, address, &[&own, headers].concat());
     connection.write_all(request.as_bytes()).await?;
     connection.write_all(body).await?;
     let mut raw = Vec::new();

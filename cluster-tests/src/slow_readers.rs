@@ -174,11 +174,11 @@ async fn read_slowly(
     call: &serde_json::Value,
     counts: &Counts,
 ) -> anyhow::Result<()> {
-    let body = call.to_string();
-    let request = format!(
-        "POST / HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-length: {}\r\n\
-         content-type: application/x-amz-json-1.1\r\nx-amz-target: Kinesis_20131202.GetRecords\r\n\r\n{body}",
-        body.len()
+    let request = raw_http::kinesis_request(
+        address,
+        "GetRecords",
+        &[("connection", "close")],
+        &call.to_string(),
     );
     let mut sip = vec![0; SIP_BYTES];
     loop {

@@ -111,16 +111,13 @@ impl Producer<'_> {
     }
 
     async fn exchange(&mut self, operation: &str, body: String) -> anyhow::Result<String> {
-        let request = format!(
-            "POST / HTTP/1.1\r\nhost: {}\r\ncontent-type: application/x-amz-json-1.1\r\n\
-             x-amz-target: Kinesis_20131202.{operation}\r\nx-amz-date: 20260101T000000Z\r\n\
-             authorization: AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/kinesis/aws4_request, \
-             SignedHeaders=content-type;host;x-amz-date;x-amz-target, Signature={:064}\r\n\
-             content-length: {}\r\n\r\n{body}",
-            self.host,
-            0,
-            body.len(),
+        let authorization = format!(
+            "AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/kinesis/aws4_request, \
+             SignedHeaders=content-type;host;x-amz-date;x-amz-target, Signature={:064}",
+            0
         );
+        let headers = [("x-amz-date", "20260101T000000Z"), ("authorization", &authorization)];
+        let request = raw_http::kinesis_request(&self.host, operation, &headers, &body);
         self.connection.write_all(request.as_bytes()).await?;
         self.connection.flush().await?;
         let (mut line, mut length) = (String::new(), 0);

@@ -8,12 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tristream_client::domain::SequenceNumber;
 
 use super::load::{Attempt, Fate};
+use crate::raw_http;
 
 /// An answer over HTTP.
 #[derive(Clone, Debug)]
@@ -33,31 +32,11 @@ pub async fn kinesis(
     body: &Value,
     limit: Duration,
 ) -> anyhow::Result<Answer> {
-    let call = async {
-        let body = serde_json::to_vec(body)?;
-        let mut to = TcpStream::connect(address).await?;
-        let head = format!(
-            "POST / HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-length: {}\r\n\
-             content-type: application/x-amz-json-1.1\r\nx-amz-target: Kinesis_20131202.{operation}\r\n\r\n",
-            body.len()
-        );
-        to.write_all(head.as_bytes()).await?;
-        to.write_all(&body).await?;
-        let mut answer = Vec::new();
-        to.read_to_end(&mut answer).await?;
-        parse(&answer)
-    };
-    tokio::time::timeout(limit, call).await.context("no answer in time")?
-}
-
-fn parse(answer: &[u8]) -> anyhow::Result<Answer> {
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n").context("no HTTP answer")?;
-    let head = std::str::from_utf8(&answer[..end])?.to_ascii_lowercase();
-    let status = head.split(' ').nth(1).context("no status")?.parse()?;
-    ensure!(!head.contains("transfer-encoding"), "bodies come whole: {head}");
-    let body = &answer[end + 4..];
-    let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(body)? };
-    Ok(Answer { status, stale: head.contains("x-tristream-stale: true"), body })
+    let answer = raw_http::kinesis(address, operation, body, limit).await?;
+    ensure!(answer.header("transfer-encoding").is_none(), "a chunked body: {:?}", answer.headers);
+    let body = if answer.body.is_empty() { Value::Null } else { answer.json()? };
+    let stale = answer.header("x-tristream-stale") == Some("true");
+    Ok(Answer { status: answer.status, stale, body })
 }
 
 /// A record as it was read.

@@ -17,6 +17,7 @@ use tristream_client::{Options, wire};
 use tristream_cluster_tests::in_process::load::put;
 use tristream_cluster_tests::in_process::reading::read_all;
 use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
+use tristream_cluster_tests::raw_http;
 
 const STREAM: &str = "orders";
 const RECORD_BYTES: usize = 900 << 10;
@@ -86,15 +87,9 @@ async fn clients_that_go_away_leave_no_gap_and_no_leak() -> anyhow::Result<()> {
             let key = format!("gone-{seat}");
             let body =
                 json!({ "StreamName": STREAM, "PartitionKey": key, "Data": data }).to_string();
-            let head = format!(
-                "POST / HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\
-                 content-type: application/x-amz-json-1.1\r\n\
-                 x-amz-target: Kinesis_20131202.PutRecord\r\n\r\n",
-                body.len()
-            );
             let mut to = TcpStream::connect(cluster.kinesis(seat)).await?;
-            to.write_all(head.as_bytes()).await?;
-            to.write_all(body.as_bytes()).await?;
+            to.write_all(raw_http::kinesis_request("x", "PutRecord", &[], &body).as_bytes())
+                .await?;
             gone.push(to);
         }
         tokio::time::sleep(Duration::from_micros(200 * (round % 10))).await;
