@@ -58,6 +58,11 @@ const AROUND_LIMIT: Duration = Duration::from_secs(420);
 /// Breaches of a promise that are told with what was recorded about them.
 const STORIES_MAX: usize = 3;
 
+/// The clients of `tristream-lab chaos`.
+pub const CLIENTS: [clients::Kind; 2] = [clients::Kind::Native, clients::Kind::Http];
+/// Their pace.
+pub const PACE: Pace = Pace { batch_max: 10, pause: Duration::from_millis(10), again: false };
+
 /// Settings of a run.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -65,8 +70,12 @@ pub struct Settings {
     pub storm: Duration,
     /// Decides the faults and the records.
     pub seed: u64,
-    /// How many producers: every second one uses the native client, the others HTTP.
+    /// How many producers write.
     pub producers: usize,
+    /// The clients of the even and of the odd producers.
+    pub clients: [clients::Kind; 2],
+    /// How fast they write.
+    pub pace: Pace,
     /// Shards of the stream at the beginning.
     pub shards: u16,
     /// The level of the cluster.
@@ -105,8 +114,8 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         stream: "chaos",
         shards: settings.shards.into(),
         producers: settings.producers,
-        clients: [clients::Kind::Native, clients::Kind::Http],
-        pace: Pace { batch_max: 10, pause: Duration::from_millis(10), again: false },
+        clients: settings.clients,
+        pace: settings.pace,
         seed: settings.seed,
     };
     let started = timeout_at(until, Run::start(cluster, &load)).await;

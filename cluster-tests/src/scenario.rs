@@ -1,7 +1,7 @@
 //! One run against three real processes: clients load a stream, faults come and end, the cluster recovers, every node's
 //! records are read back, and the promises are judged.
 //!
-//! Owns this order, the cluster and the history. A scenario (`chaos`, `soak`, `kill_all`, `tests/processes/random_kills.rs`) adds
+//! Owns this order, the cluster and the history. A scenario (`chaos`, `soak`, `kill_all`) adds
 //! its clients, faults and bounds. Invariant: from the first fault on, an error is noted and the run still goes on to
 //! the last reading. Must not know which faults come.
 

@@ -45,10 +45,13 @@ async fn one(
 ) -> anyhow::Result<bool> {
     let zone = fault.zone;
     match fault.kind {
-        Kind::Kill => {
+        Kind::Kill | Kind::Terminate => {
             let ran = cluster.is_running(zone);
             log.begins(fault);
-            cluster.kill(zone).await?;
+            match fault.kind {
+                Kind::Terminate => cluster.terminate(zone).await?,
+                _ => cluster.kill(zone).await?,
+            }
             let gone = !cluster.is_running(zone);
             tokio::time::sleep(last).await;
             cluster.restart(zone)?;
@@ -56,6 +59,20 @@ async fn one(
             cluster.wait_serving(zone).await?;
             log.over(fault);
             Ok(ran && gone)
+        }
+        Kind::KillTwo => {
+            let ran = cluster.is_running(zone) && cluster.is_running(fault.other);
+            log.begins(fault);
+            cluster.kill(zone).await?;
+            cluster.kill(fault.other).await?;
+            for (zone, pause) in [(fault.other, last * 2 / 3), (zone, last / 3)] {
+                tokio::time::sleep(pause).await;
+                cluster.restart(zone)?;
+            }
+            cluster.wait_ready(fault.other).await?;
+            cluster.wait_ready(zone).await?;
+            log.over(fault);
+            Ok(ran)
         }
         Kind::Wipe => {
             // A cluster survives the loss of one disk only while the other two have everything.
@@ -111,7 +128,7 @@ async fn impose(
         Kind::Loss => {
             json!({"fault": "loss", "az": others, "for_ms": for_ms, "share": fault.share})
         }
-        Kind::Isolate | Kind::Kill | Kind::Pause | Kind::Wipe => {
+        Kind::Isolate | Kind::Kill | Kind::KillTwo | Kind::Terminate | Kind::Pause | Kind::Wipe => {
             json!({"fault": "partition", "az": others, "for_ms": for_ms})
         }
     };

@@ -22,14 +22,15 @@ pub(super) async fn watch(peers: Vec<String>, stream: &str, history: Shared) -> 
 
 pub(super) fn fault_begins(fault: &Fault) -> Note {
     let kind = match fault.kind {
-        Kind::Kill | Kind::Wipe => FaultKind::Down,
+        Kind::Kill | Kind::KillTwo | Kind::Terminate | Kind::Wipe => FaultKind::Down,
         Kind::Pause => FaultKind::Paused,
         Kind::Isolate | Kind::OneWay | Kind::Bridge => FaultKind::Cut,
         Kind::Delay => FaultKind::Slow,
         Kind::Loss => FaultKind::Lossy,
     };
     let mut zones = vec![fault.zone.to_owned()];
-    zones.extend((fault.kind == Kind::Bridge).then(|| fault.other.to_owned()));
+    zones
+        .extend(matches!(fault.kind, Kind::Bridge | Kind::KillTwo).then(|| fault.other.to_owned()));
     Note::FaultBegins { id: fault.to_string(), kind, zones, what: fault.to_string() }
 }
 

@@ -32,11 +32,15 @@ pub enum Kind {
     Loss,
     /// `kill -9` and the loss of the data directory, then a new node in its place.
     Wipe,
+    /// `kill -9` of two nodes, so that there is no quorum, then a start of each.
+    KillTwo,
+    /// SIGTERM, then a start.
+    Terminate,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Kind; 8] = [
+    pub const ALL: [Kind; 10] = [
         Kind::Kill,
         Kind::Pause,
         Kind::Isolate,
@@ -45,10 +49,12 @@ impl Kind {
         Kind::Delay,
         Kind::Loss,
         Kind::Wipe,
+        Kind::KillTwo,
+        Kind::Terminate,
     ];
 
     fn is_of_messages(self) -> bool {
-        !matches!(self, Kind::Kill | Kind::Pause | Kind::Wipe)
+        !matches!(self, Kind::Kill | Kind::Pause | Kind::Wipe | Kind::KillTwo | Kind::Terminate)
     }
 }
 
@@ -57,7 +63,7 @@ impl Kind {
 pub(super) struct Fault {
     pub(super) kind: Kind,
     pub(super) zone: &'static str,
-    /// The other end of a bridge.
+    /// The other end of a bridge, or the second node that is killed.
     pub(super) other: &'static str,
     /// Which direction a one-way fault cuts: `to` the others, or `from` them.
     pub(super) direction: &'static str,
@@ -93,6 +99,8 @@ impl fmt::Display for Fault {
         let Fault { kind, zone, other, direction, delay_ms, share } = self;
         match kind {
             Kind::Kill => write!(f, "kill -9 {zone}"),
+            Kind::KillTwo => write!(f, "kill -9 {zone} and {other}"),
+            Kind::Terminate => write!(f, "kill -TERM {zone}"),
             Kind::Wipe => write!(f, "{zone} loses its disk"),
             Kind::Pause => write!(f, "{zone} is paused"),
             Kind::Isolate => write!(f, "{zone} is cut off"),
@@ -129,12 +137,16 @@ impl Schedule {
             let kind = *of_messages.choose(&mut self.rng).unwrap_or(&Kind::Delay);
             self.fault(kind)
         });
-        let (calm, last) = (self.rng.random_range(200..1_200), self.rng.random_range(800..3_000));
+        // A process may return before the others have elected new leaders.
+        let shortest = if kind.is_of_messages() || kind == Kind::Wipe { 800 } else { 100 };
+        let calm = self.rng.random_range(200..1_200);
+        let last = self.rng.random_range(shortest..3_000);
+        // These end when a node is admitted or ready, which requires working links.
+        let is_alone = matches!(kind, Kind::Wipe | Kind::KillTwo);
         Step {
             calm: Duration::from_millis(calm),
             last: Duration::from_millis(last),
-            // A new node is admitted only while both others can reach each other.
-            around: around.filter(|around| around.zone != fault.zone && kind != Kind::Wipe),
+            around: around.filter(|around| around.zone != fault.zone && !is_alone),
             fault,
         }
     }

@@ -6,31 +6,50 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use tristream_cluster_tests::chaos::{self, Settings};
+use tristream_cluster_tests::chaos::{self, Report, Settings};
+use tristream_cluster_tests::clients::Kind;
+use tristream_cluster_tests::producers::Pace;
 use tristream_cluster_tests::recording;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn no_promise_breaks_in_half_a_minute_of_chaos() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let history = folder.path().join("chaos.jsonl");
+async fn run_clean(change: impl FnOnce(&mut Settings)) -> anyhow::Result<Report> {
     let seed = match std::env::var("TRISTREAM_SEED") {
         Ok(seed) => seed.parse()?,
         Err(_) => rand::random::<u32>().into(),
     };
     println!("again with TRISTREAM_SEED={seed}");
-    let storm = Duration::from_secs(30);
-    let settings = Settings {
-        storm,
+    let mut settings = Settings {
+        storm: Duration::from_secs(30),
         seed,
         producers: 4,
+        clients: chaos::CLIENTS,
+        pace: chaos::PACE,
         shards: 2,
         durability: Default::default(),
-        history: Some(history.clone()),
+        history: None,
     };
+    change(&mut settings);
     let report = chaos::run(&settings, &|words| println!("{words}")).await?;
     println!("{report:#?}");
     ensure!(report.is_clean(), "TRISTREAM_SEED={seed}: {report:#?}");
     ensure!(report.acked > 200, "only {} acks", report.acked);
+    Ok(report)
+}
+
+/// Only a client that makes a single attempt can check that a put refused with 503 was not stored.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_promise_breaks_for_an_sdk_without_retries() -> anyhow::Result<()> {
+    let change = |settings: &mut Settings| {
+        (settings.shards, settings.producers, settings.clients) = (3, 6, [Kind::RustSdk(1); 2]);
+        settings.pace = Pace { batch_max: 20, pause: Duration::ZERO, again: true };
+    };
+    run_clean(change).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_promise_breaks_in_half_a_minute_of_chaos() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let history = folder.path().join("chaos.jsonl");
+    let report = run_clean(|settings| settings.history = Some(history.clone())).await?;
     let faults = std::fs::read_to_string(&history)?.matches(r#""event":"fault""#).count();
     let inflicted: u64 = report.faults.values().map(|count| count.inflicted).sum();
     ensure!(faults as u64 == 2 * inflicted, "{faults} lines of {inflicted} faults");

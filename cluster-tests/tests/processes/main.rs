@@ -20,7 +20,6 @@ mod memory;
 mod monitoring;
 mod operations;
 mod pipeline;
-mod random_kills;
 mod released;
 mod replacement;
 mod reshard_churn;

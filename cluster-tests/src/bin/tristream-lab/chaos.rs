@@ -69,6 +69,8 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         seed,
         shards: arguments.shards,
         producers: arguments.producers.into(),
+        clients: chaos::CLIENTS,
+        pace: chaos::PACE,
         durability: arguments.durability,
         history: Some(history.clone()),
     };
