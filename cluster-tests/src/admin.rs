@@ -2,7 +2,6 @@
 //!
 //! Invariant: every wait has a time limit and says what it waited for. Must not know how the nodes were started.
 
-use std::future::Future;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -177,11 +176,11 @@ pub async fn wait_id(kinesis: &str, zone: &str, limit: Duration) -> anyhow::Resu
 }
 
 /// Calls `look` until it gives something, or fails after `limit` with `what` and the last result.
-pub async fn wait<T, F, L>(what: &str, limit: Duration, mut look: L) -> anyhow::Result<T>
-where
-    F: Future<Output = anyhow::Result<Option<T>>>,
-    L: FnMut() -> F,
-{
+pub async fn wait<T>(
+    what: &str,
+    limit: Duration,
+    mut look: impl AsyncFnMut() -> anyhow::Result<Option<T>>,
+) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {
         let met = match look().await {

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 use tristream_client::domain::StreamName;
@@ -33,6 +33,7 @@ use tristream_node::disk::{Disk, RealDisk, SimulatedDisk};
 use tristream_node::entropy::OsEntropy;
 use tristream_node::{Node, World};
 
+use crate::admin;
 use clocks::WrongClock;
 use stops::Stops;
 use wires::Wires;
@@ -360,45 +361,29 @@ impl Cluster {
     pub async fn wait_active(&self, name: &str) -> anyhow::Result<StreamDescription> {
         let name: StreamName = name.parse()?;
         let client = self.client(&[0, 1, 2], Options::default())?;
-        let until = Instant::now() + PATIENCE;
-        loop {
-            let described = client.describe_stream(&name).await;
-            if let Ok(stream) = &described
-                && stream.status == StreamStatus::Active
-                && (stream.map.shards().iter().zip(&stream.leaders))
-                    .all(|(shard, leader)| leader.is_some() || !shard.is_open())
-            {
-                return Ok(StreamDescription::clone(stream));
-            }
-            if Instant::now() > until {
-                bail!("stream {name} does not become active: {described:?}");
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        admin::wait(&format!("{name} to be active"), PATIENCE, async || {
+            let stream = client.describe_stream(&name).await?;
+            let has_leaders = (stream.map.shards().iter().zip(&stream.leaders))
+                .all(|(shard, leader)| leader.is_some() || !shard.is_open());
+            ensure!(stream.status == StreamStatus::Active && has_leaders, "{stream:?}");
+            Ok(Some(StreamDescription::clone(&stream)))
+        })
+        .await
     }
 
     /// Which seat leads the stream's first open shard, as far as `asked` knows.
     pub async fn leader(&self, asked: &[usize], name: &str) -> anyhow::Result<usize> {
         let name: StreamName = name.parse()?;
         let client = self.client(asked, Options::default())?;
-        let until = Instant::now() + PATIENCE;
-        loop {
-            let described = client.describe_stream(&name).await;
-            if let Ok(stream) = &described
-                && let Some(open) = stream.map.shards().iter().position(|shard| shard.is_open())
-                && let Some(Some(node)) = stream.leaders.get(open)
-            {
-                // The status lists the nodes by AZ, and the seats are in that order.
-                let nodes = client.cluster_status().await?.nodes;
-                if let Some(seat) = nodes.iter().position(|known| known.id == node.0) {
-                    return Ok(seat);
-                }
-            }
-            if Instant::now() > until {
-                bail!("{name} has no leader: {described:?}");
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        admin::wait(&format!("a leader of {name}"), PATIENCE, async || {
+            let stream = client.describe_stream(&name).await?;
+            let open = stream.map.shards().iter().position(|shard| shard.is_open());
+            let node = open.and_then(|open| stream.leaders.get(open)?.as_ref());
+            let node = node.with_context(|| format!("{stream:?}"))?;
+            // The status lists the nodes by AZ, and the seats are in that order.
+            Ok(client.cluster_status().await?.nodes.iter().position(|known| known.id == node.0))
+        })
+        .await
     }
 }
 
@@ -420,12 +405,6 @@ async fn end(runtime: Runtime) -> anyhow::Result<()> {
 
 /// Waits until `holds` says yes; an error that names `what` when it does not within `PATIENCE`.
 pub async fn wait_until(what: &str, mut holds: impl AsyncFnMut() -> bool) -> anyhow::Result<()> {
-    let until = Instant::now() + PATIENCE;
-    while !holds().await {
-        if Instant::now() > until {
-            bail!("waited in vain until {what}");
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    Ok(())
+    let what = format!("the condition that {what}");
+    admin::wait(&what, PATIENCE, async || Ok(holds().await.then_some(()))).await
 }

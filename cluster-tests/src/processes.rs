@@ -391,9 +391,8 @@ impl Cluster {
         let number = usize::from(number(zone)?);
         let by_hand = &mut self.by_hand[number];
         if let Some(mut child) = by_hand.take() {
-            return admin::wait(&format!("{zone} to end"), PROCESS_LIMIT, || {
-                let ended = child.try_wait();
-                async { Ok(ended?.map(|_| ())) }
+            return admin::wait(&format!("{zone} to end"), PROCESS_LIMIT, async || {
+                Ok(child.try_wait()?.map(drop))
             })
             .await;
         }
@@ -419,9 +418,8 @@ impl Cluster {
 
     async fn wait_up_gone(&mut self) -> anyhow::Result<()> {
         let Some(mut up) = self.up.take() else { return Ok(()) };
-        let gone = admin::wait("`tristream up` to end", PROCESS_LIMIT, || {
-            let ended = up.try_wait();
-            async { Ok(ended?.map(|_| ())) }
+        let gone = admin::wait("`tristream up` to end", PROCESS_LIMIT, async || {
+            Ok(up.try_wait()?.map(drop))
         });
         let gone = gone.await;
         if gone.is_err() {

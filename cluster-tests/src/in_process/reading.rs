@@ -8,11 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 use tristream_client::domain::SequenceNumber;
 
 use super::load::{Attempt, Fate};
-use crate::raw_http;
+use crate::{admin, raw_http};
 
 /// An answer over HTTP.
 #[derive(Clone, Debug)]
@@ -97,18 +96,12 @@ pub async fn read_all(address: &str, stream: &str) -> anyhow::Result<Contents> {
 
 /// Reads everything once the node's answers are not stale.
 pub async fn read_whole(address: &str, stream: &str) -> anyhow::Result<Contents> {
-    let until = Instant::now() + super::PATIENCE;
-    loop {
-        let read = read_all(address, stream).await;
-        match read {
-            Ok(read) if !read.stale => return Ok(read),
-            read if Instant::now() > until => {
-                let read = read?;
-                bail!("{address} stays stale, with {} records", read.records.len());
-            }
-            _ => tokio::time::sleep(Duration::from_millis(100)).await,
-        }
-    }
+    admin::wait(&format!("a current read from {address}"), super::PATIENCE, async || {
+        let read = read_all(address, stream).await?;
+        ensure!(!read.stale, "it is stale, with {} records", read.records.len());
+        Ok(Some(read))
+    })
+    .await
 }
 
 fn stored(shard: &str, record: &Value) -> anyhow::Result<Stored> {

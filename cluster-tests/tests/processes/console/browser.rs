@@ -5,14 +5,14 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
+use tristream_cluster_tests::admin;
 
 use super::LIMIT;
 
@@ -95,13 +95,10 @@ impl Browser {
     pub(super) async fn wait(&mut self, selector: &str, condition: &str) -> anyhow::Result<()> {
         let element = format!("document.querySelector({})", json!(selector));
         let expression = format!("(it => it.checkVisibility() && ({condition}))({element})");
-        let until = Instant::now() + LIMIT;
-        while !self.value(&expression).await.is_ok_and(|value| value == true) {
-            if Instant::now() > until {
-                let page = self.value("document.body.innerText").await?;
-                bail!("waited for {selector}: {condition}\npage: {page}\nlog: {:?}", self.errors);
-            }
-            sleep(Duration::from_millis(50)).await;
+        let holds = async || Ok((self.value(&expression).await? == true).then_some(()));
+        if let Err(error) = admin::wait(&format!("{selector}: {condition}"), LIMIT, holds).await {
+            let page = self.value("document.body.innerText").await?;
+            bail!("{error}\npage: {page}\nlog: {:?}", self.errors);
         }
         Ok(())
     }
