@@ -1,4 +1,4 @@
-//! Runs a command with a time limit.
+//! Runs a command with a time limit, and ends a run on a signal.
 //!
 //! Invariant: a command that exceeds its limit is killed and reported, so no test hangs.
 
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs a command to its end and gives status, stdout and stderr. Fails if the command cannot start or exceeds
 /// `limit`, but not for a non-zero exit status.
@@ -31,6 +32,17 @@ pub async fn stdout(command: &mut Command, limit: Duration) -> anyhow::Result<St
         );
     }
     String::from_utf8(output.stdout).with_context(|| format!("{shown} printed no UTF-8"))
+}
+
+/// Runs `work` until SIGINT or SIGTERM arrives. It is then dropped, which ends the nodes that it started.
+pub async fn interruptible<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
+    tokio::select! {
+        result = work => result,
+        _ = interrupt.recv() => bail!("interrupted; the nodes are ended"),
+        _ = terminate.recv() => bail!("terminated; the nodes are ended"),
+    }
 }
 
 /// Whether a program of this name is on the path.

@@ -4,14 +4,13 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tristream_client::domain::Durability;
 use tristream_client::recording::{Note, Run};
 use tristream_cluster_tests::chaos::{self, Report, Settings};
+use tristream_cluster_tests::command;
 use tristream_cluster_tests::recording::{self, Story};
 
 /// What `--help` adds to the flags.
@@ -117,8 +116,6 @@ fn page(arguments: &Arguments, seed: u64, history: &Path) -> anyhow::Result<Path
 
 /// Runs it with a progress bar. SIGINT and SIGTERM end the run and all of its processes.
 async fn watched(settings: &Settings) -> anyhow::Result<Report> {
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
-    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let begun = Instant::now();
     let bar = bar(settings.storm);
     let progress = |words: &str| match bar.is_hidden() {
@@ -129,9 +126,7 @@ async fn watched(settings: &Settings) -> anyhow::Result<Report> {
         false => bar.set_message(words.to_owned()),
     };
     let ran = tokio::select! {
-        ran = chaos::run(settings, &progress) => ran,
-        _ = interrupt.recv() => Err(anyhow::anyhow!("interrupted; the nodes are ended")),
-        _ = terminate.recv() => Err(anyhow::anyhow!("terminated; the nodes are ended")),
+        ran = command::interruptible(Box::pin(chaos::run(settings, &progress))) => ran,
         () = tick(&bar, begun) => Err(anyhow::anyhow!("the clock ended")),
     };
     bar.finish_and_clear();

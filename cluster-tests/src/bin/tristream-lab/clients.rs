@@ -1,10 +1,9 @@
 //! `clients`: options, progress and table of a run of `tristream_cluster_tests::client_walks`.
 
-use anyhow::Context;
 use clap::Args;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tristream_cluster_tests::client_walks::{self, Outcome, Report, Row, Settings};
+use tristream_cluster_tests::command;
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
@@ -57,18 +56,12 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
 
 /// SIGINT and SIGTERM end the run and all of its processes.
 async fn watched(settings: &Settings) -> anyhow::Result<Report> {
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
-    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let begun = Instant::now();
     let progress = |words: &str| {
         let seconds = begun.elapsed().as_secs_f64();
         super::simulate::complain(&format!("{seconds:>6.1} s  {words}"));
     };
-    tokio::select! {
-        ran = client_walks::run(settings, &progress) => ran,
-        _ = interrupt.recv() => Err(anyhow::anyhow!("interrupted; the nodes are ended")),
-        _ = terminate.recv() => Err(anyhow::anyhow!("terminated; the nodes are ended")),
-    }
+    command::interruptible(Box::pin(client_walks::run(settings, &progress))).await
 }
 
 /// Runs the walk of the AWS SDK for Rust.

@@ -20,7 +20,6 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::Parser;
 use tokio::process::Command;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 use tristream_cluster_tests::aws_cli::AwsCli;
 use tristream_cluster_tests::history::{Event, History, RecordId};
@@ -62,19 +61,7 @@ struct Arguments {
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let mut terminate = match signal(SignalKind::terminate()) {
-        Ok(terminate) => terminate,
-        Err(error) => {
-            println!("walk: FAILED: no signals: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    let walked = tokio::select! {
-        walked = walk(&arguments) => walked,
-        _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("ended by Ctrl-C")),
-        _ = terminate.recv() => Err(anyhow::anyhow!("ended by SIGTERM")),
-    };
-    match walked {
+    match command::interruptible(Box::pin(walk(&arguments))).await {
         Ok(()) => {
             println!("walk: passed");
             ExitCode::SUCCESS
