@@ -2,45 +2,23 @@
 # `docker run -p 127.0.0.1:4567:4567 tristream up` runs a whole cluster in one container.
 # An image to publish: `--build-arg PROFILE=dist` makes the program of the packages, in a longer build.
 
+# The workspace with empty crates. It changes only with the manifests, so an edited source file fetches and compiles no
+# dependency again.
+FROM rust:1.95-bookworm AS skeleton
+WORKDIR /src
+COPY . .
+RUN find . -type f ! -name 'Cargo.*' ! -name lib.rs ! -name main.rs ! -name build.rs ! -path '*/benches/*' -delete \
+    && find . -type d -empty -delete \
+    && find . -name '*.rs' -exec sh -c 'echo "pub fn main() {}" | tee "$@" >/dev/null' sh {} +
+
 FROM rust:1.95-bookworm AS builder
 ARG PROFILE=release
 WORKDIR /src
-# Dependencies are a layer of their own: an edited source file fetches and compiles none of them again.
-COPY Cargo.toml Cargo.lock clippy.toml rustfmt.toml ./
-COPY proto/Cargo.toml proto/Cargo.toml
-COPY client/Cargo.toml client/Cargo.toml
-COPY client/cli/Cargo.toml client/cli/Cargo.toml
-COPY node/Cargo.toml node/Cargo.toml
-COPY node/allocator/Cargo.toml node/allocator/Cargo.toml
-COPY node/aws/Cargo.toml node/aws/Cargo.toml
-COPY node/security/Cargo.toml node/security/Cargo.toml
-COPY node/tables/Cargo.toml node/tables/Cargo.toml
-COPY worker/Cargo.toml worker/Cargo.toml
-COPY worker/agent/Cargo.toml worker/agent/Cargo.toml
-COPY worker/jobs/Cargo.toml worker/jobs/Cargo.toml
-COPY worker/sql/Cargo.toml worker/sql/Cargo.toml
-COPY cluster-tests/Cargo.toml cluster-tests/Cargo.toml
-COPY cluster-tests/interpose/Cargo.toml cluster-tests/interpose/Cargo.toml
-COPY cluster-tests/planted/Cargo.toml cluster-tests/planted/Cargo.toml
-COPY xtask/Cargo.toml xtask/Cargo.toml
-RUN mkdir -p proto/src client/src client/cli/src node/src node/aws/src node/security/src node/tables/src node/benches \
-        node/allocator/src worker/src worker/agent/src worker/jobs/src worker/sql/src \
-        cluster-tests/src cluster-tests/interpose/src cluster-tests/planted/src xtask/src \
-    && touch proto/src/lib.rs client/src/lib.rs client/cli/src/lib.rs node/src/lib.rs node/aws/src/lib.rs \
-        node/allocator/src/lib.rs node/security/src/lib.rs node/tables/src/lib.rs \
-        worker/src/lib.rs worker/agent/src/lib.rs worker/jobs/src/lib.rs worker/sql/src/lib.rs \
-        cluster-tests/src/lib.rs cluster-tests/interpose/src/lib.rs cluster-tests/planted/src/lib.rs \
-    && echo 'fn main() {}' | tee proto/build.rs node/src/main.rs node/benches/log.rs node/benches/log_figures.rs \
-        node/benches/encodings.rs xtask/src/main.rs >/dev/null \
-    && cargo build --profile "$PROFILE" --locked -p tristream-node
-COPY proto proto
-COPY client client
-COPY node node
-COPY worker worker
-# Newer than the empty stand-ins above, whatever the clock of the checkout says.
-RUN touch proto/build.rs proto/src/lib.rs client/src/lib.rs client/cli/src/lib.rs node/src/lib.rs \
-        node/allocator/src/lib.rs node/aws/src/lib.rs node/security/src/lib.rs node/tables/src/lib.rs node/src/main.rs \
-        worker/src/lib.rs worker/agent/src/lib.rs worker/jobs/src/lib.rs worker/sql/src/lib.rs \
+COPY --from=skeleton /src .
+RUN cargo build --profile "$PROFILE" --locked -p tristream-node
+COPY . .
+# The sources must be newer than the empty crates, whatever their times in the checkout are.
+RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
     && cargo build --profile "$PROFILE" --locked -p tristream-node \
     && install -D target/*/tristream /out/tristream
 

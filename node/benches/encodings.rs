@@ -4,9 +4,12 @@
 //! `tree` goes through a tree of values, as all other operations do and as a put with a mistake does; `direct` is the
 //! way of usual puts and of all reads.
 
-use bytes::Bytes;
-use criterion::{Criterion, Throughput};
+#![allow(clippy::print_stdout)]
+
 use std::hint::black_box;
+
+use bytes::Bytes;
+use tokio::time::Instant;
 use tristream_aws::{Members, Protocol, Value};
 use tristream_node::services::kinesis::{Operation, Records, SERVICE, read_put};
 use tristream_proto::domain::{
@@ -15,30 +18,34 @@ use tristream_proto::domain::{
 
 const RECORDS: usize = 500;
 const DATA_BYTES: usize = 1_000;
+const RUNS: usize = 1_001;
 
 fn main() {
-    let mut criterion = Criterion::default().sample_size(20).configure_from_args();
     for (name, encoding) in [("Json", Protocol::Json11), ("Cbor", Protocol::Cbor11)] {
-        let mut group = criterion.benchmark_group(name);
-        group.throughput(Throughput::Elements(RECORDS as u64));
-
         let entries: Vec<Value> = (0..RECORDS).map(entry).collect();
         let input = Members::new().with("StreamName", "orders").with("Records", entries);
         let body = Bytes::from(encoding.encode(&input));
         let put = Operation::named("PutRecords").expect("the model has it");
         assert!(read_put(put, encoding, &body).is_some(), "a usual put");
-        group.bench_function("put/tree", |b| b.iter(|| tree_of_put(encoding, &body)));
-        group.bench_function("put/direct", |b| b.iter(|| read_put(put, encoding, &body)));
+        measure(name, "put/tree", || tree_of_put(encoding, black_box(&body)));
+        measure(name, "put/direct", || read_put(put, encoding, black_box(&body)));
 
         let records: Vec<StoredRecord> = (0..RECORDS).map(stored).collect();
         let page = |records: Value| encoding.encode(&Members::new().with("Records", records));
-        group.bench_function("read/tree", |b| b.iter(|| page(tree_of_records(&records))));
-        group.bench_function("read/direct", |b| {
-            b.iter(|| page(Value::direct(Records(records.clone(), vec![]))))
-        });
-        group.finish();
+        measure(name, "read/tree", || page(tree_of_records(&records)));
+        measure(name, "read/direct", || page(Value::direct(Records(records.clone(), vec![]))));
     }
-    criterion.final_summary();
+}
+
+/// Prints the median time of `work`.
+fn measure<T>(encoding: &str, what: &str, work: impl Fn() -> T) {
+    let mut times = [(); RUNS].map(|()| {
+        let began = Instant::now();
+        black_box(work());
+        began.elapsed()
+    });
+    times.sort_unstable();
+    println!("{encoding}/{what:<12} {:>9.1?} for {RECORDS} records", times[RUNS / 2]);
 }
 
 fn data(at: usize) -> Bytes {

@@ -2,13 +2,15 @@
 //!
 //! The command line sets it up once. Must not know what is logged.
 
+mod targets;
+
 use std::io::IsTerminal;
 
 use anyhow::Context;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// The variable that holds the filter, such as `debug` or `tristream_node::raft=trace,info`.
+/// The variable that holds the filter, such as `debug` or `tristream_raft=trace,info`.
 pub const FILTER_VARIABLE: &str = "TRISTREAM_LOG";
 
 /// Libraries that log much at `info`. A filter that names them takes precedence.
@@ -33,9 +35,10 @@ pub fn init(level_default: &str, allows_colors: bool) -> anyhow::Result<()> {
 
 fn filter(wanted: &str, level_default: &str) -> anyhow::Result<EnvFilter> {
     let wanted = if wanted.trim().is_empty() { level_default } else { wanted };
-    let consensus = crate::raft::LOG_TARGET;
+    let consensus = tristream_raft::LOG_TARGET;
     // openraft logs an error for every group that closes; `raft` itself logs the groups that stop unexpectedly.
     let quiet = format!("{consensus}=off,{QUIET_LIBRARIES}");
+    let wanted = targets::translate(wanted);
     Ok(EnvFilter::builder().parse(format!("{quiet},{wanted}"))?)
 }
 
@@ -48,7 +51,7 @@ mod tests {
         let text = |wanted| filter(wanted, "info").expect("valid").to_string();
         for wanted in ["", " ", "debug"] {
             let filter = text(wanted);
-            let consensus = format!("{}=off", crate::raft::LOG_TARGET);
+            let consensus = format!("{}=off", tristream_raft::LOG_TARGET);
             assert!(filter.contains(&consensus) && filter.contains("h2=warn"), "{filter}");
         }
         assert!(text("").contains("info"));

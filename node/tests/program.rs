@@ -41,7 +41,9 @@ fn stderr(output: &Output) -> String {
 #[test]
 fn it_tells_its_version() {
     let told = stdout(&tristream(&["--version"]));
-    assert_eq!(told.trim(), format!("tristream {}", env!("CARGO_PKG_VERSION")));
+    let is_test_build = tristream_base::planted::COMPILED;
+    let mark = if is_test_build { " (test build with planted bugs, all off)" } else { "" };
+    assert_eq!(told.trim(), format!("tristream {}{mark}", env!("CARGO_PKG_VERSION")));
 }
 
 #[test]

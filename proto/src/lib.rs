@@ -11,6 +11,7 @@ mod codec;
 pub mod convert;
 pub mod domain;
 pub mod load;
+pub mod processes;
 pub mod recording;
 pub mod sigv4;
 pub mod status;

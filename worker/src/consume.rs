@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use tristream_boxed::boxed;
 use tristream_cli::endpoints::{Endpoints, explain};
 use tristream_cli::stop_signals::StopSignals;
 use tristream_cli::{StartArg, screen, when};
@@ -83,6 +84,7 @@ pub struct Args {
 }
 
 /// Runs the handler until Ctrl-C.
+#[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     ensure!((1..=900).contains(&args.timeout.as_secs()), "--timeout must be 1s to 15m");
     let (mut signals, client) = (StopSignals::listen()?, args.endpoints.client()?);

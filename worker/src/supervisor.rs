@@ -13,6 +13,7 @@ use anyhow::Context;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tristream_boxed::boxed;
 use tristream_cli::endpoints::{Endpoints, connect, explain};
 use tristream_cli::stop_signals::StopSignals;
 use tristream_cli::{credentials, secrets, text_file};
@@ -77,6 +78,7 @@ struct Running {
 }
 
 /// Runs a worker until it is stopped.
+#[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut signals = StopSignals::listen()?;
     let files = args.read()?;

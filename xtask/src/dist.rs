@@ -74,6 +74,13 @@ struct Contents {
 impl Contents {
     fn collect(program: &Path) -> anyhow::Result<Contents> {
         let version = String::from_utf8(output(program, &["--version"])?)?;
+        if version.contains("planted") {
+            bail!(
+                "{} is a test build with planted bugs, so nothing was packaged: build it with \
+                 `cargo build --release`, without --workspace",
+                program.display()
+            );
+        }
         let version = version.trim().strip_prefix("tristream ");
         let version = version.context("the program says no version")?.to_owned();
         let script = |(shell, _)| Ok((shell, output(program, &["completions", shell])?));

@@ -13,13 +13,8 @@ type Step = (&'static str, &'static [&'static str], Option<(&'static str, &'stat
 const CHECK: [Step; 4] = [
     ("format", &["fmt", "--all", "--check"], None),
     ("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"], None),
-    // That crate has the sources of the node once more.
-    (
-        "docs",
-        &["doc", "--workspace", "--exclude", "tristream-planted", "--no-deps"],
-        Some(("RUSTDOCFLAGS", "-D warnings")),
-    ),
-    ("house rules", &["test", "--quiet", "--workspace", "--test", "house"], None),
+    ("docs", &["doc", "--workspace", "--no-deps"], Some(("RUSTDOCFLAGS", "-D warnings"))),
+    ("house rules", &["test", "--quiet", "--package", "xtask", "--test", "house"], None),
 ];
 const TESTS: Step = ("tests", &["test", "--workspace"], None);
 const FIX: [Step; 2] = [

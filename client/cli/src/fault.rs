@@ -5,6 +5,7 @@
 
 mod admin;
 mod process;
+mod processes;
 mod siblings;
 mod transport;
 mod wipe;

@@ -1,105 +1,19 @@
-//! The HTTP/1.1 client for the Kinesis port of a node, which also serves the admin API and the console.
+//! Signed requests to the Kinesis port of a node, which also serves the admin API and the console.
 //!
-//! Invariant: every wait and every buffered response has a limit. Must not know what a response means.
+//! Must not know what a response means.
 
-mod web;
-
-use std::io;
-use std::time::Duration;
-
-use anyhow::{Context, anyhow};
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
-use http::request::{Builder, Parts};
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::request::Builder;
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
 use tristream_client::{Access, Client};
-use tristream_proto::domain::Timestamp;
-use tristream_proto::sigv4::{self, Credentials, NATIVE_SERVICE};
+pub use tristream_http::{FetchError, Limits, fetch, request, request_over, sign, tls};
+use tristream_proto::sigv4::{self, Credentials};
 
-pub use self::web::{FetchError, fetch, tls};
 use crate::when;
 
 const TARGET: &str = "x-amz-target";
-
-/// The limits of one request.
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    time: Duration,
-    body_bytes: usize,
-}
-
-impl Limits {
-    /// For operations of the Kinesis API. The time outlasts every deadline of a node.
-    pub(crate) const KINESIS: Limits = Limits::new(Duration::from_secs(60), 8 << 20);
-
-    /// The whole response must arrive within `time`, and its body may have at most `body_bytes`.
-    pub const fn new(time: Duration, body_bytes: usize) -> Limits {
-        Limits { time, body_bytes }
-    }
-
-    async fn in_time<T>(self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-        timeout(self.time, work).await.map_err(|_| anyhow!("the request timed out"))?
-    }
-
-    /// Reads a body to its end.
-    pub(crate) async fn read(self, body: Incoming) -> anyhow::Result<Bytes> {
-        self.in_time(collect(body, self.body_bytes)).await
-    }
-}
-
-/// Sends one request to `address` (`host:port`) on a connection of its own.
-pub async fn request(
-    address: &str,
-    head: Builder,
-    body: Bytes,
-    limits: Limits,
-) -> anyhow::Result<(StatusCode, Bytes)> {
-    request_over(connect(address), address, head, body, limits).await
-}
-
-/// Like [`request`], on the connection that `connecting` opens.
-pub async fn request_over<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
-    connecting: impl Future<Output = io::Result<S>>,
-    address: &str,
-    head: Builder,
-    body: Bytes,
-    limits: Limits,
-) -> anyhow::Result<(StatusCode, Bytes)> {
-    let exchange = async {
-        let mut connection = Connection::over(connecting.await?, address).await?;
-        connection.send(head.header(CONNECTION, "close"), body, limits).await
-    };
-    limits.in_time(exchange).await
-}
-
-/// Signs a request for one of a node's own pages at `address`. The same address and body must be sent with it.
-pub fn sign(
-    request: Builder,
-    address: &str,
-    body: &[u8],
-    credentials: &Credentials,
-    now: Timestamp,
-) -> anyhow::Result<Builder> {
-    let mut parts = addressed(request, address)?;
-    let payload = sigv4::payload_hash(body);
-    sigv4::sign(&mut parts, &payload, credentials, (sigv4::OWN_REGION, NATIVE_SERVICE), now)?;
-    let head = Request::builder().method(parts.method).uri(parts.uri);
-    Ok(parts.headers.iter().fold(head, |head, (name, value)| head.header(name, value)))
-}
-
-fn addressed(head: Builder, address: &str) -> anyhow::Result<Parts> {
-    let (mut parts, ()) = head.body(())?.into_parts();
-    parts.headers.insert(HOST, address.parse()?);
-    Ok(parts)
-}
 
 /// The Kinesis port of a node, and the key that signs the requests to it.
 #[derive(Clone, Debug)]
@@ -140,36 +54,17 @@ pub(crate) fn kinesis(operation: &str) -> Builder {
         .header(TARGET, format!("Kinesis_20131202.{operation}"))
 }
 
-/// An open connection, for one request at a time.
+/// An open connection, for one operation of Kinesis or DynamoDB at a time.
 pub(crate) struct Connection {
-    address: String,
-    /// Signs the requests, which must be for operations of Kinesis or DynamoDB.
-    key: Option<Credentials>,
-    sender: SendRequest<Full<Bytes>>,
-    /// Reads and writes until the connection is dropped.
-    _driver: JoinSet<()>,
+    port: Port,
+    inner: tristream_http::Connection,
 }
 
 impl Connection {
     /// Connects to a port.
     pub(crate) async fn open(port: &Port, limits: Limits) -> anyhow::Result<Connection> {
-        let Port { address, key } = port;
-        let opened = limits.in_time(async { Self::over(connect(address).await?, address).await });
-        let opened = opened.await.with_context(|| format!("cannot reach {address}"))?;
-        Ok(Connection { key: key.clone(), ..opened })
-    }
-
-    async fn over(
-        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        address: &str,
-    ) -> anyhow::Result<Connection> {
-        let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-        let mut driver = JoinSet::new();
-        driver.spawn(async move {
-            // The request that an error interrupts reports it.
-            let _ = connection.await;
-        });
-        Ok(Connection { address: address.to_owned(), key: None, sender, _driver: driver })
+        let inner = tristream_http::Connection::open(&port.address, limits).await?;
+        Ok(Connection { port: port.clone(), inner })
     }
 
     /// Sends a request and reads the whole response.
@@ -179,11 +74,7 @@ impl Connection {
         body: Bytes,
         limits: Limits,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let exchange = async {
-            let response = self.response(head, body).await?;
-            Ok((response.status(), collect(response.into_body(), limits.body_bytes).await?))
-        };
-        limits.in_time(exchange).await
+        self.inner.send(self.signed(head, &body)?, body, limits).await
     }
 
     /// Sends a request whose response is a stream. Only the wait for the head is limited.
@@ -193,91 +84,16 @@ impl Connection {
         body: Bytes,
         limits: Limits,
     ) -> anyhow::Result<Response<Incoming>> {
-        limits.in_time(self.response(head, body)).await
+        self.inner.begin(self.signed(head, &body)?, body, limits).await
     }
 
-    async fn response(&mut self, head: Builder, body: Bytes) -> anyhow::Result<Response<Incoming>> {
-        let mut parts = addressed(head, &self.address)?;
-        if let Some(key) = &self.key {
-            let region = parts.extensions.remove::<Region>();
-            let region = region.as_ref().map_or(sigv4::OWN_REGION, |region| &region.0);
-            let target = parts.headers.get(TARGET).map_or(&[][..], |target| target.as_bytes());
-            let service = if target.starts_with(b"DynamoDB") { "dynamodb" } else { "kinesis" };
-            let payload = sigv4::payload_hash(&body);
-            sigv4::sign(&mut parts, &payload, key, (region, service), when::now())?;
-        }
-        let request = Request::from_parts(parts, Full::new(body));
-        self.sender.ready().await?;
-        Ok(self.sender.send_request(request).await?)
-    }
-}
-
-async fn connect(address: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
-}
-
-async fn collect(body: Incoming, bytes_max: usize) -> anyhow::Result<Bytes> {
-    match Limited::new(body, bytes_max).collect().await {
-        Ok(body) => Ok(body.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => {
-            Err(anyhow!("the response has more than {bytes_max} bytes"))
-        }
-        Err(error) => Err(anyhow::Error::from_boxed(error)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
-
-    use super::*;
-
-    /// The outcome of a request to a server that sends `response` and then keeps the connection open.
-    async fn outcome(response: &str) -> Result<(u16, Bytes), String> {
-        let (near, mut far) = duplex(1 << 16);
-        let server = async {
-            far.read_u8().await.expect("a request");
-            far.write_all(response.as_bytes()).await.expect("written");
-            tokio::time::sleep(Duration::from_secs(3600)).await;
-        };
-        let limits = Limits::new(Duration::from_secs(1), 5);
-        let client =
-            request_over(async { Ok(near) }, "a:1", Request::get("/"), Bytes::new(), limits);
-        tokio::select! {
-            outcome = client => outcome.map(|(status, body)| (status.as_u16(), body)).map_err(|error| error.to_string()),
-            () = server => panic!("the client is still waiting"),
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_signed_request_is_sent_as_it_was_signed() {
-        let key = Credentials { access_key_id: "A".into(), secret_access_key: "a".into() };
-        let head = sign(Request::get("/metrics?a=b"), "a:1", b"", &key, Timestamp(0)).unwrap();
-        let signature = head.headers_ref().unwrap()[AUTHORIZATION].to_str().unwrap().to_owned();
-        assert!(signature.contains("/tristream/aws4_request, SignedHeaders=host;x-amz-date,"));
-        let ((near, mut far), mut sent) = (duplex(1 << 16), String::new());
-        let request = request_over(async { Ok(near) }, "a:1", head, Bytes::new(), Limits::KINESIS);
-        let _ = tokio::join!(request, far.read_to_string(&mut sent));
-        assert!(sent.starts_with("GET /metrics?a=b ") && sent.contains(&signature), "{sent}");
-        assert_eq!(sent.matches("host: a:1").count(), 1, "{sent}");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_response_is_limited_in_time_and_size() {
-        let head = |length| format!("HTTP/1.1 403 No\r\ncontent-length: {length}\r\n\r\n");
-        assert_eq!(outcome(&(head(5) + "hello")).await, Ok((403, "hello".into())));
-        let chunked = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n";
-        assert_eq!(outcome(chunked).await, Ok((200, "ok".into())));
-        for (response, why) in [
-            (head(6) + "hello!", "more than 5 bytes"),
-            (head(5) + "hel", "timed out"),
-            (String::new(), "timed out"),
-            ("SSH-2.0\r\n\r\n{}".to_owned(), "HTTP"),
-        ] {
-            let error = outcome(&response).await.expect_err("no valid response");
-            assert!(error.contains(why), "{response:?}: {error}");
-        }
+    fn signed(&self, mut head: Builder, body: &[u8]) -> anyhow::Result<Builder> {
+        let Port { address, key: Some(key) } = &self.port else { return Ok(head) };
+        let region = head.extensions_mut().and_then(|all| all.remove::<Region>());
+        let region = region.as_ref().map_or(sigv4::OWN_REGION, |region| &region.0);
+        let target = head.headers_ref().and_then(|all| all.get(TARGET));
+        let is_dynamodb = target.is_some_and(|target| target.as_bytes().starts_with(b"DynamoDB"));
+        let service = if is_dynamodb { "dynamodb" } else { "kinesis" };
+        tristream_http::sign_for((region, service), head, address, body, key, when::now())
     }
 }

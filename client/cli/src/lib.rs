@@ -32,6 +32,8 @@ pub mod text_file;
 mod waiting;
 pub mod when;
 
+use futures::future::LocalBoxFuture;
+
 use std::process::ExitCode;
 
 pub use bench::reported_cpu_seconds;
@@ -80,24 +82,26 @@ pub enum Command {
 
 impl Command {
     /// Runs the command.
-    pub async fn run(self) -> anyhow::Result<ExitCode> {
-        match self {
-            Command::Stream(args) => stream::run(args).await,
-            Command::Put(args) => put::run(args).await,
-            Command::Tail(args) => tail::run(args).await,
-            Command::Group(args) => group::run(args).await,
-            Command::Status(args) => status::run(args).await,
-            Command::Console(args) => identity::console::run(args).await,
-            Command::Secure(args) => secure::run(args).await,
-            Command::User(args) => identity::user::run(args).await,
-            Command::Key(args) => identity::key::run(args).await,
-            Command::Policy(args) => identity::policy::run(args).await,
-            Command::Drain(args) => drain::run(args).await,
-            Command::Moves(args) => moves::run(args).await,
-            Command::Backup(args) => Box::pin(backup::run(args)).await,
-            Command::Fault(args) => fault::run(args).await,
-            Command::Bench(args) => bench::run(args).await,
-        }
+    pub fn run(self) -> LocalBoxFuture<'static, anyhow::Result<ExitCode>> {
+        Box::pin(async move {
+            match self {
+                Command::Stream(args) => stream::run(args).await,
+                Command::Put(args) => put::run(args).await,
+                Command::Tail(args) => tail::run(args).await,
+                Command::Group(args) => group::run(args).await,
+                Command::Status(args) => status::run(args).await,
+                Command::Console(args) => identity::console::run(args).await,
+                Command::Secure(args) => secure::run(args).await,
+                Command::User(args) => identity::user::run(args).await,
+                Command::Key(args) => identity::key::run(args).await,
+                Command::Policy(args) => identity::policy::run(args).await,
+                Command::Drain(args) => drain::run(args).await,
+                Command::Moves(args) => moves::run(args).await,
+                Command::Backup(args) => Box::pin(backup::run(args)).await,
+                Command::Fault(args) => fault::run(args).await,
+                Command::Bench(args) => bench::run(args).await,
+            }
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use serde_json::json;
+use tristream_boxed::boxed;
 use tristream_proto::wire::ClusterStatusResponse as Status;
 
 use crate::endpoints::{Endpoints, explain};
@@ -55,6 +56,7 @@ pub struct Args {
 }
 
 /// Runs the command.
+#[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut waiting = Waiting::begin(&args.endpoints, args.timeout).await?;
     let (node, version) = (waiting.node(&args.node)?, waiting.status.cluster_version);

@@ -10,7 +10,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use super::{Failure, Outcome, Put, PutClient, is_retryable};
-use crate::{aws_cli, command};
+use crate::clients::aws_cli;
+use crate::command;
 
 const PROGRAM: &str = include_str!("boto3_client.py");
 /// The interpreter; `TRISTREAM_PYTHON` names another one, of a virtual environment with boto3 for example.

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use tristream_checker::history::Position;
 use tristream_client::domain::{Effect, PartitionKey, Record, Retry, SequenceNumber, StreamName};
 use tristream_client::{Client, Error};
 
 use super::{Failure, Outcome, Put, PutClient};
-use crate::aws_cli;
-use crate::history::Position;
+use crate::clients::aws_cli;
 
 /// The native client.
 pub struct Native(pub Client);

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::{Failure, Outcome, Put, PutClient, is_retryable};
-use crate::{aws_cli, raw_http};
+use crate::clients::{aws_cli, raw_http};
 
 /// One attempt.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(15);

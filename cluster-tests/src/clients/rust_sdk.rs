@@ -7,7 +7,7 @@ use aws_sdk_kinesis::types::PutRecordsRequestEntry;
 use futures::future::BoxFuture;
 
 use super::{Failure, Outcome, Put, PutClient, is_retryable};
-use crate::{aws_cli, sdk};
+use crate::clients::{aws_cli, sdk};
 
 /// The AWS SDK for Rust. After a failed call it uses the next node.
 pub struct RustSdk {

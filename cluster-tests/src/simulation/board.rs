@@ -11,16 +11,16 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
+use tristream_checker::history::{
+    Begun, Event, History, Hope, Position, RecordId, SequenceNumber, ShardSeen, Source, Tip,
+};
 use tristream_client::domain::{HashKey, ShardId, StreamName};
 use tristream_client::recording::Note;
-use tristream_node::metadata::View;
+use tristream_state::metadata::View;
 
 use super::blocks::Copy;
 use super::encryption::Secrecy;
 use super::names::{first_in, node_of};
-use crate::history::{
-    Begun, Event, History, Hope, Position, RecordId, SequenceNumber, ShardSeen, Source, Tip,
-};
 
 /// The name of the main stream.
 pub(super) const STREAM: &str = "orders";

@@ -4,15 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tristream_checker::history::{Census, History, Promotion, Replica};
 use tristream_client::domain::{GroupId, NodeId};
-use tristream_node::metadata::{Order, View};
-use tristream_node::node::Window;
-use tristream_node::raft::Status;
+use tristream_raft::Status;
+use tristream_server::node::Window;
+use tristream_state::metadata::{Order, View};
 
 use super::board::Board;
 use super::cluster::Cluster;
 use super::names::{AZS, name};
-use crate::history::{Census, History, Promotion, Replica};
 
 const VIEW: &str = "the view";
 

@@ -9,6 +9,8 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};
+use tristream_base::net::Net;
+use tristream_checker::history::{self, Event, Position, ShardSeen};
 use tristream_client::domain::{
     Effect, PartitionKey, Record, SequenceNumber, Shard, StoredRecord, StreamName,
 };
@@ -16,14 +18,12 @@ use tristream_client::wire::subscribe_request::From as WireFrom;
 use tristream_client::{
     Client, Connection, Connector, Error, Options, Start, StreamDescription, StreamStatus,
 };
-use tristream_node::net::Net;
 
 use super::board::{Board, Outcome, Phase, explicit_hash};
 use super::link::Link;
 use super::names::{AZS, first_in, peer_address};
 use super::subscription::Subscription;
 use super::world::SimulatedNet;
-use crate::history::{self, Event, Position, ShardSeen};
 
 /// Most records of one call.
 const BATCH_MAX: usize = 8;

@@ -11,8 +11,8 @@ use futures::future::LocalBoxFuture;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
-use tristream_node::config::Log;
-use tristream_node::disk::{Damage, SimulatedDisk};
+use tristream_base::disk::{Damage, SimulatedDisk};
+use tristream_server::config::Log;
 use turmoil::Sim;
 
 use super::blocks::Copy;

@@ -10,12 +10,12 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
+use tristream_checker::history::tables::{Lease, Request, Response, Take};
 use turmoil::net::TcpStream;
 
 use super::board::Board;
 use super::names::{AZS, kinesis_address, next_in};
-use crate::history::tables::{Lease, Request, Response, Take};
-use crate::raw_http::{Answer, dynamodb_over};
+use crate::clients::raw_http::{Answer, dynamodb_over};
 
 const TABLE: &str = "leases";
 const INDEX: &str = "by-owner";

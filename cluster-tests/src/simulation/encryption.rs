@@ -15,16 +15,16 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
+use tristream_base::disk::{Disk, Open, SimulatedDisk};
+use tristream_checker::history::RecordId;
 use tristream_client::domain::{RecordPosition, ShardId};
-use tristream_node::disk::{Disk, Open, SimulatedDisk};
-use tristream_node::metadata::{StoredKey, Stream, View};
 use tristream_security::{DataKey, Secret, Secrets};
+use tristream_state::metadata::{StoredKey, Stream, View};
 
 use super::blocks::Copy;
 use super::board::{Board, Phase};
 use super::kinesis::{Silence, call};
 use super::place::Place;
-use crate::history::RecordId;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(150);
 /// Longest pause after a change.

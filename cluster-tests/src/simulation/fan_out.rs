@@ -15,13 +15,13 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
+use tristream_checker::history::{Event, Stored};
 use turmoil::net::TcpStream;
 
 use super::board::{Board, Phase};
 use super::kinesis::{answered, call, position};
 use super::names::{kinesis_address, next_in};
-use crate::event_stream::{Answer, EventStream, Message, subscribe};
-use crate::history::{Event, Stored};
+use crate::clients::event_stream::{Answer, EventStream, Message, subscribe};
 
 /// The name of the reader.
 const READER: &str = "fan_out";

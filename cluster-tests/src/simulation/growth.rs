@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tristream_client::domain::NodeId;
-use tristream_node::metadata::{Health, Order, View};
+use tristream_state::metadata::{Health, Order, View};
 
 use super::board::Board;
 use super::cluster::{Cluster, Undo};

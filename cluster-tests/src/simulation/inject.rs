@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rand::Rng;
-use tristream_node::disk::{Disk, SimulatedDisk};
+use tristream_base::disk::{Disk, SimulatedDisk};
 
 use super::cluster::{CLIENTS, Cluster, SYNC_MIN, Undo};
 use super::fault::Fault;

@@ -14,6 +14,8 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
+use tristream_checker::history::{Asked, Begun, RecordId, SequenceNumber};
+use tristream_checker::promises::ranges_tile::tile;
 use tristream_client::wire::subscribe_request::From as WireFrom;
 
 use super::board::{Board, Phase};
@@ -21,9 +23,7 @@ use super::kinesis::{EXPIRED, STALE, Silence, answered, call, position};
 use super::names::next_in;
 use super::resharder::open_shard;
 use super::subscription::Subscription;
-use crate::history::{Asked, Begun, RecordId, SequenceNumber};
-use crate::promises::ranges_tile::tile;
-use crate::raw_http::Answer;
+use crate::clients::raw_http::Answer;
 
 /// The name of this reader.
 const READER: &str = "iterator_client";

@@ -14,13 +14,13 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
+use tristream_checker::history::{Event, Position, RecordId, SequenceNumber, Stored, Tip};
 use turmoil::net::TcpStream;
 
 use super::board::{Board, Outcome, Phase, explicit_hash};
 use super::clients::PUT_PAUSE_MAX_MS;
 use super::names::{kinesis_address, next_in};
-use crate::history::{Event, Position, RecordId, SequenceNumber, Stored, Tip};
-use crate::raw_http::{Answer, kinesis_over};
+use crate::clients::raw_http::{Answer, kinesis_over};
 
 /// Most records of one PutRecords.
 const BATCH_MAX: usize = 8;

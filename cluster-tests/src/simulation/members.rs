@@ -12,6 +12,8 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::json;
 use tokio::time::sleep;
+use tristream_checker::history::SequenceNumber;
+use tristream_checker::promises::groups_deliver_in_order::undelivered;
 use tristream_client::domain::Retry;
 use tristream_client::{Batch, Commit, GroupOptions, Member, Start};
 
@@ -20,8 +22,6 @@ use super::clients::{linked_client, stored};
 use super::dynamodb;
 use super::link::Link;
 use super::names::AZS;
-use crate::history::SequenceNumber;
-use crate::promises::groups_deliver_in_order::undelivered;
 
 const GROUP: &str = "group";
 const MEMBERS: usize = 2;

@@ -63,6 +63,7 @@ mod members;
 mod names;
 mod onlooker;
 mod operator;
+pub mod pinned;
 mod place;
 mod plant;
 mod replacement;

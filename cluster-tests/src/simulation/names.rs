@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::sync::LazyLock;
 
 use tristream_client::domain::NodeId;
-use tristream_node::metadata::View;
+use tristream_state::metadata::View;
 
 /// The availability zones.
 pub(super) const AZS: [&str; 3] = ["az-a", "az-b", "az-c"];

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use tristream_client::recording::{Changes, FaultKind, Note, Route, Sight};
 use tristream_client::wire::MoveRoute;
-use tristream_node::metadata::View;
+use tristream_state::metadata::View;
 
 use super::board::{Board, Phase};
 use super::cluster::{Cluster, host};

@@ -8,14 +8,15 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tristream_base::disk::{Damage, Disk, SimulatedDisk};
+use tristream_base::identity::Identity;
+use tristream_base::metrics::Metrics;
+use tristream_base::world::World;
 use tristream_client::domain::{Durability, NodeId};
-use tristream_node::config::{Config, Log, NodeAddress, Placement, Raft};
-use tristream_node::disk::{Damage, Disk, SimulatedDisk};
-use tristream_node::identity::Identity;
-use tristream_node::metadata::cluster_version;
-use tristream_node::metrics::Metrics;
-use tristream_node::node::Window;
-use tristream_node::{Node, World};
+use tristream_server::config::{Config, Log, NodeAddress, Placement, Raft};
+use tristream_server::node::Window;
+use tristream_server::node::{self, Node};
+use tristream_state::metadata::cluster_version;
 
 use super::encryption::SECRET_FILE;
 use super::names::{AZS, KINESIS_PORT, PEER_PORT, first_in, kinesis_address, name, peer_address};
@@ -243,7 +244,7 @@ impl Place {
             entropy: SeededEntropy::new(self.seed.wrapping_mul(1_000_003).wrapping_add(process)),
             failpoints: self.traps.clone(),
         };
-        let node = match Node::start(self.config(), world).await {
+        let node = match Node::start_with(self.config(), world, node::Options::core_only()).await {
             Ok(node) => node,
             Err(error) => return Ended::NotStarted(format!("{error:#}")),
         };

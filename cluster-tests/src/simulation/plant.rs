@@ -5,7 +5,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use tristream_node::planted;
+use tristream_base::planted;
 
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use rand::Rng;
+use tristream_base::disk::SimulatedDisk;
 use tristream_client::domain::NodeId;
-use tristream_node::disk::SimulatedDisk;
 
 use super::cluster::{Cluster, SYNC_MIN, Undo};
 use super::fault::Milestone;

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use tristream_checker::losses::Losses;
 
 use super::fault::Fault;
-use crate::losses::Losses;
 
 /// One seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

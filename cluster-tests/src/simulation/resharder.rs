@@ -13,12 +13,12 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
+use tristream_checker::history::Event;
 use tristream_client::domain::{HashKey, HashKeyRange};
 
 use super::board::{Board, Outcome, Phase};
 use super::kinesis::{answered, call, position};
-use crate::history::Event;
-use crate::raw_http::Answer;
+use crate::clients::raw_http::Answer;
 
 const PAUSE: Duration = Duration::from_millis(70);
 const ARN: &str = "arn:aws:kinesis:us-east-1:000000000000:stream/";

@@ -15,9 +15,13 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tracing::Level;
+use tristream_base::disk::SimulatedDisk;
+use tristream_checker::history::{self, History, Hope, RecordId};
+use tristream_checker::losses::{self, Losses};
+use tristream_checker::promises::{self, About, Verdict, three_copies_again};
+use tristream_checker::recording::{self, FaultNote};
 use tristream_client::domain::Durability;
 use tristream_client::recording::Note;
-use tristream_node::disk::SimulatedDisk;
 
 use super::blocks::Copy;
 use super::board::{Board, Phase, STREAM};
@@ -34,10 +38,6 @@ use super::{
     crowd, encryption, fan_out, iterator_client, kinesis, members, operator, resharder, surveyor,
     table_clients, tuner,
 };
-use crate::history::{self, History, Hope, RecordId};
-use crate::losses::{self, Losses};
-use crate::promises::{self, About, Verdict, three_copies_again};
-use crate::recording::{self, FaultNote};
 
 /// The cluster forms, and the stream is active, within this time.
 const FORMING_MAX_MS: u64 = 60_000;
@@ -214,7 +214,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     coverage.insert("table_logs_purged".to_owned(), cluster.tables_purged());
     coverage.insert("table_snapshots".to_owned(), trace.table_snapshots());
     if let Some(Plant::Node(_)) = settings.plant {
-        coverage.insert("planted_reached".to_owned(), tristream_node::planted::reached());
+        coverage.insert("planted_reached".to_owned(), tristream_base::planted::reached());
     }
     if let Some(path) = &settings.history {
         board.with_history(|history| record(history, &fault_notes, path))?;

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use tristream_base::net::{Net, channel};
+use tristream_checker::history;
 use tristream_client::wire;
 use tristream_client::wire::subscribe_request::From as WireFrom;
 use tristream_client::wire::tristream_client::TristreamClient;
-use tristream_node::net::{Net, channel};
 
 use super::board::Board;
 use super::clients::stored;
 use super::names::peer_address;
 use super::world::SimulatedNet;
-use crate::history;
 
 /// Time limit for the next event.
 const SILENCE: Duration = Duration::from_secs(5);

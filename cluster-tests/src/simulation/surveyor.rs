@@ -10,11 +10,11 @@ use std::time::Duration;
 use anyhow::Context;
 use serde_json::{Value, json};
 use tokio::time::sleep;
+use tristream_checker::history::ShardSeen;
 
 use super::board::{Board, Phase};
 use super::kinesis::{answered, call};
 use super::resharder::open_shard;
-use crate::history::ShardSeen;
 
 const PAUSE: Duration = Duration::from_millis(300);
 

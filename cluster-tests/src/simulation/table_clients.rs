@@ -11,11 +11,11 @@ use futures::future::try_join_all;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
+use tristream_checker::history::tables::{KEYS, Lease, Outcome, Request, Response, Take};
 
 use super::board::{Board, Phase};
 use super::dynamodb::{self, Failure};
 use super::names::AZS;
-use crate::history::tables::{KEYS, Lease, Outcome, Request, Response, Take};
 
 const ROUND_MS: u64 = 500;
 const ROUND: Duration = Duration::from_millis(ROUND_MS);

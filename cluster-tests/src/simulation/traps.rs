@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tristream_node::failpoint::Failpoints;
+use tristream_base::failpoint::Failpoints;
 
 use super::cluster::Cluster;
 use super::fault::{Step, Victim};

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tristream_node::disk::{Disk, File, Open, SimulatedDisk, Space};
+use tristream_base::disk::{Disk, File, Open, SimulatedDisk, Space};
 
 use super::blocks::{self, Copy};
 use super::encryption::SECRET_FILE;

@@ -12,12 +12,12 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
+use tristream_base::clock::Clock;
+use tristream_base::disk::SimulatedDisk;
+use tristream_base::entropy::Entropy;
+use tristream_base::net::{Listener, Net, Stream};
 use tristream_client::domain::Timestamp;
-use tristream_node::clock::Clock;
-use tristream_node::disk::SimulatedDisk;
-use tristream_node::entropy::Entropy;
-use tristream_node::net::{Listener, Net, Stream};
-use tristream_node::securing;
+use tristream_control::securing;
 use turmoil::net::{TcpListener, TcpStream};
 
 use super::cluster::CLIENTS;

@@ -3,8 +3,8 @@
 use anyhow::ensure;
 use serde_json::json;
 use tristream_client::Options;
-use tristream_cluster_tests::in_process::reading::kinesis;
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage};
+use tristream_cluster_tests::clusters::in_process::reading::kinesis;
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_native_client_may_spell_out_the_clusters_own_account_and_region() -> anyhow::Result<()> {

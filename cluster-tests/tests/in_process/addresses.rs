@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tristream_client::{Client, Options};
-use tristream_cluster_tests::in_process::load::{Load, put};
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
+use tristream_cluster_tests::clusters::in_process::load::{Load, put};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
 
 const STREAM: &str = "orders";
 const NAMES: [&str; 3] = ["node-a.test:5567", "node-b.test:5567", "node-c.test:5567"];

@@ -14,9 +14,9 @@ use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 use tristream_client::Options;
 use tristream_client::domain::ShardId;
-use tristream_cluster_tests::in_process::load::{Attempt, Fate, Load};
-use tristream_cluster_tests::in_process::reading::{Answer, judge, kinesis, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage};
+use tristream_cluster_tests::clusters::in_process::load::{Attempt, Fate, Load};
+use tristream_cluster_tests::clusters::in_process::reading::{Answer, judge, kinesis, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage};
 
 const STREAM: &str = "orders";
 const SHARDS: u32 = 3;

@@ -11,9 +11,9 @@ use tristream_client::domain::{HashKey, Retry, SequenceNumber, Shard, ShardId, S
 use tristream_client::wire::consumer_groups_client::ConsumerGroupsClient;
 use tristream_client::wire::{self, step_request::Step};
 use tristream_client::{Batch, Client, Commit, Error, GroupOptions, Member, Options, Start};
-use tristream_cluster_tests::group_members::items;
-use tristream_cluster_tests::in_process::load::put;
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
+use tristream_cluster_tests::clusters::in_process::load::put;
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
+use tristream_cluster_tests::runs::group_members::items;
 
 /// How long a test watches for something that must not happen.
 const QUIET: Duration = Duration::from_millis(1_500);
@@ -375,7 +375,8 @@ async fn a_new_leader_removes_members_that_do_not_return(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_goes_on_after_its_batches_and_shards_have_expired() -> anyhow::Result<()> {
-    let change = |config: &mut tristream_node::Config| config.retention_override_seconds = Some(5);
+    let change =
+        |config: &mut tristream_server::config::Config| config.retention_override_seconds = Some(5);
     let cluster = Cluster::start_with(Storage::Real, change).await?;
     let (open, closed) =
         (Scene::new(&cluster, "open", 1).await?, Scene::new(&cluster, "closed", 1).await?);

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tristream_client::domain::StreamName;
 use tristream_client::{Client, Options};
-use tristream_cluster_tests::admin;
-use tristream_cluster_tests::in_process::load::put;
-use tristream_cluster_tests::in_process::reading::{kinesis, read_all, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::in_process::load::put;
+use tristream_cluster_tests::clusters::in_process::reading::{kinesis, read_all, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage, wait_until};
 
 const STREAM: &str = "orders";
 const LIMIT: Duration = Duration::from_secs(20);

@@ -6,11 +6,11 @@ use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tristream_client::Options;
-use tristream_cluster_tests::admin;
-use tristream_cluster_tests::event_stream::{Answer, subscribe};
-use tristream_cluster_tests::in_process::load::put;
-use tristream_cluster_tests::in_process::reading::kinesis;
-use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
+use tristream_cluster_tests::clients::event_stream::{Answer, subscribe};
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::in_process::load::put;
+use tristream_cluster_tests::clusters::in_process::reading::kinesis;
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage, wait_until};
 
 const STREAM: &str = "orders";
 const OTHER: &str = "other";

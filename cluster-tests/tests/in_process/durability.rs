@@ -8,9 +8,9 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use tristream_client::Options;
 use tristream_client::domain::Effect;
-use tristream_cluster_tests::in_process::load::{Fate, Load, put};
-use tristream_cluster_tests::in_process::reading::{judge, read_all, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
+use tristream_cluster_tests::clusters::in_process::load::{Fate, Load, put};
+use tristream_cluster_tests::clusters::in_process::reading::{judge, read_all, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage, wait_until};
 
 const STREAM: &str = "orders";
 

@@ -4,7 +4,7 @@ use futures::{TryStreamExt, stream};
 use tonic::Code;
 use tristream_client::wire::peer_client::PeerClient;
 use tristream_client::wire::{ForwardedPut, Hello, ProbeRequest};
-use tristream_cluster_tests::in_process::{Cluster, Storage};
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_for_another_node_or_cluster_is_refused_and_a_late_put_ends_it()

@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::ensure;
 use serde_json::json;
 use tristream_client::Options;
-use tristream_cluster_tests::admin;
-use tristream_cluster_tests::in_process::reading::kinesis;
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
-use tristream_node::metadata::cluster_version::NEWEST;
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::in_process::reading::kinesis;
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
+use tristream_state::metadata::cluster_version::NEWEST;
 
 /// Longer than a node with a leader needs to say that it is ready.
 const A_WHILE: Duration = Duration::from_millis(500);

@@ -9,10 +9,10 @@ use serde_json::json;
 use tokio::time::timeout;
 use tristream_client::domain::{NodeId, StreamName};
 use tristream_client::{Client, Error, Options};
-use tristream_cluster_tests::in_process::load::{Fate, Load, put};
-use tristream_cluster_tests::in_process::reading::{judge, kinesis, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
-use tristream_cluster_tests::leases;
+use tristream_cluster_tests::clients::leases;
+use tristream_cluster_tests::clusters::in_process::load::{Fate, Load, put};
+use tristream_cluster_tests::clusters::in_process::reading::{judge, kinesis, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage, wait_until};
 
 const STREAM: &str = "orders";
 /// A stream of one shard, whose leader the test knows.

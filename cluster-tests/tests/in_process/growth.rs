@@ -8,11 +8,11 @@ use aws_sdk_kinesis::types::{ShardIteratorType, StartingPosition};
 use tristream_client::domain::{NodeId, ShardId, StreamName};
 use tristream_client::recording::{Note, Route};
 use tristream_client::{Client, Onlooker, Options, wire};
-use tristream_cluster_tests::in_process::load::{Attempt, Fate, Load, put};
-use tristream_cluster_tests::in_process::reading::{judge, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
-use tristream_cluster_tests::{leases, sdk};
-use tristream_node::Config;
+use tristream_cluster_tests::clients::{leases, sdk};
+use tristream_cluster_tests::clusters::in_process::load::{Attempt, Fate, Load, put};
+use tristream_cluster_tests::clusters::in_process::reading::{judge, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
+use tristream_server::config::Config;
 
 use crate::replacement::waits_for;
 

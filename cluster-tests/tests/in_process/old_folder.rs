@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::ensure;
 use tokio::time::Instant;
 use tristream_client::Options;
-use tristream_cluster_tests::admin;
-use tristream_cluster_tests::in_process::load::Load;
-use tristream_cluster_tests::in_process::reading::{judge, read_all, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::in_process::load::Load;
+use tristream_cluster_tests::clusters::in_process::reading::{judge, read_all, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage, wait_until};
 
 const STREAM: &str = "orders";
 /// The node that forgets.

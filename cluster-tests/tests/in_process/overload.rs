@@ -14,10 +14,10 @@ use tristream_client::domain::limits::SHARD_WAITING_BYTES_MAX;
 use tristream_client::wire::refusal::Kind;
 use tristream_client::wire::tristream_client::TristreamClient;
 use tristream_client::{Options, wire};
-use tristream_cluster_tests::in_process::load::put;
-use tristream_cluster_tests::in_process::reading::read_all;
-use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
-use tristream_cluster_tests::raw_http;
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::in_process::load::put;
+use tristream_cluster_tests::clusters::in_process::reading::read_all;
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage, wait_until};
 
 const STREAM: &str = "orders";
 const RECORD_BYTES: usize = 900 << 10;

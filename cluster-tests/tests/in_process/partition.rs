@@ -12,11 +12,11 @@ use tristream_client::wire;
 use tristream_client::wire::subscribe_request::From;
 use tristream_client::wire::tristream_client::TristreamClient;
 use tristream_client::{Error, Options};
-use tristream_cluster_tests::in_process::load::{Fate, Load, put};
-use tristream_cluster_tests::in_process::reading::{
+use tristream_cluster_tests::clusters::in_process::load::{Fate, Load, put};
+use tristream_cluster_tests::clusters::in_process::reading::{
     check_prefix, judge, kinesis, read_all, read_whole,
 };
-use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage, wait_until};
 
 const STREAM: &str = "orders";
 

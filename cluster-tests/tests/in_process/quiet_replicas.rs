@@ -5,10 +5,10 @@ use serde_json::json;
 use tokio::time::timeout;
 use tristream_client::domain::ShardId;
 use tristream_client::{Options, Start};
-use tristream_cluster_tests::admin;
-use tristream_cluster_tests::in_process::load::put;
-use tristream_cluster_tests::in_process::reading::{kinesis, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::in_process::load::put;
+use tristream_cluster_tests::clusters::in_process::reading::{kinesis, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
 
 const STREAM: &str = "quiet";
 

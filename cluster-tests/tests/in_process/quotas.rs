@@ -8,10 +8,10 @@ use anyhow::{Context, ensure};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use tristream_cluster_tests::in_process::reading::{kinesis, read_all};
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage};
-use tristream_cluster_tests::raw_http;
-use tristream_node::quotas::{Figures, Quotas};
+use tristream_base::quotas::{Figures, Quotas};
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::in_process::reading::{kinesis, read_all};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage};
 
 const STREAM: &str = "orders";
 const SHARDS: u32 = 4;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use tristream_client::Options;
-use tristream_cluster_tests::in_process::load::put;
-use tristream_cluster_tests::in_process::{Cluster, Storage};
+use tristream_cluster_tests::clusters::in_process::load::put;
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage};
 
 const STREAM: &str = "orders";
 

@@ -9,11 +9,11 @@ use tonic::transport::Channel;
 use tristream_client::domain::{ShardId, StreamName};
 use tristream_client::wire::operator_client::OperatorClient;
 use tristream_client::{Client, Options, wire};
-use tristream_cluster_tests::in_process::load::{Attempt, Fate, Load, put};
-use tristream_cluster_tests::in_process::reading::{judge, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
-use tristream_cluster_tests::sdk;
-use tristream_node::Config;
+use tristream_cluster_tests::clients::sdk;
+use tristream_cluster_tests::clusters::in_process::load::{Attempt, Fate, Load, put};
+use tristream_cluster_tests::clusters::in_process::reading::{judge, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
+use tristream_server::config::Config;
 
 const STREAM: &str = "orders";
 
@@ -224,7 +224,7 @@ async fn a_cluster_that_lost_a_node_before_its_upgrade_is_repaired() -> anyhow::
     for seat in [2, 0, 1] {
         cluster.stop(seat).await?;
         cluster.config_mut(seat).cluster_version_max =
-            tristream_node::metadata::cluster_version::NEWEST;
+            tristream_state::metadata::cluster_version::NEWEST;
         cluster.run(seat).await?;
         if seat == 0 {
             waits_for(&cluster, 2, "support cluster version 4").await?;

@@ -2,9 +2,9 @@
 
 use anyhow::{Context, ensure};
 use tristream_client::Options;
-use tristream_cluster_tests::in_process::load::Load;
-use tristream_cluster_tests::in_process::reading::{judge, read_all, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, Storage};
+use tristream_cluster_tests::clusters::in_process::load::Load;
+use tristream_cluster_tests::clusters::in_process::reading::{judge, read_all, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage};
 
 const STREAM: &str = "orders";
 

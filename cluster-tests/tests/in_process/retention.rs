@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tristream_client::Options;
 use tristream_client::domain::ShardId;
-use tristream_cluster_tests::in_process::load::{Load, put};
-use tristream_cluster_tests::in_process::reading::{
+use tristream_cluster_tests::clusters::in_process::load::{Load, put};
+use tristream_cluster_tests::clusters::in_process::reading::{
     Contents, Stored, check_prefix, kinesis, read_all, read_whole,
 };
-use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage, wait_until};
 
 const STREAM: &str = "orders";
 const LIMIT: Duration = Duration::from_secs(20);

@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use tristream_client::Options;
-use tristream_cluster_tests::admin;
-use tristream_cluster_tests::in_process::load::put;
-use tristream_cluster_tests::in_process::reading::{kinesis, read_all, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, Storage, wait_until};
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::in_process::load::put;
+use tristream_cluster_tests::clusters::in_process::reading::{kinesis, read_all, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage, wait_until};
 
 const STREAM: &str = "orders";
 const RECORDS: usize = 24;

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
+use tristream_base::world::World;
 use tristream_client::Options;
-use tristream_cluster_tests::in_process::load::{Attempt, Load};
-use tristream_cluster_tests::in_process::reading::{judge, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
-use tristream_node::{Node, World};
+use tristream_cluster_tests::clusters::in_process::load::{Attempt, Load};
+use tristream_cluster_tests::clusters::in_process::reading::{judge, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
+use tristream_server::node::{self, Node};
 
 use super::old_folder::copy;
 
@@ -133,9 +134,12 @@ async fn a_second_copy_is_refused_and_rejoins_once_the_original_has_stopped() ->
     config.data_dir = copied.clone();
     (config.peer_listen, config.kinesis_listen) =
         (Some("127.0.0.1:0".into()), Some("127.0.0.1:0".into()));
-    let second =
-        Node::start(config, World { net: Arc::new(cluster.wires().of(SEAT)), ..World::real() })
-            .await?;
+    let second = Node::start_with(
+        config,
+        World { net: Arc::new(cluster.wires().of(SEAT)), ..World::real() },
+        node::Options::core_only(),
+    )
+    .await?;
     let why = tokio::time::timeout(PATIENCE, second.failure()).await?;
     second.shutdown().await;
     ensure!(why.contains("another process is running as the same node"), "{why}");

@@ -8,8 +8,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;
 use tristream_client::domain::{SequenceNumber, ShardId};
 use tristream_client::{Options, Start, Subscription};
-use tristream_cluster_tests::in_process::load::put;
-use tristream_cluster_tests::in_process::{Cluster, Storage};
+use tristream_cluster_tests::clusters::in_process::load::put;
+use tristream_cluster_tests::clusters::in_process::{Cluster, Storage};
 
 const STREAM: &str = "news";
 const SUBSCRIBERS: usize = 1_000;

@@ -5,10 +5,12 @@ use futures::future::try_join_all;
 use serde_json::json;
 use tristream_client::Options;
 use tristream_client::domain::GroupId;
-use tristream_cluster_tests::admin;
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
-use tristream_cluster_tests::leases::{self, TABLE, attempt, call, call_as, read, renewal};
-use tristream_cluster_tests::raw_http::Answer;
+use tristream_cluster_tests::clients::leases::{
+    self, TABLE, attempt, call, call_as, read, renewal,
+};
+use tristream_cluster_tests::clients::raw_http::Answer;
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
 
 fn is_error(answer: &Answer, status: u16, name: &str) -> anyhow::Result<()> {
     let body = answer.json()?;
@@ -90,7 +92,7 @@ async fn the_tables_move_to_each_new_node_while_leases_are_renewed() -> anyhow::
         };
         // The new node then needs a checkpoint.
         let window = cluster.node((seat + 1) % 3).window();
-        let is_purged = |(id, status): &(GroupId, tristream_node::raft::Status)| {
+        let is_purged = |(id, status): &(GroupId, tristream_raft::Status)| {
             *id == GroupId::TABLES && status.purged.is_some()
         };
         while !window.replicas().iter().any(is_purged) {

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::error::ErrorKind;
-use tristream_cluster_tests::binary::workspace_root;
+use tristream_cluster_tests::clusters::binary::workspace_root;
 use tristream_cluster_tests::command::is_installed;
-use tristream_program::cli;
+use tristream_node::cli;
 
 use super::page::{Block, Page, pages};
 use super::shell;

@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tristream_api::http;
+use tristream_base::faults;
+use tristream_base::quotas::{Calls, Figures};
 use tristream_client::domain::limits;
-use tristream_cluster_tests::binary::workspace_root;
-use tristream_node::quotas::{Calls, Figures};
-use tristream_node::{faults, http, raft, rpc};
+use tristream_cluster_tests::clusters::binary::workspace_root;
+use tristream_raft as raft;
+use tristream_server::rpc;
 
 use super::page::{Page, pages};
 
@@ -132,42 +135,42 @@ fn calls_per_second_are_those_that_a_node_admits() {
     assert!(checked >= 22, "limits.md has only {checked} operations");
 }
 
-/// Constants that are private to their modules: the page, its words, the file below `node/src`, and the declaration.
+/// Constants that are private to their modules: the page, its words, the file below `node`, and the declaration.
 #[rustfmt::skip]
 const PRIVATE: [[&str; 4]; 26] = [
-    ["deduplication.md", "| 10 minutes |", "shard/dedupe_window.rs", "AGE_MAX: Duration = Duration::from_secs(10 * 60);"],
-    ["deduplication.md", "| rows | 65,536 |", "shard/dedupe_window.rs", "ROWS_MAX: usize = 65_536;"],
-    ["deduplication.md", "| size of the rows | 8 MiB |", "shard/dedupe_window.rs", "bytes: 8 << 20,"],
-    ["deduplication.md", "on a node | 256 MiB", "memory.rs", "DEDUPE_BYTES_MAX: usize = 256 << 20;"],
-    ["limits.md", "128 MiB, as JSON", "metadata/size.rs", "BYTES_MAX: usize = 128 << 20;"],
-    ["limits.md", "unread for 30 s", "memory/responses.rs", "UNSENT_MAX: Duration = Duration::from_secs(30);"],
-    ["limits.md", "waits for 10 s", "shard/handle/pages.rs", "ROOM_WAIT: Duration = Duration::from_secs(10);"],
-    ["deduplication.md", "every 30 s", "shard/dedupe_budget.rs", "PAUSE: Duration = Duration::from_secs(30);"],
-    ["durability.md", "at most two entries ahead", "shard/appender/task.rs", "ENTRIES_IN_FLIGHT_MAX: usize = 2;"],
-    ["limits.md", "16,384 puts", "shard/queue.rs", "WAITING_PUTS_MAX: usize = 16_384;"],
-    ["limits.md", "60 s without reading", "rpc/mod.rs", "WRITE_WAIT: Duration = Duration::from_secs(60);"],
-    ["limits.md", "native client | 30 s", "rpc/client_service.rs", "DEADLINE_MAX: Duration = Duration::from_secs(30);"],
-    ["limits.md", "10 in 24 hours", "metadata/apply/rescale.rs", "RESCALES_MAX: usize = 10;"],
-    ["limits.md", "| 2 in 24 hours", "metadata/apply/modes.rs", "MODE_CHANGES_MAX: usize = 2;"],
-    ["limits.md", "| 25 in 24 hours", "metadata/apply/settings.rs", "ENCRYPTION_CHANGES_MAX: usize = 25;"],
-    ["limits.md", "| 500 per stream", "metadata/apply/settings.rs", "DATA_KEYS_MAX: usize = 500;"],
-    ["limits.md", "below 4,096", "members.rs", "NODE_IDS_MAX: u64 = 4_096;"],
-    ["limits.md", "at least 1 MiB/s", "metadata/apply/moves.rs", "BYTES_PER_SECOND_MIN: u64 = 1 << 20;"],
-    ["limits.md", "drain | 24 hours", "router/moves.rs", "DRAIN_TIME_MAX: Duration = Duration::from_secs(24 * 3600);"],
-    ["on-demand.md", "every 3 seconds", "reshard/autoscale.rs", "INTERVAL: Duration = Duration::from_secs(3);"],
-    ["on-demand.md", "need 0.6 or less", "reshard/autoscale_rule.rs", "MERGE_BELOW: f64 = 0.6;"],
-    ["on-demand.md", "At most 8 splits and merges", "reshard/autoscale_rule.rs", "RESHARDS_MAX: usize = 8;"],
-    ["deploy.md", "825 days", "cli/certificates.rs", "VALID_DAYS: u32 = 825;"],
-    ["troubleshooting.md", "in 20 attempts", "placement/reconcile.rs", "FAILURES_MAX: u32 = 20;"],
-    ["internals/resharding.md", "At most 16 reshards", "reshard/work_queue.rs", "AT_ONCE: usize = 16;"],
-    ["internals/resharding.md", "At most 4 of them", "reshard/driver.rs", "HANDOVERS_AT_ONCE: usize = 4;"],
+    ["deduplication.md", "| 10 minutes |", "state/src/shard/dedupe_window.rs", "AGE_MAX: Duration = Duration::from_secs(10 * 60);"],
+    ["deduplication.md", "| rows | 65,536 |", "state/src/shard/dedupe_window.rs", "ROWS_MAX: usize = 65_536;"],
+    ["deduplication.md", "| size of the rows | 8 MiB |", "state/src/shard/dedupe_window.rs", "bytes: 8 << 20,"],
+    ["deduplication.md", "on a node | 256 MiB", "base/src/memory.rs", "DEDUPE_BYTES_MAX: usize = 256 << 20;"],
+    ["limits.md", "128 MiB, as JSON", "state/src/metadata/size.rs", "BYTES_MAX: usize = 128 << 20;"],
+    ["limits.md", "unread for 30 s", "base/src/memory/responses.rs", "UNSENT_MAX: Duration = Duration::from_secs(30);"],
+    ["limits.md", "waits for 10 s", "state/src/shard/handle/pages.rs", "ROOM_WAIT: Duration = Duration::from_secs(10);"],
+    ["deduplication.md", "every 30 s", "state/src/shard/dedupe_budget.rs", "PAUSE: Duration = Duration::from_secs(30);"],
+    ["durability.md", "at most two entries ahead", "state/src/shard/appender/task.rs", "ENTRIES_IN_FLIGHT_MAX: usize = 2;"],
+    ["limits.md", "16,384 puts", "state/src/shard/queue.rs", "WAITING_PUTS_MAX: usize = 16_384;"],
+    ["limits.md", "60 s without reading", "server/src/rpc/mod.rs", "WRITE_WAIT: Duration = Duration::from_secs(60);"],
+    ["limits.md", "native client | 30 s", "server/src/rpc/client_service.rs", "DEADLINE_MAX: Duration = Duration::from_secs(30);"],
+    ["limits.md", "10 in 24 hours", "state/src/metadata/apply/rescale.rs", "RESCALES_MAX: usize = 10;"],
+    ["limits.md", "| 2 in 24 hours", "state/src/metadata/apply/modes.rs", "MODE_CHANGES_MAX: usize = 2;"],
+    ["limits.md", "| 25 in 24 hours", "state/src/metadata/apply/settings.rs", "ENCRYPTION_CHANGES_MAX: usize = 25;"],
+    ["limits.md", "| 500 per stream", "state/src/metadata/apply/settings.rs", "DATA_KEYS_MAX: usize = 500;"],
+    ["limits.md", "below 4,096", "base/src/members.rs", "NODE_IDS_MAX: u64 = 4_096;"],
+    ["limits.md", "at least 1 MiB/s", "state/src/metadata/apply/moves.rs", "BYTES_PER_SECOND_MIN: u64 = 1 << 20;"],
+    ["limits.md", "drain | 24 hours", "router/src/router/moves.rs", "DRAIN_TIME_MAX: Duration = Duration::from_secs(24 * 3600);"],
+    ["on-demand.md", "every 3 seconds", "control/src/reshard/autoscale.rs", "INTERVAL: Duration = Duration::from_secs(3);"],
+    ["on-demand.md", "need 0.6 or less", "control/src/reshard/autoscale_rule.rs", "MERGE_BELOW: f64 = 0.6;"],
+    ["on-demand.md", "At most 8 splits and merges", "control/src/reshard/autoscale_rule.rs", "RESHARDS_MAX: usize = 8;"],
+    ["deploy.md", "825 days", "src/cli/certificates.rs", "VALID_DAYS: u32 = 825;"],
+    ["troubleshooting.md", "in 20 attempts", "control/src/replicas/reconcile.rs", "FAILURES_MAX: u32 = 20;"],
+    ["internals/resharding.md", "At most 16 reshards", "control/src/reshard/work_queue.rs", "AT_ONCE: usize = 16;"],
+    ["internals/resharding.md", "At most 4 of them", "control/src/reshard/driver.rs", "HANDOVERS_AT_ONCE: usize = 4;"],
 ];
 
 #[test]
 fn other_figures_are_those_of_the_code() {
     for [name, words, file, declaration] in PRIVATE {
         assert!(states(&page(name).text, words), "{name} does not say {words:?}");
-        let is_declared = read(&format!("node/src/{file}")).contains(declaration);
+        let is_declared = read(&format!("node/{file}")).contains(declaration);
         assert!(is_declared, "{name} says {words:?}, but {file} lacks `{declaration}`");
     }
     for (name, words) in [

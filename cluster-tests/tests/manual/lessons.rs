@@ -5,8 +5,8 @@
 
 use anyhow::{Context, ensure};
 use futures::{TryStreamExt, stream};
-use tristream_cluster_tests::binary;
-use tristream_cluster_tests::processes::{Cluster, Options};
+use tristream_cluster_tests::clusters::binary;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options};
 
 use super::commands::is_script;
 use super::page::{Page, pages};

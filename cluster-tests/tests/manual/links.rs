@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-use tristream_cluster_tests::binary::workspace_root;
+use tristream_cluster_tests::clusters::binary::workspace_root;
 
 use super::page::Page;
 
@@ -65,8 +65,15 @@ pub(super) fn missing_files(page: &Page) -> Vec<String> {
             && !span.split(['/', '.']).any(placeholder)
     };
     let exists = |span: &str| {
-        let roots =
-            ["", "node/src", "client/src", "proto/src", "cluster-tests/src", "cluster-tests"];
+        let roots = [
+            "",
+            "node",
+            "node/src",
+            "client/src",
+            "proto/src",
+            "cluster-tests/src",
+            "cluster-tests",
+        ];
         roots.iter().any(|root| workspace_root().join(root).join(span).exists())
     };
     let named = page.code_spans().into_iter().filter(|(_, span)| is_path(span));

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use tristream_cluster_tests::binary::workspace_root;
+use tristream_cluster_tests::clusters::binary::workspace_root;
 
 /// A Markdown file.
 pub(super) struct Page {

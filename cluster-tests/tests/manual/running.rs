@@ -14,9 +14,10 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use tokio::process::Command;
-use tristream_cluster_tests::aws_cli::AwsCli;
-use tristream_cluster_tests::processes::{Cluster, Options};
-use tristream_cluster_tests::{binary, command};
+use tristream_cluster_tests::clients::aws_cli::AwsCli;
+use tristream_cluster_tests::clusters::binary;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options};
+use tristream_cluster_tests::command;
 
 use super::commands::is_script;
 use super::page::{Block, Page, pages};

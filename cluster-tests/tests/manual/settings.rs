@@ -11,8 +11,8 @@ use serde::de::value::{Error, StrDeserializer};
 use serde::de::{
     self, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, SeqAccess, Visitor,
 };
-use tristream_cluster_tests::binary::workspace_root;
-use tristream_program::{Config, cli};
+use tristream_cluster_tests::clusters::binary::workspace_root;
+use tristream_node::{Config, cli};
 
 use super::page::{Page, Table, pages};
 

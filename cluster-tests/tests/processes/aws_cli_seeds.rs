@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
-use tristream_cluster_tests::aws_cli::AwsCli;
-use tristream_cluster_tests::processes::{Cluster, Options};
+use tristream_cluster_tests::clients::aws_cli::AwsCli;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options};
 
 const STREAM: &str = "test_stream";
 /// Each region has streams of its own.

@@ -13,11 +13,12 @@ use serde_json::Value;
 use tokio::process::Command;
 use tristream_client::domain::StreamName;
 use tristream_client::{Client, Options};
-use tristream_cluster_tests::in_process::load::{Attempt, Load};
-use tristream_cluster_tests::in_process::reading::{Contents, judge, read_whole};
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage};
-use tristream_cluster_tests::processes::ZONES;
-use tristream_cluster_tests::{binary, command};
+use tristream_cluster_tests::clusters::binary;
+use tristream_cluster_tests::clusters::in_process::load::{Attempt, Load};
+use tristream_cluster_tests::clusters::in_process::reading::{Contents, judge, read_whole};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage};
+use tristream_cluster_tests::clusters::processes::ZONES;
+use tristream_cluster_tests::command;
 
 const STREAM: &str = "orders";
 

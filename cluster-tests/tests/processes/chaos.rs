@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use tristream_cluster_tests::chaos::{self, Report, Settings};
+use tristream_checker::recording;
 use tristream_cluster_tests::clients::Kind;
-use tristream_cluster_tests::producers::Pace;
-use tristream_cluster_tests::recording;
+use tristream_cluster_tests::clients::producers::Pace;
+use tristream_cluster_tests::runs::chaos::{self, Report, Settings};
 
 async fn run_clean(change: impl FnOnce(&mut Settings)) -> anyhow::Result<Report> {
     let seed = match std::env::var("TRISTREAM_SEED") {

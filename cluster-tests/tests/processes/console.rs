@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::json;
-use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
-use tristream_cluster_tests::{command, leases};
+use tristream_cluster_tests::clients::leases;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, ZONES};
+use tristream_cluster_tests::command;
 
 use browser::Browser;
 

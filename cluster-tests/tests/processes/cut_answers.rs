@@ -11,17 +11,19 @@ use anyhow::{Context, ensure};
 use aws_sdk_kinesis::Client;
 use aws_sdk_kinesis::types::StreamStatus;
 use serde_json::Value;
+use tristream_checker::history::{self, Event, Position, Shared};
+use tristream_checker::promises;
 use tristream_client::Options;
 use tristream_client::domain::HashKey;
 use tristream_cluster_tests::clients::boto3::{self, Boto3};
 use tristream_cluster_tests::clients::native::Native;
+use tristream_cluster_tests::clients::response_cutter::http::Proxy;
+use tristream_cluster_tests::clients::response_cutter::{ResponseCutter, grpc};
 use tristream_cluster_tests::clients::rust_sdk::RustSdk;
 use tristream_cluster_tests::clients::{Put, PutClient};
-use tristream_cluster_tests::history::{self, Event, Position, Shared};
-use tristream_cluster_tests::processes::{self, Cluster};
-use tristream_cluster_tests::response_cutter::http::Proxy;
-use tristream_cluster_tests::response_cutter::{ResponseCutter, grpc};
-use tristream_cluster_tests::{admin, aws_cli, generations, promises, sdk};
+use tristream_cluster_tests::clients::{aws_cli, generations, sdk};
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::{self, Cluster};
 
 /// For the cluster to recover on a busy machine.
 const CALM_LIMIT: Duration = Duration::from_secs(60);

@@ -6,8 +6,10 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tristream_client::domain::SequenceNumber;
-use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
-use tristream_cluster_tests::{admin, command, raw_http};
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, ZONES};
+use tristream_cluster_tests::command;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const MARK: &str = "DURABILITY IS TURNED DOWN to leader-memory";

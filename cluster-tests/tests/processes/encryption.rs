@@ -11,8 +11,10 @@ use aws_sdk_kinesis::primitives::Blob;
 use aws_sdk_kinesis::types::{
     EncryptionType, Record, ShardIteratorType, StartingPosition, SubscribeToShardEventStream,
 };
-use tristream_cluster_tests::processes::{Cluster, Options, PROCESS_LIMIT};
-use tristream_cluster_tests::{admin, command, sdk};
+use tristream_cluster_tests::clients::sdk;
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, PROCESS_LIMIT};
+use tristream_cluster_tests::command;
 use tristream_security::Secrets;
 
 const STREAM: &str = "orders";
@@ -187,7 +189,7 @@ async fn encrypted_records_are_in_no_file_and_are_restored_only_with_the_secret(
     std::fs::copy(secret_file(&cluster), &secret)?;
     let newest = tristream_cli::secrets::read(&secret)?.newest().id().to_owned();
     let new_key = format!(r#""wrapped":{{"secret":"{newest}""#);
-    tristream_cluster_tests::admin::wait(
+    tristream_cluster_tests::clusters::admin::wait(
         "a data key that the old secret cannot open",
         PROCESS_LIMIT,
         async || {

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
-use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
-use tristream_cluster_tests::recording::{self, Ruling, Settings};
-use tristream_cluster_tests::{admin, command, raw_http};
+use tristream_checker::recording::{self, Ruling, Settings};
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, ZONES};
+use tristream_cluster_tests::command;
 
 /// For a command to end, and for the cluster to react.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -6,8 +6,8 @@ use std::process::Stdio;
 
 use anyhow::ensure;
 use tokio::time::timeout;
-use tristream_cluster_tests::group_members::{self, STREAM, Settings};
-use tristream_cluster_tests::processes::{Cluster, Options, PROCESS_LIMIT};
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, PROCESS_LIMIT};
+use tristream_cluster_tests::runs::group_members::{self, STREAM, Settings};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_members_deliver_every_record_in_order_through_kills_and_reshards()

@@ -8,10 +8,12 @@ use aws_sdk_kinesis::primitives::Blob;
 use flate2::read::GzDecoder;
 use serde_json::Value;
 use tristream_cluster_tests::clients::Kind;
-use tristream_cluster_tests::processes::{Added, Cluster, Options, ZONES};
-use tristream_cluster_tests::producers::Pace;
-use tristream_cluster_tests::scenario::{Load, Run};
-use tristream_cluster_tests::{admin, command, ports, sdk};
+use tristream_cluster_tests::clients::producers::Pace;
+use tristream_cluster_tests::clients::sdk;
+use tristream_cluster_tests::clusters::processes::{Added, Cluster, Options, ZONES};
+use tristream_cluster_tests::clusters::{admin, ports};
+use tristream_cluster_tests::command;
+use tristream_cluster_tests::runs::scenario::{Load, Run};
 
 const LIMIT: Duration = Duration::from_secs(120);
 

@@ -3,7 +3,7 @@
 #![allow(clippy::print_stdout)]
 
 use anyhow::ensure;
-use tristream_cluster_tests::kill_all::{self, Settings};
+use tristream_cluster_tests::runs::kill_all::{self, Settings};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_acked_is_lost_when_all_nodes_die_at_once() -> anyhow::Result<()> {

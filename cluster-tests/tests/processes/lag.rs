@@ -7,10 +7,12 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::{sleep, timeout};
-use tristream_cluster_tests::leases::{self, TABLE};
-use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
-use tristream_cluster_tests::{admin, command, raw_http};
-use tristream_node::clock::{Clock, SystemClock};
+use tristream_base::clock::{Clock, SystemClock};
+use tristream_cluster_tests::clients::leases::{self, TABLE};
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, ZONES};
+use tristream_cluster_tests::command;
 
 const LIMIT: Duration = Duration::from_secs(90);
 

@@ -1,7 +1,7 @@
 //! What a node asks of the kernel to keep its resident memory small.
 
 use anyhow::ensure;
-use tristream_cluster_tests::processes::{Cluster, Options};
+use tristream_cluster_tests::clusters::processes::{Cluster, Options};
 
 /// The line `THP_enabled` of a process. Only Linux has it.
 fn may_use_huge_pages(pid: &str) -> Option<bool> {

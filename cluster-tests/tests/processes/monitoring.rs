@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
-use tristream_cluster_tests::processes::{Cluster, Options};
-use tristream_cluster_tests::{admin, command, leases, ports, raw_http};
+use tristream_cluster_tests::clients::{leases, raw_http};
+use tristream_cluster_tests::clusters::processes::{Cluster, Options};
+use tristream_cluster_tests::clusters::{admin, ports};
+use tristream_cluster_tests::command;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const ALERTS: &str = include_str!("../../../docs/monitoring/alerts.yml");

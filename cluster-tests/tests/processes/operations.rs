@@ -11,8 +11,8 @@ use aws_sdk_kinesis::Client;
 use aws_sdk_kinesis::primitives::{Blob, DateTime};
 use aws_sdk_kinesis::types::{PutRecordsRequestEntry, ShardIteratorType};
 use serde_json::json;
-use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
-use tristream_cluster_tests::{raw_http, sdk};
+use tristream_cluster_tests::clients::{raw_http, sdk};
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, ZONES};
 
 /// One raw request.
 const LIMIT: Duration = Duration::from_secs(20);

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use tokio::process::Command;
-use tristream_cluster_tests::{binary, command};
+use tristream_cluster_tests::clusters::binary;
+use tristream_cluster_tests::command;
 
 #[tokio::test]
 async fn the_pipeline_works_with_real_clients() -> anyhow::Result<()> {

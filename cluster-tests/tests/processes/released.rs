@@ -13,9 +13,11 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
-use tristream_cluster_tests::binary::workspace_root;
-use tristream_cluster_tests::processes::{Cluster, Options};
-use tristream_cluster_tests::{command, ports, raw_http, secured};
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::binary::workspace_root;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options};
+use tristream_cluster_tests::clusters::{ports, secured};
+use tristream_cluster_tests::command;
 
 const RELEASED: &str = "cluster-tests/tests/processes/released.txt";
 const LIMIT: Duration = Duration::from_secs(180);

@@ -8,9 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use serde_json::Value;
 use tokio::process::Command;
-use tristream_cluster_tests::processes::{Cluster, Options};
-use tristream_cluster_tests::replace::{self, Report, Settings};
-use tristream_cluster_tests::{admin, command, raw_http};
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options};
+use tristream_cluster_tests::command;
+use tristream_cluster_tests::runs::replace::{self, Report, Settings};
 
 const LIMIT: Duration = Duration::from_secs(120);
 

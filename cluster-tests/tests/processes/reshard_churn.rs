@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use tokio::time::{Instant, sleep};
-use tristream_cluster_tests::churn;
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage};
+use tristream_cluster_tests::runs::churn;
 use tristream_interpose::heap::{self, Live};
 
 #[global_allocator]

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use tristream_cluster_tests::soak::{self, Settings};
+use tristream_cluster_tests::runs::soak::{self, Settings};
 
 fn short() -> Settings {
     Settings {

@@ -11,9 +11,9 @@ mod secret;
 use anyhow::Result;
 use serde_json::{Value, json};
 use tristream_client::{Access, Client, Credentials, Options};
+use tristream_cluster_tests::clusters::processes::{Cluster, PROCESS_LIMIT};
+use tristream_cluster_tests::clusters::secured::{self, Policy};
 use tristream_cluster_tests::command;
-use tristream_cluster_tests::processes::{Cluster, PROCESS_LIMIT};
-use tristream_cluster_tests::secured::{self, Policy};
 
 const HOME: &str = "000000000000";
 

@@ -1,6 +1,6 @@
 //! Slow readers of large pages do not take a node beyond its memory limit.
 
-use tristream_cluster_tests::slow_readers::{Settings, run};
+use tristream_cluster_tests::runs::slow_readers::{Settings, run};
 
 /// Without a budget for responses, these readers take more than 600 MiB of each node.
 #[tokio::test(flavor = "multi_thread")]

@@ -20,8 +20,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
-use tristream_cluster_tests::{command, raw_http, sdk};
+use tristream_cluster_tests::clients::{raw_http, sdk};
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, ZONES};
+use tristream_cluster_tests::command;
 
 /// What a node's folder holds besides its settings.
 const STORED: [&str; 5] = ["identity.toml", "log", "state", "ages", "marks"];

@@ -10,13 +10,15 @@ use aws_sdk_kinesis::types::{
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
+use tristream_checker::history::{self, Event, Shared, Stored};
+use tristream_checker::promises;
 use tristream_cluster_tests::clients::Kind;
-use tristream_cluster_tests::event_stream::{Answer, EventStream, Message, subscribe};
-use tristream_cluster_tests::generations;
-use tristream_cluster_tests::history::{self, Event, Shared, Stored};
-use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
-use tristream_cluster_tests::producers::{Pace, Producers};
-use tristream_cluster_tests::{admin, aws_cli, promises, sdk};
+use tristream_cluster_tests::clients::event_stream::{Answer, EventStream, Message, subscribe};
+use tristream_cluster_tests::clients::generations;
+use tristream_cluster_tests::clients::producers::{Pace, Producers};
+use tristream_cluster_tests::clients::{aws_cli, sdk};
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, ZONES};
 
 const STREAM: &str = "pushed";
 const SHARD: &str = "shardId-000000000000";

@@ -1,5 +1,5 @@
 //! Each planted bug is found by the script that was written for it, the unchanged node passes the same script, and the
-//! program `tristream` contains none of the bugs.
+//! released `tristream` contains none of the bugs.
 //!
 //! A script finds its bug with one of its few seeds. A change of the workload makes every seed another run, so a script
 //! may then need other seeds.
@@ -9,8 +9,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use tristream_cluster_tests::clusters::binary;
+use tristream_cluster_tests::simulation::pinned;
 use tristream_cluster_tests::simulation::{Plant, Report, Script, broken};
-use tristream_cluster_tests::{binary, pinned};
 
 use crate::lab::lab;
 
@@ -174,7 +175,8 @@ fn a_bug_that_is_named_and_nothing_else_is_found() {
     }
 }
 
-/// The names of the bugs, what they do, and parts of their code are in a program that has them.
+/// The names of the bugs, what they do, and parts of their code are in a binary that has them. `--workspace` builds such a
+/// `tristream`, which must say so. CI repeats this test on the binary that it packages.
 #[test]
 fn the_product_has_none_of_the_bugs() {
     let mut words: BTreeSet<String> = ["planted5table"].map(str::to_owned).into();
@@ -183,8 +185,11 @@ fn the_product_has_none_of_the_bugs() {
     }
     let lab = found_in(Path::new(env!("CARGO_BIN_EXE_tristream-lab")), &words);
     assert_eq!(lab, words, "the lab lacks some: this test could not fail");
-    let product = found_in(&binary::tristream().unwrap(), &words);
-    assert!(product.is_empty(), "tristream has {product:?}");
+    let binary = binary::tristream().unwrap();
+    let version = Command::new(&binary).arg("--version").output().unwrap().stdout;
+    let version = String::from_utf8_lossy(&version);
+    let found = found_in(&binary, &words);
+    assert_eq!(!found.is_empty(), version.contains("planted"), "{version} has {found:?}");
 }
 
 /// Which of the words are in a file. `grep` searches a program of a hundred megabytes faster than an unoptimised test.
@@ -200,21 +205,23 @@ fn found_in(file: &Path, words: &BTreeSet<String>) -> BTreeSet<String> {
     String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
 }
 
-/// Only a build script, a feature or a dependency could switch the bugs on in `tristream`, and it has none that does.
+/// `cargo run` selects the default members. `cargo install`, the Dockerfile and `cargo x dist` select the node.
 #[test]
 fn nothing_that_the_product_is_made_of_can_plant_a_bug() {
-    let root = binary::workspace_root();
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let tree = Command::new(cargo)
-        .args(["tree", "--offline", "--package", "tristream-node", "--edges", "normal,build"])
-        .args(["--prefix", "none"])
-        .current_dir(&root)
-        .output()
-        .expect("cargo tells what the node is made of");
-    let tree = String::from_utf8_lossy(&tree.stdout);
-    assert!(tree.contains("tonic"), "{tree}");
-    assert!(!tree.contains("tristream-planted"), "{tree}");
-    assert!(!root.join("node/build.rs").exists(), "the node's build script could set the cfg");
-    let manifest = fs::read_to_string(root.join("node/Cargo.toml")).unwrap();
-    assert!(!manifest.contains("planted"));
+    let has_bugs = |selection: &[&str]| {
+        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+        let tree = Command::new(cargo)
+            .args(["tree", "--offline", "--edges", "normal,build", "--prefix", "none"])
+            .args(["--format", "{lib} {f}"])
+            .args(selection)
+            .current_dir(binary::workspace_root())
+            .output()
+            .expect("cargo starts");
+        let text = String::from_utf8_lossy(&tree.stdout);
+        let base = text.lines().find(|line| line.starts_with("tristream_base"));
+        base.unwrap_or_else(|| panic!("{tree:?}")).contains("planted")
+    };
+    assert!(has_bugs(&["--workspace"]), "this test could not fail");
+    assert!(!has_bugs(&[]));
+    assert!(!has_bugs(&["--package", "tristream-node", "--all-features"]));
 }

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use tristream_base::disk::{Disk, SimulatedDisk};
+use tristream_base::entropy::OsEntropy;
+use tristream_base::metrics::Metrics;
+use tristream_base::planted::{self, Plant};
+use tristream_base::tasks::Tasks;
 use tristream_client::domain::{GroupId, NodeId};
-use tristream_node::disk::{Disk, SimulatedDisk};
-use tristream_node::entropy::OsEntropy;
-use tristream_node::log::{Config, Entry, EntryId, EntryKind, GroupLog, Log};
-use tristream_node::metrics::Metrics;
-use tristream_node::planted::{self, Plant};
-use tristream_node::tasks::Tasks;
+use tristream_log::{Config, Entry, EntryId, EntryKind, GroupLog, Log};
 
 const DIR: &str = "/node/log";
 const ENTRIES: u64 = 48;

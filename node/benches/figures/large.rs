@@ -121,9 +121,9 @@ pub(crate) fn memory(size: Size) -> Vec<Figure> {
         TAIL_BYTES >> 20,
     );
     vec![Figure {
-        what: "resident memory over the tail, 50 GB sealed",
+        what: "resident memory over the tail, 50 GB sealed".to_owned(),
         got: number(&opened, "read").max(number(&written, "resident")),
-        reach: 64.0,
+        reach: Some(64.0),
         unit: "MiB",
         detail,
     }]
@@ -140,9 +140,9 @@ pub(crate) fn open(size: Size) -> Vec<Figure> {
     }
     let detail = format!("nothing in the page cache; runs {}", listed(&seconds));
     vec![Figure {
-        what: "open after a crash, 10 GiB sealed",
+        what: "open after a crash, 10 GiB sealed".to_owned(),
         got: median(seconds),
-        reach: 1.0,
+        reach: Some(1.0),
         unit: "s",
         detail,
     }]
@@ -186,9 +186,9 @@ pub(crate) fn scan(size: Size) -> Vec<Figure> {
             median(whole),
         );
         vec![Figure {
-            what: "cold scan, 1 of 256 groups, 4 KiB entries",
+            what: "cold scan, 1 of 256 groups, 4 KiB entries".to_owned(),
             got: median(speeds),
-            reach: 300.0,
+            reach: Some(300.0),
             unit: "MB/s",
             detail,
         }]

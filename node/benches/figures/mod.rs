@@ -14,9 +14,10 @@ pub(crate) struct Size {
 
 /// One measured figure.
 pub(crate) struct Figure {
-    pub(crate) what: &'static str,
+    pub(crate) what: String,
     pub(crate) got: f64,
-    pub(crate) reach: f64,
+    /// The target, if there is one.
+    pub(crate) reach: Option<f64>,
     pub(crate) unit: &'static str,
     /// The measurements behind it.
     pub(crate) detail: String,
@@ -26,8 +27,9 @@ pub(crate) struct Figure {
 type Measure = fn(Size) -> Vec<Figure>;
 
 /// What can be measured, by name.
-pub(crate) const FIGURES: [(&str, Measure); 6] = [
+pub(crate) const FIGURES: [(&str, Measure); 7] = [
     ("throughput", speed::throughput),
+    ("sizes", speed::sizes),
     ("acks", speed::acks),
     ("groups", speed::groups),
     ("memory", large::memory),
@@ -42,7 +44,7 @@ impl Figure {
             small if small < 10.0 => format!("{small:.3}"),
             large => format!("{large:.0}"),
         };
-        let (got, reach) = (number(self.got), number(self.reach));
+        let (got, reach) = (number(self.got), self.reach.map(number).unwrap_or_default());
         format!("{:<46} {got:>9} {reach:>9}  {}\n    {}", self.what, self.unit, self.detail)
     }
 

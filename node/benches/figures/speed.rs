@@ -63,8 +63,22 @@ fn runtime() -> Runtime {
 
 /// Throughput of the log relative to the bare loop, in turns; and bytes written per user byte.
 pub(crate) fn throughput(size: Size) -> Vec<Figure> {
+    against_bare(size, 256, 25).into()
+}
+
+/// The same throughput for other entry sizes and numbers of groups, which have no target.
+pub(crate) fn sizes(size: Size) -> Vec<Figure> {
+    let measure = |groups, kib| {
+        let [ratio, _] = against_bare(Size { part: size.part.max(4), ..size }, groups, kib);
+        Figure { reach: None, ..ratio }
+    };
+    let of_size = |kib| [1, 16, 256, 2000].map(|groups| measure(groups, kib));
+    [1, 25, 512].into_iter().flat_map(of_size).collect()
+}
+
+fn against_bare(size: Size, groups: u64, kib: usize) -> [Figure; 2] {
     on_worker(&runtime(), async move {
-        let mut log = Subject::new(Sync::Real, 256, 25 << 10, size).await;
+        let mut log = Subject::new(Sync::Real, groups, kib << 10, size).await;
         let mut bare =
             Bare::new(log.folder.path(), SEGMENT_BYTES / size.part).expect("the disk works");
         let (mut ratios, mut speeds, mut bares, mut batch) = (vec![], vec![], vec![], vec![]);
@@ -92,23 +106,27 @@ pub(crate) fn throughput(size: Size) -> Vec<Figure> {
             listed(&ratios)
         );
         let ratio = Figure {
-            what: "throughput, 256 groups, 25 KiB, 64 outstanding",
+            what: format!("throughput, {groups} groups, {kib} KiB, 64 outstanding"),
             got: median(ratios),
-            reach: 0.7,
+            reach: Some(0.7),
             unit: "of the bare loop",
             detail,
         };
-        vec![
-            ratio,
-            bytes_figure("bytes written per user byte, 25 KiB", 1.03, written, filled, user),
-        ]
+        let what = format!("bytes written per user byte, {kib} KiB");
+        [ratio, bytes_figure(&what, 1.03, written, filled, user)]
     })
 }
 
-fn bytes_figure(what: &'static str, reach: f64, written: u64, filled: u64, user: u64) -> Figure {
+fn bytes_figure(what: &str, reach: f64, written: u64, filled: u64, user: u64) -> Figure {
     let (written, filled) = (written as f64 / user as f64, filled as f64 / user as f64);
     let detail = format!("besides {filled:.3} of zeros, to make segments ready");
-    Figure { what, got: written, reach, unit: "bytes per byte", detail }
+    Figure {
+        what: what.to_owned(),
+        got: written,
+        reach: Some(reach),
+        unit: "bytes per byte",
+        detail,
+    }
 }
 
 /// Acks per second with syncs of 500 us; and bytes written per user byte.
@@ -131,9 +149,9 @@ pub(crate) fn acks(size: Size) -> Vec<Figure> {
         log.bench.close().await;
         let detail = format!("{:.1} appends per commit; runs {}", median(batch), listed(&speeds));
         let acks = Figure {
-            what: "1 KiB at a sync of 500 us, 256 groups",
+            what: "1 KiB at a sync of 500 us, 256 groups".to_owned(),
             got: median(speeds),
-            reach: 70.0,
+            reach: Some(70.0),
             unit: "thousand acks/s",
             detail,
         };
@@ -162,9 +180,9 @@ pub(crate) fn groups(size: Size) -> Vec<Figure> {
             listed(&ratios)
         );
         vec![Figure {
-            what: "2,000 groups, 25 KiB, 64 outstanding",
+            what: "2,000 groups, 25 KiB, 64 outstanding".to_owned(),
             got: median(ratios),
-            reach: 0.6,
+            reach: Some(0.6),
             unit: "of one group",
             detail,
         }]

@@ -19,8 +19,7 @@ use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{ServerName, UnixTime};
-
-use crate::net;
+use tristream_base::net;
 
 /// How clients on this machine may call a node.
 const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];

@@ -12,7 +12,6 @@ mod listen;
 mod node;
 mod restore;
 mod security;
-mod siblings;
 mod streams;
 mod tls_file;
 mod tuning;
@@ -27,9 +26,15 @@ use tristream_cli::{NAME, screen};
 
 pub use tuning::seconds;
 
+/// `cargo x dist` and `.ci/image` refuse a test build.
+const VERSION: &str = match tristream_base::planted::COMPILED {
+    true => concat!(env!("CARGO_PKG_VERSION"), " (test build with planted bugs, all off)"),
+    false => env!("CARGO_PKG_VERSION"),
+};
+
 /// An open, replicated Kinesis Data Streams.
 #[derive(Debug, Parser)]
-#[command(name = NAME, version, about, propagate_version = true, arg_required_else_help = true)]
+#[command(name = NAME, version = VERSION, about, propagate_version = true, arg_required_else_help = true)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -72,10 +77,10 @@ impl Command {
             Command::Up(args) => up::run(*args).await,
             Command::Node(args) => node::run(*args).await,
             Command::Client(command) => command.run().await,
-            Command::Worker(args) => Box::pin(tristream_worker::run(args)).await,
-            Command::Consume(args) => Box::pin(tristream_worker::consume(*args)).await,
-            Command::Sql(args) => Box::pin(tristream_sql::run(*args)).await,
-            Command::Agent(args) => Box::pin(tristream_agent::run(*args)).await,
+            Command::Worker(args) => tristream_worker::run(args).await,
+            Command::Consume(args) => tristream_worker::consume(*args).await,
+            Command::Sql(args) => tristream_sql::run(*args).await,
+            Command::Agent(args) => tristream_agent::run(*args).await,
             Command::Restore(args) => restore::run(args).await,
             Command::Completions(args) => completions::run(&args),
         }

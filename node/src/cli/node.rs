@@ -10,19 +10,21 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::builder::FalseyValueParser;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::watch;
+use tristream_base::memory::{LIMIT_BYTES_MIN, cgroup};
+use tristream_base::trust::Stage;
+use tristream_base::world::World;
 use tristream_cli::Siblings;
 use tristream_cli::pid_file::{self, PidFile};
 use tristream_cli::stop_signals::StopSignals;
+use tristream_server::config::{Config, NodeAddress};
+use tristream_server::node::Node;
+use tristream_server::node::Options;
 
 use super::certificates::{Files, NameFlag};
 use super::security::{self, SecurityFlags};
 use super::streams::{self, StreamFlag};
 use super::tuning::Tuning;
 use super::{listen, tls_file};
-use crate::config::{Config, NodeAddress};
-use crate::memory::{LIMIT_BYTES_MIN, cgroup};
-use crate::trust::Stage;
-use crate::{Node, World};
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
@@ -138,7 +140,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let (report, reported) = watch::channel(Err("put=no read=no: the node is starting".to_owned()));
     let reported = (!streams.is_empty()).then_some(reported);
     let started = tokio::select! {
-        started = Node::start_reporting(config, World::real(), reported) => started,
+        started = Node::start_with(config, World::real(), Options::reporting(reported)) => started,
         () = signals.next() => return Ok(ExitCode::SUCCESS),
     };
     let node = started.map_err(|error| advise(error, &data_dir))?;
@@ -373,7 +375,7 @@ fn advise(error: anyhow::Error, data_dir: &Path) -> anyhow::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::quotas::Quotas;
+    use tristream_base::quotas::Quotas;
 
     const NODES: &str = "az-a=a:1/a:2,az-b=b:1/b:2, az-c=c:1/[::1]:2";
 
@@ -410,7 +412,7 @@ mod tests {
         assert_eq!(config.nodes[2].kinesis, "[::1]:2");
         assert_eq!(config.data_dir, PathBuf::from("/data"));
         assert_eq!(config.peer_listen.as_deref(), Some("0.0.0.0:5567"));
-        assert_eq!(config.raft, crate::config::Raft::default());
+        assert_eq!(config.raft, tristream_server::config::Raft::default());
         assert!(config.http_idle_seconds > 60, "the idle time of most load balancers");
     }
 

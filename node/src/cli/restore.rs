@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
+use tristream_base::clock::{Clock, SystemClock};
 use tristream_cli::{screen, secrets};
 use tristream_security::Secrets;
 
 use super::security::UP_SECRETS;
-use crate::clock::{Clock, SystemClock};
 use crate::restore::{self, RestoredShard};
 
 /// The zones of `tristream up`. The first one gets the restored directory.

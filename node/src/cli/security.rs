@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::FalseyValueParser;
 use tristream_cli::secrets;
+use tristream_control::securing;
 use tristream_proto::domain::StreamName;
-
-use crate::config::Config;
-use crate::securing;
+use tristream_server::config::Config;
 
 /// The secrets directory of `tristream up`, beside the directories of its nodes.
 pub(super) const UP_SECRETS: &str = "secrets";
@@ -89,5 +88,5 @@ pub(super) fn secret_file_of_up(folder: &Path, config: &Config) -> Option<PathBu
 pub(super) fn is_enforced(data_dir: &Path) -> bool {
     let text = std::fs::read_to_string(data_dir.join(securing::FILE)).unwrap_or_default();
     toml::from_str::<securing::Saved>(&text)
-        .is_ok_and(|it| it.stage == Some(crate::trust::Stage::Enforced))
+        .is_ok_and(|it| it.stage == Some(tristream_base::trust::Stage::Enforced))
 }

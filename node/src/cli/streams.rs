@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 
 use tokio::sync::watch;
 use tristream_cli::InitialStreams;
+use tristream_server::node::Node;
 
 use super::listen;
-use crate::Node;
 
 /// The variable through which `up` passes the list to its nodes.
 pub(super) const VARIABLE: &str = "TRISTREAM_STREAMS";

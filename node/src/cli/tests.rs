@@ -172,7 +172,7 @@ fn only_a_broken_pipe_is_a_quiet_end() {
 
 #[test]
 fn benchmarks_find_the_cpu_time_in_the_metrics_of_a_node() {
-    let page = crate::metrics::Metrics::new().encode();
+    let page = tristream_base::metrics::Metrics::new().encode();
     let seconds = tristream_cli::reported_cpu_seconds(&page);
     assert!(seconds.is_some_and(|seconds| seconds > 0.0), "{page}");
 }

@@ -9,8 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
-
-use crate::config::Config;
+use tristream_server::config::Config;
 
 pub(super) const NAME: &str = "tls.toml";
 const HEAD: &str = "# The TLS port of this node, written by `tristream up`. It applies unless `node.toml` has \

@@ -5,12 +5,11 @@
 use std::path::Path;
 
 use clap::{ValueEnum, ValueHint};
+use tristream_api::http::Origins;
+use tristream_base::quotas::{self, Figures, Quotas};
 use tristream_cli::when;
 use tristream_proto::domain::{Durability, is_account};
-
-use crate::config::Config;
-use crate::http::Origins;
-use crate::quotas::{self, Figures, Quotas};
+use tristream_server::config::Config;
 
 /// The flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
@@ -160,7 +159,7 @@ fn account(text: &str) -> Result<String, String> {
 }
 
 fn kms_endpoint(text: &str) -> Result<String, &'static str> {
-    crate::kms::parse_endpoint(text).map(|_| text.to_owned())
+    tristream_base::kms::parse_endpoint(text).map(|_| text.to_owned())
 }
 
 /// An empty entry allows nothing: it clears a saved list, and compose passes it for a variable that is not set.

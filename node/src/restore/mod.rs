@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!  source --view--> plan --------------------------------> metadata::offline --.
-//!     |----rows--------------------------------------> tables::offline ----+
+//!     |----rows--------------------------------------> table_group::offline ----+
 //!     '----logs---> shard::rebuild: old shards, sealed, and their children ----+--> log
 //! ```
 
@@ -24,21 +24,21 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
+use tristream_base::disk::{Disk, RealDisk};
+use tristream_base::entropy::OsEntropy;
+use tristream_base::identity::{FILE as IDENTITY, FORMAT_JOINED, Folder, Identity};
+use tristream_base::metrics::Metrics;
+use tristream_base::tasks::Tasks;
 use tristream_cli::backup::Progress;
+use tristream_log::ages::{Aged, Ages};
+use tristream_log::{self as log, Log};
 use tristream_proto::domain::{GroupId, NodeId, SequenceNumber, Shard, StreamName, Timestamp};
+use tristream_raft::Piece;
 use tristream_security::Secrets;
+use tristream_state::metadata::{Stream, StreamStatus, Tables, View, offline};
+use tristream_state::shard::rebuild::{self, Copied};
+use tristream_state::table_group;
 
-use crate::ages::{Aged, Ages};
-use crate::disk::{Disk, RealDisk};
-use crate::entropy::OsEntropy;
-use crate::identity::{FILE as IDENTITY, FORMAT_JOINED, Folder, Identity};
-use crate::log::{self, Log};
-use crate::metadata::{Stream, StreamStatus, Tables, View, offline};
-use crate::metrics::Metrics;
-use crate::raft::Piece;
-use crate::shard::rebuild::{self, Copied};
-use crate::tables;
-use crate::tasks::Tasks;
 use source::Source;
 
 const LOG: &str = "log";
@@ -96,7 +96,7 @@ pub async fn run(
 /// Refuses a directory that holds a log or belongs to a cluster. One whose restore was interrupted does neither.
 pub fn check_unused(dir: &Path) -> anyhow::Result<()> {
     let identity = std::fs::read_to_string(dir.join(IDENTITY)).ok();
-    let identity = identity.map(|text| crate::identity::parse(&text, dir)).transpose()?;
+    let identity = identity.map(|text| tristream_base::identity::parse(&text, dir)).transpose()?;
     let has_log = RealDisk.list(&dir.join(LOG)).is_ok_and(|names| !names.is_empty());
     if has_log || identity.is_some_and(|identity| identity.founding.is_some()) {
         bail!(
@@ -201,7 +201,7 @@ impl Restore<'_> {
             shards.extend(restored.with_context(|| format!("stream {}", stream.name))?);
         }
         if let Some(rows) = rows {
-            tables::offline::from_backup(rows, self.log.group(GroupId::TABLES), self.voters)
+            table_group::offline::from_backup(rows, self.log.group(GroupId::TABLES), self.voters)
                 .await?;
             view.tables = Some(Tables { founders: Vec::new(), replicas: self.voters.to_vec() });
         }

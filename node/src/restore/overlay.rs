@@ -15,8 +15,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
-
-use crate::disk::{Disk, File, Open, RealDisk, Space};
+use tristream_base::disk::{Disk, File, Open, RealDisk, Space};
 
 /// The files by their present paths.
 #[derive(Default)]

@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
+use tristream_base::members::NODE_IDS_MAX;
 use tristream_proto::domain::{GroupId, MapVersion, NodeId, Shard, ShardId, ShardMap, Timestamp};
-
-use crate::members::NODE_IDS_MAX;
-use crate::metadata::{Stream, StreamStatus, View};
+use tristream_state::metadata::{Stream, StreamStatus, View};
 
 /// The ids of new shards begin at a multiple of this, and skip at least half as many.
 const SHARD_ID_STEP: u32 = 1_000_000;
@@ -84,8 +83,8 @@ mod tests {
     use tristream_proto::domain::{HashKey, Incarnation, StreamName};
 
     use super::*;
-    use crate::members::Successor;
-    use crate::metadata::{self, Command, StreamMode};
+    use tristream_base::members::Successor;
+    use tristream_state::metadata::{self, Command, StreamMode};
 
     /// A stream whose shards 0 and 1 are being split into 2, 3 and 4, 5.
     fn splitting() -> (View, Stream) {

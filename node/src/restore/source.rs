@@ -12,19 +12,19 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use tristream_base::identity::{self, Identity};
+use tristream_base::tasks::Tasks;
 use tristream_cli::backup::{Backup, Part, lock_for_reading};
+use tristream_log::ages::{Aged, Ages};
+use tristream_log::{Faulty, GroupLog, Log};
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use tristream_proto::domain::{GroupId, Shard};
+use tristream_raft::{Piece, Pieces};
+use tristream_state::metadata::{View, offline};
+use tristream_state::table_group;
 
 use super::overlay::Overlay;
 use super::{IDENTITY, LOG, open_log};
-use crate::ages::{Aged, Ages};
-use crate::identity::{self, Identity};
-use crate::log::{Faulty, GroupLog, Log};
-use crate::metadata::{View, offline};
-use crate::raft::{Piece, Pieces};
-use crate::tables;
-use crate::tasks::Tasks;
 
 /// An open source.
 pub(super) enum Source {
@@ -93,7 +93,7 @@ impl Source {
             (Source::Directory(_), None) => return Ok((None, None)),
             (Source::Directory(directory), Some(placed)) => (directory, placed),
         };
-        let (rows, doubt) = tables::offline::replay(self.pieces(GroupId::TABLES)).await?;
+        let (rows, doubt) = table_group::offline::replay(self.pieces(GroupId::TABLES)).await?;
         let learner = directory.identity.node().filter(|node| !placed.replicas.contains(node));
         Ok((Some(rows), learner.map(|_| "this node held no complete replica of them").or(doubt)))
     }

@@ -28,6 +28,7 @@ use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tristream_boxed::boxed;
 use tristream_cli::endpoints::Endpoints;
 use tristream_cli::stop_signals::StopSignals;
 use tristream_cli::{screen, text_file};
@@ -86,6 +87,7 @@ pub struct Args {
 }
 
 /// Runs the agent until a signal arrives or, with `--once`, until everything is sent.
+#[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (config, name) = args.configuration()?;
     let directory = state::Directory::lock(args.state_directory(&name)?).await?;

@@ -26,6 +26,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use tristream_boxed::boxed;
 use tristream_cli::endpoints::Endpoints;
 use tristream_cli::stop_signals::StopSignals;
 use tristream_cli::{screen, when};
@@ -96,6 +97,7 @@ pub struct Args {
 }
 
 /// Runs the command until it is done, fails or receives a stop signal.
+#[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     anyhow::ensure!(!args.query.trim().is_empty(), "the query is empty");
     let mut signals = StopSignals::listen()?;

@@ -1,7 +1,7 @@
-//! `calm`: options, progress and report of a run of `tristream_cluster_tests::chaos::calm`.
+//! `calm`: options, progress and report of a run of `tristream_cluster_tests::runs::chaos::calm`.
 
 use clap::Args;
-use tristream_cluster_tests::chaos::calm::{self, Report, UNLED_MAX};
+use tristream_cluster_tests::runs::chaos::calm::{self, Report, UNLED_MAX};
 
 #[derive(Args)]
 pub(super) struct Arguments {

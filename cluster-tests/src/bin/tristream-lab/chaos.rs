@@ -1,4 +1,4 @@
-//! `chaos`: options, progress and report of a run of `tristream_cluster_tests::chaos`.
+//! `chaos`: options, progress and report of a run of `tristream_cluster_tests::runs::chaos`.
 
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -7,11 +7,11 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
+use tristream_checker::recording::{self, Story};
 use tristream_client::domain::Durability;
 use tristream_client::recording::{Note, Run};
-use tristream_cluster_tests::chaos::{self, Report, Settings};
 use tristream_cluster_tests::command;
-use tristream_cluster_tests::recording::{self, Story};
+use tristream_cluster_tests::runs::chaos::{self, Report, Settings};
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\

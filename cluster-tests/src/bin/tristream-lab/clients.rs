@@ -1,9 +1,9 @@
-//! `clients`: options, progress and table of a run of `tristream_cluster_tests::client_walks`.
+//! `clients`: options, progress and table of a run of `tristream_cluster_tests::runs::client_walks`.
 
 use clap::Args;
 use tokio::time::Instant;
-use tristream_cluster_tests::client_walks::{self, Outcome, Report, Row, Settings};
 use tristream_cluster_tests::command;
+use tristream_cluster_tests::runs::client_walks::{self, Outcome, Report, Row, Settings};
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\

@@ -1,10 +1,10 @@
-//! `cost`: options, progress and table of a run of `tristream_cluster_tests::cost`.
+//! `cost`: options, progress and table of a run of `tristream_cluster_tests::runs::cost`.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
-use tristream_cluster_tests::cost::{self, Cost, Counts, Settings};
+use tristream_cluster_tests::runs::cost::{self, Cost, Counts, Settings};
 
 use super::simulate::complain;
 

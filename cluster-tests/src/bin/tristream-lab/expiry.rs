@@ -1,11 +1,11 @@
-//! `expiry`: options, progress and report of a run of `tristream_cluster_tests::expiry`.
+//! `expiry`: options, progress and report of a run of `tristream_cluster_tests::runs::expiry`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use tokio::time::Instant;
-use tristream_cluster_tests::expiry::{self, Report, Settings};
+use tristream_cluster_tests::runs::expiry::{self, Report, Settings};
 
 #[derive(Args)]
 pub(super) struct Arguments {

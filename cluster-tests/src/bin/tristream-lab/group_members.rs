@@ -1,10 +1,10 @@
-//! `group-members`: options and report of a run of `tristream_cluster_tests::group_members`.
+//! `group-members`: options and report of a run of `tristream_cluster_tests::runs::group_members`.
 
 use std::path::PathBuf;
 
 use clap::Args;
-use tristream_cluster_tests::group_members::{self, Report, Settings};
-use tristream_cluster_tests::processes::{Cluster, Options};
+use tristream_cluster_tests::clusters::processes::{Cluster, Options};
+use tristream_cluster_tests::runs::group_members::{self, Report, Settings};
 
 #[derive(Args)]
 pub(super) struct Arguments {

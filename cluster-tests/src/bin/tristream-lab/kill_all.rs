@@ -1,11 +1,11 @@
-//! `kill-all`: options, progress and report of a run of `tristream_cluster_tests::kill_all`.
+//! `kill-all`: options, progress and report of a run of `tristream_cluster_tests::runs::kill_all`.
 
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 
 use clap::Args;
 use tokio::time::Instant;
-use tristream_cluster_tests::kill_all::{self, Progress, Report, Settings};
+use tristream_cluster_tests::runs::kill_all::{self, Progress, Report, Settings};
 
 /// Width of the bar in characters.
 const BAR: usize = 30;

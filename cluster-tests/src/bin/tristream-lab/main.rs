@@ -23,7 +23,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use serde::Serialize;
-use tristream_cluster_tests::scenario::Promise;
+use tristream_cluster_tests::runs::scenario::Promise;
 
 /// Exit status: nothing is wrong.
 const CLEAN: u8 = 0;

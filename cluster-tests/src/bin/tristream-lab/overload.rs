@@ -1,9 +1,9 @@
-//! `overload`: options, progress and table of a run of `tristream_cluster_tests::overload`.
+//! `overload`: options, progress and table of a run of `tristream_cluster_tests::runs::overload`.
 
 use std::path::PathBuf;
 
 use clap::Args;
-use tristream_cluster_tests::overload::{self, Phase, Report, Settings};
+use tristream_cluster_tests::runs::overload::{self, Phase, Report, Settings};
 
 #[derive(Args)]
 pub(super) struct Arguments {

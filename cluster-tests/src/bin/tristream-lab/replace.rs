@@ -1,10 +1,10 @@
-//! `replace`: options, progress and report of a run of `tristream_cluster_tests::replace`.
+//! `replace`: options, progress and report of a run of `tristream_cluster_tests::runs::replace`.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use tokio::time::Instant;
-use tristream_cluster_tests::replace::{self, Figures, Replaced, Report, Settings};
+use tristream_cluster_tests::runs::replace::{self, Figures, Replaced, Report, Settings};
 
 #[derive(Args)]
 pub(super) struct Arguments {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use clap::Args;
-use tristream_cluster_tests::proof::{self, Proof};
-use tristream_cluster_tests::recording::{Recording, Settings};
+use tristream_checker::recording::{Recording, Settings};
+use tristream_checker::report::{self, Proof};
 
 use super::simulate::{complain, say};
 use super::verify::Recordings;
@@ -65,7 +65,7 @@ pub(super) fn write(
             files.iter().any(|file| file.canonicalize().is_ok_and(|file| file == there));
         ensure!(!is_recording, "{shown} is the recording: name another file with -o");
         ensure!(
-            output.is_some() || proof::is_page(&path),
+            output.is_some() || report::is_page(&path),
             "{shown} is not the page of a run: move it, or name a file with `report -o`"
         );
     }

@@ -1,8 +1,8 @@
-//! `reshard-churn`: options, progress and report of a run of `tristream_cluster_tests::churn`.
+//! `reshard-churn`: options, progress and report of a run of `tristream_cluster_tests::runs::churn`.
 
 use clap::Args;
 use tokio::time::Instant;
-use tristream_cluster_tests::churn::{self, Footprint, Report};
+use tristream_cluster_tests::runs::churn::{self, Footprint, Report};
 
 #[derive(Args)]
 pub(super) struct Arguments {

@@ -1,10 +1,10 @@
-//! `reshard-soak`: options, progress and report of a run of `tristream_cluster_tests::soak`.
+//! `reshard-soak`: options, progress and report of a run of `tristream_cluster_tests::runs::soak`.
 
 use std::time::Duration;
 
 use clap::Args;
 use tokio::time::Instant;
-use tristream_cluster_tests::soak::{self, Report, Settings};
+use tristream_cluster_tests::runs::soak::{self, Report, Settings};
 
 #[derive(Args)]
 pub(super) struct Arguments {

@@ -1,9 +1,9 @@
-//! `rest`: options, progress and report of a run of `tristream_cluster_tests::rest`.
+//! `rest`: options, progress and report of a run of `tristream_cluster_tests::runs::idle_memory`.
 
 use std::path::PathBuf;
 
 use clap::{Args, value_parser};
-use tristream_cluster_tests::rest::{self, REPLICA_BYTES_MAX, Report, Settings};
+use tristream_cluster_tests::runs::idle_memory::{self, REPLICA_BYTES_MAX, Report, Settings};
 
 #[derive(Args)]
 pub(super) struct Arguments {
@@ -25,7 +25,7 @@ pub(super) struct Arguments {
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let Arguments { shards, entries, .. } = *arguments;
     let settings = Settings { binary: arguments.binary.clone(), shards, entries };
-    let run = rest::run(&settings, &super::simulate::complain);
+    let run = idle_memory::run(&settings, &super::simulate::complain);
     let report = tokio::runtime::Runtime::new()?.block_on(run)?;
     super::print(arguments.json, &report, in_words)?;
     Ok(report.at_rest < REPLICA_BYTES_MAX)

@@ -1,9 +1,9 @@
-//! `slow-readers`: options and report of a run of `tristream_cluster_tests::slow_readers`.
+//! `slow-readers`: options and report of a run of `tristream_cluster_tests::runs::slow_readers`.
 
 use std::path::PathBuf;
 
 use clap::Args;
-use tristream_cluster_tests::slow_readers::{self, Report, Settings};
+use tristream_cluster_tests::runs::slow_readers::{self, Report, Settings};
 
 #[derive(Args)]
 pub(super) struct Arguments {

@@ -1,10 +1,10 @@
-//! `subscribers`: options, progress and report of a run of `tristream_cluster_tests::subscribers`.
+//! `subscribers`: options, progress and report of a run of `tristream_cluster_tests::runs::subscribers`.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use tokio::time::Instant;
-use tristream_cluster_tests::subscribers::{self, Report, Settings};
+use tristream_cluster_tests::runs::subscribers::{self, Report, Settings};
 
 #[derive(Args)]
 pub(super) struct Arguments {

@@ -1,10 +1,10 @@
-//! `upgrade`: options, progress and report of a run of `tristream_cluster_tests::upgrade`.
+//! `upgrade`: options, progress and report of a run of `tristream_cluster_tests::runs::upgrade`.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use tokio::time::Instant;
-use tristream_cluster_tests::upgrade::{self, Report, Settings};
+use tristream_cluster_tests::runs::upgrade::{self, Report, Settings};
 
 #[derive(Args)]
 pub(super) struct Arguments {

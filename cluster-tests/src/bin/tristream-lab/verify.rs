@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
-use tristream_cluster_tests::proof::Proof;
-use tristream_cluster_tests::recording::{Case, Judgement, Recording, Ruling, Settings};
+use tristream_checker::recording::{Case, Judgement, Recording, Ruling, Settings};
+use tristream_checker::report::Proof;
 
 use super::report;
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tristream_cluster_tests::{admin, command};
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::command;
 
 use crate::ground::Ground;
 use crate::progress::Progress;
@@ -42,7 +43,7 @@ pub(crate) async fn half_way(
     let (shard, from, survivor) = {
         let ground = ground.lock().await;
         let (shard, from) = victim(&ground, stream, progress).await?;
-        let zones = tristream_cluster_tests::processes::ZONES;
+        let zones = tristream_cluster_tests::clusters::processes::ZONES;
         let survivor = zones.into_iter().find(|zone| *zone != from).context("no survivor")?;
         agree(&ground, survivor, stream).await.context("before the kill")?;
         (shard, from, survivor)

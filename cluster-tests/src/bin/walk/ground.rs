@@ -5,8 +5,8 @@
 use std::path::PathBuf;
 
 use tokio::process::Command;
-use tristream_cluster_tests::containers::Containers;
-use tristream_cluster_tests::processes::{Cluster, Options, ZONES};
+use tristream_cluster_tests::clusters::containers::Containers;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, ZONES};
 
 /// A running cluster.
 pub(crate) enum Ground {

@@ -21,10 +21,13 @@ use anyhow::{Context, bail};
 use clap::Parser;
 use tokio::process::Command;
 use tokio::sync::Mutex;
-use tristream_cluster_tests::aws_cli::AwsCli;
-use tristream_cluster_tests::history::{Event, History, RecordId};
-use tristream_cluster_tests::processes::ZONES;
-use tristream_cluster_tests::{admin, command, generations, promises, sdk};
+use tristream_checker::history::{Event, History, RecordId};
+use tristream_checker::promises;
+use tristream_cluster_tests::clients::aws_cli::AwsCli;
+use tristream_cluster_tests::clients::{generations, sdk};
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::ZONES;
+use tristream_cluster_tests::command;
 
 use failover::Failover;
 use ground::Ground;

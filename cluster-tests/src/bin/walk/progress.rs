@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tristream_cluster_tests::history::{Event, History, Position, RecordId};
+use tristream_checker::history::{Event, History, Position, RecordId};
 
 /// Between two checks of the other half's progress.
 const LOOK_EVERY: Duration = Duration::from_millis(20);

@@ -16,9 +16,9 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 use tokio::time::Instant;
-use tristream_cluster_tests::aws_cli::{self, AwsCli, Outcome};
+use tristream_checker::history::{Event, RecordId};
+use tristream_cluster_tests::clients::aws_cli::{self, AwsCli, Outcome};
 use tristream_cluster_tests::command;
-use tristream_cluster_tests::history::{Event, RecordId};
 
 use crate::progress::Progress;
 

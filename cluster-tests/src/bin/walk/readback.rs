@@ -10,9 +10,9 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use serde::Deserialize;
 use tokio::process::Command;
-use tristream_cluster_tests::aws_cli::{self, AwsCli};
+use tristream_checker::history::{Event, Stored};
+use tristream_cluster_tests::clients::aws_cli::{self, AwsCli};
 use tristream_cluster_tests::command;
-use tristream_cluster_tests::history::{Event, Stored};
 
 use crate::progress::Progress;
 

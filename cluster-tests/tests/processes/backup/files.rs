@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tristream_cluster_tests::in_process::load::put;
+use tristream_cluster_tests::clusters::in_process::load::put;
 
 use super::*;
 

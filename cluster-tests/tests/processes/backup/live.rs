@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::json;
+use tristream_base::disk::RealDisk;
 use tristream_client::Start;
 use tristream_client::domain::{GroupId, SequenceNumber, ShardId};
-use tristream_cluster_tests::in_process::load::{Fate, put};
-use tristream_cluster_tests::in_process::reading::{check_prefix, kinesis};
-use tristream_cluster_tests::in_process::wait_until;
-use tristream_node::ages::Ages;
-use tristream_node::disk::RealDisk;
+use tristream_cluster_tests::clusters::in_process::load::{Fate, put};
+use tristream_cluster_tests::clusters::in_process::reading::{check_prefix, kinesis};
+use tristream_cluster_tests::clusters::in_process::wait_until;
+use tristream_log::ages::Ages;
 
 use super::*;
 
@@ -115,7 +115,7 @@ async fn a_restored_cluster_replaces_its_restored_node_and_is_restored_in_turn()
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_records_leave_the_backup_and_the_others_keep_their_ages() -> anyhow::Result<()> {
     let kept = Duration::from_secs(3);
-    let short = |config: &mut tristream_node::Config| {
+    let short = |config: &mut tristream_server::config::Config| {
         config.retention_override_seconds = Some(kept.as_secs());
     };
     let old = Cluster::start_with(Storage::Simulated, short).await?;

@@ -4,8 +4,8 @@ use std::fs;
 
 use serde_json::json;
 use tristream_client::domain::ShardId;
-use tristream_cluster_tests::in_process::load::put;
-use tristream_cluster_tests::in_process::reading::kinesis;
+use tristream_cluster_tests::clusters::in_process::load::put;
+use tristream_cluster_tests::clusters::in_process::reading::kinesis;
 
 use super::*;
 

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use tristream_client::domain::Retry;
 use tristream_client::{Batch, Commit, Error, Member};
-use tristream_cluster_tests::in_process::load::put;
-use tristream_cluster_tests::leases::{self, call, read, renewal};
+use tristream_cluster_tests::clients::leases::{self, call, read, renewal};
+use tristream_cluster_tests::clusters::in_process::load::put;
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use serde_json::json;
-use tristream_cluster_tests::raw_http;
+use tristream_cluster_tests::clients::raw_http;
 
 use super::browser::Browser;
 use super::{LIMIT, start};

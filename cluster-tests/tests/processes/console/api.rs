@@ -7,8 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
-use tristream_cluster_tests::processes::Cluster;
-use tristream_cluster_tests::{admin, raw_http};
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::Cluster;
 
 use super::{LIMIT, start};
 

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
-use tristream_cluster_tests::admin;
+use tristream_cluster_tests::clusters::admin;
 
 use super::LIMIT;
 

@@ -2,8 +2,8 @@
 
 use anyhow::ensure;
 use serde_json::{Value, json};
-use tristream_cluster_tests::proof::Proof;
-use tristream_cluster_tests::recording::{Recording, Settings};
+use tristream_checker::recording::{Recording, Settings};
+use tristream_checker::report::Proof;
 
 use super::browser::Browser;
 

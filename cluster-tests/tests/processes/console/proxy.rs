@@ -10,10 +10,12 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
-use tristream_cluster_tests::binary::workspace_root;
-use tristream_cluster_tests::event_stream::{self, Answer};
-use tristream_cluster_tests::processes::Cluster;
-use tristream_cluster_tests::{admin, command, ports, raw_http};
+use tristream_cluster_tests::clients::event_stream::{self, Answer};
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::binary::workspace_root;
+use tristream_cluster_tests::clusters::processes::Cluster;
+use tristream_cluster_tests::clusters::{admin, ports};
+use tristream_cluster_tests::command;
 
 use super::{LIMIT, start};
 

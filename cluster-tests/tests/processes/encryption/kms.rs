@@ -11,8 +11,9 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tristream_cluster_tests::processes::{Cluster, Options, PROCESS_LIMIT};
-use tristream_cluster_tests::{admin, sdk};
+use tristream_cluster_tests::clients::sdk;
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, PROCESS_LIMIT};
 
 use super::{FIRST_SHARD, STREAM, options, put, read_all, root, start};
 

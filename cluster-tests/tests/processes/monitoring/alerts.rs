@@ -12,14 +12,16 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::process::Command;
+use tristream_base::quotas::{Figures, Quotas};
 use tristream_client::Options;
 use tristream_client::domain::Durability;
-use tristream_cluster_tests::in_process::load::{Load, put};
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
-use tristream_cluster_tests::processes::{self, ZONES};
-use tristream_cluster_tests::{admin, binary, command, leases, raw_http};
-use tristream_node::Config;
-use tristream_node::quotas::{Figures, Quotas};
+use tristream_cluster_tests::clients::{leases, raw_http};
+use tristream_cluster_tests::clusters::in_process::load::{Load, put};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
+use tristream_cluster_tests::clusters::processes::{self, ZONES};
+use tristream_cluster_tests::clusters::{admin, binary};
+use tristream_cluster_tests::command;
+use tristream_server::config::Config;
 
 use super::ALERTS;
 use super::prometheus::Expected::{Fires, Silent};
@@ -33,7 +35,8 @@ const GIB: u64 = 1 << 30;
 fn every_rule_has_a_test_and_a_row_in_the_manual() {
     let tests: String = include_str!("alerts.rs").split_whitespace().collect();
     let manual = std::fs::read_to_string(
-        tristream_cluster_tests::binary::workspace_root().join("docs/operating/monitoring.md"),
+        tristream_cluster_tests::clusters::binary::workspace_root()
+            .join("docs/operating/monitoring.md"),
     )
     .unwrap();
     let names = ALERTS.split("- alert:").skip(1).filter_map(|rule| rule.split_whitespace().next());

@@ -6,10 +6,10 @@ use std::fs::File;
 use anyhow::{Context, ensure};
 use serde_json::json;
 use tokio::process::Command;
-use tristream_cluster_tests::in_process::reading::read_whole;
-use tristream_cluster_tests::in_process::{Cluster, PATIENCE, Storage, wait_until};
-use tristream_cluster_tests::raw_http;
-use tristream_node::metrics::Sample;
+use tristream_base::metrics::Sample;
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::in_process::reading::read_whole;
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
 
 use super::prometheus::{has_promtool, page};
 

@@ -12,10 +12,11 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::Instant;
-use tristream_cluster_tests::in_process::PATIENCE;
-use tristream_cluster_tests::processes::ZONES;
-use tristream_cluster_tests::{command, raw_http};
-use tristream_node::clock::{Clock, SystemClock};
+use tristream_base::clock::{Clock, SystemClock};
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::in_process::PATIENCE;
+use tristream_cluster_tests::clusters::processes::ZONES;
+use tristream_cluster_tests::command;
 
 use super::ALERTS;
 

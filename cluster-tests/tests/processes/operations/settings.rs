@@ -12,7 +12,8 @@ use aws_sdk_kinesis::types::{
     MinimumThroughputBillingCommitmentInputStatus, MinimumThroughputBillingCommitmentOutputStatus,
     RecordDistributionStrategy, StreamDescriptionSummary, StreamMode, StreamModeDetails,
 };
-use tristream_cluster_tests::{admin, sdk};
+use tristream_cluster_tests::clients::sdk;
+use tristream_cluster_tests::clusters::admin;
 
 const STREAM: &str = "settings";
 const ARN: &str = "arn:aws:kinesis:us-east-1:000000000000:stream/settings";

@@ -12,8 +12,9 @@ use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tristream_client::Start;
 use tristream_client::domain::{PartitionKey, Record};
-use tristream_cluster_tests::processes::{self, ZONES};
-use tristream_cluster_tests::{admin, binary, sdk};
+use tristream_cluster_tests::clients::sdk;
+use tristream_cluster_tests::clusters::processes::{self, ZONES};
+use tristream_cluster_tests::clusters::{admin, binary};
 use tristream_security::{Secret, Secrets};
 
 use super::requests::{Grpc, Http, LIMIT, Signer, kinesis, once};

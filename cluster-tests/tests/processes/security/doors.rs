@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use futures::future::try_join_all;
 use futures::{StreamExt, stream};
 use prost::Message;
-use tristream_cluster_tests::binary;
-use tristream_node::services::{Handler, SERVICES};
+use tristream_api::services::{Handler, SERVICES};
+use tristream_cluster_tests::clusters::binary;
 use tristream_proto::wire;
 
 use super::requests::{Grpc, Http, Signer, kinesis, once};
@@ -66,7 +66,7 @@ fn aws_doors(named: &Named) -> Vec<Door> {
                     "ConsumerARN": format!("{stream_arn}/consumer/c:1"),
                 });
                 for name in
-                    declared(&source("node/src/services/kinesis/mod.rs"), "(\"", "\", Target::")
+                    declared(&source("node/api/src/services/kinesis/mod.rs"), "(\"", "\", Target::")
                 {
                     let is_of_stream = !OF_THE_ACCOUNT.iter().any(|word| name.contains(word));
                     doors.push(door(&name, Http::kinesis(&name, &body), is_of_stream));
@@ -118,7 +118,7 @@ fn aws_doors(named: &Named) -> Vec<Door> {
         }
     }
     // These two services are not part of the library that the tests link.
-    let operations = |service: &str| source(&format!("node/src/services/{service}/mod.rs"));
+    let operations = |service: &str| source(&format!("node/api/src/services/{service}/mod.rs"));
     for name in declared(&operations("firehose"), "Operation::new(\"", "\"") {
         let (target, body) =
             (format!("Firehose_20150804.{name}"), json!({"DeliveryStreamName": stream}));
@@ -215,7 +215,7 @@ fn page_doors(named: &Named) -> Vec<Door> {
         ("ConsoleChange", Http::page("POST", "/console/api/change", &put)),
         ("ConsoleFault", Http::page("POST", "/console/api/fault", r#"{"do":"heal"}"#)),
     ];
-    let questions = declared(&source("node/src/http/console/questions.rs"), "\"", "\" =>");
+    let questions = declared(&source("node/api/src/http/console/questions.rs"), "\"", "\" =>");
     assert!(questions.len() >= 8, "{questions:?}");
     for question in questions.iter().map(String::as_str).chain(["token"]) {
         let path = format!("/console/api/{question}?stream={}", named.stream);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt};
 use prost::Message;
 use tristream_client::Start;
-use tristream_cluster_tests::{admin, processes};
+use tristream_cluster_tests::clusters::{admin, processes};
 use tristream_proto::wire;
 
 use super::requests::{Grpc, Http, LIMIT, Signer, kinesis, once};
@@ -188,8 +188,12 @@ async fn a_revoked_key_loses_its_subscriptions_tokens_and_waiting_calls() -> Res
     let register = json!({"StreamARN": arn(HOME, "orders"), "ConsumerName": "c"});
     let consumer =
         kinesis(&cluster, Signer::Key(&key), "RegisterStreamConsumer", register).await.unwrap();
-    let sdk =
-        tristream_cluster_tests::sdk::client_with(&format!("http://{address}"), &key, None, 1)?;
+    let sdk = tristream_cluster_tests::clients::sdk::client_with(
+        &format!("http://{address}"),
+        &key,
+        None,
+        1,
+    )?;
     let latest =
         aws_sdk_kinesis::types::StartingPosition::builder().r#type("LATEST".into()).build()?;
     let subscribe =

@@ -18,8 +18,8 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tristream_client::Credentials;
 use tristream_client::domain::Timestamp;
-use tristream_cluster_tests::processes::Cluster;
-use tristream_cluster_tests::raw_http::{self, Answer};
+use tristream_cluster_tests::clients::raw_http::{self, Answer};
+use tristream_cluster_tests::clusters::processes::Cluster;
 use tristream_proto::sigv4;
 
 pub(super) const LIMIT: Duration = Duration::from_secs(30);
@@ -166,7 +166,7 @@ impl Grpc {
     }
 
     #[allow(clippy::disallowed_methods)]
-    async fn over(cluster: &Cluster, stream: impl tristream_node::net::Duplex) -> Result<Grpc> {
+    async fn over(cluster: &Cluster, stream: impl tristream_base::net::Duplex) -> Result<Grpc> {
         let (sender, connection) =
             http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
         tokio::spawn(connection);

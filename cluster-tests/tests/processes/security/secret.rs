@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tristream_cluster_tests::admin;
-use tristream_cluster_tests::processes::{self, ZONES};
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::{self, ZONES};
 
 use super::requests::{Http, LIMIT, Signer, kinesis};
 use super::*;

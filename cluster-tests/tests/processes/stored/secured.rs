@@ -9,8 +9,10 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tristream_cluster_tests::processes::{Cluster, Options, PROCESS_LIMIT, ZONES};
-use tristream_cluster_tests::{admin, command, ports, raw_http, sdk, secured};
+use tristream_cluster_tests::clients::{raw_http, sdk};
+use tristream_cluster_tests::clusters::processes::{Cluster, Options, PROCESS_LIMIT, ZONES};
+use tristream_cluster_tests::clusters::{admin, ports, secured};
+use tristream_cluster_tests::command;
 use tristream_proto::domain::Timestamp;
 use tristream_proto::sigv4::{self, Credentials};
 

@@ -8,10 +8,10 @@ use std::io;
 use std::path::Path;
 
 use anyhow::bail;
+use tristream_base::identity::Identity;
 
 use super::layout::{CONFIG_NAME, Place};
 use crate::cli::node;
-use crate::identity::Identity;
 
 /// The first node of a zone that has lost its data or is to `rejoin`, if there is one. An additional node needs no such
 /// decision, because its settings say `join`.
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
     use crate::cli::tuning::Tuning;
     use crate::cli::up::layout::Layout;
-    use crate::identity::{Founder, Founding};
+    use tristream_base::identity::{Founder, Founding};
 
     /// `states` has a letter for each directory: a member, a founder that has not seen the document, a directory that
     /// has applied, a restored one, or none.

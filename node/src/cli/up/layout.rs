@@ -11,13 +11,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use tristream_base::disk::{Disk, RealDisk};
 use tristream_cli::pid_file;
+use tristream_server::config::{Config, NodeAddress};
 
 use super::{arrival, settings, size};
 use crate::cli::tuning::Tuning;
 use crate::cli::{listen, node, tls_file};
-use crate::config::{Config, NodeAddress};
-use crate::disk::{Disk, RealDisk};
 
 const PORT_DEFAULT: u16 = 4567;
 const PEER_PORT_DEFAULT: u16 = 5567;

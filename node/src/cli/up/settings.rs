@@ -8,10 +8,10 @@ use std::ops::Range;
 
 use anyhow::{Context, bail, ensure};
 use toml::de::{DeTable, DeValue};
+use tristream_server::config::{Config, NodeAddress};
 
 use crate::cli::listen;
 use crate::cli::tuning::Tuning;
-use crate::config::{Config, NodeAddress};
 
 /// Keys that a flag must not change once a node has data, each with the harm that it would do.
 const FIXED: [(&str, &str); 2] = [

@@ -6,9 +6,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
-
-use crate::identity::Identity;
-use crate::members::NODES_MAX;
+use tristream_base::identity::Identity;
+use tristream_base::members::NODES_MAX;
 
 pub(super) const ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
 /// The largest value of `--nodes`.
@@ -79,8 +78,8 @@ mod tests {
     use tristream_proto::domain::NodeId;
 
     use super::*;
-    use crate::identity::{Founder, Founding};
-    use crate::members::{Address, Successor};
+    use tristream_base::identity::{Founder, Founding};
+    use tristream_base::members::{Address, Successor};
 
     #[test]
     fn additional_nodes_go_to_the_zones_in_turn() {

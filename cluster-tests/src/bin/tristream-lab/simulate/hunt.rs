@@ -2,7 +2,7 @@
 //!
 //! Must not know what a bug does.
 
-use tristream_cluster_tests::pinned;
+use tristream_cluster_tests::simulation::pinned;
 
 use super::run::{Faults, Run};
 use super::{Arguments, complain, run_seeds, say};

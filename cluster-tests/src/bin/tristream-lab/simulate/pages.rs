@@ -4,8 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
+use tristream_checker::recording::append;
 use tristream_client::recording::{self, Note, Shortest};
-use tristream_cluster_tests::recording::append;
 
 use super::run::{Run, in_a_process};
 use crate::report;

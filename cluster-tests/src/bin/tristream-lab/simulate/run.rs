@@ -10,7 +10,7 @@ use std::str::FromStr;
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use tristream_client::domain::Durability;
-use tristream_cluster_tests::pinned;
+use tristream_cluster_tests::simulation::pinned;
 use tristream_cluster_tests::simulation::{
     self, Event, Plant, Report, Script, Storm, Workload, broken,
 };

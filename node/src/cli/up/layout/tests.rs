@@ -1,9 +1,10 @@
 //! Tests how `tristream up` reads, writes and changes the settings in its directory.
 
+use tristream_base::quotas::Quotas;
+
 use super::*;
 use crate::cli::fake_process::Fake;
 use crate::cli::tuning::Switch;
-use crate::quotas::Quotas;
 
 fn prepare(dir: &Path, port: Option<u16>, peer: Option<u16>) -> anyhow::Result<Layout> {
     prepare_with(dir, port, peer, &Tuning::default())

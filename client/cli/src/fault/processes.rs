@@ -1,0 +1,41 @@
+//! Lets the console of a node pause, kill and wipe the nodes of its `tristream up`, through the code of `tristream fault`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tristream_proto::processes::{Halt, Processes};
+
+use crate::Siblings;
+
+impl Processes for Siblings {
+    fn folder(&self) -> &Path {
+        Siblings::folder(self)
+    }
+
+    fn halted(&self, zone: &str) -> Option<Halt> {
+        let is_paused = Siblings::halted(self, zone)? == crate::Halt::Pause;
+        Some(if is_paused { Halt::Pause } else { Halt::Kill })
+    }
+
+    fn halt<'a>(
+        &'a self,
+        zone: &'a str,
+        how: Halt,
+        last: Option<Duration>,
+    ) -> BoxFuture<'a, anyhow::Result<()>> {
+        let how = match how {
+            Halt::Pause => crate::Halt::Pause,
+            Halt::Kill => crate::Halt::Kill,
+        };
+        Box::pin(Siblings::halt(self, zone, how, last))
+    }
+
+    fn wipe<'a>(&'a self, zone: &'a str, endpoint: &'a str) -> BoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(Siblings::wipe(self, zone, endpoint))
+    }
+
+    fn heal<'a>(&'a self, zone: &'a str) -> BoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(Siblings::heal(self, zone))
+    }
+}

@@ -1,0 +1,19 @@
+//! Starts real clusters, and observes their state.
+//!
+//! | Contents | File |
+//! |---|---|
+//! | three child processes | `processes.rs` |
+//! | the same as containers | `containers.rs` |
+//! | three nodes in one process, whose disks and links a test breaks | `in_process.rs` |
+//! | the state of the cluster, and waiting for one | `admin.rs` |
+//! | the root key, the users and the audit logs of a secured cluster | `secured.rs` |
+//! | the program `tristream` of this build | `binary.rs` |
+//! | free ports on the loopback | `ports.rs` |
+
+pub mod admin;
+pub mod binary;
+pub mod containers;
+pub mod in_process;
+pub mod ports;
+pub mod processes;
+pub mod secured;

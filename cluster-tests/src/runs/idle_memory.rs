@@ -1,0 +1,160 @@
+//! Gives every shard of a stream many entries, and measures the memory that its replicas keep at rest.
+//!
+//! Invariant: what a node keeps regardless of its shards is not counted. Its caches are small and full before the
+//! measurement, and the puts have no call ids, whose windows share one budget per node. Must not know what a replica holds.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use futures::future::try_join_all;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+use tonic::transport::Channel;
+use tristream_client::{Client, StreamDescription};
+use tristream_proto::domain::Shard;
+use tristream_proto::wire::{self, tristream_client::TristreamClient};
+
+use crate::clusters::admin;
+use crate::clusters::processes::{Cluster, Options, PROCESS_LIMIT, ZONES};
+use crate::runs::churn;
+
+/// The most that a replica may keep.
+pub const REPLICA_BYTES_MAX: u64 = 300 << 10;
+const CACHE_BYTES: i64 = 4 << 20;
+const QUIET_MS: i64 = 2_000;
+/// The entries that fill the caches, for each of four shards.
+const WARM_UP_ENTRIES: u64 = 2_000;
+const RECORD_BYTES: usize = 1_024;
+/// The allocator returns free memory within this time.
+const PURGE_TIME: Duration = Duration::from_secs(5);
+const REST_LIMIT: Duration = Duration::from_secs(600);
+
+/// Settings of a run.
+pub struct Settings {
+    /// The binary; by default the one of this build.
+    pub binary: Option<PathBuf>,
+    /// Shards of the stream.
+    pub shards: u32,
+    /// Entries for each shard.
+    pub entries: u64,
+}
+
+/// Bytes per replica, on the node that has the most.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    /// After the stream was created.
+    pub new: u64,
+    /// Right after the load.
+    pub used: u64,
+    /// After every replica was renewed.
+    pub at_rest: u64,
+}
+
+/// Runs it, and calls `progress` before each step.
+pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result<Report> {
+    let change = |table: &mut toml::Table| {
+        let log = toml::toml! { segment_bytes = CACHE_BYTES tail_bytes = CACHE_BYTES };
+        table.insert("log".to_owned(), log.into());
+        table.insert("raft".to_owned(), toml::toml! { renew_quiet_ms = QUIET_MS }.into());
+    };
+    let up_arguments = vec!["--no-worker".to_owned()];
+    let options = Options { binary: settings.binary.clone(), up_arguments, ..Options::default() };
+    let cluster = Cluster::start_with(options, change).await?;
+    progress("filling the caches");
+    load(&cluster, &create(&cluster, "warm-up", 4).await?, WARM_UP_ENTRIES).await?;
+    rest(&cluster, [0.0; 3], 4).await?;
+    let (base, renewed) = (resident(&cluster)?, renewals(&cluster).await?);
+    let each = || {
+        let grown =
+            resident(&cluster)?.into_iter().zip(base).map(|(now, base)| now.saturating_sub(base));
+        anyhow::Ok(grown.max().unwrap_or(0) / u64::from(settings.shards))
+    };
+    let stream = create(&cluster, "rest", settings.shards).await?;
+    let new = each()?;
+    progress(&format!(
+        "putting {} entries to each of {} shards",
+        settings.entries, settings.shards
+    ));
+    load(&cluster, &stream, settings.entries).await?;
+    let used = each()?;
+    progress("waiting until every replica is renewed");
+    rest(&cluster, renewed, settings.shards).await?;
+    Ok(Report { new, used, at_rest: each()? })
+}
+
+async fn create(cluster: &Cluster, name: &str, shards: u32) -> anyhow::Result<StreamDescription> {
+    let client = Client::connect(cluster.peers(), tristream_client::Options::default())?;
+    client.create_stream(&name.parse()?, Some(shards)).await?;
+    admin::wait_all_led(&cluster.addresses()[0], name, shards as usize, REST_LIMIT).await?;
+    Ok(StreamDescription::clone(&*client.describe_stream(&name.parse()?).await?))
+}
+
+/// One put at a time to each shard, so that each is an entry.
+async fn load(cluster: &Cluster, stream: &StreamDescription, entries: u64) -> anyhow::Result<()> {
+    let connect = |peer| Ok(Channel::from_shared(format!("http://{peer}"))?.connect_lazy());
+    let nodes = cluster.peers().into_iter().map(connect).collect::<anyhow::Result<Vec<_>>>()?;
+    let fill = async |shard: &Shard| {
+        let (request, mut node) = (request(stream, shard), 0);
+        for _ in 0..entries {
+            let until = Instant::now() + PROCESS_LIMIT;
+            while let Some(refusal) = TristreamClient::new(nodes[node].clone())
+                .put(request.clone())
+                .await?
+                .into_inner()
+                .refusal
+            {
+                if Instant::now() > until {
+                    bail!("{} refuses puts: {}", shard.id, refusal.message);
+                }
+                node = (node + 1) % nodes.len();
+                sleep(Duration::from_millis(10)).await;
+            }
+        }
+        Ok(())
+    };
+    try_join_all(stream.map.shards().iter().map(fill)).await.map(drop)
+}
+
+fn request(stream: &StreamDescription, shard: &Shard) -> wire::PutRequest {
+    let record = tristream_proto::domain::Record {
+        partition_key: tristream_proto::domain::PartitionKey::new("key").expect("a legal key"),
+        explicit_hash_key: Some(shard.range.first),
+        data: vec![7; RECORD_BYTES].into(),
+        origin: None,
+    };
+    wire::PutRequest {
+        stream: stream.name.to_string(),
+        incarnation: stream.incarnation.0,
+        map_version: stream.map.version().0,
+        shard_index: shard.id.index(),
+        group: shard.group.0,
+        records: vec![(&record).into()],
+        ..Default::default()
+    }
+}
+
+/// Waits until every node has renewed so many replicas more than `before`, and has returned their memory.
+async fn rest(cluster: &Cluster, before: [f64; 3], replicas: u32) -> anyhow::Result<()> {
+    let is_renewed = async || {
+        let mut pairs = renewals(cluster).await?.into_iter().zip(before);
+        Ok(pairs.all(|(now, before)| now - before >= f64::from(replicas)).then_some(()))
+    };
+    let renewed = admin::wait("the renewal of every replica", REST_LIMIT, is_renewed).await;
+    renewed.with_context(|| cluster.last_words())?;
+    sleep(PURGE_TIME).await;
+    Ok(())
+}
+
+async fn renewals(cluster: &Cluster) -> anyhow::Result<[f64; 3]> {
+    let mut counts = [0.0; 3];
+    for (count, node) in counts.iter_mut().zip(cluster.addresses()) {
+        *count = admin::metric(&node, "tristream_renewals_total").await?;
+    }
+    Ok(counts)
+}
+
+fn resident(cluster: &Cluster) -> anyhow::Result<[u64; 3]> {
+    let [a, b, c] = ZONES.map(|zone| churn::anonymous_bytes(cluster, zone));
+    Ok([a?, b?, c?])
+}

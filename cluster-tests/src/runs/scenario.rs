@@ -1,0 +1,231 @@
+//! One run against three real processes: clients load a stream, faults come and end, the cluster recovers, every node's
+//! records are read back, and the promises are judged.
+//!
+//! Owns this order, the cluster and the history. A scenario (`chaos`, `soak`, `kill_all`) adds
+//! its clients, faults and bounds. Invariant: from the first fault on, an error is noted and the run still goes on to
+//! the last reading. Must not know which faults come.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use serde::Serialize;
+use tristream_checker::history::{Shared, with};
+use tristream_checker::promises::{self, Verdict};
+use tristream_client::recording::Note;
+
+use crate::clients::Kind;
+use crate::clients::generations::Live;
+use crate::clients::producers::{Pace, Producers};
+use crate::clients::{generations, sdk};
+use crate::clusters::admin;
+use crate::clusters::processes::{Cluster, ZONES};
+use crate::runs::subscribers::Subscribers;
+
+/// For the first acknowledgements, on a busy machine.
+const START_LIMIT: Duration = Duration::from_secs(120);
+/// For each step of the cluster's recovery.
+const CALM_LIMIT: Duration = Duration::from_secs(60);
+/// Records that each producer puts on average before the first fault.
+const ACKS_BEFORE: usize = 10;
+/// Records that each producer puts on average after the last fault, before the cluster counts as recovered.
+const ACKS_AFTER: usize = 40;
+
+/// The stream, and who writes to it.
+#[derive(Clone, Debug)]
+pub struct Load {
+    /// The stream's name.
+    pub stream: &'static str,
+    /// Its shards at the beginning.
+    pub shards: usize,
+    /// How many producers write.
+    pub producers: usize,
+    /// The clients of the even and of the odd ones.
+    pub clients: [Kind; 2],
+    /// How fast they write.
+    pub pace: Pace,
+    /// Of what they write.
+    pub seed: u64,
+}
+
+/// What one promise says of a run.
+#[derive(Clone, Debug, Serialize)]
+pub struct Promise {
+    /// Its name.
+    pub promise: &'static str,
+    /// Whether it holds, and the run could have broken it.
+    pub holds: bool,
+    /// Facts compared.
+    pub checked: u64,
+    /// The first breaches in words.
+    pub told: Vec<String>,
+}
+
+impl From<Verdict> for Promise {
+    fn from(verdict: Verdict) -> Promise {
+        let (promise, holds) = (verdict.promise, verdict.holds());
+        Promise { promise, holds, checked: verdict.checked, told: verdict.told }
+    }
+}
+
+/// A cluster under load.
+pub struct Run {
+    /// The processes.
+    pub cluster: Cluster,
+    /// host:port of each node's Kinesis port, in the order of [`ZONES`].
+    pub addresses: Vec<String>,
+    /// The stream's name.
+    pub stream: &'static str,
+    /// What clients saw.
+    pub history: Shared,
+    /// The producers.
+    pub producers: Producers,
+    /// Why the cluster did not recover after the faults, or could not be read.
+    pub not_healed: Option<String>,
+    /// What else failed since the first fault.
+    pub failures: Vec<String>,
+    /// Consumers that get every record pushed, if the scenario has some.
+    pub subscribers: Option<Subscribers>,
+    /// How many records they got, and how often a subscription was begun again.
+    pub pushed: (usize, usize),
+    live: Live,
+    acks_after: usize,
+}
+
+impl Run {
+    /// Creates the stream and starts the clients. An error means that nothing could be tried.
+    pub async fn start(cluster: Cluster, load: &Load) -> anyhow::Result<Run> {
+        let started = start(&cluster, load).await.context("before any fault");
+        let (history, producers, live) = started.with_context(|| cluster.last_words())?;
+        Ok(Run {
+            addresses: cluster.addresses(),
+            cluster,
+            stream: load.stream,
+            history,
+            producers,
+            not_healed: None,
+            failures: Vec::new(),
+            subscribers: None,
+            pushed: (0, 0),
+            live,
+            acks_after: ACKS_AFTER * load.producers,
+        })
+    }
+
+    /// Runs `faults` to their end, waits until the cluster has recovered, stops the clients, reads everything back from
+    /// each node and stops the cluster. Gives what `faults` gave, unless they failed.
+    pub async fn finish<T>(
+        &mut self,
+        progress: &dyn Fn(&str),
+        faults: impl AsyncFnOnce(&mut Run) -> anyhow::Result<T>,
+    ) -> Option<T> {
+        self.enter("faults");
+        let ended = faults(self).await;
+        let ended = self.note(ended);
+        progress("the faults are over: now it must heal");
+        self.enter("calm");
+        self.not_healed = self.recover().await.err().map(|error| brief(&error));
+        let stopped = self.producers.stop().await;
+        self.note(stopped);
+        let stopped = self.live.stop().await;
+        self.note(stopped);
+        with(&self.history, |history| history.reader_ends(generations::LIVE));
+        self.enter("reading back");
+        for (address, reader) in self.addresses.iter().zip(ZONES) {
+            progress(&format!("reading everything back from {reader}"));
+            // What cannot be read does not count as read, and the promises say so.
+            let read = generations::read_all(address, self.stream, reader, &self.history).await;
+            with(&self.history, |history| history.reader_ends(reader));
+            let unread = read.err().map(|error| brief(&error));
+            self.not_healed = self.not_healed.take().or(unread);
+        }
+        if let Some(subscribers) = self.subscribers.take() {
+            let finished = subscribers.finish(&self.history).await;
+            self.pushed = self.note(finished).unwrap_or_default();
+        }
+        self.enter("stop");
+        let stopped = self.cluster.stop().await;
+        self.note(stopped);
+        ended
+    }
+
+    /// What the promises say of the history.
+    pub fn promises(&self) -> Vec<Promise> {
+        with(&self.history, |history| {
+            promises::judge(history).into_iter().map(Into::into).collect()
+        })
+    }
+
+    /// Fails with all that went wrong besides the promises, for a scenario whose report has no place for it.
+    pub fn demand_recovery(&self) -> anyhow::Result<()> {
+        let wrong: Vec<&str> =
+            self.failures.iter().chain(&self.not_healed).map(String::as_str).collect();
+        ensure!(wrong.is_empty(), "{}\n{}", wrong.join("\n"), self.cluster.last_words());
+        Ok(())
+    }
+
+    fn enter(&self, phase: &str) {
+        with(&self.history, |history| history.note(Note::Phase { name: phase.to_owned() }));
+    }
+
+    fn note<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
+        outcome.map_err(|error| self.failures.push(brief(&error))).ok()
+    }
+
+    /// Every node is ready, puts succeed, and each node knows a leader of every shard.
+    async fn recover(&mut self) -> anyhow::Result<()> {
+        for zone in ZONES {
+            self.cluster.wait_ready(zone).await?;
+        }
+        self.producers.wait_acks(self.acks_after, CALM_LIMIT).await.context("in the calm")?;
+        for address in &self.addresses {
+            let client = sdk::client(address, 3);
+            admin::wait(&format!("{} to be ACTIVE", self.stream), CALM_LIMIT, async || {
+                Ok(sdk::open_shards(&client, self.stream).await?.map(|_| ()))
+            })
+            .await?;
+            let shards = generations::shards(&client, self.stream).await?.len();
+            admin::wait_all_led(address, self.stream, shards, CALM_LIMIT).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn start(cluster: &Cluster, load: &Load) -> anyhow::Result<(Shared, Producers, Live)> {
+    let (addresses, stream) = (cluster.addresses(), load.stream);
+    let shards = i32::try_from(load.shards)?;
+    sdk::create_stream(&sdk::client(&addresses[0], 3), stream, shards).await?;
+    admin::wait_all_led(&addresses[0], stream, load.shards, CALM_LIMIT).await?;
+    let mut clients = Vec::new();
+    for number in 0..load.producers {
+        let kind = load.clients[number % 2];
+        let client = kind.start(cluster, number).await?;
+        clients.push((format!("{}{number}", kind.prefix()), client));
+    }
+    let history = Shared::default();
+    let mut producers = Producers::start(clients, stream, load.seed, load.pace, &history);
+    let live = Live::start(&addresses, stream, &history).await?;
+    producers.wait_acks(ACKS_BEFORE * load.producers, START_LIMIT).await?;
+    Ok((history, producers, live))
+}
+
+/// An error in one line: the logs that some errors carry stand elsewhere.
+fn brief(error: &anyhow::Error) -> String {
+    let causes = error.chain().map(ToString::to_string);
+    let short: Vec<String> = causes.filter(|words| !words.contains('\n')).collect();
+    if short.is_empty() {
+        return error.to_string().lines().next().unwrap_or_default().to_owned();
+    }
+    short.join(": ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_are_told_without_the_logs_that_they_carry() {
+        let error = anyhow::anyhow!("waited 60 s").context("--- up.err\nmany\nlines");
+        assert_eq!(brief(&error.context("kill -9 az-b")), "kill -9 az-b: waited 60 s");
+        assert_eq!(brief(&anyhow::anyhow!("one\ntwo")), "one");
+    }
+}

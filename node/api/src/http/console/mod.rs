@@ -1,0 +1,237 @@
+//! `/console/`: the files of the page, and under `api/` what it asks and orders.
+//!
+//! Invariants: no answer here lets another site read or frame it; every question and change passes the `guard`, or on an
+//! enforced cluster needs a permission, and a change of faults also follows the rule of `/admin/v1/faults`. Must not know how an answer is gathered.
+
+mod files;
+mod guard;
+mod questions;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, LOCATION};
+use http::request::Parts;
+use http::{HeaderValue, Method, StatusCode};
+use hyper::body::Body;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::sync::{Semaphore, watch};
+use tristream_base::trust::Stage;
+use tristream_console::{Change, Console, Error, FaultRight};
+use tristream_router::access::{Attempt, Class, Need, OBSERVE};
+use tristream_router::consumer_groups::lag::Lag;
+use tristream_router::router;
+use tristream_security::token::Purpose;
+
+use super::access::{Head, TOKENS, refused};
+use super::faults::{OFF, error, error_code, no_body, told};
+use super::reply::{Answer, answer as reply};
+use super::{Origins, Server, body};
+use guard::Guard;
+
+/// Requests to the API that the node works on at a time.
+const REQUESTS_MAX: usize = 32;
+/// Bytes of one order, and so of a record that is put by hand.
+const BODY_BYTES_MAX: usize = 64 << 10;
+const BODY_WAIT: Duration = Duration::from_secs(5);
+const SESSION_LIFE: Duration = Duration::from_secs(12 * 60 * 60);
+
+const HEADERS: [(&str, &str); 4] = [
+    (
+        "content-security-policy",
+        "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'",
+    ),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("x-content-type-options", "nosniff"),
+    ("cache-control", "no-store"),
+];
+
+/// The console as the server has it.
+pub(super) struct Site {
+    /// Empty until the node has joined its cluster.
+    console: Arc<OnceLock<Arc<Console>>>,
+    pub(super) lag: watch::Receiver<Option<Arc<Lag>>>,
+    guard: Guard,
+    requests: Semaphore,
+}
+
+impl Server {
+    /// Serves the console, and refuses the requests of all web pages but those of `origins`.
+    pub fn with_console(
+        self,
+        console: Arc<OnceLock<Arc<Console>>>,
+        lag: watch::Receiver<Option<Arc<Lag>>>,
+        origins: Origins,
+    ) -> Server {
+        let guard = Guard::new(self.entropy.uuid(), origins);
+        let site = Site { console, lag, guard, requests: Semaphore::new(REQUESTS_MAX) };
+        Server { console: Some(site), ..self }
+    }
+}
+
+/// Whether a request is for the console. Kinesis takes its operations on any path.
+pub(super) fn is_for(parts: &Parts) -> bool {
+    let rest = parts.uri.path().strip_prefix("/console");
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        && !parts.headers.contains_key("x-amz-target")
+}
+
+impl Site {
+    /// Refuses a request that is not for the console, if it comes from a foreign web page.
+    pub(super) fn check_caller(&self, parts: &Parts) -> Result<(), String> {
+        self.guard.check_caller(parts)
+    }
+
+    /// Answers a request for the console.
+    pub(super) async fn answer<B>(&self, head: Head<'_>, body: B) -> Answer
+    where
+        B: Body<Data = Bytes> + Unpin,
+    {
+        let Head { server, parts, .. } = head;
+        let mut answer = match (&parts.method, parts.uri.path().strip_prefix("/console/")) {
+            (&Method::GET | &Method::HEAD, None) => {
+                let mut moved = reply(StatusCode::PERMANENT_REDIRECT, None, "");
+                moved.headers_mut().insert(LOCATION, HeaderValue::from_static("console/"));
+                moved
+            }
+            (&Method::GET | &Method::HEAD, Some(path)) => {
+                self.get(path, head).await.unwrap_or_else(|refused| refused)
+            }
+            (&Method::POST, Some(path @ ("api/change" | "api/fault"))) => {
+                let is_fault = path == "api/fault";
+                match self.refusal(head, is_fault) {
+                    Some((status, why)) => error(status, &why),
+                    None => match body::take(body, BODY_BYTES_MAX, &server.bodies, BODY_WAIT).await
+                    {
+                        Ok(body) => self
+                            .order(head, is_fault, &body)
+                            .await
+                            .unwrap_or_else(|refused| refused),
+                        Err(refusal) => no_body(refusal),
+                    },
+                }
+            }
+            _ => error(StatusCode::METHOD_NOT_ALLOWED, "the console does not support this request"),
+        };
+        for (name, value) in HEADERS {
+            answer.headers_mut().insert(name, HeaderValue::from_static(value));
+        }
+        answer
+    }
+
+    async fn get(&self, path: &str, head: Head<'_>) -> Result<Answer, Answer> {
+        let Some(question) = path.strip_prefix("api/") else {
+            return files::get(path).ok_or_else(not_found);
+        };
+        let forbidden = |why: String| error(StatusCode::FORBIDDEN, &why);
+        if !is_enforced(head) {
+            self.guard.check_reader(head.parts).map_err(forbidden)?;
+        }
+        if question == "session" {
+            return open_session(head).await;
+        }
+        let call = head.observe("GetConsole").await?;
+        if question == "token" {
+            let token = if call.is_enforced() {
+                ""
+            } else {
+                self.guard.token(head.parts).map_err(forbidden)?
+            };
+            return Ok(told(StatusCode::OK, &json!({ "token": token })));
+        }
+        let query = head.parts.uri.query().unwrap_or_default();
+        call.permit(questions::need(question, query).as_slice())
+            .await
+            .map_err(|it| refused(&it))?;
+        let lag = self.lag.borrow().clone();
+        Ok(self.work(|console| questions::answer(console, lag, question, query)).await)
+    }
+
+    fn refusal(&self, head: Head<'_>, is_fault: bool) -> Option<(StatusCode, String)> {
+        match (self.guard.check_change(head.parts), &head.server.faults) {
+            (Err(why), _) if !is_enforced(head) => Some((StatusCode::FORBIDDEN, why)),
+            (_, None) if is_fault => Some((StatusCode::FORBIDDEN, OFF.to_owned())),
+            _ => None,
+        }
+    }
+
+    async fn order(&self, head: Head<'_>, is_fault: bool, body: &Bytes) -> Result<Answer, Answer> {
+        if let Some(control) = head.server.faults.as_ref().filter(|_| is_fault) {
+            let call = control.admit(head, "ConsoleFault", body).await?;
+            let right = match call.principal() {
+                Some(_) => FaultRight::Key,
+                None => FaultRight::Token(head.parts.headers.get(AUTHORIZATION)),
+            };
+            let fault = async |console: &Arc<Console>| {
+                console.fault(parsed(body)?, right).await.map(|()| told(StatusCode::OK, &json!({})))
+            };
+            let response = self.work(fault).await;
+            call.finish(|| Value::Null, error_code(&response));
+            return Ok(response);
+        }
+        let attempt = head.attempt("ConsoleChange", Class::Change);
+        let call = head.admit(attempt, (Some(body), TOKENS), OBSERVE).await?;
+        let change: Change = match parsed(body) {
+            Ok(change) => change,
+            Err(invalid) => return Err(self.work(|_| std::future::ready(Err(invalid))).await),
+        };
+        let (action, stream) = change.permission();
+        let parameters = json!({"action": action, "streamName": stream});
+        call.permit(&[Need::of_stream(action, stream)]).await.map_err(|it| refused(&it))?;
+        let change = async |console: &Arc<Console>| {
+            Ok(told(StatusCode::OK, &json!({ "number": console.change(change).await? })))
+        };
+        let response = self.work(change).await;
+        call.finish(|| parameters, error_code(&response));
+        Ok(response)
+    }
+
+    async fn work<'a, F>(&'a self, work: impl FnOnce(&'a Arc<Console>) -> F) -> Answer
+    where
+        F: Future<Output = Result<Answer, Error>>,
+    {
+        let Some(console) = self.console.get() else {
+            let why = "the node has not yet joined its cluster";
+            return error(StatusCode::SERVICE_UNAVAILABLE, why);
+        };
+        let Ok(_permit) = self.requests.try_acquire() else { return no_body(body::Refusal::Busy) };
+        work(console).await.unwrap_or_else(|why| error(status(&why), &why.to_string()))
+    }
+}
+
+/// Without cookies, another site can do nothing here that it could not do from anywhere.
+fn is_enforced(head: Head<'_>) -> bool {
+    head.server.guard.parts.trust.stage() == Stage::Enforced
+}
+
+/// Exchanges the token in the link of `tristream console` for that of a session.
+async fn open_session(head: Head<'_>) -> Result<Answer, Answer> {
+    let attempt = Attempt { is_strict: true, ..head.attempt("ConsoleLogin", Class::Change) };
+    let call = head.admit(attempt, (None, &[Purpose::Login]), OBSERVE).await?;
+    let session = call.issue_token(Purpose::Session, SESSION_LIFE).map(|(token, _)| token);
+    call.finish(|| Value::Null, None);
+    Ok(told(StatusCode::OK, &json!({ "session": session })))
+}
+
+fn parsed<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(body).map_err(|why| Error::Invalid(why.to_string()))
+}
+
+fn not_found() -> Answer {
+    error(StatusCode::NOT_FOUND, "no such page: the console is at /console/")
+}
+
+fn status(error: &Error) -> StatusCode {
+    use router::Error::{NoShard, StreamNotFound};
+    use tristream_proto::domain::Retry;
+    match error {
+        Error::Unauthorized(_) => StatusCode::UNAUTHORIZED,
+        Error::Failed(_) => StatusCode::BAD_GATEWAY,
+        Error::Router(StreamNotFound(_) | NoShard(_)) => StatusCode::NOT_FOUND,
+        Error::Router(error) if error.retry() != Retry::Never => StatusCode::SERVICE_UNAVAILABLE,
+        Error::Invalid(_) | Error::Router(_) => StatusCode::BAD_REQUEST,
+    }
+}

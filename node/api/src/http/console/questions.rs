@@ -1,0 +1,79 @@
+//! `GET /console/api/QUESTION?..`: from the query to the console's types.
+//!
+//! Invariant: nothing here changes anything. Must not know who asks.
+
+use std::fmt::Display;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use http::StatusCode;
+use tristream_console::{Console, Error, Search};
+use tristream_proto::domain::{ShardId, Timestamp};
+use tristream_router::access::Need;
+use tristream_router::consumer_groups::lag::Lag;
+use tristream_router::router;
+
+use crate::http::faults::told;
+use crate::http::reply::Answer;
+
+/// What a question needs in addition to observing. One that names no stream fails later.
+pub(super) fn need(question: &str, query: &str) -> Option<Need> {
+    let shows_records = matches!(question, "keys" | "records" | "receipt");
+    let stream = Query(query).required("stream").ok().filter(|_| shows_records)?;
+    Some(Need::of_stream("kinesis:GetRecords", &stream))
+}
+
+pub(super) async fn answer(
+    console: &Arc<Console>,
+    lag: Option<Arc<Lag>>,
+    question: &str,
+    query: &str,
+) -> Result<Answer, Error> {
+    let (query, ok) = (Query(query), StatusCode::OK);
+    let number = |name| query.optional(name).map(Option::unwrap_or_default);
+    let stream = || query.required("stream");
+    Ok(match question {
+        "cluster" => told(ok, &console.cluster().await),
+        "hour" => told(ok, &console.hour(number("edition")?, number("seen")?).await),
+        "report" => told(ok, &console.report_for_peer(number("since")?).await),
+        "map" => told(ok, &console.map(&stream()?)?),
+        "keys" => {
+            told(ok, &console.keys(&stream()?, query.required::<u32>("shard")?.into()).await?)
+        }
+        "records" => told(ok, &console.records(&stream()?, query.search()?).await?),
+        "receipt" => told(ok, &console.receipt(&stream()?, query.required("number")?).await?),
+        "consumers" => {
+            let lag =
+                lag.ok_or_else(|| router::Error::Unavailable("the node is starting".into()))?;
+            let selected: String = query.optional("selected")?.unwrap_or_default();
+            told(ok, &Box::pin(lag.overview(&selected)).await?)
+        }
+        _ => super::not_found(),
+    })
+}
+
+struct Query<'a>(&'a str);
+
+impl Query<'_> {
+    fn optional<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Error> {
+        let found = form_urlencoded::parse(self.0.as_bytes()).find(|(key, _)| key == name);
+        let parsed = found.map(|(_, value)| value.parse()).transpose();
+        parsed.map_err(|why| Error::Invalid(format!("{name}: {why}")))
+    }
+
+    fn required<T: FromStr<Err: Display>>(&self, name: &str) -> Result<T, Error> {
+        self.optional(name)?.ok_or_else(|| Error::Invalid(format!("the query is missing {name}")))
+    }
+
+    fn search(&self) -> Result<Search, Error> {
+        Ok(match (self.optional("number")?, self.optional("key")?) {
+            (Some(number), _) => Search::Number(number),
+            (None, Some(key)) => Search::Key { key, before: self.optional("next")? },
+            (None, None) => Search::Shards {
+                from: self.optional("from")?.map(Timestamp),
+                only: self.optional::<u32>("shard")?.map(ShardId::from),
+                skip: self.optional("next")?.unwrap_or_default(),
+            },
+        })
+    }
+}

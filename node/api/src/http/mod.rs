@@ -1,0 +1,32 @@
+//! HTTP on the node's Kinesis port: the AWS services for their clients, and the node's own pages for people and monitors.
+//!
+//! Owns connections, bodies and the headers that all responses have. Invariant: every request gets a response, even while
+//! the node is not ready or is overloaded, or if a handler panics. Must not know what an operation means.
+//!
+//! ```text
+//!  server  accept, connections, drain -> service  one request: route, response, headers
+//!                                          |-> body     limits on size and memory
+//!                                          |-> origins  which web pages may call
+//!                                          |-> `crate::services`, and event_streams for responses that continue
+//!                                          |-> access   who may see the node's own pages
+//!                                          |-> admin    health, metrics, cluster
+//!                                          |-> console  the page for people, and its API
+//!                                          `-> faults   what tests impose on messages between nodes
+//! ```
+
+mod access;
+mod admin;
+mod body;
+mod console;
+mod event_streams;
+mod faults;
+mod origins;
+mod reply;
+mod server;
+mod service;
+
+#[cfg(test)]
+mod tests;
+
+pub use origins::Origins;
+pub use server::{Limits, Server};

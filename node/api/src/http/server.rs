@@ -1,0 +1,308 @@
+//! The accept loop: HTTP/1.1 and HTTP/2 on each port, in the clear with prior knowledge, over TLS as agreed.
+//!
+//! Invariants: the server closes a connection that sends no request, or does not read its answer,
+//! after a while. When the node stops, the server first answers the requests it is working on.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use http::Response;
+use http_body_util::{Either, Empty};
+use hyper::rt::Executor;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
+use tristream_base::entropy::Entropy;
+use tristream_base::faults::Faults;
+use tristream_base::memory::{Budgets, Responses};
+use tristream_base::metrics::Metrics;
+use tristream_base::net::{Acceptor, Protocol, Signpost, Stream, Tls, WriteTimeout, is_grpc};
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_boxed::boxed;
+use tristream_proto::domain::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_MAX};
+use tristream_router::access::{Guard, Remote};
+
+use super::event_streams::EventStreams;
+use super::faults::FaultControl;
+use super::reply::counted;
+use super::service;
+use crate::services::kinesis::Api;
+use crate::services::{SERVICES, Service};
+
+/// The server's limits.
+#[derive(Clone, Debug)]
+pub struct Limits {
+    /// Connections open at a time; more are closed at once. For the `Acceptor`.
+    pub connections_max: usize,
+    /// Requests at a time on one HTTP/2 connection.
+    pub streams_max: u32,
+    /// Kinesis requests that the node works on at a time; it refuses more, and SDKs send them again.
+    pub requests_max: usize,
+    /// Subscriptions at a time. Each takes the memory of one event, and a call between nodes: fewer than half of those
+    /// that a node takes from another one.
+    pub subscriptions_max: usize,
+    /// Bytes of one request body.
+    pub body_bytes_max: usize,
+    /// Bytes of a refused body that the server reads all the same, so that the client sees the answer.
+    pub discarded_bytes_max: usize,
+    /// Bytes of all request bodies in memory.
+    pub bodies_bytes_max: usize,
+    /// The node's budget for responses.
+    pub responses: Responses,
+    /// How long a TLS handshake may take.
+    pub handshake_wait: Duration,
+    /// How long a new connection may take to send the head of its first request.
+    pub head_wait: Duration,
+    /// How long a connection that was served may take to send the head of its next request. HTTP/2
+    /// has no such limit: the client answers pings.
+    pub idle_wait: Duration,
+    /// How long a body may take.
+    pub body_wait: Duration,
+    /// How long a client may read nothing of an answer.
+    pub write_wait: Duration,
+    /// How long requests may still run when the node stops.
+    pub drain_wait: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Limits {
+            connections_max: 4_096,
+            streams_max: 256,
+            requests_max: 1_024,
+            subscriptions_max: 2_000,
+            body_bytes_max: HTTP_BODY_BYTES_MAX,
+            discarded_bytes_max: 256 << 20,
+            bodies_bytes_max: HTTP_BODIES_BYTES_MAX,
+            responses: Budgets::default().responses,
+            handshake_wait: Duration::from_secs(10),
+            head_wait: Duration::from_secs(60),
+            idle_wait: Duration::from_secs(180),
+            body_wait: Duration::from_secs(60),
+            write_wait: Duration::from_secs(60),
+            drain_wait: Duration::from_secs(10),
+        }
+    }
+}
+
+/// The HTTP server of the Kinesis ports, and what its requests use.
+pub struct Server {
+    pub(super) services: &'static [&'static Service],
+    /// The operations; `None` until the node has joined its cluster.
+    pub(super) api: watch::Receiver<Option<Arc<Api>>>,
+    /// Whether the node serves, or why not.
+    pub(super) ready: watch::Receiver<Result<(), String>>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) entropy: Arc<dyn Entropy>,
+    pub(super) guard: Arc<Guard>,
+    pub(super) limits: Limits,
+    /// Permits: bytes of request bodies that may still be read.
+    pub(super) bodies: Arc<Semaphore>,
+    /// Permits: requests that may still begin.
+    pub(super) requests: Semaphore,
+    /// Permits: checks of `/readyz?whole`, which anyone may ask for, and which query all nodes.
+    pub(super) whole_checks: Semaphore,
+    /// Subscriptions.
+    pub(super) event_streams: EventStreams,
+    /// `None` unless the node was started to allow faults.
+    pub(super) faults: Option<FaultControl>,
+    pub(super) console: Option<super::console::Site>,
+}
+
+/// Runs hyper's tasks as tasks of the node.
+#[derive(Clone)]
+struct Spawner(Tasks);
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Spawner {
+    fn execute(&self, work: F) {
+        // The connection that owns the task ends it.
+        self.0.spawn_to_end(Kind::Connection, work);
+    }
+}
+
+impl Server {
+    /// A server. It can open before there is an `Api`; until then it refuses Kinesis requests with
+    /// an exception after which SDKs try again.
+    pub fn new(
+        api: watch::Receiver<Option<Arc<Api>>>,
+        ready: watch::Receiver<Result<(), String>>,
+        metrics: Arc<Metrics>,
+        entropy: Arc<dyn Entropy>,
+        limits: Limits,
+    ) -> Server {
+        let bodies = Arc::new(Semaphore::new(limits.bodies_bytes_max));
+        let requests = Semaphore::new(limits.requests_max);
+        let permits = Arc::new(Semaphore::new(limits.subscriptions_max));
+        let event_streams = EventStreams { permits, stop: CancellationToken::new() };
+        Server {
+            services: SERVICES,
+            api,
+            ready,
+            metrics,
+            entropy,
+            guard: Guard::open(),
+            limits,
+            bodies,
+            requests,
+            whole_checks: Semaphore::new(4),
+            event_streams,
+            faults: None,
+            console: None,
+        }
+    }
+
+    /// Admits requests by `guard`.
+    pub fn with_guard(self, guard: Arc<Guard>) -> Server {
+        Server { guard, ..self }
+    }
+
+    /// Allows faults, to callers on this machine and to those that show `token`.
+    pub fn with_faults(self, faults: Faults, token: Option<String>) -> Server {
+        Server { faults: Some(FaultControl::new(faults, token)), ..self }
+    }
+
+    /// Serves who comes through the doors until the node stops, over TLS where that is given. Returns at once;
+    /// `Tasks::shutdown` waits for the requests at work, for at most `drain_wait`.
+    pub fn open(mut self, doors: impl IntoIterator<Item = (Acceptor, Option<Tls>)>, tasks: &Tasks) {
+        self.event_streams.stop = tasks.stopping();
+        let server = Arc::new(self);
+        for (door, tls) in doors {
+            let accept = accept_all(server.clone(), door, tls, tasks.clone());
+            // Dropped as a whole when the node stops: no connection is accepted after that.
+            tasks.spawn(Kind::Door, accept);
+        }
+    }
+}
+
+#[boxed]
+async fn accept_all(server: Arc<Server>, door: Acceptor, tls: Option<Tls>, tasks: Tasks) {
+    loop {
+        let (stream, from) = door.next().await;
+        tracing::trace!(%from, "connection");
+        let (server, tls, at) = (server.clone(), tls.clone(), tasks.clone());
+        let signpost = door.signpost();
+        tasks.spawn_to_end(Kind::Connection, async move {
+            let (limits, accepted) = (&server.limits, Instant::now());
+            let wait = if tls.is_some() { limits.handshake_wait } else { limits.head_wait };
+            let is_over_tls = tls.is_some();
+            let greeting = timeout_at(accepted + wait, greet(stream, from, tls, &signpost));
+            match at.stopping().run_until_cancelled(greeting).await {
+                Some(Ok(Some(stream))) => {
+                    connection(server, stream, (from, is_over_tls), accepted, signpost, at).await;
+                }
+                Some(Err(_)) => tracing::debug!(%from, "the client did not send a request in time"),
+                Some(Ok(None)) | None => {}
+            }
+        });
+    }
+}
+
+/// The connection, once it has shown the port's protocol and completed the TLS handshake, if any.
+async fn greet(
+    stream: Stream,
+    from: SocketAddr,
+    tls: Option<Tls>,
+    signpost: &Signpost,
+) -> Option<Stream> {
+    match tls {
+        Some(tls) => tls.accept(signpost.check(stream, Protocol::Tls, from).await?, from).await,
+        None => signpost.check(stream, Protocol::Http, from).await,
+    }
+}
+
+async fn connection(
+    server: Arc<Server>,
+    stream: Stream,
+    (from, is_over_tls): (SocketAddr, bool),
+    accepted: Instant,
+    signpost: Arc<Signpost>,
+    tasks: Tasks,
+) {
+    let limits = server.limits.clone();
+    let stop = tasks.stopping();
+    let asked = Arc::new(AtomicBool::new(false));
+    let stalled = CancellationToken::new();
+    let (seen, of_responses) = (asked.clone(), stalled.clone());
+    let service = service_fn(move |request: http::Request<_>| {
+        seen.store(true, Ordering::Relaxed);
+        let (server, stalled) = (server.clone(), of_responses.clone());
+        let advice = is_grpc(request.headers())
+            .then(|| signpost.direct(Protocol::Grpc, Protocol::Http, Some(from)));
+        async move {
+            Ok::<_, Infallible>(match advice {
+                None => {
+                    let remote = Remote { ip: Some(from.ip()), is_over_tls };
+                    let response = service::serve(&server, remote, request).await;
+                    counted(response, &server.limits.responses, &stalled).map(Either::Left)
+                }
+                Some(advice) => grpc_error(advice).map(Either::Right),
+            })
+        }
+    });
+    let builder = builder(&limits, tasks);
+    let io = TokioIo::new(WriteTimeout::new(stream, limits.write_wait));
+    let mut serving = pin!(builder.serve_connection(io, service));
+    // hyper has no limit on the time until it knows the version, and the same one for all requests.
+    let mut first_request = pin!(sleep_until(accepted + limits.head_wait));
+    let mut waiting = true;
+    let mut drain_end: Option<Instant> = None;
+    loop {
+        tokio::select! {
+            done = serving.as_mut() => {
+                if let Err(error) = done {
+                    tracing::debug!(%error, "connection ended");
+                }
+                return;
+            }
+            () = stalled.cancelled() => return,
+            () = first_request.as_mut(), if waiting => {
+                waiting = false;
+                if !asked.load(Ordering::Relaxed) {
+                    return;
+                }
+            }
+            () = stop.cancelled(), if drain_end.is_none() => {
+                serving.as_mut().graceful_shutdown();
+                drain_end = Some(Instant::now() + limits.drain_wait);
+            }
+            () = sleep_until(drain_end.unwrap_or_else(Instant::now)), if drain_end.is_some() => {
+                return;
+            }
+        }
+    }
+}
+
+/// A response that a gRPC client reports with this message.
+fn grpc_error(message: String) -> Response<Empty<bytes::Bytes>> {
+    tonic::Status::failed_precondition(message).into_http()
+}
+
+fn builder(limits: &Limits, tasks: Tasks) -> auto::Builder<Spawner> {
+    /// Flow-control windows: one large body does not stall on round trips, many do not fill the
+    /// memory.
+    const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+    const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+    const PING_EVERY: Duration = Duration::from_secs(20);
+    /// Requests that a client may cancel before the server has begun them. By default the 21st
+    /// closes the connection, with all its other requests and subscriptions.
+    const EARLY_RESETS_MAX: usize = 4_096;
+    let mut builder = auto::Builder::new(Spawner(tasks));
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(limits.idle_wait);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(limits.streams_max)
+        .max_pending_accept_reset_streams(EARLY_RESETS_MAX)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .keep_alive_interval(PING_EVERY)
+        .keep_alive_timeout(PING_EVERY);
+    builder
+}

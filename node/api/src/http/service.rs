@@ -1,0 +1,167 @@
+//! One request: its limits, the route to an AWS service, `admin`, `console` or `faults`, the common headers, and the
+//! trace span.
+//!
+//! Invariants: there is a response even if a handler panics, and it comes after the end of the body.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use http::header::ORIGIN;
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, StatusCode};
+use hyper::body::Body;
+use tokio::time::Instant;
+use tracing::Instrument;
+use tristream_aws::Exception;
+use tristream_base::trust::Stage;
+use tristream_router::access::Remote;
+
+use super::access::Head;
+use super::body::{self, Refusal};
+use super::reply::{Answer, answer, complete, finish, preflight};
+use super::{admin, faults, server::Server};
+use crate::services::{Context, Destination, Done, NO_OPERATION, kinesis};
+
+/// Answers a request.
+pub(super) async fn serve<B>(server: &Server, remote: Remote, request: Request<B>) -> Answer
+where
+    B: Body<Data = Bytes> + Unpin,
+{
+    let id = server.entropy.uuid();
+    let (parts, mut body) = request.into_parts();
+    let destination = Destination::of(server.services, &parts, &id);
+    let body_end = Instant::now() + server.limits.body_wait;
+    let span = tracing::info_span!("request", request_id = %id, operation = tracing::field::Empty);
+    let head =
+        Head { server, parts: &parts, remote, request_id: &id, has_body: !body.is_end_stream() };
+    let work = AssertUnwindSafe(route(head, destination, &mut body))
+        .catch_unwind()
+        .instrument(span.clone());
+    let mut response = match work.await {
+        Ok(response) => response,
+        Err(panic) => {
+            span.in_scope(|| tracing::error!(reason = panic_text(&*panic), "a handler panicked"));
+            let mut response = refuse(server, destination, &Exception::internal());
+            finish(&mut response, &parts.headers, server.entropy.as_ref());
+            response
+        }
+    };
+    body::discard(&parts, body, server.limits.discarded_bytes_max, body_end).await;
+    if let Ok(id) = HeaderValue::from_str(&id) {
+        response.headers_mut().insert("x-amzn-requestid", id);
+    }
+    response
+}
+
+async fn route<B>(head: Head<'_>, destination: Destination<'_>, body: B) -> Answer
+where
+    B: Body<Data = Bytes> + Unpin,
+{
+    let Head { server, parts, .. } = head;
+    if server.limits.responses.refuses_requests() && !has_small_response(parts, destination) {
+        return no_body(server, destination, Refusal::Busy);
+    }
+    // Before CORS, which the console grants to nobody, and the rest grants to every page that gets past this.
+    if let Some(site) = &server.console {
+        if super::console::is_for(parts) {
+            return Box::pin(site.answer(head, body)).await;
+        }
+        // A page without a key can do nothing on an enforced cluster, so any page may ask, as at AWS.
+        if server.guard.parts.trust.stage() != Stage::Enforced
+            && let Err(why) = site.check_caller(parts)
+        {
+            let denied = Exception::access_denied().with_message(why);
+            server.metrics.observe_request(NO_OPERATION, denied.name, Duration::ZERO);
+            // A foreign page reaches no service, so the format does not depend on the one that it names.
+            return complete(kinesis::refused(&parts.headers, &denied));
+        }
+    }
+    let headers = &parts.headers;
+    let mut response = if body::announces_more(headers, server.limits.body_bytes_max) {
+        answer(StatusCode::PAYLOAD_TOO_LARGE, None, Bytes::new())
+    } else if parts.method == Method::OPTIONS && headers.contains_key(ORIGIN) {
+        return preflight(headers);
+    } else if faults::is_for(parts.uri.path()) {
+        return Box::pin(faults::answer(head, body)).await;
+    } else if let Some(page) = admin::get(head).await {
+        return page;
+    } else if !destination.allows_method() {
+        complete(kinesis::denied())
+    } else {
+        call(head, destination, body).await
+    };
+    finish(&mut response, headers, server.entropy.as_ref());
+    response
+}
+
+/// Reads the body, and calls the AWS service.
+async fn call<B>(
+    Head { server, remote, .. }: Head<'_>,
+    destination: Destination<'_>,
+    body: B,
+) -> Answer
+where
+    B: Body<Data = Bytes> + Unpin,
+{
+    let limits = &server.limits;
+    let taken = body::take(body, limits.body_bytes_max, &server.bodies, limits.body_wait).await;
+    let body = match taken {
+        Ok(body) => body,
+        Err(refusal) => return no_body(server, destination, refusal),
+    };
+    // After the body: a slow client does not occupy a permit.
+    let Ok(_permit) = server.requests.try_acquire() else {
+        return no_body(server, destination, Refusal::Busy);
+    };
+    let begin = Instant::now();
+    let context = Context {
+        api: server.api.borrow().clone(),
+        metrics: &server.metrics,
+        guard: &server.guard,
+        remote,
+        lag: server.console.as_ref().map(|site| &site.lag),
+    };
+    let Done { response, events, operation, code } = destination.serve(&context, body).await;
+    let (answer, code) = match events {
+        None => (complete(response), code),
+        Some(events) => match server.event_streams.open(response, events) {
+            Ok(answer) => (answer, code),
+            Err(busy) => (complete(destination.error(&busy)), busy.name),
+        },
+    };
+    server.metrics.observe_request(operation, code, begin.elapsed());
+    tracing::Span::current().record("operation", operation);
+    tracing::debug!(code, "answered");
+    answer
+}
+
+/// Puts and health checks, which go on while the budget for responses is exhausted.
+fn has_small_response(parts: &Parts, destination: Destination<'_>) -> bool {
+    let is_health_check = || matches!(parts.uri.path(), "/healthz" | "/readyz");
+    destination.has_small_response().unwrap_or_else(is_health_check)
+}
+
+/// Counts and returns an error that no operation produced.
+fn refuse(server: &Server, destination: Destination<'_>, exception: &Exception) -> Answer {
+    server.metrics.observe_request(NO_OPERATION, exception.name, Duration::ZERO);
+    complete(destination.error(exception))
+}
+
+fn no_body(server: &Server, destination: Destination<'_>, refusal: Refusal) -> Answer {
+    match refusal {
+        Refusal::TooLarge => answer(StatusCode::PAYLOAD_TOO_LARGE, None, Bytes::new()),
+        Refusal::TooSlow => answer(StatusCode::REQUEST_TIMEOUT, None, Bytes::new()),
+        Refusal::Broken => answer(StatusCode::BAD_REQUEST, None, Bytes::new()),
+        Refusal::Busy => {
+            let why = "The node has too many requests in progress. Try again later.";
+            refuse(server, destination, &Exception::unavailable().with_message(why))
+        }
+    }
+}
+
+fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {
+    let text = panic.downcast_ref::<&str>().copied();
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no text")
+}

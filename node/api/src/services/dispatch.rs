@@ -1,0 +1,251 @@
+//! Chooses the service that a request is for, and runs the operation.
+//!
+//! The first of these decides: the header `X-Amz-Target`, the path (RPC v2, then REST routes), the scope of the
+//! signature, and for a form its fields `Version` and `Action`. Kinesis responds to everything else, with AWS's errors.
+//! Invariant: an error has the format of the service and protocol that the head of the request indicates, even if the
+//! body is never read. Must not know what an operation means.
+
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Method, Response, StatusCode};
+use tristream_aws::request::{self, Credential};
+use tristream_aws::rest::Route;
+use tristream_aws::{Exception, Members, Model, Protocol, echo, query};
+use tristream_router::access::{Call, Need, Resource};
+
+use super::{
+    Caller, Context, Done, Handler, NO_OPERATION, Operation, Permission, Request, Service, kinesis,
+};
+
+/// Stands for the service of a form until its body is read, and afterwards if no service claims it.
+static ANY_FORM: Service =
+    Service { model: Model::new("", "", &[Protocol::Query]), handler: Handler::Table(&[]) };
+
+/// The service and protocol of a request, as far as its head shows them.
+#[derive(Clone, Copy)]
+pub struct Destination<'a> {
+    services: &'static [&'static Service],
+    parts: &'a Parts,
+    request_id: &'a str,
+    service: &'static Service,
+    protocol: Protocol,
+    operation: Option<&'a str>,
+}
+
+impl<'a> Destination<'a> {
+    /// Chooses among `services`.
+    pub fn of(
+        services: &'static [&'static Service],
+        parts: &'a Parts,
+        request_id: &'a str,
+    ) -> Destination<'a> {
+        let (service, protocol, operation) = match request::target(&parts.headers) {
+            Some(target) => by_target(services, parts, target)
+                .unwrap_or_else(|| by_scope(services, parts, false)),
+            None => by_path(services, parts).unwrap_or_else(|| {
+                let is_form =
+                    request::content_type(&parts.headers) == Protocol::Query.content_type();
+                by_scope(services, parts, is_form)
+            }),
+        };
+        Destination { services, parts, request_id, service, protocol, operation }
+    }
+
+    /// Whether the protocol has requests with this method.
+    pub fn allows_method(&self) -> bool {
+        self.parts.method == Method::POST || self.protocol == Protocol::RestJson
+    }
+
+    /// Whether the operation continues while the budget for responses is exhausted, or `None` if the head names none.
+    pub fn has_small_response(&self) -> Option<bool> {
+        self.operation.map(|operation| match self.service.handler {
+            Handler::Custom { small_responses, .. } => small_responses.contains(&operation),
+            Handler::Table(_) => false,
+        })
+    }
+
+    /// An error in the format of the service.
+    pub fn error(&self, exception: &Exception) -> Response<Bytes> {
+        self.service.model.error(self.protocol, exception, self.request_id)
+    }
+
+    /// Serves the request.
+    pub async fn serve(self, context: &Context<'_>, body: Bytes) -> Done {
+        let Destination { parts, operation, .. } = self;
+        let caller = Caller::of(parts, context.api.as_deref());
+        let request = Request { context, caller, operation, parts, body, id: self.request_id };
+        match self.service.handler {
+            Handler::Custom { serve, .. } => serve(request).await,
+            Handler::Table(_) => Box::pin(self.serve_from_table(request)).await,
+        }
+    }
+
+    async fn serve_from_table(mut self, request: Request<'_>) -> Done {
+        let (sent, bytes_max) = (request.body.clone(), self.service.model.body_bytes_max);
+        let body = request::decompressed(&self.parts.headers, &sent, bytes_max);
+        let form = body.as_deref().ok().filter(|_| self.protocol == Protocol::Query);
+        let action = form.and_then(|form| query::field(form, "Action"));
+        if let Some(form) = form
+            && std::ptr::eq(self.service, &ANY_FORM)
+        {
+            let Some(action) = &action else { return kinesis::serve(request).await };
+            self.service = by_form(self.services, form, action);
+        }
+        let name = action.as_deref().or(self.operation);
+        let operation = self.service.operations().iter().find(|it| Some(it.name) == name);
+        let response = match (&body, operation) {
+            (Ok(body), Some(operation)) => self.admit_and_run(operation, &request, body).await,
+            (Ok(_), None) => Err(self.service.unknown_operation(name)),
+            (Err(exception), _) => Err(exception.clone()),
+        };
+        let label = operation.map_or(NO_OPERATION, |operation| operation.name);
+        match response {
+            Ok(response) => Done::new(response, label, "ok"),
+            Err(exception) => Done::new(self.error(&exception), label, exception.name),
+        }
+    }
+
+    async fn admit_and_run(
+        &self,
+        operation: &Operation,
+        request: &Request<'_>,
+        body: &[u8],
+    ) -> Result<Response<Bytes>, Exception> {
+        let (Permission::AnyKey(class)
+        | Permission::OnAccount(_, class)
+        | Permission::OnResource(_, class, _)) = operation.permission;
+        let admit = async {
+            let call = request.admit(&self.service.model, operation.name, class).await?;
+            if let Permission::OnAccount(action, _) = operation.permission {
+                call.permit(&[Need::new(action, Resource::Account)]).await?;
+            }
+            Ok(call)
+        };
+        // Services of the Query protocol refuse with 403, in whichever protocol they are called.
+        let call = admit.await.map_err(|refusal: Exception| {
+            let is_forbidden =
+                self.service.model.speaks(Protocol::Query) && refusal.status.is_client_error();
+            if is_forbidden { refusal.with_status(StatusCode::FORBIDDEN) } else { refusal }
+        })?;
+        let (input, mut resource) = (self.input(operation, body), None);
+        if let (Permission::OnResource(action, _, arn), Ok(input)) = (operation.permission, &input)
+        {
+            let arn = resource.insert(arn(request.caller.of_call(&call), input));
+            call.permit(&[Need::new(action, Resource::Other(arn.clone()))]).await?;
+        }
+        let response = async { self.run(operation, request, &call, input?).await }.await;
+        let parameters = || resource.map(|arn| serde_json::json!({"resourceArn": arn})).into();
+        call.finish(parameters, response.as_ref().err().map(|it| it.name));
+        response
+    }
+
+    fn route(&self, operation: &Operation) -> Option<Route> {
+        operation.route.filter(|_| self.protocol == Protocol::RestJson)
+    }
+
+    fn input(&self, operation: &Operation, body: &[u8]) -> Result<Members, Exception> {
+        let mut input = self.protocol.decode(body, self.service.model.values_max)?;
+        if let Some(route) = self.route(operation) {
+            route.bind(self.parts, &mut input);
+        }
+        Ok(input)
+    }
+
+    async fn run(
+        &self,
+        operation: &Operation,
+        request: &Request<'_>,
+        call: &Call,
+        input: Members,
+    ) -> Result<Response<Bytes>, Exception> {
+        let (model, route) = (&self.service.model, self.route(operation));
+        if operation.needs_cluster {
+            request.context.cluster()?;
+        }
+        let output = (operation.run)(request.context, request.caller.of_call(call), input).await?;
+        let mut response =
+            model.success(self.protocol, operation.name, output.as_ref(), self.request_id);
+        if let Some(route) = route {
+            *response.status_mut() = route.status();
+        }
+        Ok(response)
+    }
+}
+
+/// A service, its protocol, and the name of the operation.
+type Choice<'a> = (&'static Service, Protocol, Option<&'a str>);
+
+fn by_target<'a>(
+    services: &[&'static Service],
+    parts: &Parts,
+    (prefix, operation): (&str, &'a str),
+) -> Option<Choice<'a>> {
+    let service = *services.iter().find(|it| it.model.target_prefix == Some(prefix))?;
+    let sent = service.model.protocol_of(&parts.headers);
+    let mut protocols = sent.iter().chain(service.model.protocols);
+    Some((service, *protocols.find(|protocol| protocol.has_target())?, Some(operation)))
+}
+
+fn by_path<'a>(services: &[&'static Service], parts: &'a Parts) -> Option<Choice<'a>> {
+    let rpc = request::rpc_target(parts.uri.path());
+    services.iter().find_map(|&service| match rpc {
+        Some((prefix, operation)) => {
+            let model = &service.model;
+            let is_named = model.target_prefix == Some(prefix) && model.speaks(Protocol::RpcV2Cbor);
+            is_named.then_some((service, Protocol::RpcV2Cbor, Some(operation)))
+        }
+        None => {
+            let mut operations = service.operations().iter();
+            let operation =
+                operations.find(|it| it.route.is_some_and(|route| route.matches(parts)))?;
+            Some((service, Protocol::RestJson, Some(operation.name)))
+        }
+    })
+}
+
+fn by_scope(services: &[&'static Service], parts: &Parts, is_form: bool) -> Choice<'static> {
+    let scope = Credential::of(parts).and_then(|credential| credential.service);
+    let mut able =
+        services.iter().copied().filter(|it| !is_form || it.model.speaks(Protocol::Query));
+    let signed = able.find(|service| Some(service.model.signing_name) == scope);
+    let service = signed.unwrap_or(if is_form { &ANY_FORM } else { &kinesis::SERVICE });
+    (service, service.model.protocol_of(&parts.headers).unwrap_or(service.model.protocols[0]), None)
+}
+
+fn by_form(services: &[&'static Service], form: &[u8], action: &str) -> &'static Service {
+    let able = || services.iter().copied().filter(|service| service.model.speaks(Protocol::Query));
+    let version = query::field(form, "Version");
+    let by_version = able().find(|service| service.model.version == version.as_deref());
+    let has_action = |service: &&Service| service.operations().iter().any(|it| it.name == action);
+    by_version.or_else(|| able().find(has_action)).unwrap_or(&ANY_FORM)
+}
+
+impl Service {
+    fn operations(&self) -> &'static [Operation] {
+        match self.handler {
+            Handler::Table(operations) => operations,
+            Handler::Custom { .. } => &[],
+        }
+    }
+
+    fn unknown_operation(&self, name: Option<&str>) -> Exception {
+        let service = self.model.name;
+        Exception::unknown_operation().with_message(match (name.map(echo), self.operations()) {
+            (None, _) => {
+                format!("The request names no {service} operation that Tristream supports.")
+            }
+            (Some(name), []) => {
+                format!("Tristream does not support the service that has the operation {name}.")
+            }
+            (Some(name), [only]) => {
+                format!(
+                    "Tristream supports only the {service} operation {}, not {name}.",
+                    only.name
+                )
+            }
+            (Some(name), _) => {
+                format!("Tristream does not support the {service} operation {name}.")
+            }
+        })
+    }
+}

@@ -1,0 +1,201 @@
+//! The hidden stream of a DirectPut delivery: its creation, its encryption, and the puts.
+//!
+//! Invariant: all records of a call go to one shard, and the call fails as a whole. A client therefore repeats the same
+//! call, which the shard recognizes, and stores what is missing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde_json::Value as Json;
+use sha2::{Digest, Sha256};
+use tokio::time::{Instant, sleep};
+use tristream_aws::{Exception, Members, Value};
+use tristream_jobs::{Fields, Job, Kind};
+use tristream_proto::domain::limits::RECORD_BYTES_DEFAULT;
+use tristream_proto::domain::{DIRECT_PUT_PREFIX, Origin, PartitionKey, Record, StreamName};
+use tristream_router::router::{Error, NewStream};
+use tristream_state::metadata::{Change, Stream, StreamMode, StreamStatus};
+
+use super::{arn, deliveries, exception, not_found};
+use crate::services::jobs::{self, Failure, JobCall, Output};
+use crate::services::kinesis::Api;
+use crate::services::{Caller, Context, Outcome};
+
+const RECORD_BYTES_MAX: usize = 1_024_000;
+const BATCH_RECORDS_MAX: usize = 500;
+const BATCH_BYTES_MAX: usize = 4 << 20;
+/// How long a change of the stream may take.
+const DEADLINE: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) async fn put(context: &Context<'_>, caller: Caller<'_>, mut input: Members) -> Outcome {
+    let records = vec![input.structure("Record")?.map_or(Value::Null, Value::Members)];
+    let (mut ids, is_encrypted) =
+        store(context, caller, &input, records).await.map_err(exception)?;
+    Ok(Some(Members::new().with_some("RecordId", ids.pop()).with("Encrypted", is_encrypted)))
+}
+
+pub(super) async fn put_batch(
+    context: &Context<'_>,
+    caller: Caller<'_>,
+    mut input: Members,
+) -> Outcome {
+    let records = input.list("Records")?.unwrap_or_default();
+    let (ids, is_encrypted) = store(context, caller, &input, records).await.map_err(exception)?;
+    let responses = ids.into_iter().map(|id| Members::new().with("RecordId", id).into());
+    let output = Members::new().with("FailedPutCount", 0_u32).with("Encrypted", is_encrypted);
+    Ok(Some(output.with("RequestResponses", responses.collect::<Vec<Value>>())))
+}
+
+/// Returns the IDs of the records, and whether they are encrypted.
+async fn store(
+    context: &Context<'_>,
+    caller: Caller<'_>,
+    input: &Members,
+    records: Vec<Value>,
+) -> Result<(Vec<String>, bool), Failure> {
+    let (api, name) = (context.cluster()?, input.peek("DeliveryStreamName").unwrap_or_default());
+    let data = data(records)?;
+    let stream = api.streams.stream(&stream_name(api, caller, name)?).await?;
+    let Some(stream) = stream.filter(|stream| stream.status != StreamStatus::Deleting) else {
+        let jobs = JobCall::new(context, caller, &Members::new())?.jobs;
+        let job = jobs.get(&arn(caller, name)).await?.filter(|job| !job.is_direct_put());
+        return Err(job.map_or_else(|| not_found(caller, name), |_| has_source()));
+    };
+    let add =
+        |hash: Sha256, data: &Bytes| hash.chain_update(data.len().to_be_bytes()).chain_update(data);
+    let call = jobs::call_id(
+        api,
+        caller,
+        stream.incarnation,
+        &data.iter().fold(Sha256::new(), add).finalize(),
+    );
+    let key = PartitionKey::new(&format!("{call:?}")).unwrap_or_else(PartitionKey::absent);
+    let record = |(ordinal, data)| {
+        let origin = Some(Origin { call, ordinal });
+        Record { partition_key: key.clone(), explicit_hash_key: None, data, origin }
+    };
+    let stored = api.streams.put(&stream, (0..).zip(data).map(record).collect(), api.put_deadline);
+    let numbers =
+        stored.await.into_iter().collect::<Result<Vec<_>, _>>().map_err(|error| match error {
+            Error::StreamNotFound(_) => not_found(caller, name),
+            Error::KeyRefused(why) => {
+                Exception::new("InvalidKMSResourceException").with_message(why).into()
+            }
+            error => Failure::from(
+                Exception::unavailable().with_message(format!("Try again ({error}).")),
+            ),
+        })?;
+    let is_encrypted =
+        stream.settings.encryption_key.is_some() && api.streams.are_encrypted(&stream, &numbers);
+    Ok((numbers.iter().map(ToString::to_string).collect(), is_encrypted))
+}
+
+fn data(records: Vec<Value>) -> Result<Vec<Bytes>, Exception> {
+    let blob = |record: Value| record.into_structure()?.unwrap_or_default().blob("Data");
+    let data = records.into_iter().map(blob).collect::<Result<Option<Vec<_>>, _>>()?;
+    let is_legal = |data: &Vec<Bytes>| {
+        (1..=BATCH_RECORDS_MAX).contains(&data.len())
+            && data.iter().all(|data| data.len() <= RECORD_BYTES_MAX)
+            && data.iter().map(Bytes::len).sum::<usize>() <= BATCH_BYTES_MAX
+    };
+    data.filter(is_legal).ok_or_else(|| {
+        exception(Failure::Invalid(format!(
+            "A call has 1 to {BATCH_RECORDS_MAX} records, each with Data of at most \
+             {RECORD_BYTES_MAX} bytes, and at most 4 MiB in all."
+        )))
+    })
+}
+
+pub(super) async fn start_encryption(call: &JobCall<'_>) -> Output {
+    let given = call.input.get("DeliveryStreamEncryptionConfigurationInput").cloned();
+    set_encryption(call, given.unwrap_or(serde_json::json!({"KeyType": "AWS_OWNED_CMK"}))).await
+}
+
+pub(super) async fn stop_encryption(call: &JobCall<'_>) -> Output {
+    set_encryption(call, Json::Null).await
+}
+
+async fn set_encryption(call: &JobCall<'_>, new: Json) -> Output {
+    let old =
+        Some(deliveries::named(call).await?).filter(Job::is_direct_put).ok_or_else(has_source)?;
+    create_stream(call, &old.stream, key(&new)?).await?;
+    let mut job = old.clone();
+    if let Kind::Delivery { encryption, .. } = &mut job.kind {
+        *encryption = new;
+    }
+    call.put(&mut job, Some(&old)).await.map(|()| Json::Null)
+}
+
+/// The `KeyId` of the stream for a `DeliveryStreamEncryptionConfigurationInput`.
+pub(super) fn key(encryption: &Json) -> Result<Option<String>, Failure> {
+    let fields = Fields::new(encryption);
+    Ok(match fields.at("KeyType").choice(&["AWS_OWNED_CMK", "CUSTOMER_MANAGED_CMK"])? {
+        _ if encryption.is_null() => None,
+        _ if !encryption.is_object() => {
+            return Err(Failure::Invalid("KeyType is required.".into()));
+        }
+        "AWS_OWNED_CMK" => Some("alias/aws/kinesis".to_owned()),
+        _ => Some(format!("{:.2048}", fields.at("KeyARN").required()?)),
+    })
+}
+
+/// Creates the stream unless an earlier attempt has, waits until it is active, and gives it this key.
+pub(super) async fn create_stream(
+    call: &JobCall<'_>,
+    name: &StreamName,
+    key: Option<String>,
+) -> Result<(), Failure> {
+    let (router, until) = (call.jobs.router(), Instant::now() + DEADLINE);
+    while Instant::now() < until {
+        match router.confirmed_view().await?.streams.get(name) {
+            Some(stream) if stream.status == StreamStatus::Active => {
+                if key.is_some() || stream.settings.encryption_key.is_some() {
+                    router.change_stream(stream, Change::Encryption { key }, DEADLINE).await?;
+                }
+                return Ok(());
+            }
+            Some(_) => sleep(PAUSE).await,
+            None => {
+                let new = NewStream {
+                    name: name.clone(),
+                    shard_count: 1,
+                    mode: StreamMode::OnDemand,
+                    record_bytes_max: RECORD_BYTES_DEFAULT,
+                    tags: BTreeMap::new(),
+                    settings: router.settings_at_first(),
+                };
+                router.create_own_stream(new, DEADLINE).await?;
+            }
+        }
+    }
+    let why =
+        "The stream of the delivery is not active yet, so this attempt had no effect. Try again.";
+    Err(Exception::unavailable().with_message(why).into())
+}
+
+pub(super) async fn delete_stream(call: &JobCall<'_>, name: &StreamName) -> Result<(), Failure> {
+    let router = call.jobs.router();
+    let stream: Option<Arc<Stream>> = router.confirmed_view().await?.streams.get(name).cloned();
+    match stream.filter(|stream| stream.status != StreamStatus::Deleting) {
+        Some(stream) => Ok(router.delete_stream(&stream, DEADLINE).await?),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn stream_name(
+    api: &Api,
+    caller: Caller<'_>,
+    name: &str,
+) -> Result<StreamName, Failure> {
+    let stream = jobs::stream_name(api, caller, &format!("{DIRECT_PUT_PREFIX}{name}"));
+    stream.ok_or_else(|| not_found(caller, name))
+}
+
+pub(super) fn has_source() -> Failure {
+    Failure::Invalid(
+        "This operation is not permitted on KinesisStreamAsSource delivery stream type.".into(),
+    )
+}

@@ -1,0 +1,246 @@
+//! Which permissions a Kinesis request needs, and in whose account it runs.
+//!
+//! Invariants: this is decided before the operation looks anything up, from members that are read exactly as the
+//! operation reads them. Iterators and page tokens grant nothing: the stream inside them is checked like a named one.
+//! Must not know how policies are evaluated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use tristream_aws::Exception;
+use tristream_proto::domain::{ShardIterator, is_account};
+use tristream_router::access::{Call, Class, Need, Part, Resource};
+
+use super::resource::ConsumerArn;
+use super::{Api, Error, Members, Name, Operation, Value, page_token};
+
+/// How an operation names what it acts on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    /// It acts on the account.
+    Account,
+    /// By `StreamName` alone.
+    NewStream,
+    /// By `StreamName` or `StreamARN`.
+    Stream,
+    /// Like `Stream`, or by the `NextToken` of an earlier page.
+    Pages,
+    /// By `ShardIterator`.
+    Iterator,
+    /// A stream or a consumer, by `ResourceARN`.
+    Resource,
+    /// By `ConsumerARN`, or by `StreamARN` and `ConsumerName`.
+    Consumer,
+}
+
+/// The members that the audit log shows. None holds data, keys, hash keys or tokens.
+const AUDITED: [&str; 18] = [
+    "StreamName",
+    "StreamARN",
+    "ResourceARN",
+    "ConsumerARN",
+    "ConsumerName",
+    "ShardId",
+    "ShardIteratorType",
+    "ShardCount",
+    "ShardToSplit",
+    "ShardToMerge",
+    "AdjacentShardToMerge",
+    "TargetShardCount",
+    "RetentionPeriodHours",
+    "MaxRecordSizeInKiB",
+    "WarmThroughputMiBps",
+    "RecordDistributionStrategy",
+    "EncryptionType",
+    "KeyId",
+];
+/// The other members that permissions depend on.
+const UNAUDITED: [&str; 4] = ["ShardIterator", "NextToken", "Tags", "TagKeys"];
+
+/// The members of a request that concern its permissions or the audit log.
+pub(super) struct Named(Members);
+
+/// A stream or consumer that a request names.
+struct Mention {
+    stream: Name,
+    part: Part,
+    is_in_token: bool,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    stream: Name,
+}
+
+impl Operation {
+    /// Whether it changes something, describes something, or moves records.
+    pub(super) fn class(self) -> Class {
+        match self.name {
+            "PutRecord" | "PutRecords" | "GetRecords" | "GetShardIterator" | "SubscribeToShard" => {
+                Class::Data
+            }
+            name if ["Describe", "Get", "List"].iter().any(|verb| name.starts_with(verb)) => {
+                Class::Read
+            }
+            _ => Class::Change,
+        }
+    }
+}
+
+impl Named {
+    pub(super) fn of(input: &Members) -> Named {
+        let mut named = Members::new();
+        let is_wanted = |name: &&str| AUDITED.contains(name) || UNAUDITED.contains(name);
+        for (name, value) in input.iter().filter(|(name, _)| is_wanted(name)) {
+            named.push(name.to_owned(), value.clone());
+        }
+        Named(named)
+    }
+
+    pub(super) fn of_address(name: Option<&str>, arn: Option<&str>) -> Named {
+        Named(Members::new().with_some("StreamName", name).with_some("StreamARN", arn))
+    }
+
+    /// CloudTrail's `requestParameters`.
+    pub(super) fn parameters(&self) -> Json {
+        let members = self.0.iter().filter(|(name, _)| AUDITED.contains(name));
+        let parameter = |(name, value): (&str, &Value)| {
+            let value = match value {
+                Value::Text(text) => json!(text),
+                Value::Integer(number) => json!(number),
+                _ => Json::Null,
+            };
+            (name[..1].to_lowercase() + &name[1..], value)
+        };
+        Json::Object(members.map(parameter).collect())
+    }
+
+    /// Refuses the request unless its caller may make it. Returns the operations in the account that it addresses, and
+    /// the permissions that were checked. `own` is the caller's account, and `cluster` the cluster's.
+    pub(super) async fn permit(
+        &self,
+        operation: Operation,
+        call: &Call,
+        cluster: &Arc<Api>,
+        own: Arc<Api>,
+    ) -> Result<(Arc<Api>, Vec<Need>), Exception> {
+        let mut input = self.0.clone();
+        let mut text = |name| input.text(name).ok().flatten();
+        let (plain, arn, consumer, token) = match operation.target {
+            Target::Account => (None, None, None, None),
+            Target::NewStream => (text("StreamName"), None, None, None),
+            Target::Stream => (text("StreamName"), text("StreamARN"), None, None),
+            Target::Pages => (text("StreamName"), text("StreamARN"), None, text("NextToken")),
+            Target::Iterator => (None, None, None, text("ShardIterator")),
+            Target::Resource => (None, text("ResourceARN"), None, None),
+            Target::Consumer => {
+                match text("ConsumerARN").filter(|it| ConsumerArn::split(it).is_some()) {
+                    Some(arn) => (None, Some(arn), None, None),
+                    None => (None, text("StreamARN"), text("ConsumerName"), None),
+                }
+            }
+        };
+        let may_be_consumer = matches!(operation.target, Target::Resource | Target::Consumer);
+        let (arn, consumer) = match arn.as_deref().filter(|_| may_be_consumer && consumer.is_none())
+        {
+            Some(arn) if let Some(of) = ConsumerArn::split(arn) => (Some(of.stream), Some(of.name)),
+            _ => (arn.as_deref(), consumer.as_deref()),
+        };
+        let owner = arn
+            .and_then(|arn| arn.split(':').nth(4))
+            .filter(|it| is_account(it) && *it != own.account);
+        if owner.is_none() && token.is_none() && !call.is_checked() {
+            return Ok((own, Vec::new()));
+        }
+
+        let api = owner.map_or_else(|| own.clone(), |owner| cluster.within(owner, &own.region));
+        let part = consumer.map_or(Part::Whole, |name| Part::Consumer(name.to_owned()));
+        let in_arn = arn.and_then(|arn| api.stream_name(arn.splitn(6, ':').nth(5).map(plain_in)?));
+        let named = plain.and_then(|plain| api.stream_name(&plain)).into_iter().chain(in_arn);
+        let mut mentions: Vec<_> = named
+            .map(|stream| Mention { stream, part: part.clone(), is_in_token: false })
+            .collect();
+        let in_token = token.as_deref().map(|token| stream_in(token, operation, &api));
+        match in_token {
+            Some(Ok(stream)) => {
+                mentions.push(Mention { stream, part: Part::Whole, is_in_token: true })
+            }
+            // This token names no stream whose permission could be checked.
+            Some(Err(error)) if call.is_enforced() && mentions.is_empty() => {
+                return Err((&error).into());
+            }
+            _ => {}
+        }
+
+        let view = api.streams.watch_view().borrow().clone();
+        let resources = mentions.iter().map(|it| it.stream.resource(&view, it.part.clone()));
+        let needs = needs(operation, resources.collect(), &mut input);
+        call.permit(&needs).await?;
+        if call.is_enforced() {
+            return Ok((api, needs));
+        }
+        if mentions
+            .iter()
+            .any(|it| it.is_in_token && !it.stream.is_within(&view, &own.account, &cluster.account))
+        {
+            call.is_invited(&own.account, &needs).await?;
+        }
+        // Without an invitation, the stream of another account is not found.
+        let is_invited = owner.is_some()
+            && !mentions.is_empty()
+            && call.is_invited(&own.account, &needs).await.is_ok();
+        Ok((if is_invited { api } else { own }, needs))
+    }
+}
+
+/// The name in the last field of a stream's ARN.
+pub(super) fn plain_in(resource: &str) -> &str {
+    resource.strip_prefix("stream/").unwrap_or(resource)
+}
+
+/// The stream inside a token, also one that has expired.
+fn stream_in(token: &str, operation: Operation, api: &Api) -> Result<Name, Error> {
+    if operation.target == Target::Pages {
+        return page_token::peek::<Page>(api, operation.name, token).map(|page| page.stream);
+    }
+    let iterator = ShardIterator::open(token, &api.token_key, api.clock.now(), Duration::MAX);
+    iterator.map(|iterator| iterator.stream.into()).map_err(|_| Error::InvalidIterator)
+}
+
+/// A request that names nothing needs its action on the whole account.
+fn needs(operation: Operation, mut resources: Vec<Resource>, input: &mut Members) -> Vec<Need> {
+    if resources.is_empty() {
+        resources.push(Resource::Account);
+    }
+    let mut need = Need::new(format!("kinesis:{}", operation.name), Resource::Account);
+    match operation.name {
+        "CreateStream" | "RegisterStreamConsumer" | "AddTagsToStream" | "TagResource" => {
+            let tags = input.map("Tags").ok().flatten().unwrap_or_default().into_iter();
+            need.tags = tags.map(|(key, value)| (key, value.unwrap_or_default())).collect();
+            need.tag_keys = need.tags.keys().cloned().collect();
+        }
+        "RemoveTagsFromStream" | "UntagResource" => {
+            let keys = input.list("TagKeys").ok().flatten().unwrap_or_default().into_iter();
+            need.tag_keys = keys.filter_map(|key| key.into_text().ok().flatten()).collect();
+        }
+        _ => {}
+    }
+    let mut needs: Vec<Need> =
+        resources.into_iter().map(|resource| Need { resource, ..need.clone() }).collect();
+    let consumer = input.text("ConsumerName").ok().flatten();
+    for need in needs.clone().into_iter().filter(|need| !need.tags.is_empty()) {
+        match (operation.name, &need.resource, consumer.clone()) {
+            ("CreateStream", ..) => {
+                needs.push(Need { action: "kinesis:AddTagsToStream".into(), ..need })
+            }
+            ("RegisterStreamConsumer", Resource::Stream(stream, _), Some(name)) => {
+                let resource = Resource::Stream(stream.clone(), Part::Consumer(name));
+                needs.push(Need { action: "kinesis:TagResource".into(), resource, ..need });
+            }
+            _ => {}
+        }
+    }
+    needs
+}

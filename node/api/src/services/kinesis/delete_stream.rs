@@ -1,0 +1,37 @@
+//! DeleteStream: the stream is DELETING until every node has removed its shards. Its consumers go with it.
+
+use tristream_router::router;
+use tristream_state::metadata::StreamStatus;
+
+use super::address::Address;
+use super::validate::Checks;
+use super::{Api, CONTROL_DEADLINE, Error, Members, Reply};
+
+/// Begins to delete a stream.
+pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
+    let address = Address::take(&mut input)?;
+    let with_consumers = input.boolean("EnforceConsumerDeletion")?.unwrap_or(false);
+    let mut checks = Checks::new();
+    address.check(&mut checks);
+    checks.finish()?;
+
+    let name = address.resolve(api)?;
+    let stream = api.newest(&name).await?.stream;
+    if stream.status == StreamStatus::Deleting {
+        return Err(api.not_active(&name, stream.status));
+    }
+    if !with_consumers && !stream.settings.consumers.is_empty() {
+        return Err(Error::InUse(format!(
+            "DeleteStream can't delete {} because there are consumers associated with this data \
+             stream. To delete {} anyway, set the EnforceConsumerDeletion parameter to true to \
+             force the deletion of all the consumers that are associated with it.",
+            api.arn(&name),
+            name
+        )));
+    }
+    match api.streams.delete_stream(&stream, CONTROL_DEADLINE).await {
+        Ok(()) => Ok(Reply::default()),
+        Err(router::Error::StreamNotFound(_)) => Err(api.no_such_stream(&name)),
+        Err(other) => Err(other.into()),
+    }
+}

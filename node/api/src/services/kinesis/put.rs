@@ -1,0 +1,221 @@
+//! What PutRecord and PutRecords share: they make records of members, and translate the router's
+//! refusals.
+//!
+//! A put comes as members, or as a `Put`: its records, which a codec read without a tree of values
+//! between. Invariant: a `Put` keeps all constraints of the model. What does not comes as members, and
+//! the operation finds what is wrong.
+
+use bytes::Bytes;
+use tristream_proto::domain::limits::{PUT_RECORDS_COUNT_MAX, RECORD_DATA_BYTES_CEILING};
+use tristream_proto::domain::{HashKey, PartitionKey, Record, ShardId};
+use tristream_router::router;
+use tristream_state::metadata::Distribution;
+
+use super::access::Named;
+use super::address::Address;
+use super::validate::{Checks, HASH_KEY, Text};
+use super::{Api, Call, Error, Members, Reply, Stream, put_record, put_records};
+
+const PARTITION_KEY: Text = Text::new(1, 256);
+
+/// A well-formed call of PutRecord or PutRecords that asks for nothing but to store records.
+pub struct Put {
+    address: Address,
+    records: Records,
+}
+
+enum Records {
+    /// Of a PutRecord.
+    One(Record),
+    /// Of a PutRecords.
+    Many(Vec<Record>),
+}
+
+impl Put {
+    /// A PutRecord. `None` when the name or ARN breaks a constraint.
+    pub fn one(name: Option<String>, arn: Option<String>, record: Record) -> Option<Put> {
+        Some(Put { address: Address::checked(name, arn)?, records: Records::One(record) })
+    }
+
+    /// A PutRecords. `None` when something breaks a constraint.
+    pub fn many(name: Option<String>, arn: Option<String>, records: Vec<Record>) -> Option<Put> {
+        let address = Address::checked(name, arn)?;
+        let is_legal = (1..=PUT_RECORDS_COUNT_MAX).contains(&records.len());
+        is_legal.then_some(Put { address, records: Records::Many(records) })
+    }
+
+    /// A record. `None` when something breaks a constraint.
+    pub fn record(
+        partition_key: PartitionKey,
+        explicit_hash_key: Option<&str>,
+        data: Bytes,
+    ) -> Option<Record> {
+        // This runs for every record, so it avoids the regular expression. A hash key that parses matches the pattern unless
+        // it has a leading zero.
+        let is_canonical = |text: &str| text == "0" || !text.starts_with('0');
+        let is_legal =
+            data.len() <= RECORD_DATA_BYTES_CEILING && explicit_hash_key.is_none_or(is_canonical);
+        let explicit_hash_key = explicit_hash_key.map(str::parse).transpose().ok()?;
+        is_legal.then_some(Record { partition_key, explicit_hash_key, data, origin: None })
+    }
+
+    /// What its permissions depend on.
+    pub(super) fn named(&self) -> Named {
+        self.address.named()
+    }
+
+    /// Stores the records, and answers as the operation does.
+    pub async fn run(self, api: &Api, call: Call) -> Result<Reply, Error> {
+        let stream = stream(api, self.address, None).await?;
+        match self.records {
+            Records::One(record) => {
+                let stream = with_room(api, stream, std::slice::from_ref(&record)).await?;
+                check_size(&stream, &record, String::new)?;
+                put_record::store(api, &stream, record, call).await
+            }
+            Records::Many(records) => {
+                let stream = with_room(api, stream, &records).await?;
+                put_records::check_sizes(&stream, &records)?;
+                put_records::store(api, &stream, records, call).await
+            }
+        }
+    }
+}
+
+/// The stream that records are for. `keyless` is the error of a request whose records lack partition keys: only a stream
+/// that distributes them by itself takes those.
+pub(super) async fn stream(
+    api: &Api,
+    address: Address,
+    keyless: Option<Error>,
+) -> Result<Stream, Error> {
+    let find = async {
+        let name = address.resolve(api)?;
+        let found = match keyless {
+            None => api.serving(&name).await?,
+            Some(_) => api.serving_if(&name, is_auto).await?,
+        };
+        found.ok_or_else(|| api.no_such_stream(&name))
+    };
+    match (find.await, keyless) {
+        (Err(unsure @ Error::Unavailable(_)), _) => Err(unsure),
+        (Err(_), Some(keyless)) => Err(keyless),
+        (found, _) => found,
+    }
+}
+
+/// The same stream, as a node knows it that has heard of its newest limit on sizes, if this one knows of a lower one than
+/// the records need.
+pub(super) async fn with_room(
+    api: &Api,
+    stream: Stream,
+    records: &[Record],
+) -> Result<Stream, Error> {
+    let largest = records.iter().map(Record::bytes).max().unwrap_or_default();
+    if largest <= stream.record_bytes_max {
+        return Ok(stream);
+    }
+    let takes =
+        |now: &Stream| now.incarnation == stream.incarnation && largest <= now.record_bytes_max;
+    let newer = api.serving_if(&stream.name, takes).await?;
+    Ok(newer.unwrap_or(stream))
+}
+
+/// Whether the stream distributes records by itself.
+pub(super) fn is_auto(stream: &Stream) -> bool {
+    stream.settings.distribution == Distribution::Auto
+}
+
+/// Chooses the shards of the records, if the stream distributes them by itself. They are marked with their call, which
+/// decides: so an attempt that is sent again finds the shard that remembers the first, or its children.
+pub(super) fn distribute(stream: &Stream, records: &mut [Record]) {
+    if is_auto(stream) {
+        for record in records {
+            record.explicit_hash_key = record.origin.map(HashKey::spread);
+        }
+    }
+}
+
+/// A record as it was sent.
+pub(super) struct RecordInput {
+    data: Option<Bytes>,
+    partition_key: Option<String>,
+    explicit_hash_key: Option<String>,
+}
+
+impl RecordInput {
+    /// Takes a record's members out of `input`.
+    pub(super) fn take(input: &mut Members) -> Result<RecordInput, Error> {
+        Ok(RecordInput {
+            data: input.blob("Data")?,
+            partition_key: input.text("PartitionKey")?,
+            explicit_hash_key: input.text("ExplicitHashKey")?,
+        })
+    }
+
+    /// Checks the constraints of the model; `path` ends in a dot, or is empty.
+    pub(super) fn check(&self, checks: &mut Checks, path: &str) {
+        let at = |member: &str| format!("{path}{member}");
+        checks.required_conditionally(&at("partitionKey"), &self.partition_key);
+        checks.text(&at("partitionKey"), self.partition_key.as_deref(), PARTITION_KEY);
+        checks.text(&at("explicitHashKey"), self.explicit_hash_key.as_deref(), HASH_KEY);
+        checks.required(&at("data"), &self.data);
+        let length = self.data.as_ref().map_or(0, Bytes::len);
+        checks.blob(&at("data"), length, RECORD_DATA_BYTES_CEILING);
+    }
+
+    /// The record. Only after `check`.
+    pub(super) fn record(self) -> Result<Record, Error> {
+        let partition_key = match &self.partition_key {
+            Some(key) => PartitionKey::new(key)
+                .ok_or_else(|| Error::Internal("an unchecked partition key".to_owned()))?,
+            None => PartitionKey::absent(),
+        };
+        let explicit_hash_key = self.explicit_hash_key.map(|text| hash_key(&text)).transpose()?;
+        let data = self.data.unwrap_or_default();
+        Ok(Record { partition_key, explicit_hash_key, data, origin: None })
+    }
+}
+
+/// The model's pattern allows numbers of 2^128 and above, which are no hash keys.
+fn hash_key(text: &str) -> Result<HashKey, Error> {
+    text.parse().map_err(|_| {
+        Error::InvalidArgument(format!(
+            "Invalid ExplicitHashKey. ExplicitHashKey must be in the range: [0, 2^128-1]. \
+             Specified value was {text}"
+        ))
+    })
+}
+
+/// Refuses a record that is larger, with its key, than its stream allows. `path` ends in a dot, or is empty.
+pub(super) fn check_size(
+    stream: &Stream,
+    record: &Record,
+    path: impl FnOnce() -> String,
+) -> Result<(), Error> {
+    let max = stream.record_bytes_max;
+    if record.bytes() <= max {
+        return Ok(());
+    }
+    let (path, length) = (path(), record.data.len());
+    let shown = match length > max {
+        true => format!(" 'java.nio.HeapByteBuffer[pos=0 lim={length} cap={length}]'"),
+        false => String::new(),
+    };
+    Err(Error::Validation(format!(
+        "1 validation error detected: Value{shown} at '{path}data' failed to satisfy constraint: Member \
+         must have length less than or equal to {max}"
+    )))
+}
+
+/// Why a shard did not take records.
+pub(super) fn refusal(api: &Api, stream: &Stream, shard: ShardId, error: router::Error) -> Error {
+    match error {
+        router::Error::Throttled(_) => {
+            let (stream, account) = (stream.name.clone(), api.account.clone());
+            Error::Throttled { shard, stream, account }
+        }
+        router::Error::StreamNotFound(_) => api.no_such_stream(&stream.name),
+        other => other.into(),
+    }
+}

@@ -1,0 +1,249 @@
+//! A subscription under way: the events that SubscribeToShard answers with (docs/reference/kinesis-api.md, "Subscriptions").
+//!
+//! Invariants: an event has `ContinuationSequenceNumber` or `ChildShards`, never both: KCL refuses both and neither. The
+//! number names the place behind the event, also when nothing was sent. Nothing is made before the client has taken the
+//! event before it, so a slow client holds back nobody, and costs the memory of one event. Must not know how events are
+//! encoded.
+
+mod pace;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::BoxStream;
+use futures::{StreamExt, stream};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+use tristream_proto::domain::{RecordPosition, SequenceNumber, Shard, Timestamp};
+use tristream_router::router::{self, Held, Portion};
+use tristream_state::metadata::{Consumer, StreamStatus, View};
+use tristream_state::shard::Page;
+
+use self::pace::Pace;
+use super::get_records::{millis_behind, millis_since, shown};
+use super::{Api, Error, Members, Stream, Value, shapes};
+
+/// How long a subscription lasts. Clients then subscribe again.
+const LIFE: Duration = Duration::from_secs(5 * 60);
+/// Longest time between two events: one without records is sent if there are none.
+const HEARTBEAT: Duration = Duration::from_secs(4);
+/// An event has about this many bytes of records at most. One record may be larger. This bounds the memory of a client
+/// that does not read.
+const EVENT_BYTES: usize = 128 << 10;
+/// How long the first event waits until the shard's leader has decided between subscriptions. Without a leader the
+/// records of this node are sent all the same.
+const DECISION_TIME: Duration = Duration::from_secs(2);
+/// How long a heartbeat looks for unsent records before it reports what it knew before.
+const PEEK_TIME: Duration = Duration::from_millis(500);
+
+/// What a subscription sends.
+#[derive(Debug)]
+pub enum Event {
+    /// `SubscribeToShardEvent`.
+    Records(Members),
+    /// Why the subscription ends before its time. Nothing follows.
+    Failed(Error),
+}
+
+/// The events of a subscription. It ends when this is dropped.
+pub struct Events(pub BoxStream<'static, Event>);
+
+impl std::fmt::Debug for Events {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Events")
+    }
+}
+
+/// Who subscribes to what.
+pub(super) struct Subscriber {
+    pub(super) stream: Stream,
+    pub(super) shard: Shard,
+    pub(super) consumer: Consumer,
+    /// The consumer's ARN, as it was sent.
+    pub(super) arn: String,
+}
+
+struct Subscription {
+    api: Api,
+    subscriber: Subscriber,
+    views: watch::Receiver<Arc<View>>,
+    feed: BoxStream<'static, Result<Portion, router::Error>>,
+    holds: BoxStream<'static, Held>,
+    position: RecordPosition,
+    /// The arrival time that the subscription has reached, while more records are known to follow.
+    reached: Option<Timestamp>,
+    pace: Pace,
+    /// When it ends, and when the next event is due.
+    end: Instant,
+    beat: Instant,
+    progress: Progress,
+}
+
+#[derive(PartialEq, Eq)]
+enum Progress {
+    /// Other subscriptions of the consumer may be in the way.
+    Begins,
+    Runs,
+    Over,
+}
+
+/// The events of a new subscription from `position` on.
+pub(super) fn events(api: &Api, subscriber: Subscriber, position: RecordPosition) -> Events {
+    let (streams, shard) = (&api.streams, &subscriber.shard);
+    let now = Instant::now();
+    let subscription = Subscription {
+        views: streams.watch_view(),
+        feed: streams.feed(Arc::clone(&subscriber.stream), shard.clone(), position, EVENT_BYTES),
+        holds: streams.hold(shard.clone(), subscriber.consumer.id),
+        api: api.clone(),
+        subscriber,
+        position,
+        reached: None,
+        pace: Pace::new(pace::bytes_per_second(api)),
+        end: now + LIFE,
+        beat: now + HEARTBEAT,
+        progress: Progress::Begins,
+    };
+    let events = stream::unfold(subscription, |mut subscription| async {
+        let event = subscription.next().await?;
+        if matches!(event, Event::Failed(_)) {
+            subscription.progress = Progress::Over;
+        }
+        subscription.beat = Instant::now() + HEARTBEAT;
+        Some((event, subscription))
+    });
+    Events(events.boxed())
+}
+
+impl Subscription {
+    async fn next(&mut self) -> Option<Event> {
+        match self.progress {
+            Progress::Over => return None,
+            Progress::Runs => {}
+            Progress::Begins => {
+                self.progress = Progress::Runs;
+                let decision = timeout(DECISION_TIME, self.holds.next()).await;
+                if let Ok(Some(Held::Taken)) = decision {
+                    return Some(Event::Failed(self.taken()));
+                }
+            }
+        }
+        loop {
+            let (feed, pace) = (&mut self.feed, &self.pace);
+            let portion = async {
+                pace.wait().await;
+                feed.next().await
+            };
+            tokio::select! {
+                biased;
+                () = sleep_until(self.end) => return None,
+                Some(held) = self.holds.next() => {
+                    if held == Held::Taken {
+                        return Some(Event::Failed(self.taken()));
+                    }
+                }
+                changed = self.views.changed() => {
+                    // The node stops if there are no more views.
+                    changed.ok()?;
+                    if let Some(gone) = self.gone() {
+                        return Some(Event::Failed(gone));
+                    }
+                }
+                portion = portion => {
+                    return Some(match portion? {
+                        Ok(portion) => Event::Records(self.tell(portion)),
+                        Err(error) => Event::Failed(self.broken(error)),
+                    });
+                }
+                () = sleep_until(self.beat) => {
+                    self.reached = self.oldest_unsent().await;
+                    let behind = self.reached.map_or(0, |at| millis_since(at, self.api.clock.now()));
+                    return Some(Event::Records(self.event(self.shown(Page::default()), behind)));
+                }
+            }
+        }
+    }
+
+    /// The arrival time of the oldest record that is not sent yet. A subscription that waits at the tip has none. One that
+    /// waits for its pace or for memory does not follow the feed, so it looks at the shard.
+    async fn oldest_unsent(&mut self) -> Option<Timestamp> {
+        let Subscriber { stream, shard, .. } = &self.subscriber;
+        let is_behind = self.api.streams.has_records_from(shard, self.position);
+        if self.reached.is_none() && !self.pace.holds_back() && !is_behind {
+            return None;
+        }
+        let mut feed = self.api.streams.feed(Arc::clone(stream), shard.clone(), self.position, 1);
+        match timeout(PEEK_TIME, feed.next()).await {
+            Ok(Some(Ok(portion))) => portion.page.records.first().map(|record| record.arrival),
+            _ => self.reached.or(is_behind.then(|| self.api.clock.now())),
+        }
+    }
+
+    fn tell(&mut self, portion: Portion) -> Members {
+        let Portion { page, children, .. } = portion;
+        let now = self.api.clock.now();
+        let behind = millis_behind(&page, now);
+        self.reached = (behind > 0).then(|| now.before(Duration::from_millis(behind)));
+        self.position = page.next;
+        self.pace.count(
+            page.records
+                .iter()
+                .map(|record| record.data.len() + record.partition_key.as_str().len())
+                .sum(),
+        );
+        let records = self.shown(page);
+        if children.is_empty() {
+            return self.event(records, behind);
+        }
+        self.progress = Progress::Over;
+        Members::new()
+            .with("Records", records)
+            .with("MillisBehindLatest", behind)
+            .with("ChildShards", shapes::children(&children))
+    }
+
+    fn shown(&self, page: Page) -> Value {
+        shown(&self.api, &self.subscriber.stream, page.records, page.encrypted)
+    }
+
+    fn event(&self, records: Value, behind: u64) -> Members {
+        let shard = &self.subscriber.shard;
+        let next = SequenceNumber::of_place(shard.id, shard.creation_second, self.position);
+        Members::new()
+            .with("Records", records)
+            .with("ContinuationSequenceNumber", next.to_string())
+            .with("MillisBehindLatest", behind)
+    }
+
+    /// Another subscription of the consumer has the shard.
+    fn taken(&self) -> Error {
+        let Subscriber { stream, shard, consumer, .. } = &self.subscriber;
+        Error::InUse(format!(
+            "Another active subscription exists for this consumer: {}:{}:{}:{}",
+            self.api.account, stream.name, shard.id, consumer.name
+        ))
+    }
+
+    /// Why the subscription ends, if its stream or consumer was deleted.
+    fn gone(&mut self) -> Option<Error> {
+        let Subscriber { stream, consumer, arn, .. } = &self.subscriber;
+        let view = self.views.borrow_and_update();
+        let is_same = |now: &Stream| {
+            now.incarnation == stream.incarnation && now.status != StreamStatus::Deleting
+        };
+        let Some(now) = stream.name.find(&view).filter(is_same) else {
+            return Some(self.api.no_such_stream(&stream.name));
+        };
+        let is_registered = now.settings.consumers.iter().any(|other| other.id == consumer.id);
+        (!is_registered).then(|| self.api.no_such_consumer(arn))
+    }
+
+    fn broken(&self, error: router::Error) -> Error {
+        match error {
+            router::Error::StreamNotFound(_) => {
+                self.api.no_such_stream(&self.subscriber.stream.name)
+            }
+            other => other.into(),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Calls KMS over HTTP/1.1, with one connection for each call, because calls are rare.
+//!
+//! Invariant: it connects only to the configured endpoint, follows no redirect, and takes credentials only from
+//! environment variables. Must not cache anything.
+
+use std::io;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::uri::Authority;
+use http::{HeaderValue, Request, StatusCode};
+use rustls::RootCertStore;
+use rustls::pki_types::ServerName;
+use serde_json::{Value, json};
+use tokio_rustls::TlsConnector;
+use tristream_http::{Limits, request_over, sign_for, system_bundle, trusting};
+use tristream_proto::sigv4::Credentials;
+
+use super::{KeyError, Kms};
+use crate::net::{self, Stream};
+use crate::world::World;
+
+/// Shorter than a put waits for one attempt, so that the producer learns the reason.
+const CALL_TIME: Duration = Duration::from_secs(2);
+/// AWS's longest ciphertext has 6 KiB.
+const RESPONSE_BYTES_MAX: usize = 16 << 10;
+const REASON_CHARS_MAX: usize = 500;
+
+pub(super) struct Client {
+    authority: Authority,
+    tls: Option<TlsConnector>,
+    credentials: Credentials,
+    session_token: Option<HeaderValue>,
+    region: String,
+    world: World,
+}
+
+impl Client {
+    /// `variable` reads the environment. `region` applies if that names none.
+    pub(super) fn new(
+        endpoint: &str,
+        region: &str,
+        world: World,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> anyhow::Result<Client> {
+        let (authority, is_tls) = super::parse_endpoint(endpoint).map_err(|why| anyhow!(why))?;
+        let required = |name| {
+            variable(name).with_context(|| format!("kms_endpoint needs the variable {name}"))
+        };
+        let credentials = Credentials {
+            access_key_id: required("AWS_ACCESS_KEY_ID")?,
+            secret_access_key: required("AWS_SECRET_ACCESS_KEY")?,
+        };
+        let session_token = variable("AWS_SESSION_TOKEN").map(HeaderValue::try_from).transpose();
+        let session_token = session_token.context("AWS_SESSION_TOKEN is not valid")?;
+        let named = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
+        let region = named.unwrap_or_else(|| region.to_owned());
+        let tls = is_tls.then(|| connector(variable("AWS_CA_BUNDLE"))).transpose()?;
+        Ok(Client { authority, tls, credentials, session_token, region, world })
+    }
+
+    /// Calls an operation, and returns the blob `member` of its response.
+    async fn call(&self, operation: &str, input: Value, member: &str) -> Result<Vec<u8>, KeyError> {
+        let failed = |why: &str| KeyError::Unavailable(format!("KMS {operation} failed: {why}"));
+        let response = self.exchange(operation, input.to_string()).await;
+        let (status, body) = response.map_err(|error| failed(&format!("{error:#}")))?;
+        let output: Value = serde_json::from_slice(&body).unwrap_or_default();
+        if !status.is_success() {
+            return Err(refusal(status, &output).unwrap_or_else(|| failed(&status.to_string())));
+        }
+        let blob = output[member].as_str().and_then(|text| STANDARD.decode(text).ok());
+        blob.filter(|blob| !blob.is_empty()).ok_or_else(|| failed(&format!("it sent no {member}")))
+    }
+
+    async fn exchange(&self, operation: &str, body: String) -> anyhow::Result<(StatusCode, Bytes)> {
+        let host = self.authority.as_str();
+        let mut head = Request::post("/")
+            .header("content-type", "application/x-amz-json-1.1")
+            .header("x-amz-target", format!("TrentService.{operation}"));
+        if let Some(token) = &self.session_token {
+            head = head.header("x-amz-security-token", token);
+        }
+        let (scope, now) = ((self.region.as_str(), "kms"), self.world.clock.now());
+        let head = sign_for(scope, head, host, body.as_bytes(), &self.credentials, now)?;
+        let limits = Limits::new(CALL_TIME, RESPONSE_BYTES_MAX);
+        request_over(self.connect(), host, head, body.into(), limits).await
+    }
+
+    async fn connect(&self) -> io::Result<Stream> {
+        let host = self.authority.host();
+        let port = self.authority.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
+        let stream = self.world.net.connect(&format!("{host}:{port}")).await?;
+        let Some(tls) = &self.tls else { return Ok(stream) };
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+        Ok(Stream::new(tls.connect(name.map_err(io::Error::other)?, stream).await?))
+    }
+}
+
+impl Kms for Client {
+    fn generate<'a>(
+        &'a self,
+        key_id: &'a str,
+        stream: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<u8>, KeyError>> {
+        let input =
+            json!({"KeyId": key_id, "KeySpec": "AES_256", "EncryptionContext": context(stream)});
+        Box::pin(self.call("GenerateDataKey", input, "CiphertextBlob"))
+    }
+
+    fn decrypt<'a>(
+        &'a self,
+        ciphertext: &'a [u8],
+        stream: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<u8>, KeyError>> {
+        let blob = STANDARD.encode(ciphertext);
+        let input = json!({"CiphertextBlob": blob, "EncryptionContext": context(stream)});
+        Box::pin(self.call("Decrypt", input, "Plaintext"))
+    }
+}
+
+fn context(stream: &str) -> Value {
+    json!({"tristream:stream": stream})
+}
+
+/// As in the AWS SDKs, `bundle` replaces the authorities of the system.
+fn connector(bundle: Option<String>) -> anyhow::Result<TlsConnector> {
+    let path = bundle.as_deref().or(system_bundle());
+    let path = path.context("kms_endpoint needs trusted certificates: set AWS_CA_BUNDLE")?;
+    let file = std::fs::read(path).with_context(|| format!("cannot read {path}"))?;
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(net::certificates(&file).unwrap_or_default());
+    ensure!(!roots.is_empty(), "{path} holds no certificate in PEM format");
+    trusting(roots)
+}
+
+/// KMS's error as Kinesis names it. `None` if KMS itself has failed, or something else has responded.
+fn refusal(status: StatusCode, output: &Value) -> Option<KeyError> {
+    let kind = output["__type"].as_str().filter(|_| status.is_client_error())?;
+    let kind = kind.rsplit('#').next().unwrap_or(kind);
+    let name = match kind {
+        "NotFoundException" | "InvalidArnException" => "KMSNotFoundException",
+        "DisabledException" => "KMSDisabledException",
+        "ThrottlingException" | "LimitExceededException" => "KMSThrottlingException",
+        "OptInRequired" | "SubscriptionRequiredException" => "KMSOptInRequired",
+        "AccessDeniedException"
+        | "UnrecognizedClientException"
+        | "InvalidSignatureException"
+        | "IncompleteSignatureException"
+        | "ExpiredTokenException" => "KMSAccessDeniedException",
+        _ => "KMSInvalidStateException",
+    };
+    let message = output["message"].as_str().or(output["Message"].as_str()).unwrap_or(kind);
+    let reason: String = message.chars().take(REASON_CHARS_MAX).collect();
+    Some(KeyError::Refused(format!("{name}: {reason}")))
+}
+
+#[cfg(test)]
+mod tests;

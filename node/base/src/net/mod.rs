@@ -1,0 +1,183 @@
+//! Network connections behind a trait, so that tests can replace them; who is admitted; TLS; channels
+//! to peers.
+//!
+//! Invariant: a node opens and accepts connections only through `Net`. Must not know what they
+//! carry.
+
+mod acceptor;
+mod caller;
+mod connection_limit;
+mod dialer;
+mod memory;
+mod name;
+mod peers;
+mod repeated;
+mod secure;
+mod tcp;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod write_timeout;
+mod wrong_port;
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::trust::Trust;
+
+pub use acceptor::Acceptor;
+/// The released name.
+#[doc(hidden)]
+pub use acceptor::Acceptor as Door;
+pub use caller::{Caller, Transport, zone_of_agent};
+pub use connection_limit::{Admission, Port};
+#[doc(hidden)]
+pub use memory::{MemoryNet, MemoryPort};
+pub use name::KnownNames;
+pub use peers::{
+    BULK_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, PeerChannel, Peers, channel, peer_channel,
+};
+pub use repeated::Repeated;
+pub use secure::{Greeter, SecuredNet};
+pub use tcp::TcpNet;
+pub use tls::Tls;
+pub use tls::{Chain, certificates, provider};
+pub use write_timeout::WriteTimeout;
+pub use wrong_port::{Ports, Protocol, Signpost, is_grpc, wrong_port_body};
+
+/// Opens connections and listens for them.
+pub trait Net: Send + Sync + 'static {
+    /// Listens on `host:port`.
+    fn bind<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
+    /// Connects to `host:port`.
+    fn connect<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
+    /// Looks up the addresses of `host:port`, which may take seconds. By default a name is its own
+    /// address.
+    fn resolve<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
+        Box::pin(async move { Ok(vec![addr.to_owned()]) })
+    }
+    /// Connects to one of the addresses that `resolve` returned for a `host:port`.
+    fn connect_resolved<'a>(
+        &'a self,
+        _addr: &'a str,
+        resolved: &'a str,
+    ) -> BoxFuture<'a, io::Result<Stream>> {
+        self.connect(resolved)
+    }
+    /// Notes that a peer of `zone` listens at `addr`, before the first connection to it.
+    fn introduce(&self, _addr: &str, _zone: &str) {}
+    /// How many connections and files the process may have open at a time.
+    fn descriptors_max(&self) -> usize {
+        usize::MAX
+    }
+
+    /// Whether connections to peers use TLS, and with which certificates.
+    fn trust(&self) -> Trust {
+        Trust::default()
+    }
+}
+
+/// A bound port.
+pub trait Listener: Send + Sync + 'static {
+    /// The next connection.
+    fn accept(&self) -> BoxFuture<'_, io::Result<(Stream, SocketAddr)>>;
+    /// The address it is bound to.
+    fn local_addr(&self) -> io::Result<SocketAddr>;
+}
+
+/// Both directions of a connection.
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Duplex for T {}
+
+/// A connection of any kind: TCP, simulated, or with faults.
+pub struct Stream {
+    inner: Box<dyn Duplex>,
+    caller: Caller,
+    /// Resolves when the connection must be closed.
+    eviction: Option<BoxFuture<'static, ()>>,
+    /// Bytes that were read to recognize the protocol, and that the next read returns again.
+    unread: Vec<u8>,
+}
+
+impl Stream {
+    /// Wraps a connection.
+    pub fn new(inner: impl Duplex) -> Stream {
+        Stream::from_caller(inner, Caller::default())
+    }
+
+    /// Wraps a connection and the record of who called.
+    pub fn from_caller(inner: impl Duplex, caller: Caller) -> Stream {
+        Stream { inner: Box::new(inner), caller, eviction: None, unread: Vec::new() }
+    }
+
+    /// Closes it when `end` resolves, unless an earlier reason does.
+    fn until(mut self, end: BoxFuture<'static, ()>) -> Stream {
+        self.eviction = Some(match self.eviction.take() {
+            Some(earlier) => Box::pin(async { drop(futures::future::select(earlier, end).await) }),
+            None => end,
+        });
+        self
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.eviction.as_mut().is_some_and(|eviction| eviction.as_mut().poll(cx).is_ready()) {
+            self.eviction = Some(Box::pin(std::future::ready(())));
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        if !self.unread.is_empty() {
+            let length = self.unread.len().min(buf.remaining());
+            buf.put_slice(self.unread.drain(..length).as_slice());
+            return Poll::Ready(Ok(()));
+        }
+        Pin::new(&mut self.inner).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+}
+
+impl tonic::transport::server::Connected for Stream {
+    type ConnectInfo = Caller;
+
+    fn connect_info(&self) -> Caller {
+        self.caller.clone()
+    }
+}

@@ -1,0 +1,116 @@
+//! What the console's buttons do to streams: create, put, split, merge, scale.
+//!
+//! Invariant: each does what the command beside the button does, under the same limits. Must not decide what may be
+//! changed: the metadata group does.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+use tristream_boxed::boxed;
+use tristream_proto::domain::limits::{PARTITION_KEY_CHARS_MAX, RECORD_BYTES_DEFAULT};
+use tristream_proto::domain::{PartitionKey, Record, SequenceNumber, ShardId, StreamName};
+use tristream_router::router::{Error, NewStream};
+use tristream_state::metadata::{Stream, StreamMode};
+
+use super::Console;
+
+const DEADLINE: Duration = Duration::from_secs(10);
+
+/// A change of a stream.
+#[derive(Debug, Deserialize)]
+pub struct Change {
+    stream: StreamName,
+    #[serde(flatten)]
+    what: What,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(tag = "do", rename_all = "snake_case")]
+enum What {
+    Create { shards: NonZeroU32 },
+    Put { key: String, data: String },
+    Split { shard: ShardId },
+    Merge { shard: ShardId, adjacent: ShardId },
+    Scale { shards: NonZeroU32 },
+}
+
+impl Change {
+    /// The action that it needs, and on which stream.
+    pub fn permission(&self) -> (&'static str, &StreamName) {
+        let action = match self.what {
+            What::Create { .. } => "kinesis:CreateStream",
+            What::Put { .. } => "kinesis:PutRecord",
+            What::Split { .. } => "kinesis:SplitShard",
+            What::Merge { .. } => "kinesis:MergeShards",
+            What::Scale { .. } => "kinesis:UpdateShardCount",
+        };
+        (action, &self.stream)
+    }
+}
+
+impl Console {
+    /// Makes a change, or begins it. A put gives the number of its record.
+    #[boxed]
+    pub async fn change(&self, change: Change) -> Result<Option<SequenceNumber>, Error> {
+        let (router, Change { stream: name, what }) = (&self.parts.router, change);
+        match what {
+            What::Put { key, data } => return self.put(&name, &key, data).await,
+            What::Create { shards } => {
+                let stream = NewStream {
+                    name,
+                    shard_count: shards.get(),
+                    mode: StreamMode::Provisioned,
+                    record_bytes_max: RECORD_BYTES_DEFAULT,
+                    tags: BTreeMap::new(),
+                    settings: router.settings_at_first(),
+                };
+                router.create_stream(stream, DEADLINE).await?;
+            }
+            What::Split { shard } => {
+                let stream = self.confirmed(name).await?;
+                let at = stream.map.get(shard).ok_or(Error::NoShard(shard))?.range.middle();
+                router.split_shard(&stream, shard, at, DEADLINE).await?;
+            }
+            What::Merge { shard, adjacent } => {
+                let stream = self.confirmed(name).await?;
+                router.merge_shards(&stream, shard, adjacent, DEADLINE).await?;
+            }
+            What::Scale { shards } => {
+                let stream = self.confirmed(name).await?;
+                router.update_shard_count(&stream, shards.get(), DEADLINE).await?;
+            }
+        }
+        Ok(None)
+    }
+
+    async fn confirmed(&self, name: StreamName) -> Result<Arc<Stream>, Error> {
+        let view = self.parts.router.confirmed_view().await?;
+        view.streams.get(&name).cloned().ok_or(Error::StreamNotFound(name))
+    }
+
+    async fn put(
+        &self,
+        name: &StreamName,
+        key: &str,
+        data: String,
+    ) -> Result<Option<SequenceNumber>, Error> {
+        let partition_key = PartitionKey::new(key).ok_or_else(|| {
+            Error::Invalid(format!("a partition key has 1 to {PARTITION_KEY_CHARS_MAX} characters"))
+        })?;
+        let record =
+            Record { partition_key, explicit_hash_key: None, data: data.into(), origin: None };
+        let stream = self.known_stream(name)?;
+        let number =
+            self.parts.router.put(&stream, vec![record], DEADLINE).await.pop().transpose()?;
+        if let Some(number) = number
+            && let Ok(replica) = self.replica(&stream, number.shard).await
+        {
+            // The page shows it next, from this replica.
+            replica.wait_applied(number.position().index, DEADLINE).await;
+        }
+        Ok(number)
+    }
+}

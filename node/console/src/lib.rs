@@ -1,0 +1,153 @@
+//! What the console shows of a cluster, and what its buttons do.
+//!
+//! Invariants: looking proposes nothing and asks for no read barrier, so idle groups stay idle; a picture of the cluster
+//! does not wait for a node that is away; while nobody looks, only the `recorder` runs. Must not know who may ask, or how
+//! things are drawn.
+//!
+//! ```text
+//!  recorder --a sample every 5 s--> hour <--their samples--.
+//!                                                          |
+//!  cluster <-- report (this node's) + peers (the reports of the others, by their HTTP ports, which faults spare)
+//!  stream, records <-- a replica of each shard               changes, faults --> router, the nodes' faults
+//! ```
+//!
+//! Responses refer to a node by its place among the members. They call it a zone, as older releases do.
+
+mod backwards;
+mod changes;
+mod cluster;
+mod faults;
+mod hour;
+mod latest;
+mod peers;
+mod recorder;
+mod records;
+mod report;
+mod sample;
+mod stream;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, MutexGuard};
+use tristream_base::clock::Clock;
+use tristream_base::faults::{Faults, Processes};
+use tristream_base::members::{Member, NODES_MAX};
+use tristream_base::metrics::Metrics;
+use tristream_base::net::Net;
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_log::Log;
+use tristream_proto::domain::{GroupId, NodeId, StreamName};
+use tristream_raft::Groups;
+use tristream_router::access::Guard;
+use tristream_router::router::{self, Router};
+use tristream_state::metadata::Stream;
+
+pub use changes::Change;
+pub use faults::{FaultOrder, FaultRight};
+pub use records::Search;
+
+/// What the console looks at.
+pub struct Parts {
+    /// Streams, shards and the other nodes.
+    pub router: Router,
+    /// The Raft groups of this node.
+    pub groups: Groups,
+    /// Knows what is damaged.
+    pub log: Log,
+    /// Counts puts.
+    pub metrics: Arc<Metrics>,
+    /// Dates the samples.
+    pub clock: Arc<dyn Clock>,
+    /// The net as clients have it, without faults.
+    pub net: Arc<dyn Net>,
+    /// `None` unless the node allows faults.
+    pub faults: Option<Faults>,
+    /// Set where the nodes can be paused and killed.
+    pub processes: Arc<OnceLock<Box<dyn Processes>>>,
+    /// Has the secret with which this node signs its requests to the others.
+    pub guard: Arc<Guard>,
+    /// The node's tasks.
+    pub tasks: Tasks,
+}
+
+/// The console of one node.
+pub struct Console {
+    parts: Parts,
+    hour: Mutex<hour::Hour>,
+    /// What came into shards at this node during the newest sample.
+    loads: Mutex<BTreeMap<GroupId, sample::Load>>,
+    pings: [latest::Latest<report::Ping>; NODES_MAX],
+    reports: [latest::Latest<Option<Arc<report::Report>>>; NODES_MAX],
+}
+
+/// Why the console cannot show or do something.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The request makes no sense.
+    #[error("{0}")]
+    Invalid(String),
+    /// A node wants its `fault_token`.
+    #[error("{0}")]
+    Unauthorized(String),
+    /// A node did not do its part.
+    #[error("{0}")]
+    Failed(String),
+    /// The cluster refuses.
+    #[error(transparent)]
+    Router(#[from] router::Error),
+}
+
+impl Console {
+    /// Begins to take samples.
+    pub fn start(parts: Parts) -> Arc<Console> {
+        let console = Arc::new(Console {
+            hour: Mutex::new(hour::Hour::new(parts.clock.now())),
+            loads: Mutex::default(),
+            pings: std::array::from_fn(|_| Default::default()),
+            reports: std::array::from_fn(|_| Default::default()),
+            parts,
+        });
+        console.parts.tasks.spawn(Kind::Helper, recorder::run(console.clone()));
+        console
+    }
+
+    fn members(&self) -> Vec<Member> {
+        self.parts.router.members().members.clone()
+    }
+
+    /// The node at this place. It has no name or address if a node was removed a moment ago.
+    fn member(&self, place: usize) -> Member {
+        self.parts.router.members().members.get(place).cloned().unwrap_or_default()
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.members().into_iter().map(|member| member.name).collect()
+    }
+
+    /// The place of this node.
+    fn me(&self) -> usize {
+        self.zone_of(self.parts.groups.me()).unwrap_or_default()
+    }
+
+    fn zone_of(&self, node: NodeId) -> Option<usize> {
+        self.zone_named(&self.parts.router.members().get(node)?.name)
+    }
+
+    fn zone_named(&self, name: &str) -> Option<usize> {
+        self.parts.router.members().members.iter().position(|member| member.name == name)
+    }
+
+    /// The last hour, with a place for each current node.
+    fn samples(&self) -> MutexGuard<'_, hour::Hour> {
+        let mut hour = self.hour.lock();
+        hour.arrange(self.names(), self.parts.clock.now());
+        hour
+    }
+
+    /// The stream as this node knows it.
+    fn known_stream(&self, name: &StreamName) -> Result<Arc<Stream>, router::Error> {
+        let stream = self.parts.router.view().streams.get(name).cloned();
+        stream.ok_or_else(|| router::Error::StreamNotFound(name.clone()))
+    }
+}

@@ -1,0 +1,188 @@
+//! Finds records in a replica of each shard: the newest, those of a key, of a time, or of a sequence number.
+//!
+//! Invariant: an answer is bounded in rows, bytes and work; where there is more, it says how to go on. Must not know
+//! whether other replicas have newer records.
+
+mod row;
+
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::time::Instant;
+use tristream_boxed::boxed;
+use tristream_proto::domain::{HashKey, SequenceNumber, Shard, ShardId, StreamName, Timestamp};
+use tristream_proto::wire::RecordReceipt;
+use tristream_router::router::{Error, Replica};
+use tristream_state::metadata::{Distribution, Stream};
+
+use super::Console;
+use super::backwards::Backwards;
+use row::Row;
+
+const ROWS_MAX: usize = 24;
+const SHARDS_MAX: usize = 12;
+/// User records that are shown of an aggregated record: in a list of records, and when it is looked up by its number.
+const LISTED_USER_RECORDS_MAX: usize = 3;
+const USER_RECORDS_MAX: usize = 500;
+const READ_BYTES_MAX: usize = 1 << 20;
+/// How long one request looks for a key. There is no index of keys.
+const SEARCH_TIME: Duration = Duration::from_millis(80);
+/// How long a lookup waits for a record that this node may not know to be committed yet.
+const COMMIT_TIME: Duration = Duration::from_millis(100);
+
+/// What somebody looks for.
+#[derive(Debug)]
+pub enum Search {
+    /// A few records of each shard that has any, open shards first.
+    Shards {
+        /// The first ones from this time on, or else the newest.
+        from: Option<Timestamp>,
+        /// Only of this shard.
+        only: Option<ShardId>,
+        /// Shards to leave out at the beginning.
+        skip: usize,
+    },
+    /// The records of a partition key, newest first, through splits and merges, also within aggregated records.
+    Key {
+        /// The key.
+        key: String,
+        /// The last record that an earlier search looked at.
+        before: Option<SequenceNumber>,
+    },
+    /// One record.
+    Number(SequenceNumber),
+}
+
+#[derive(Default, Serialize)]
+struct Found {
+    records: Vec<Row>,
+    /// If there is more: the `skip` or `before` that leads to it.
+    next: Option<String>,
+    /// Of a key: the arrival of the oldest record that was looked at.
+    reached: Option<Timestamp>,
+}
+
+impl Console {
+    /// Records of a stream.
+    pub async fn records(
+        &self,
+        name: &StreamName,
+        search: Search,
+    ) -> Result<impl Serialize + use<>, Error> {
+        let stream = self.known_stream(name)?;
+        match search {
+            Search::Shards { from, only, skip } => self.of_shards(&stream, from, only, skip).await,
+            Search::Key { key, before } => self.of_key(&stream, &key, before).await,
+            Search::Number(number) => self.of_number(&stream, number).await,
+        }
+    }
+
+    /// The receipt of a record; `None` if the replica that is read does not have it.
+    #[boxed]
+    pub async fn receipt(
+        &self,
+        name: &StreamName,
+        number: SequenceNumber,
+    ) -> Result<Option<RecordReceipt>, Error> {
+        let stream = self.known_stream(name)?;
+        // The router would ask a quorum about such a record, which wakes the group.
+        if self.of_number(&stream, number).await?.records.is_empty() {
+            return Ok(None);
+        }
+        self.parts.router.receipt(&stream, number).await
+    }
+
+    pub(super) async fn replica(&self, stream: &Stream, id: ShardId) -> Result<Replica, Error> {
+        self.parts.router.replica_of(stream.map.get(id).ok_or(Error::NoShard(id))?).await
+    }
+
+    async fn of_shards(
+        &self,
+        stream: &Stream,
+        from: Option<Timestamp>,
+        only: Option<ShardId>,
+        skip: usize,
+    ) -> Result<Found, Error> {
+        let closed = stream.map.shards().iter().rev().filter(|shard| !shard.is_open());
+        let second = from.map_or(0, Timestamp::seconds);
+        let shards = stream.map.open().chain(closed).filter(|it| only.is_none_or(|id| id == it.id));
+        let shards: Vec<&Shard> = shards.collect();
+        let mut all = self.parts.router.replicas(&shards).await;
+        let mut replicas: Vec<Replica> = (shards
+            .iter()
+            .filter_map(|shard| all.remove(&shard.group)))
+        .filter(|it| {
+            it.summary.last_sequence_number().is_some_and(|last| last.record_second >= second)
+        })
+        .skip(skip)
+        .take(SHARDS_MAX + 1)
+        .collect();
+        let next = (replicas.len() > SHARDS_MAX).then(|| (skip + SHARDS_MAX).to_string());
+        replicas.truncate(SHARDS_MAX);
+        let mut found = Found { next, ..Found::default() };
+        for replica in &replicas {
+            let count = ROWS_MAX / replicas.len();
+            let records = match from {
+                None => Backwards::from_tip(replica).take(count).await?,
+                Some(time) => {
+                    let first = replica.seek(time).await?;
+                    replica.peek(first, u64::MAX, count, READ_BYTES_MAX).await?.records
+                }
+            };
+            for record in &records {
+                found.records.push(Row::of(record, &stream.map, LISTED_USER_RECORDS_MAX));
+                // Unpacking computes digests, and puts share this thread.
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(found)
+    }
+
+    async fn of_key(
+        &self,
+        stream: &Stream,
+        key: &str,
+        before: Option<SequenceNumber>,
+    ) -> Result<Found, Error> {
+        let (hash, until) = (HashKey::of(key), Instant::now() + SEARCH_TIME);
+        let mut found = Found::default();
+        // Children have higher ids than their parents.
+        for shard in stream.map.shards().iter().rev() {
+            let may_have_it =
+                shard.range.contains(hash) || stream.settings.distribution == Distribution::Auto;
+            if !may_have_it || before.is_some_and(|it| it.shard < shard.id) {
+                continue;
+            }
+            let replica = self.replica(stream, shard.id).await?;
+            let mut backwards = Backwards::from_tip(&replica);
+            if let Some(before) = before.filter(|before| before.shard == shard.id) {
+                backwards = backwards.before(before.position());
+            }
+            while let Some(records) = backwards.step().await? {
+                let is_late = Instant::now() > until;
+                for (place, record) in records.iter().enumerate() {
+                    found.records.extend(Row::of_key(record, &stream.map, key, ROWS_MAX));
+                    if found.records.len() == ROWS_MAX || (is_late && place + 1 == records.len()) {
+                        let next = Some(record.sequence_number.to_string());
+                        return Ok(Found { next, reached: Some(record.arrival), ..found });
+                    }
+                }
+                // Entries in memory are read without a wait, and puts share this thread.
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(found)
+    }
+
+    async fn of_number(&self, stream: &Stream, number: SequenceNumber) -> Result<Found, Error> {
+        if stream.map.get(number.shard).is_none() {
+            return Ok(Found::default());
+        }
+        let (replica, at) = (self.replica(stream, number.shard).await?, number.position());
+        replica.wait_applied(at.index, COMMIT_TIME).await;
+        let page = replica.peek(at, at.index, 1, READ_BYTES_MAX).await?;
+        let records = page.records.iter().filter(|record| record.sequence_number == number);
+        let rows = records.map(|record| Row::of(record, &stream.map, USER_RECORDS_MAX));
+        Ok(Found { records: rows.collect(), ..Found::default() })
+    }
+}

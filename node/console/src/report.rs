@@ -1,0 +1,159 @@
+//! What only a node itself knows: the groups that it leads, whom it hears, its faults and its samples.
+//!
+//! Invariant: silence is judged by a question to the node, never by a group, which may be idle. Fields are only added:
+//! nodes of other programs read them. Must not know the reports of others.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use tristream_base::faults;
+use tristream_proto::domain::GroupId;
+
+use super::Console;
+use super::sample::Sample;
+
+/// How long a report waits for the answers of the other nodes.
+const PATIENCE: Duration = Duration::from_millis(40);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Report {
+    pub(super) cluster: String,
+    /// The nodes, by their places.
+    pub(super) names: Vec<String>,
+    pub(super) zone: usize,
+    pub(super) health: Health,
+    pub(super) led: Vec<Led>,
+    pub(super) lags: Vec<Lag>,
+    /// The groups among `led` in which the node of a zone does not vote yet.
+    pub(super) missing: Vec<Missing>,
+    /// The `MoveStatus`, if this node drives moves.
+    pub(super) moves: Option<Value>,
+    pub(super) newest: Option<Sample>,
+    pub(super) samples: Vec<Sample>,
+}
+
+/// The part of a report that is about the node itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Health {
+    /// By zone; `None` for its own, and before the first answer.
+    pub(super) links: Vec<Option<Link>>,
+    /// `None` unless it allows faults.
+    pub(super) faults: Option<Vec<faults::Status>>,
+    pub(super) warnings: Vec<String>,
+    /// Entries of its log that it must fetch from the others.
+    pub(super) damaged: usize,
+    pub(super) is_disk_low: bool,
+    /// The level that it is set to.
+    pub(super) durability: String,
+    /// For how much longer it is drained.
+    pub(super) drained_ms: u64,
+}
+
+/// How another node answers at its peer port.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Link {
+    RoundTripMs(f32),
+    SilentMs(u64),
+}
+
+/// The time that an answer took, or since when there is none.
+pub(super) type Ping = Result<Duration, Instant>;
+
+/// Group, term, records per second, percent of load. Without names, because there are thousands.
+pub(super) type Led = (GroupId, u64, f32, u16);
+
+/// A group, the zone of a replica, the committed entries that it lacks, and whether it needs a copy of a checkpoint.
+pub(super) type Lag = (GroupId, usize, u64, bool);
+
+/// A group, and a zone whose new node has yet to receive it.
+pub(super) type Missing = (GroupId, usize);
+
+impl Console {
+    /// This node's report for another one, with its samples from `since` on.
+    pub async fn report_for_peer(&self, since: u64) -> impl Serialize + use<> {
+        let report = self.report().await;
+        Report { samples: self.samples().since(self.me(), since).cloned().collect(), ..report }
+    }
+
+    pub(super) async fn report(&self) -> Report {
+        let parts = &self.parts;
+        let health = Health {
+            links: join_all((0..self.members().len()).map(|zone| self.link(zone))).await,
+            faults: parts.faults.as_ref().map(faults::Faults::list),
+            warnings: parts.metrics.warnings().texts(),
+            damaged: parts.log.faulty().len(),
+            is_disk_low: parts.groups.room().storage().is_some_and(|disk| disk.is_low),
+            durability: parts.groups.copies().levels().set.to_string(),
+            drained_ms: parts.groups.drained_for().as_millis() as u64,
+        };
+        let (led, lags, missing) = self.led_here();
+        let moves = parts.router.driven_moves().map(|moves| json!(moves));
+        let cluster = parts.router.members().cluster.clone();
+        let newest = self.samples().newest(self.me()).cloned();
+        Report {
+            cluster,
+            names: self.names(),
+            zone: self.me(),
+            health,
+            led,
+            lags,
+            missing,
+            moves,
+            newest,
+            samples: vec![],
+        }
+    }
+
+    fn led_here(&self) -> (Vec<Led>, Vec<Lag>, Vec<Missing>) {
+        let (groups, members) = (&self.parts.groups, self.parts.router.members());
+        let (me, loads) = (members.me, self.loads.lock());
+        let (mut led, mut lags, mut missing) = (vec![], vec![], vec![]);
+        let destinations: BTreeMap<_, _> =
+            self.parts.router.view().moves().map(|it| (it.group, it.to)).collect();
+        for group in groups.ids().into_iter().filter(|group| groups.led_by(*group) == Some(me)) {
+            let Some(status) = groups.status(group) else { continue };
+            let load = loads.get(&group).copied().unwrap_or_default();
+            led.push((group, status.term, load.records, load.percent));
+            let zones = members.members.iter().enumerate();
+            let belongs = |node| !members.has_grown() || destinations.get(&group) == Some(&node);
+            let without_vote =
+                zones.filter(|(_, it)| belongs(it.node) && !status.members.contains(&it.node));
+            missing.extend(without_vote.map(|(zone, _)| (group, zone)));
+            // Until a replica answers a new leader, that does not know how much it lacks.
+            let known = status.matched.iter().filter_map(|(node, at)| Some((*node, (*at)?)));
+            for (node, matched) in known.filter(|(node, _)| !members.is_gone(*node)) {
+                let lacks = status.committed.unwrap_or_default().saturating_sub(matched);
+                if let Some(zone) = self.zone_of(node).filter(|_| lacks > 0) {
+                    lags.push((group, zone, lacks, Some(matched) < status.purged));
+                }
+            }
+        }
+        (led, lags, missing)
+    }
+
+    async fn link(&self, zone: usize) -> Option<Link> {
+        if zone == self.me() {
+            return None;
+        }
+        let (router, member) = (self.parts.router.clone(), self.member(zone));
+        // The router has noticed it also if nobody was looking.
+        let absent = router.absent().into_iter().find(|absent| absent.name == member.name);
+        let since = self.pings[zone].known().and_then(Result::err).or(absent.map(|it| it.since));
+        let ping = async move {
+            let begun = Instant::now();
+            router.answers(&member).await.then(|| begun.elapsed()).ok_or(since.unwrap_or(begun))
+        };
+        let ping = self.pings[zone].get(&self.parts.tasks, PATIENCE, ping).await;
+        Some(match ping.or(since.map(Err))? {
+            Ok(took) => Link::RoundTripMs(took.as_secs_f32() * 1e3),
+            Err(since) => Link::SilentMs(since.elapsed().as_millis() as u64),
+        })
+    }
+}

@@ -1,0 +1,21 @@
+//! The background controllers, which bring the cluster to the state that its metadata describes.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | [`founding`] | Founds or joins a cluster. |
+//! | [`replicas`] | Opens and closes the groups of this node, and balances their leaders. |
+//! | [`moves`] | Moves replicas between nodes. |
+//! | [`reshard`] | Splits and merges shards, and scales on-demand streams. |
+//! | [`retention`] | Expires records. |
+//! | [`durability`], [`upgrade`], [`securing`] | Agree on the durability level, the cluster version and the secret. |
+//!
+//! No record passes through this crate.
+
+pub mod durability;
+pub mod founding;
+pub mod moves;
+pub mod replicas;
+pub mod reshard;
+pub mod retention;
+pub mod securing;
+pub mod upgrade;

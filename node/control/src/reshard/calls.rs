@@ -1,0 +1,105 @@
+//! What the steps of a reshard ask of the cluster: a trait, so that tests can put a fake cluster in its place.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tristream_base::clock::Clock;
+use tristream_base::failpoint::Failpoints;
+use tristream_proto::domain::{GroupId, Shard, Timestamp};
+use tristream_raft::{Groups, ProposeError};
+use tristream_router::router::{self, Router};
+use tristream_state::metadata::{self, Command, Outcome};
+use tristream_state::shard::{Inheritance, Inherited, Sealed, WindowPart};
+
+use crate::replicas;
+
+/// How long the router tries to reach the leader of a shard for one step. Longer than an election.
+const STEP_DEADLINE: Duration = Duration::from_secs(5);
+const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
+
+/// The calls of a reshard. A call that failed may have taken effect; a repeated call has no effect.
+pub(super) trait Calls: Sync {
+    /// Whether this node knows a leader of the new shard's group that takes entries.
+    fn takes_entries(&self, group: GroupId) -> bool;
+
+    /// Wall-clock time of this node.
+    fn now(&self) -> Timestamp;
+
+    /// Reads the part of a parent's dedupe window that comes from log entries after `after`.
+    fn copy_window(
+        &self,
+        parent: &Shard,
+        after: u64,
+    ) -> impl Future<Output = Result<WindowPart, router::Error>> + Send;
+
+    /// Seals a parent. Returns its end, and the part of its dedupe window from entries after `after`.
+    fn seal(
+        &self,
+        parent: &Shard,
+        after: u64,
+    ) -> impl Future<Output = Result<(Sealed, WindowPart), router::Error>> + Send;
+
+    /// Gives a child parts of its parents' windows, and perhaps its opening.
+    fn inherit(
+        &self,
+        child: &Shard,
+        inheritance: Inheritance,
+    ) -> impl Future<Output = Result<Inherited, router::Error>> + Send;
+
+    /// Proposes a metadata command on this node.
+    fn propose(
+        &self,
+        command: &Command,
+    ) -> impl Future<Output = Result<Outcome, ProposeError>> + Send;
+
+    /// Reports that the failpoint of this name was reached.
+    fn reach(&self, point: &'static str) -> impl Future<Output = ()> + Send;
+}
+
+/// The real cluster.
+pub(super) struct Cluster {
+    pub(super) metadata: metadata::Handle,
+    pub(super) router: Router,
+    pub(super) groups: Groups,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) failpoints: Arc<dyn Failpoints>,
+}
+
+impl Calls for Cluster {
+    fn takes_entries(&self, group: GroupId) -> bool {
+        replicas::takes_entries(&self.groups, group)
+    }
+
+    fn now(&self) -> Timestamp {
+        self.clock.now()
+    }
+
+    async fn copy_window(&self, parent: &Shard, after: u64) -> Result<WindowPart, router::Error> {
+        self.router.copy_window(parent, after, STEP_DEADLINE).await
+    }
+
+    async fn seal(
+        &self,
+        parent: &Shard,
+        after: u64,
+    ) -> Result<(Sealed, WindowPart), router::Error> {
+        self.router.seal(parent, after, STEP_DEADLINE).await
+    }
+
+    async fn inherit(
+        &self,
+        child: &Shard,
+        inheritance: Inheritance,
+    ) -> Result<Inherited, router::Error> {
+        self.router.inherit(child, inheritance, STEP_DEADLINE).await
+    }
+
+    async fn propose(&self, command: &Command) -> Result<Outcome, ProposeError> {
+        let (_, outcome) = self.metadata.propose(command, PROPOSE_DEADLINE).await?;
+        Ok(outcome)
+    }
+
+    async fn reach(&self, point: &'static str) {
+        self.failpoints.reach(point).await;
+    }
+}

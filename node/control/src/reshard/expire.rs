@@ -1,0 +1,74 @@
+//! Removes closed shards from the shard map once all their records have expired: a replica
+//! has trimmed them, and the seal is older than the retention (`ages`: no wall clock decides).
+//!
+//! Every node then finds the group of such a shard in no stream, and destroys its replica.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tristream_proto::domain::{Shard, ShardId};
+use tristream_router::router::Router;
+use tristream_state::metadata::{self, Command, Outcome, Stream, View};
+
+use super::work_queue::is_served;
+
+/// Time between two checks; also the pause after a failure.
+const TICK: Duration = Duration::from_secs(1);
+const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Checks the closed shards until the node stops.
+pub(super) async fn run(metadata: &metadata::Handle, router: &Router, day: Option<Duration>) {
+    let mut failures: u32 = 0;
+    loop {
+        let mut failed = None;
+        let (view, mut summaries) = (metadata.view(), BTreeMap::new());
+        for stream in view.streams.values().filter(|stream| is_served(stream)) {
+            let closed: Vec<&Shard> =
+                stream.map.shards().iter().filter(|it| !it.is_open()).collect();
+            summaries.append(&mut router.summaries(&closed, Some(stream.kept(day))).await);
+        }
+        // A shard of which no replica reports stays.
+        let is_over =
+            |shard: &Shard, _| summaries.get(&shard.group).is_some_and(|it| it.0.is_expired);
+        for command in due(&view, day, is_over) {
+            match metadata.propose(&command, PROPOSE_DEADLINE).await {
+                Ok((_, Outcome::Done)) => tracing::info!(?command, "closed shards expired"),
+                Ok((_, outcome)) => failed = Some(format!("{outcome:?}")),
+                Err(error) => failed = Some(error.to_string()),
+            }
+        }
+        failures = if failed.is_some() { failures.saturating_add(1) } else { 0 };
+        if let Some(error) = failed.filter(|_| failures.is_power_of_two()) {
+            tracing::info!(failures, error, "cannot expire shards; retrying");
+        }
+        sleep(TICK).await;
+    }
+}
+
+/// The shards to remove, one command per stream. `day` replaces 24 hours of retention; `is_over` tells whether all
+/// records of a closed shard were trimmed, and it was closed for this time.
+pub(super) fn due(
+    view: &View,
+    day: Option<Duration>,
+    is_over: impl Fn(&Shard, Duration) -> bool,
+) -> Vec<Command> {
+    let expired = |stream: &Stream| {
+        let kept = stream.kept(day);
+        let is_expired = |shard: &&Shard| shard.closed_second.is_some() && is_over(shard, kept);
+        // A shard leaves only with or after its parents: a reader at the end of a parent must find its children in
+        // the map.
+        let mut shards: Vec<ShardId> = vec![];
+        for shard in stream.map.shards().iter().filter(is_expired) {
+            let stays =
+                |parent: &ShardId| stream.map.get(*parent).is_some() && !shards.contains(parent);
+            if !shard.parents.iter().any(stays) {
+                shards.push(shard.id);
+            }
+        }
+        let (name, incarnation) = (stream.name.clone(), stream.incarnation);
+        (!shards.is_empty()).then_some(Command::ExpireShards { name, incarnation, shards })
+    };
+    let served = view.streams.values().filter(|stream| is_served(stream));
+    served.filter_map(|stream| expired(stream)).collect()
+}

@@ -1,0 +1,117 @@
+//! Resharding: carries out splits and merges, and autoscales the streams on demand. Runs on the node that leads the
+//! metadata group.
+//!
+//! Owns the order of the steps (docs/internals/resharding.md). Invariant: the metadata view says what is left to do, and a step
+//! that is repeated has no effect. So a new metadata leader continues from the view, and nothing is lost with the old
+//! one. The steps must not know who asked for a reshard, nor what a shard hands over.
+//!
+//! ```text
+//!  metadata view --> work_queue  lists the work: reshards to finish, splits and merges to begin
+//!                    driver      does it: up to 16 pieces at a time, each repeated until it succeeds
+//!                      |---> saga     the steps of one split or merge       --> calls --> router, metadata
+//!                      '---> rescale  begins the splits and merges of an    --> calls --> metadata
+//!                                     `UpdateShardCount`
+//!  metadata view --> expire      removes closed shards whose retention is over
+//!  shard loads ----> autoscale   asks autoscale_rule (pure) which splits and merges a stream on demand needs
+//! ```
+
+pub mod autoscale;
+pub mod autoscale_rule;
+mod calls;
+mod driver;
+mod expire;
+mod handover;
+mod rescale;
+mod saga;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
+mod work_queue;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use tristream_base::clock::Clock;
+use tristream_base::failpoint::Failpoints;
+use tristream_base::metrics::Metrics;
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_raft::{Groups, Leadership};
+use tristream_router::router::Router;
+use tristream_state::metadata;
+
+use calls::Cluster;
+use driver::Driver;
+
+/// Everything that resharding uses.
+pub struct Parts {
+    /// The metadata group, open.
+    pub metadata: metadata::Handle,
+    /// Calls the leaders of shards.
+    pub router: Router,
+    /// The Raft groups of this node, one for every shard.
+    pub groups: Groups,
+    /// Wall-clock time, for the wait before a seal.
+    pub clock: Arc<dyn Clock>,
+    /// Notified after every step.
+    pub failpoints: Arc<dyn Failpoints>,
+    /// Records how long each step took.
+    pub metrics: Arc<Metrics>,
+    /// Replaces 24 hours of retention: see `Stream::kept`.
+    pub retention_day: Option<Duration>,
+    /// Time over which the load of streams on demand is observed.
+    pub on_demand_window: Duration,
+}
+
+/// Starts the tasks of resharding. They end with the node.
+pub fn start(parts: Parts, tasks: &Tasks) {
+    let Parts { metadata, router, groups, clock, failpoints, metrics, .. } = parts;
+    let day = parts.retention_day;
+    let autoscaling = autoscale::Parts {
+        router: router.clone(),
+        clock: clock.clone(),
+        metrics: metrics.clone(),
+        window: parts.on_demand_window,
+    };
+    autoscale::start(autoscaling, tasks);
+    let leader = metadata.watch_leader();
+    let expiring = router.clone();
+    let calls =
+        Cluster { metadata: metadata.clone(), router, groups, clock: clock.clone(), failpoints };
+    let driver = Driver::new(metadata.watch(), calls, metrics);
+    let (of_driver, of_expiry) = (leader.clone(), leader);
+    tasks.spawn(Kind::Resharder, async move {
+        while_leading(of_driver, || driver.drive().boxed()).await;
+    });
+    tasks.spawn(Kind::Resharder, async move {
+        let expire = || expire::run(&metadata, &expiring, day).boxed();
+        while_leading(of_expiry, expire).await;
+    });
+}
+
+/// Starts `work` each time this node becomes the metadata leader, and drops it at its next await when the leadership
+/// ends. Returns when the group closes or the work ends by itself.
+async fn while_leading<'a>(
+    mut leader: watch::Receiver<Leadership>,
+    work: impl Fn() -> BoxFuture<'a, ()>,
+) {
+    loop {
+        let Ok(term) = leader.wait_for(|now| now.ready_here).await.map(|now| now.term) else {
+            return;
+        };
+        let lost = async {
+            let ended = leader.wait_for(|now| !now.ready_here || now.term != term).await;
+            ended.is_ok()
+        };
+        tokio::select! {
+            biased;
+            group_is_open = lost => if !group_is_open {
+                return;
+            },
+            () = work() => return,
+        }
+    }
+}

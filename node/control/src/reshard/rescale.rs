@@ -1,0 +1,53 @@
+//! Rescaling: begins the splits and merges that bring a stream to the goal of an `UpdateShardCount`, and ends the
+//! goal.
+
+use tristream_state::metadata::rescale_plan::Step;
+use tristream_state::metadata::{Command, Outcome, Stream};
+
+use super::calls::Calls;
+use super::driver::Stuck;
+
+/// Proposes these splits and merges.
+pub(super) async fn begin<C: Calls>(
+    calls: &C,
+    stream: &Stream,
+    steps: &[Step],
+) -> Result<(), Stuck> {
+    let (name, incarnation) = (stream.name.clone(), stream.incarnation);
+    for step in steps {
+        let (name, now, while_updating) = (name.clone(), calls.now(), true);
+        let command = match *step {
+            Step::Split { shard, at } => {
+                Command::SplitShard { name, incarnation, shard, at, now, while_updating }
+            }
+            Step::Merge { shard, adjacent } => {
+                Command::MergeShards { name, incarnation, shard, adjacent, now, while_updating }
+            }
+        };
+        propose(calls, "begin", &command).await?;
+    }
+    Ok(())
+}
+
+/// Proposes that the goal is reached, which makes the stream ACTIVE.
+pub(super) async fn reach<C: Calls>(calls: &C, stream: &Stream) -> Result<(), Stuck> {
+    let (name, incarnation) = (stream.name.clone(), stream.incarnation);
+    propose(calls, "reach the goal", &Command::ReachGoal { name, incarnation }).await?;
+    calls.reach("reshard.goal_reached").await;
+    tracing::info!(stream = %stream.name, shards = stream.map.open().count(), "target shard count reached");
+    Ok(())
+}
+
+/// Proposes a command of `step` and expects `Done`. Any other outcome means that the view it was made from is
+/// outdated; the driver then decides again from a newer one.
+pub(super) async fn propose<C: Calls>(
+    calls: &C,
+    step: &'static str,
+    command: &Command,
+) -> Result<(), Stuck> {
+    match calls.propose(command).await {
+        Ok(Outcome::Done) => Ok(()),
+        Ok(outcome) => Err(Stuck::new(step, format!("{outcome:?}"))),
+        Err(error) => Err(Stuck::new(step, error)),
+    }
+}

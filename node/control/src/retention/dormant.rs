@@ -1,0 +1,94 @@
+//! Trims closed shards that are dormant: wakes each, so that it has a leader for a moment.
+//!
+//! A task of its own, because an election may take long. Invariant: the retention is confirmed after the election, right
+//! before the trim. Must not know how a shard wakes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use tokio::time::{sleep, timeout};
+use tristream_base::metrics::Metrics;
+use tristream_base::tasks::{Tasks, pause_between_passes};
+use tristream_proto::domain::{GroupId, StreamName};
+use tristream_router::router::Router;
+use tristream_state::metadata::{Stream, StreamStatus};
+use tristream_state::shard;
+
+use super::{AT_ONCE, STEP_DEADLINE, TICK, due};
+
+/// The pause between two looks at a shard that elects a leader.
+const WAKE_PAUSE: Duration = Duration::from_millis(10);
+
+/// The task.
+pub(super) struct Dormant {
+    pub(super) router: Router,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) day: Option<Duration>,
+}
+
+impl Dormant {
+    pub(super) async fn run(self, tasks: Tasks) {
+        loop {
+            let (mut due, mut count) = (Vec::new(), 0);
+            for stream in self.router.view().streams.values() {
+                count += stream.map.shards().len();
+                let closed = stream.map.shards().iter().filter(|shard| !shard.is_open());
+                let here = closed.filter_map(|shard| self.router.local_shard(shard.group));
+                let expired = here.filter(|it| {
+                    self.expired(stream, it).is_some() && is_dormant(it) && !it.is_woken()
+                });
+                due.extend(expired.map(|it| (stream.name.clone(), it.shard().group)));
+            }
+            if !due.is_empty() && self.router.fresh_view().await.is_confirmed {
+                let this = &self;
+                let trim = |(stream, group)| async move {
+                    let upto = this.trim(stream, group).await;
+                    tracing::debug!(%group, upto, "woken for a trim");
+                };
+                futures::stream::iter(due).for_each_concurrent(AT_ONCE, trim).await;
+            }
+            tasks.tick(pause_between_passes(TICK, count)).await;
+        }
+    }
+
+    /// The newest entry of the shard's expired records, if it has any.
+    fn expired(&self, stream: &Stream, shard: &shard::Handle) -> Option<u64> {
+        let held = self.router.ages().held(shard.shard().group, stream.kept(self.day));
+        due::trim(&shard.retained(), held).filter(|_| stream.status != StreamStatus::Deleting)
+    }
+
+    /// Gives up to where it trimmed. What it leaves undone is found in the next pass.
+    async fn trim(&self, name: StreamName, group: GroupId) -> Option<u64> {
+        let before = self.router.view().streams.get(&name)?.clone();
+        // Another node may have been quicker.
+        self.expired(&before, &self.router.local_shard(group)?)?;
+        let shard = timeout(STEP_DEADLINE, self.led_here(group)).await.ok()??;
+        let fresh = self.router.fresh_view().await;
+        let stream = fresh.view.streams.get(&name).filter(|_| fresh.is_confirmed)?;
+        let upto = shard.trim(self.expired(stream, &shard)?, STEP_DEADLINE).await.ok()?;
+        self.metrics.observe_trim();
+        Some(upto)
+    }
+
+    /// The shard once this node leads it; `None` if another one does.
+    async fn led_here(&self, group: GroupId) -> Option<shard::Handle> {
+        loop {
+            let shard = self.router.local_shard(group)?;
+            shard.wake();
+            let now = shard.leadership();
+            if now.ready_here {
+                return Some(shard);
+            }
+            if !is_dormant(&shard) && now.leader != Some(self.router.members().me) {
+                return None;
+            }
+            sleep(WAKE_PAUSE).await;
+        }
+    }
+}
+
+fn is_dormant(shard: &shard::Handle) -> bool {
+    let status = shard.status();
+    status.is_dormant() && status.stopped.is_none()
+}

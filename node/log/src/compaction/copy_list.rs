@@ -1,0 +1,105 @@
+//! Lists what is live in some segments, for a copy: entries, marks, and what hides older entries.
+//!
+//! Pure. Invariant: the list is the index as it was at one moment, under one lock. Must not read
+//! files.
+
+use std::collections::BTreeMap;
+
+use tristream_proto::domain::GroupId;
+
+use crate::frame::What;
+use crate::group::{Group, Place};
+use crate::segment::footer::Trailer;
+use crate::state::{Segment, Shadow, State};
+
+/// The frames to copy.
+pub(super) struct Plan {
+    /// Sequence number of the new segment.
+    pub(super) sequence: u64,
+    /// The last batch before the new segment.
+    pub(super) follows: u64,
+    /// The last batch in the new segment.
+    pub(super) upto: u64,
+    /// Truncations and removals that hide entries of older segments.
+    pub(super) shadows: Vec<Shadow>,
+    pub(super) groups: BTreeMap<GroupId, Part>,
+    /// Where the list of dropped batches lies, if that is in the sources.
+    pub(super) dropped_batches: Option<Place>,
+}
+
+/// The frames of one group.
+#[derive(Default)]
+pub(super) struct Part {
+    pub(super) pieces: Vec<Piece>,
+    /// Where the repairs of damaged entries lie.
+    pub(super) repairs: BTreeMap<u64, Place>,
+    pub(super) marks: Vec<(What, Place)>,
+}
+
+/// Consecutive entries in one source.
+#[derive(Clone, Copy)]
+pub(super) struct Piece {
+    pub(super) segment: u64,
+    pub(super) salt: u32,
+    pub(super) trailer: Trailer,
+    pub(super) table_at: u64,
+    pub(super) first: u64,
+    pub(super) count: u64,
+    pub(super) bytes: u64,
+}
+
+impl Plan {
+    /// `None` while entries of the sources are dying or damaged: try again later.
+    pub(super) fn make(state: &mut State, sources: &[u64], shadows: Vec<Shadow>) -> Option<Plan> {
+        let known: Vec<&Segment> =
+            sources.iter().filter_map(|sequence| state.segments.get(sequence)).collect();
+        let quiet = known.iter().all(|known| known.dying == 0);
+        let (first, last) = (known.first()?, known.last()?);
+        let (follows, upto) = (first.header.follows, last.last_batch);
+        if !quiet || known.len() < sources.len() || follows >= upto {
+            return None;
+        }
+        let mut groups = BTreeMap::new();
+        for (id, group) in &state.groups {
+            let part = part(state, group, sources)?;
+            if !part.pieces.is_empty() || !part.marks.is_empty() {
+                groups.insert(*id, part);
+            }
+        }
+        let dropped_batches = state.dropped_batches.as_ref().and_then(|kept| kept.place);
+        let dropped_batches = dropped_batches.filter(|place| sources.contains(&place.segment));
+        let sequence = state.take_sequence();
+        Some(Plan { sequence, follows, upto, shadows, groups, dropped_batches })
+    }
+}
+
+/// `None` when an entry of the group in these segments is damaged and not yet repaired.
+fn part(state: &State, group: &Group, sources: &[u64]) -> Option<Part> {
+    let mut part = Part::default();
+    for run in group.runs().filter(|run| sources.contains(&run.segment)) {
+        let known = state.segments.get(&run.segment)?;
+        part.pieces.push(Piece {
+            segment: run.segment,
+            salt: known.header.salt,
+            trailer: known.trailer()?,
+            table_at: run.table_at,
+            first: run.first,
+            count: run.count,
+            bytes: run.bytes,
+        });
+        if group.faulty.range(run.first..run.end()).next().is_some() {
+            return None;
+        }
+        let repairs = group.repairs.range(run.first..run.end());
+        part.repairs.extend(repairs.map(|(index, place)| (*index, *place)));
+    }
+    let here = |(_, place): &(What, Place)| sources.contains(&place.segment);
+    let is_entry = |what: &What| match what {
+        What::Repair { id, .. } => part.repairs.contains_key(&id.index),
+        _ => false,
+    };
+    part.marks = group.marks().into_iter().filter(here).collect();
+    let marks = std::mem::take(&mut part.marks).into_iter();
+    part.marks = marks.filter(|(what, _)| !is_entry(what)).collect();
+    Some(part)
+}

@@ -1,0 +1,239 @@
+//! Rewrites adjacent sealed segments into one file that holds only what is live, group by group.
+//!
+//! This frees the space of dead frames, and stores the entries of a group next to each other, so
+//! that reading one group is fast and its space comes back in one piece.
+//!
+//! ```text
+//!  list      under the lock: which entries and marks are live               (copy_list)
+//!  copy      a portion of some groups at a time, read in the order of the
+//!            old files, written in the order of groups, into NNN.seg.tmp    (copy)
+//!  finish    write the footer, sync, rename; then point the index to the
+//!            new file, then remove the old ones
+//! ```
+//!
+//! Crash-safe without a manifest: the new file's header says which batches it covers, and once the
+//! file has its name, it replaces all older segments with any of these batches. Invariants:
+//! - The new file holds, bit for bit, everything that was live when the list was made.
+//! - No queued write makes an entry of the sources useless at that time. Whatever replaces a mark
+//!   that the list leaves out is durable before the new file gets its name; otherwise a crash could
+//!   lose both.
+//! - Later changes lie in younger segments.
+//!
+//! If the copy fails, the old segments stay as they are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+use tristream_base::disk::Open;
+use tristream_proto::domain::GroupId;
+
+use super::copy::{Copied, Copier};
+use super::copy_list::Plan;
+use super::pick;
+use crate::committer::salt;
+use crate::group::{Dying, Place};
+use crate::segment::directory::Directory;
+use crate::segment::footer::{self, Trailer};
+use crate::segment::{self, Header};
+use crate::state::{Done, Segment, State, Write};
+use crate::writer::write_footer;
+use crate::{Faulty, Shared};
+
+/// The copy leaves free space for so many segments: the one that is being written, and the next. A
+/// full disk would stop votes, too.
+const SEGMENTS_SPARED: u64 = 2;
+
+/// Rewrites these adjacent segments, given oldest first, unless the disk is too full for a copy.
+///
+/// # Errors
+/// Only after a failure that leaves open whether the new file is there: the log must stop then.
+pub(crate) async fn rewrite(shared: &Arc<Shared>, sources: &[u64]) -> io::Result<()> {
+    match has_room(shared, sources) {
+        Ok(true) => {}
+        Ok(false) => {
+            tracing::debug!(
+                ?sources,
+                "log segments not rewritten: the disk has no space for a copy"
+            );
+            return Ok(());
+        }
+        Err(error) => return trouble(shared, sources, &error),
+    }
+    let shadows = match pick::needed_shadows(shared, sources, &BTreeSet::new()).await {
+        Ok(shadows) => shadows,
+        Err(error) => return trouble(shared, sources, &error),
+    };
+    let Some(plan) = Plan::make(&mut shared.state.lock(), sources, shadows) else { return Ok(()) };
+    let header = Header {
+        salt: salt(&*shared.entropy),
+        sequence: plan.sequence,
+        log: shared.log,
+        follows: plan.follows,
+        whole_upto: plan.upto,
+        rewritten: true,
+    };
+    let temporary = segment::temporary(&shared.config.dir, header.sequence);
+    let written = match write(shared, &plan, header).await {
+        Ok(written) => written,
+        Err(error) => {
+            // If this fails, the next open removes the file.
+            let _ = shared.disk.remove(&temporary);
+            return trouble(shared, sources, &error);
+        }
+    };
+    // The copy lacks marks whose replacement was still queued. These replacements must be durable
+    // before the copy gets its name: otherwise a crash could lose the old mark and the new one.
+    if let Err(error) = all_queued_is_durable(shared).await {
+        let _ = shared.disk.remove(&temporary);
+        return trouble(shared, sources, &error);
+    }
+    // From here on the next open may take the new file in place of the old ones.
+    shared.disk.rename(&temporary, &segment::path(&shared.config.dir, header.sequence))?;
+    // No test fails without this sync: the simulated disk keeps changes of names in the order in
+    // which they were made.
+    shared.disk.sync_dir(&shared.config.dir).await?;
+    swap(&mut shared.state.lock(), sources, header, &written);
+    shared.metrics.observe_rewritten(written.bytes);
+    let after = written.len;
+    tracing::debug!(?sources, into = header.sequence, after, "log segments rewritten");
+    for &sequence in sources {
+        pick::remove(shared, sequence).await?;
+    }
+    Ok(())
+}
+
+fn has_room(shared: &Shared, sources: &[u64]) -> io::Result<bool> {
+    let live: u64 = {
+        let state = shared.state.lock();
+        let known = sources.iter().filter_map(|sequence| state.segments.get(sequence));
+        known.map(|known| known.live_bytes).sum()
+    };
+    let spared = SEGMENTS_SPARED * shared.config.segment_bytes;
+    Ok(shared.disk.space(&shared.config.dir)?.free_bytes >= live + spared)
+}
+
+/// Waits until everything queued so far is durable, by an empty write behind it.
+async fn all_queued_is_durable(shared: &Shared) -> io::Result<()> {
+    let (durable, answer) = oneshot::channel();
+    {
+        let mut state = shared.state.lock();
+        if let Some(stop) = &state.stop {
+            return Err(stop.error());
+        }
+        let done = Done::new(Box::new(move |result| {
+            // Compaction may have ended.
+            let _ = durable.send(result);
+        }));
+        let (frames, dying) = (Vec::new(), Dying::default());
+        state.enqueue(Write { frames, dying, done: Some(done), room: None });
+    }
+    shared.work.notify_one();
+    answer.await.unwrap_or_else(|_| Err(shared.stopped()))
+}
+
+/// Logs why these segments are not rewritten, and leaves them as they are.
+fn trouble(shared: &Shared, sources: &[u64], error: &io::Error) -> io::Result<()> {
+    let mut state = shared.state.lock();
+    if state.stop.is_some() {
+        return Ok(());
+    }
+    // Damage other than a faulty entry, which is going to be repaired: do not try these again.
+    if error.kind() == io::ErrorKind::InvalidData && Faulty::of(error).is_none() {
+        for sequence in sources {
+            if let Some(known) = state.segments.get_mut(sequence) {
+                known.stuck = true;
+            }
+        }
+    }
+    tracing::warn!(?sources, %error, "log segments not rewritten");
+    Ok(())
+}
+
+/// A new segment: complete and synced, still under its temporary name.
+struct Written {
+    directory: Directory,
+    trailer: Trailer,
+    /// End of its blocks.
+    len: u64,
+    /// All bytes written.
+    bytes: u64,
+    /// New places of marks, by their old ones.
+    moved: BTreeMap<Place, Place>,
+    /// Repaired entries, whose repairs the copy holds as plain entries, with the old places of the
+    /// repairs.
+    repaired: Vec<(GroupId, u64, Place)>,
+}
+
+async fn write(shared: &Arc<Shared>, plan: &Plan, header: Header) -> io::Result<Written> {
+    let dir = &shared.config.dir;
+    let temporary = segment::temporary(dir, header.sequence);
+    // Left by an attempt that failed in this process.
+    match shared.disk.remove(&temporary) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let file = shared.disk.open(&temporary, Open::New)?;
+    let mut copier = Copier::begin(shared, file, header).await?;
+    copier.copy(plan).await?;
+    let Copied { writer, mut directory, moved, repaired } = copier.finish().await?;
+    directory.number();
+    let encoded = footer::encode(&header, &directory, writer.len, header.whole_upto);
+    let footer_bytes = write_footer(&*writer.file, &encoded).await?;
+    writer.file.sync().await?;
+    let (len, trailer) = (writer.len, encoded.trailer);
+    Ok(Written { directory, trailer, len, bytes: len + footer_bytes, moved, repaired })
+}
+
+/// Points the index to the new file, and forgets the sources.
+fn swap(state: &mut State, sources: &[u64], header: Header, written: &Written) {
+    let set: BTreeSet<u64> = sources.iter().copied().collect();
+    let sequence = header.sequence;
+    let mut account = Segment::new(header);
+    (account.len, account.last_batch) = (written.len, header.whole_upto);
+    account.sealed(&written.directory, written.trailer);
+    for (id, part) in &written.directory.parts {
+        let Some(group) = state.groups.get_mut(id) else { continue };
+        if group.removed {
+            account.removed_bytes += part.bytes;
+        }
+        account.live_bytes += group.rewrite(&set, sequence, part);
+        let run = group.runs().find(|run| run.segment == sequence);
+        account.live_entries += run.map_or(0, |run| run.count);
+        group.move_marks(&written.moved);
+        let tombstone = group.tombstone.as_mut().filter(|at| set.contains(&at.segment));
+        if let Some(tombstone) = tombstone.filter(|_| part.removed) {
+            tombstone.segment = sequence;
+        }
+    }
+    for (id, index, place) in &written.repaired {
+        if let Some(group) = state.groups.get_mut(id)
+            && group.repairs.get(index) == Some(place)
+        {
+            group.repairs.remove(index);
+        }
+    }
+    if let Some(dropped_batches) = &mut state.dropped_batches
+        && let Some(to) = dropped_batches.place.and_then(|place| written.moved.get(&place))
+    {
+        dropped_batches.place = Some(*to);
+    }
+    for source in sources {
+        let Some(old) = state.segments.remove(source) else { continue };
+        account.dying += old.dying;
+        state.rewritten.values_mut().filter(|by| *by == source).for_each(|by| *by = sequence);
+        if old.dying > 0 {
+            state.rewritten.insert(*source, sequence);
+        }
+    }
+    // Their tombstones were not needed in the new file, so no older segment has anything of these
+    // groups.
+    let gone = |group: &crate::group::Group| {
+        group.tombstone.is_some_and(|place| set.contains(&place.segment))
+    };
+    state.groups.retain(|_, group| !gone(group));
+    let spent = i64::try_from(written.bytes).unwrap_or(i64::MAX);
+    state.rewrite_budget = state.rewrite_budget.saturating_sub(spent);
+    state.segments.insert(sequence, account);
+}

@@ -1,0 +1,547 @@
+//! The shared segmented log: one per node, for all Raft groups.
+//!
+//! Owns durability. Invariant: a caller who was told `Ok` for an append, a vote or a truncation
+//! finds it again after any crash. Opening the log cuts a torn tail, and writes again and syncs
+//! whatever it reads back without proof that it is durable. Must not know Raft's rules or what a
+//! payload means.
+//!
+//! ```text
+//!  append, save_vote, ..  change the index and the queue under one lock   (write, state, group)
+//!          |  bounded queue
+//!      committer          group commit: everything queued becomes one
+//!          |              block with one fsync, then callbacks are called (committer, writer, segment)
+//!          |
+//!  0000000001.seg 0000000002.seg ..      files from the pool              (pool, files)
+//!          |
+//!      sealer             writes footers of full segments                 (sealer)
+//!      compaction         drops or rewrites segments that are mostly dead (compaction)
+//!      scrubber           searches sealed segments for corruption         (scrub, repair)
+//!          |
+//!   read, find            from memory, or by the footer from the file     (read, find, fetch)
+//!
+//!   open                  reads footers, then the newest segment's blocks (recovery, scan)
+//! ```
+//!
+//! Memory besides the hot cache: about 60 bytes for each group and sealed segment that has entries
+//! of it (a hundred thousandth of the data), and about 120 bytes for each entry of the newest
+//! segment.
+//!
+//! A write or sync of the committer that fails stops the log: every pending and every later call
+//! gets an error, and the log tries nothing again. Only the next `open` shows which of the failed
+//! writes are on disk.
+
+pub mod ages;
+mod committer;
+mod compaction;
+mod dropped_batches;
+mod fetch;
+mod files;
+mod find;
+mod frame;
+mod group;
+mod hot_cache;
+mod pace;
+mod pool;
+mod read;
+mod recovery;
+mod repair;
+mod scan;
+mod scrub;
+mod sealer;
+mod segment;
+mod state;
+mod term_index;
+#[cfg(test)]
+mod tests;
+mod write;
+mod writer;
+
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+use tokio_util::sync::CancellationToken;
+use tristream_base::disk::Disk;
+use tristream_base::entropy::Entropy;
+use tristream_base::metrics::Metrics;
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_boxed::boxed;
+use tristream_proto::domain::{GroupId, NodeId};
+
+pub use frame::PAYLOAD_BYTES_MAX;
+
+use committer::Committer;
+use files::Files;
+use group::Group;
+use pool::Pool;
+use state::{Done, State, Stop};
+
+/// Identity of an entry: Raft's log id.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct EntryId {
+    /// Term of the leader that made the entry.
+    pub term: u64,
+    /// That leader.
+    pub node: NodeId,
+    /// Position in the group's log, from 0.
+    pub index: u64,
+}
+
+/// What an entry is. The log stores it and does not use it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum EntryKind {
+    /// A leader's first entry.
+    Blank = 1,
+    /// A command for the group's machine.
+    Command = 2,
+    /// The group's members.
+    Membership = 3,
+}
+
+/// One entry of one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// Term, leader, index.
+    pub id: EntryId,
+    /// Its kind.
+    pub kind: EntryKind,
+    /// When its records arrived, in milliseconds since 1970, as the caller says; 0 when it has no
+    /// stamp. Callers keep the stamps of a group from falling.
+    pub stamp_ms: u64,
+    /// Its content.
+    pub payload: Bytes,
+}
+
+/// What the log knows of a group when it is opened.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupState {
+    /// Everything up to here was purged.
+    pub purged: Option<EntryId>,
+    /// The last entry (or `purged` when none is left).
+    pub last: Option<EntryId>,
+    /// The saved vote, opaque.
+    pub vote: Option<Bytes>,
+    /// The newest committed id that was saved, never beyond `last`.
+    pub committed: Option<EntryId>,
+    /// The last entry that the newest checkpoint covers; never beyond `last`.
+    pub checkpoint: Option<EntryId>,
+}
+
+/// An entry that was appended is damaged on this disk; replicas that hold it can repair it. Lies
+/// inside an `io::Error` of kind `InvalidData`. A read succeeds again once the entry is repaired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("group {group}: entry {index} is damaged on disk")]
+pub struct Faulty {
+    /// Its group.
+    pub group: GroupId,
+    /// Its index.
+    pub index: u64,
+}
+
+impl Faulty {
+    /// The damaged entry, if that is what the error is about.
+    pub fn of(error: &io::Error) -> Option<Faulty> {
+        error.get_ref()?.downcast_ref::<Faulty>().copied()
+    }
+
+    fn error(self) -> io::Error {
+        io::Error::new(io::ErrorKind::InvalidData, self)
+    }
+}
+
+/// Called once when a write is durable, or failed.
+pub type Flushed = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+/// Settings of the log.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// Folder of the segments.
+    pub dir: PathBuf,
+    /// Size of a segment's file. One that holds a block larger than this is longer.
+    pub segment_bytes: u64,
+    /// Bytes of recent payloads kept in memory for replication, apply and readers.
+    pub tail_bytes: usize,
+    /// Bytes that may wait for the committer; an append beyond them waits until there is room.
+    pub queue_bytes: usize,
+    /// How fast compaction rewrites segments, to free space and to store a group's entries next to
+    /// each other. 0 turns rewriting off.
+    pub rewrite_bytes_per_second: u64,
+    /// How fast the scrubber reads sealed segments, to find corruption while peers can still repair
+    /// it. 0 turns the scrubber off.
+    pub scrub_bytes_per_second: u64,
+    /// Whether large blocks bypass the page cache.
+    pub direct_writes: bool,
+}
+
+impl Config {
+    /// The default settings, with segments in `dir`.
+    pub fn new(dir: PathBuf) -> Config {
+        Config {
+            dir,
+            segment_bytes: 256 << 20,
+            tail_bytes: 64 << 20,
+            queue_bytes: 64 << 20,
+            rewrite_bytes_per_second: 64 << 20,
+            scrub_bytes_per_second: 8 << 20,
+            direct_writes: true,
+        }
+    }
+}
+
+/// The log of a node. Clones are handles.
+#[derive(Clone)]
+pub struct Log {
+    shared: Arc<Shared>,
+}
+
+/// One group's part of the log. Clones are handles.
+#[derive(Clone)]
+pub struct GroupLog {
+    shared: Arc<Shared>,
+    group: GroupId,
+}
+
+/// What the handles and the log's tasks share.
+struct Shared {
+    config: Config,
+    disk: Arc<dyn Disk>,
+    entropy: Arc<dyn Entropy>,
+    tasks: Tasks,
+    metrics: Arc<Metrics>,
+    /// Random id of this log, written into each of its segments.
+    log: u64,
+    files: Files,
+    pool: Pool,
+    state: Mutex<State>,
+    /// Free bytes of the committer's queue.
+    room: Arc<Semaphore>,
+    room_bytes: usize,
+    /// Wakes the committer.
+    work: Notify,
+    /// Wakes the sealer.
+    sealer: Notify,
+    /// Wakes compaction.
+    compaction: Notify,
+    /// Held while a damaged footer is checked and written again.
+    footer_repair: Semaphore,
+    /// Since when the committer is at its present write.
+    writing_since: Mutex<Option<tokio::time::Instant>>,
+    /// See [`Log::durable_block`].
+    durable_block: AtomicU64,
+    /// Fires when the committer has ended.
+    ended: CancellationToken,
+}
+
+impl Shared {
+    /// Refuses every later write, and answers all waiting ones with an error. Keeps the first
+    /// reason.
+    fn stop(&self, reason: Stop) {
+        let (queue, groups) = {
+            let mut state = self.state.lock();
+            state.stop.get_or_insert(reason);
+            state.queued_bytes = 0;
+            let groups: Vec<_> = state.groups.values().map(|group| group.changed.clone()).collect();
+            (std::mem::take(&mut state.queue), groups)
+        };
+        self.room.close();
+        for done in queue.into_iter().filter_map(|write| write.done) {
+            done.call(Err(self.stopped()));
+        }
+        groups.iter().for_each(|changed| changed.notify_waiters());
+    }
+
+    /// The error of a log that stopped.
+    fn stopped(&self) -> io::Error {
+        self.state.lock().stop.as_ref().unwrap_or(&Stop::Closed).error()
+    }
+}
+
+impl Log {
+    /// Opens or creates the log: reads the footers, scans the newest segment, cuts a torn tail, and
+    /// makes durable what it read and cannot prove durable.
+    ///
+    /// # Errors
+    /// `InvalidData`: damage that is neither a torn tail nor limited to single entries.
+    /// `Unsupported`: written by another version. In both cases nothing was changed. Others: the
+    /// disk's; trying again is safe.
+    #[boxed]
+    pub async fn open(
+        config: Config,
+        disk: Arc<dyn Disk>,
+        entropy: Arc<dyn Entropy>,
+        tasks: Tasks,
+        metrics: Arc<Metrics>,
+    ) -> io::Result<Log> {
+        let began = tokio::time::Instant::now();
+        recovery::names::finish_renames(&config.dir, &*disk)?;
+        let survey = recovery::survey(&config.dir, &disk).await?;
+        let segment_bytes = config.segment_bytes;
+        let pool_metrics = Arc::clone(&metrics);
+        let (pool_disk, dir) = (Arc::clone(&disk), config.dir.clone());
+        let pool = Pool::open(pool_disk, dir, segment_bytes, &tasks, pool_metrics).await?;
+        let recovered = survey.recover(&config.dir, &disk, &*entropy, &pool, &metrics).await?;
+        metrics.set_log_open(began.elapsed());
+        let room_bytes = config.queue_bytes.clamp(1, (u32::MAX >> 4) as usize);
+        let shared = Arc::new(Shared {
+            writing_since: Mutex::default(),
+            durable_block: AtomicU64::new(recovered.next_batch - 1),
+            config,
+            disk,
+            entropy,
+            tasks: tasks.clone(),
+            metrics,
+            log: recovered.log,
+            files: recovered.files,
+            pool,
+            state: Mutex::new(recovered.state),
+            room: Arc::new(Semaphore::new(room_bytes)),
+            room_bytes,
+            work: Notify::new(),
+            sealer: Notify::new(),
+            compaction: Notify::new(),
+            footer_repair: Semaphore::new(1),
+            ended: CancellationToken::new(),
+        });
+        let committer = Committer::new(Arc::clone(&shared), recovered.active, recovered.next_batch);
+        tasks.spawn_to_end(Kind::Committer, committer.run());
+        tasks.spawn(Kind::LogMaintenance, sealer::run(Arc::clone(&shared)));
+        tasks.spawn(Kind::LogMaintenance, compaction::run(Arc::clone(&shared)));
+        tasks.spawn(Kind::LogMaintenance, scrub::run(Arc::clone(&shared)));
+        shared.sealer.notify_one();
+        shared.compaction.notify_one();
+        Ok(Log { shared })
+    }
+
+    /// The groups that have anything in the log and were not removed.
+    pub fn groups(&self) -> Vec<GroupId> {
+        let state = self.shared.state.lock();
+        let known = state.groups.iter().filter(|(_, group)| !group.is_empty());
+        known.map(|(id, _)| *id).collect()
+    }
+
+    /// The number of the newest block that is known to be durable. It never falls, not even after a crash.
+    pub fn durable_block(&self) -> u64 {
+        self.shared.durable_block.load(Ordering::Relaxed)
+    }
+
+    /// A handle on `group`, which may be new.
+    pub fn group(&self, group: GroupId) -> GroupLog {
+        GroupLog { shared: Arc::clone(&self.shared), group }
+    }
+
+    /// Removes a group for good: durable when it returns; compaction frees its space later. Callers
+    /// never use a removed id again. Removing a group twice, or one that never existed, does
+    /// nothing.
+    #[boxed]
+    pub async fn remove(&self, group: GroupId) -> io::Result<()> {
+        self.shared.remove(group).await
+    }
+
+    /// The entries known to be damaged, which the caller fetches from peers and gives to
+    /// `GroupLog::repair`. In a segment with a footer, a read or the scrubber has to find the
+    /// damage first.
+    pub fn faulty(&self) -> Vec<(GroupId, u64)> {
+        self.shared.state.lock().faulty()
+    }
+
+    /// Makes everything accepted so far durable and closes the segment. The node is stopping.
+    #[boxed]
+    pub async fn close(&self) -> io::Result<()> {
+        self.shared.state.lock().stop.get_or_insert(Stop::Closed);
+        self.shared.work.notify_one();
+        self.shared.ended.cancelled().await;
+        match self.shared.state.lock().stop.clone() {
+            Some(stop @ Stop::Failed(_)) => Err(stop.error()),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl GroupLog {
+    /// The group.
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// The current state of the group.
+    pub fn state(&self) -> GroupState {
+        let state = self.shared.state.lock();
+        state.groups.get(&self.group).map(Group::state).unwrap_or_default()
+    }
+
+    /// The id of the entry at `index`, damaged or not; `None` when it is purged or not there yet.
+    pub fn id(&self, index: u64) -> Option<EntryId> {
+        let state = self.shared.state.lock();
+        state.groups.get(&self.group).and_then(|group| group.id(index))
+    }
+
+    /// About how many bytes the entries from `index` on have.
+    pub fn bytes_from(&self, index: u64) -> u64 {
+        self.shared.state.lock().groups.get(&self.group).map_or(0, |group| group.bytes_from(index))
+    }
+
+    /// Whether the entry at `index` can be read without the disk. Then the later ones usually can, too.
+    pub fn is_in_memory(&self, index: u64) -> bool {
+        let state = self.shared.state.lock();
+        let slot = state.groups.get(&self.group).and_then(|group| group.slot(index));
+        slot.is_some_and(|slot| slot.payload.is_some())
+    }
+
+    /// The last entry that each leader made within `first..=last`, by rising index, damaged or not;
+    /// `None` when any entry of the range is purged or not there yet.
+    pub fn lasts(&self, first: u64, last: u64) -> Option<Vec<EntryId>> {
+        let state = self.shared.state.lock();
+        state.groups.get(&self.group).and_then(|group| group.lasts(first, last))
+    }
+
+    /// Appends consecutive entries behind the last one. They are readable when this returns, and
+    /// durable when `flushed` is called with `Ok`. Waits only for room in the queue.
+    ///
+    /// `flushed` is called exactly once, also when this returns an error. Callbacks run on the
+    /// committer's task, in the order of the calls: they must not block.
+    ///
+    /// # Errors
+    /// `InvalidInput`: the entries are not consecutive or larger than the format allows; none was
+    /// appended. `NotFound`: the group was removed. Others: the log stopped.
+    pub async fn append(&self, entries: Vec<Entry>, flushed: Flushed) -> io::Result<()> {
+        self.shared.append(self.group, entries, Done::new(flushed)).await
+    }
+
+    /// Removes the entries after `last` (all when `None`); durable when it returns. Checkpoints
+    /// that cover a removed entry go too.
+    #[boxed]
+    pub async fn truncate_after(&self, last: Option<u64>) -> io::Result<()> {
+        self.shared.truncate_after(self.group, last).await
+    }
+
+    /// Removes all entries, and has their space freed soon. The vote, the purge point and its checkpoint stay, so
+    /// that the group can get entries again.
+    #[boxed]
+    pub async fn clear(&self) -> io::Result<()> {
+        self.save_committed(self.state().purged);
+        self.truncate_after(None).await?;
+        self.shared.reclaim();
+        Ok(())
+    }
+
+    /// Removes the entries up to `upto`; durable when it returns. If `upto` lies beyond the last
+    /// entry, the group's log continues behind it. Purging below the purge point does nothing.
+    #[boxed]
+    pub async fn purge(&self, upto: EntryId) -> io::Result<()> {
+        self.shared.purge(self.group, upto).await
+    }
+
+    /// Saves the vote; durable when it returns.
+    #[boxed]
+    pub async fn save_vote(&self, vote: Bytes) -> io::Result<()> {
+        self.shared.save_vote(self.group, vote).await
+    }
+
+    /// Saves the committed id with the next batch, without a sync of its own.
+    pub fn save_committed(&self, committed: Option<EntryId>) {
+        self.shared.save_committed(self.group, committed);
+    }
+
+    /// Stores a checkpoint: the state machine's state after the entry `applied`. It becomes durable
+    /// with the next sync, after the entries that it covers. Waits only for room in the queue.
+    ///
+    /// The log keeps all checkpoints above the purge point, and the newest at or below it. While it
+    /// does not hold the entry `applied` (the checkpoint is a leader's snapshot, and its `purge` is
+    /// still to come), it keeps the checkpoint and does not report it.
+    #[boxed]
+    pub async fn checkpoint(&self, applied: EntryId, state: Bytes) -> io::Result<()> {
+        self.shared.checkpoint(self.group, applied, state).await
+    }
+
+    /// The last entry that each checkpoint covers, by rising index: checkpoints above the purge
+    /// point, and the one at it.
+    pub fn checkpoints(&self) -> Vec<EntryId> {
+        let state = self.shared.state.lock();
+        state.groups.get(&self.group).map(|group| group.checkpoints().collect()).unwrap_or_default()
+    }
+
+    /// The newest of [`GroupLog::checkpoints`] that covers no entry after `index`.
+    pub fn checkpoint_upto(&self, index: u64) -> Option<EntryId> {
+        self.shared.state.lock().groups.get(&self.group)?.checkpoint_upto(index)
+    }
+
+    /// The state of the checkpoint that covers exactly up to `applied`; `None` when the log has
+    /// none.
+    ///
+    /// # Errors
+    /// `InvalidData`: the checkpoint is damaged on disk; the log drops it from its list. Others:
+    /// the disk's. Trying again is safe.
+    #[boxed]
+    pub async fn read_checkpoint(&self, applied: EntryId) -> io::Result<Option<Bytes>> {
+        self.shared.read_checkpoint(self.group, applied).await
+    }
+
+    /// Index of the first entry whose stamp is at least `stamp_ms`, or of one without a stamp right
+    /// before it; `None` when there is none.
+    ///
+    /// # Errors
+    /// The disk's. Trying again is safe.
+    #[boxed]
+    pub async fn find_stamp(&self, stamp_ms: u64) -> io::Result<Option<u64>> {
+        self.shared.find_stamp(self.group, stamp_ms).await
+    }
+
+    /// Repairs an entry that is damaged here with `entry`, the copy of a replica. Durable when it
+    /// returns. Does nothing if the entry is not known to be damaged.
+    ///
+    /// # Errors
+    /// `InvalidInput`: `entry` is not the one that was damaged. Others: the log stopped. In both
+    /// cases nothing changed.
+    #[boxed]
+    pub async fn repair(&self, entry: Entry) -> io::Result<()> {
+        self.shared.repair(self.group, entry).await
+    }
+
+    /// Whether the group has entries that are known to be damaged and not yet repaired.
+    pub fn is_damaged(&self) -> bool {
+        let state = self.shared.state.lock();
+        state.groups.get(&self.group).is_some_and(|group| !group.faulty.is_empty())
+    }
+
+    /// The first entries of `range`, about `bytes_max` bytes of them, at least one when there is
+    /// one. Ends early at the end of the log, and before a damaged entry.
+    ///
+    /// # Errors
+    /// `InvalidInput`: `range` begins below the purge point. `InvalidData` with `Faulty` inside:
+    /// the first entry is damaged on disk.
+    pub async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        self.shared.read(self.group, range, bytes_max).await
+    }
+
+    /// What `read` would return, if that is all of `range` and is in memory.
+    pub fn read_from_memory(&self, range: Range<u64>, bytes_max: usize) -> Option<Vec<Entry>> {
+        self.shared.read_from_memory(self.group, range, bytes_max)
+    }
+
+    /// Waits until everything that the log accepted before this call is durable: entries, votes and
+    /// all other changes. A new log has its first segment afterwards.
+    ///
+    /// # Errors
+    /// The log stopped.
+    #[boxed]
+    pub async fn settle(&self) -> io::Result<()> {
+        self.shared.settle().await
+    }
+
+    /// Index of the last durable entry, or of the purge point.
+    pub fn durable(&self) -> Option<u64> {
+        self.shared.state.lock().groups.get(&self.group).and_then(Group::durable)
+    }
+
+    /// Waits until the entry at `index` is durable or removed. An index beyond the last entry
+    /// counts as removed.
+    pub async fn wait_durable(&self, index: u64) -> io::Result<()> {
+        self.shared.wait_durable(self.group, index).await
+    }
+}

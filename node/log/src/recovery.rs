@@ -1,0 +1,328 @@
+//! Recovery: opens the log, from its files back to the index in memory.
+//!
+//! ```text
+//!  survey (changes nothing)   read the headers, choose the segments that count, read their footers in
+//!                             order and the blocks of the newest one, check that nothing is missing
+//!  recover (writes)           write the unproven tail again, write lost footers again, remove leftovers
+//! ```
+//!
+//! Invariants:
+//! - Recovery drops only bytes that were never acknowledged (a torn tail, see `recovery/tail.rs`).
+//! - A damaged payload whose head is intact makes that entry faulty. Any damage that may hide more
+//!   makes the log refuse to open, and changes nothing.
+//! - A block counts as proven, that is durable, by a later block that was written after its sync,
+//!   by the header of a later segment, or because it was synced before its file got its name. After
+//!   a kill or a failed sync, an unproven block may exist in the page cache alone, where a second
+//!   sync would answer `Ok` without writing it. So recovery writes unproven blocks again, into a
+//!   new segment, and syncs that before it reports anything of them.
+
+mod found;
+pub(super) mod names;
+mod rebuild;
+mod replay;
+mod tail;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use tristream_base::disk::Disk;
+use tristream_base::entropy::Entropy;
+use tristream_base::metrics::Metrics;
+use tristream_base::planted;
+
+use super::committer::salt;
+use super::dropped_batches::DroppedBatches;
+use super::files::Files;
+use super::frame::Frame;
+use super::group::{Kept, Place};
+use super::pool::Pool;
+use super::scan::Block;
+use super::segment::{self, HEADER_BYTES, Header, footer};
+use super::state::{Segment, Stage, State};
+use super::writer::{self, Way, Writer};
+use replay::Replay;
+
+/// What `survey` found on disk.
+pub(super) struct Survey {
+    files: Files,
+    /// Id of the log; `None` when it has no segment yet.
+    log: Option<u64>,
+    last_sequence: u64,
+    replay: Replay,
+    /// Footers to write again, because they were damaged or never written.
+    lost: Vec<(u64, footer::Encoded)>,
+    /// Segments that a rewritten one replaces, or that were dropped: to be removed.
+    replaced: Vec<u64>,
+    /// Names of dropped segments whose files the pool used again.
+    used_again: Vec<u64>,
+    /// The list of dropped batches that the previous round of reading found.
+    dropped_batches: DroppedBatches,
+    /// Names of unfinished copies.
+    unfinished: Vec<String>,
+    /// Blocks at the end of the newest segment that may live in the page cache alone.
+    unproven: Vec<Block>,
+    /// The newest batch that is proven durable.
+    proven: u64,
+    torn: bool,
+}
+
+/// The log as it is in memory.
+pub(super) struct Recovered {
+    pub(super) log: u64,
+    pub(super) files: Files,
+    pub(super) state: State,
+    /// The segment with the blocks that were written again; the committer continues it.
+    pub(super) active: Option<Writer>,
+    pub(super) next_batch: u64,
+}
+
+/// Reads the log in `dir`, and checks that nothing is missing.
+pub(super) async fn survey(dir: &Path, disk: &Arc<dyn Disk>) -> io::Result<Survey> {
+    disk.create_dir_all(dir)?;
+    let names = disk.list(dir)?;
+    let files = Files::new(Arc::clone(disk), dir.to_owned());
+    let (all, used_again) = found::headers(&files, &names).await?;
+    let log = found::same_log(&all)?;
+    let last_sequence = all.last().map_or(0, |header| header.sequence);
+    let (mut found, replaced) = found::split_replaced(all);
+    let mut survey = Survey {
+        files,
+        log,
+        last_sequence,
+        replay: Replay::default(),
+        lost: Vec::new(),
+        replaced,
+        used_again,
+        dropped_batches: DroppedBatches::default(),
+        unfinished: names.into_iter().filter(|name| name.ends_with(".seg.tmp")).collect(),
+        unproven: Vec::new(),
+        proven: 0,
+        torn: false,
+    };
+    // Each round drops a segment, or finds a newer list of dropped batches.
+    let mut readings_left = 8 + 2 * found.len();
+    while let Some(again) = survey.read(&found).await? {
+        if readings_left == 0 {
+            return Err(segment::damaged("its lists of dropped batches contradict each other"));
+        }
+        readings_left -= 1;
+        // What the dropped segments say about others no longer holds: read all others again without
+        // them.
+        found.retain(|header| !again.dropped.contains(&header.sequence));
+        survey.replaced.extend(again.dropped);
+        survey.dropped_batches = again.dropped_batches;
+        survey.forget();
+    }
+    Ok(survey)
+}
+
+/// Why the segments must be read again.
+struct Again {
+    /// Dropped segments that are there again: a failed sync of the folder may have undone their
+    /// removal.
+    dropped: Vec<u64>,
+    /// The dropped batches, to be ignored in whatever segment they lie.
+    dropped_batches: DroppedBatches,
+}
+
+impl Survey {
+    /// Forgets everything that was read.
+    fn forget(&mut self) {
+        (self.replay, self.proven, self.torn) = (Replay::default(), 0, false);
+        self.lost.clear();
+        self.unproven.clear();
+    }
+
+    /// Reads these segments. `Some`: it found a newer list of dropped batches than it had applied.
+    async fn read(&mut self, headers: &[Header]) -> io::Result<Option<Again>> {
+        // `headers` has the order of content. For the committer's segments that is the order of
+        // names.
+        let written = headers.iter().filter(|header| !header.rewritten);
+        let newest = written.map(|header| header.sequence).max();
+        let mut extents = Vec::with_capacity(headers.len());
+        for (at, header) in headers.iter().enumerate() {
+            // A segment ends where the next one says that it begins. If the next one was dropped,
+            // the list of dropped batches has that place.
+            let next = headers.get(at + 1).map(|next| next.follows);
+            let bound = next.into_iter().chain(self.dropped_batches.begins(header.follows)).min();
+            let extent = match Some(header.sequence) == newest {
+                true => self.read_newest(header).await?,
+                false => self.read_full(header, bound).await?,
+            };
+            extents.push(extent);
+            let (segment, segments) = (header.sequence, headers.len());
+            tracing::debug!(segment, done = at + 1, segments, "log segment read");
+        }
+        self.take_in_unproven();
+        let dropped_batches = self.replay.dropped_batches.as_ref().map(|(value, _)| value.clone());
+        let dropped_batches = dropped_batches.unwrap_or_default();
+        let dropped = found::dropped_segments(&extents, &dropped_batches);
+        let is_news = dropped_batches != self.dropped_batches
+            && found::reaches_dropped_batches(headers, &extents, &dropped_batches);
+        if !dropped.is_empty() || is_news {
+            return Ok(Some(Again { dropped, dropped_batches }));
+        }
+        found::check_extents(&extents, &dropped_batches)?;
+        self.replay.check(&self.files).await?;
+        Ok(None)
+    }
+
+    /// Adds the unproven tail to the index, at the places that it will have in the next segment.
+    fn take_in_unproven(&mut self) {
+        let mut begins = HEADER_BYTES;
+        for block in &self.unproven {
+            for found in &block.frames {
+                let offset = begins + (found.offset - block.begins);
+                let moved = super::scan::Found { offset, ..found.clone() };
+                self.replay.found(self.last_sequence + 1, &moved);
+            }
+            begins += block.end - block.begins;
+        }
+    }
+
+    /// Reads a segment that has a successor: its footer, or without one its blocks.
+    async fn read_full(
+        &mut self,
+        header: &Header,
+        bound: Option<u64>,
+    ) -> io::Result<found::Extent> {
+        let file = self.files.get(header.sequence)?;
+        let loaded = found::load(&file, header, bound).await?;
+        self.proven = self.proven.max(loaded.extent.upto);
+        let mut account = Segment::new(*header);
+        (account.len, account.last_batch) = (loaded.trailer.blocks_end, loaded.extent.upto);
+        account.sealed(&loaded.directory, loaded.trailer);
+        self.replay.directory(&*file, header.sequence, &loaded.directory).await?;
+        self.replay.faulty(&loaded.faulty, &loaded.directory);
+        self.replay.segments.insert(header.sequence, account);
+        self.lost.extend(loaded.lost.map(|encoded| (header.sequence, encoded)));
+        Ok(loaded.extent)
+    }
+
+    /// Reads the blocks of the newest segment.
+    async fn read_newest(&mut self, header: &Header) -> io::Result<found::Extent> {
+        let file = self.files.get(header.sequence)?;
+        if let Some(trailer) = footer::Trailer::read(&*file, header).await? {
+            let name = segment::name(header.sequence);
+            return Err(segment::damaged(format!(
+                "the segment after {name} is missing: it was there when batch {} was the last",
+                trailer.last_batch
+            )));
+        }
+        let tail = tail::read(file, header, &mut self.replay).await?;
+        (self.unproven, self.torn) = (tail.unproven, tail.torn);
+        self.proven = self.proven.max(tail.extent.upto);
+        Ok(tail.extent)
+    }
+
+    /// Makes durable what `survey` found, and builds the log's state in memory.
+    pub(super) async fn recover(
+        mut self,
+        dir: &Path,
+        disk: &Arc<dyn Disk>,
+        entropy: &dyn Entropy,
+        pool: &Pool,
+        metrics: &Metrics,
+    ) -> io::Result<Recovered> {
+        // First make the names of the segments durable, since everything else depends on them.
+        names::renew(dir, &**disk).await?;
+        if !self.used_again.is_empty() {
+            // Before the pool hands out such a file for the segment that is written below.
+            for &sequence in &self.used_again {
+                disk.remove(&segment::path(dir, sequence))?;
+            }
+            disk.sync_dir(dir).await?;
+        }
+        let log = self.log.unwrap_or_else(|| entropy.u64());
+        let (mut next_segment, mut next_batch) = (self.last_sequence + 1, self.proven + 1);
+        let mut active = None;
+        if self.unproven.iter().any(|block| !block.frames.is_empty()) {
+            let whole_upto = self.unproven.last().map_or(self.proven, |block| block.batch);
+            let header = Header {
+                salt: salt(entropy),
+                sequence: next_segment,
+                log,
+                follows: self.proven,
+                whole_upto,
+                rewritten: false,
+            };
+            active = Some(self.write_again(dir, &**disk, pool, header).await?);
+            (next_segment, next_batch) = (next_segment + 1, whole_upto + 1);
+        }
+        for (sequence, encoded) in &self.lost {
+            let file = self.files.get(*sequence)?;
+            metrics.observe_log_footer(writer::write_footer(&*file, encoded).await?);
+            file.sync().await?;
+        }
+        let replaced = self.replaced.iter().map(|sequence| segment::name(*sequence));
+        for name in self.unfinished.iter().cloned().chain(replaced) {
+            disk.remove(&dir.join(name))?;
+        }
+        disk.sync_dir(dir).await?;
+        if self.torn {
+            metrics.observe_torn_tail();
+            tracing::warn!("truncated a torn tail of the log: a write that was never acknowledged");
+        }
+        let mut state = self.replay.finish()?;
+        state.next_segment = next_segment;
+        let faulty = state.faulty();
+        if !faulty.is_empty() {
+            tracing::warn!(count = faulty.len(), "log entries are damaged on disk");
+            faulty.iter().for_each(|_| metrics.observe_faulty());
+        }
+        let (count, bytes) = state.size();
+        metrics.set_log_size(count, bytes);
+        Ok(Recovered { log, files: self.files, state, active, next_batch })
+    }
+
+    /// Writes the unproven blocks into a new segment, durably. The index already has their places
+    /// there.
+    async fn write_again(
+        &mut self,
+        dir: &Path,
+        disk: &dyn Disk,
+        pool: &Pool,
+        header: Header,
+    ) -> io::Result<Writer> {
+        let frames_of = |block: &Block| -> Vec<Frame> {
+            let frame = |found: &super::scan::Found| {
+                let payload = found.payload.clone().unwrap_or_default();
+                Frame { head: found.head, payload }
+            };
+            block.frames.iter().map(frame).collect()
+        };
+        let blocks: Vec<(u64, Vec<Frame>)> =
+            self.unproven.iter().map(|block| (block.batch, frames_of(block))).collect();
+        let bytes = blocks.iter().map(|(_, frames)| segment::block::block_bytes(frames.iter()));
+        let taken = pool.take(HEADER_BYTES + bytes.sum::<u64>())?;
+        let mut writer = Writer::begin(taken.file, header).await?;
+        let mut account = Segment::new(header);
+        for (batch, frames) in &blocks {
+            let begins = writer.len;
+            let block = writer.encode(*batch, header.follows, &frames.iter().collect::<Vec<_>>());
+            for (at, head) in &block.heads {
+                account.directory.note(head, begins + at);
+                account.frames += 1;
+            }
+            writer.write(block.parts, block.len, block.crc, Way::Unsynced).await?;
+        }
+        let synced = if planted!(UnprovenTailDurable) { Ok(()) } else { writer.file.sync().await };
+        synced?;
+        writer.name(disk, dir, &taken.path).await?;
+        (account.len, account.last_batch) = (writer.len, header.whole_upto);
+        self.replay.segments.insert(header.sequence, account);
+        Ok(writer)
+    }
+}
+
+/// The list of dropped batches in the form that the state has.
+fn kept(dropped_batches: Option<(DroppedBatches, Option<Place>)>) -> Option<Kept<DroppedBatches>> {
+    dropped_batches.map(|(value, place)| Kept { value, place })
+}
+
+/// Marks a segment as full, without a footer.
+fn full(mut account: Segment) -> Segment {
+    account.stage = Stage::Full;
+    account
+}

@@ -1,0 +1,315 @@
+//! Corruption found while the log runs: marks entries as faulty and takes their repairs.
+//!
+//! Invariants: an entry is marked as faulty only while the index says that it lies where the damage
+//! is; a repair changes no entry, it restores bytes that match the entry's checksum; a damaged
+//! footer is written again from its segment's blocks. Must not fetch from peers: `raft/repair.rs`
+//! does.
+
+use std::io;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use tristream_base::disk::File;
+use tristream_boxed::boxed;
+use tristream_proto::domain::GroupId;
+
+use super::fetch::fetch_head;
+use super::fetch::fetch_payload;
+use super::frame::{Frame, Head, What};
+use super::group::{Dying, Place};
+use super::scan::{Next, Scanner};
+use super::segment::directory::Position;
+use super::segment::footer::{Trailer, offset_of};
+use super::segment::{Directory, Header, footer, name};
+use super::state::{Done, Stage, State, Write, removed};
+use super::{Entry, EntryId, EntryKind, Faulty, Shared, writer};
+
+impl Shared {
+    /// A reader found an entry damaged at `place`; `head` is given if it is intact. Marks the entry
+    /// as faulty and returns that as the error. `Ok`: the entry lies elsewhere by now, read it
+    /// again.
+    #[boxed]
+    pub(super) async fn suspect(
+        &self,
+        group: GroupId,
+        id: EntryId,
+        place: Place,
+        head: Option<Head>,
+    ) -> io::Result<()> {
+        let is_lost = head.is_none();
+        if is_lost
+            && (self.repair_footer(place.segment).await?
+                || self.is_elsewhere(group, id, place).await?)
+        {
+            return Ok(());
+        }
+        let mut state = self.state.lock();
+        if !lies_at(&state, group, id, place) {
+            return Ok(());
+        }
+        let index = id.index;
+        if let Some(known) = state.groups.get_mut(&group)
+            && known.faulty.insert(index, head).is_none()
+        {
+            drop(state);
+            self.metrics.observe_faulty();
+            let segment = name(place.segment);
+            tracing::warn!(%group, index, segment, at = place.offset, "log entry is damaged on disk");
+        }
+        Err(Faulty { group, index }.error())
+    }
+
+    /// Whether the footer says that the entry lies elsewhere in the segment: another task wrote the
+    /// footer again after the reader had looked up the place.
+    async fn is_elsewhere(&self, group: GroupId, id: EntryId, place: Place) -> io::Result<bool> {
+        let known = {
+            let state = self.state.lock();
+            let group = state.groups.get(&group);
+            // The place of a repair is in memory, not in the footer.
+            let group = group.filter(|known| known.place(id.index).is_none());
+            let run = group.and_then(|known| known.run(id.index)).copied();
+            let run = run.filter(|run| run.segment == place.segment);
+            let segment = state.segments.get(&place.segment);
+            run.zip(segment.and_then(|known| known.trailer()))
+        };
+        let (Some((run, trailer)), Some(file)) = (known, self.file(place.segment)?) else {
+            return Ok(false);
+        };
+        let at = run.table_at + (id.index - run.first);
+        let positions = trailer.read_positions(&*file, at, 1).await?;
+        Ok(positions.first().is_some_and(|found| offset_of(*found) != place.offset))
+    }
+
+    pub(super) async fn repair(&self, group: GroupId, entry: Entry) -> io::Result<()> {
+        let room = self.room_for(entry.payload.len()).await?;
+        let (durable, answer) = oneshot::channel();
+        let frame = Frame::repair(group, entry);
+        {
+            let mut state = self.state.lock();
+            if !check_repair(&mut state, group, &frame)? {
+                return Ok(());
+            }
+            let frames = vec![(state.ticket(), frame)];
+            let done = Done::new(Box::new(move |result| {
+                // The caller may have stopped waiting.
+                let _ = durable.send(result);
+            }));
+            let (done, room) = (Some(done), Some(room));
+            state.enqueue(Write { frames, dying: Dying::default(), done, room });
+        }
+        self.work.notify_one();
+        answer.await.unwrap_or_else(|_| Err(self.stopped()))?;
+        self.metrics.observe_repaired();
+        Ok(())
+    }
+
+    pub(super) async fn read_checkpoint(
+        &self,
+        group: GroupId,
+        applied: EntryId,
+    ) -> io::Result<Option<Bytes>> {
+        loop {
+            let (place, salt) = {
+                let state = self.state.lock();
+                let Some(known) = state.groups.get(&group) else { return Ok(None) };
+                let Some(kept) = known.checkpoint(applied).filter(|_| known.holds(applied)) else {
+                    return Ok(None);
+                };
+                if let Some(bytes) = &kept.state {
+                    return Ok(Some(bytes.clone()));
+                }
+                let Some(place) = kept.place else { return Ok(None) };
+                let Some(segment) = state.segments.get(&place.segment) else { return Ok(None) };
+                (place, segment.header.salt)
+            };
+            let Some(file) = self.file(place.segment)? else { continue };
+            let head = fetch_head(&*file, salt, place.offset).await;
+            let head = head
+                .filter(|head| head.group == group && head.what == What::Checkpoint { applied });
+            let bytes = match &head {
+                Some(head) => fetch_payload(&*file, place.offset, head).await?,
+                None => None,
+            };
+            if bytes.is_some() {
+                return Ok(bytes);
+            }
+            if self.forget_checkpoint(group, applied, place) {
+                let (index, segment) = (applied.index, name(place.segment));
+                return Err(super::segment::damaged(format!(
+                    "group {group}: the checkpoint at {index} is damaged, in segment {segment}"
+                )));
+            }
+        }
+    }
+
+    /// Marks an entry as faulty again whose repair is damaged, too.
+    pub(super) fn forget_repair(&self, group: GroupId, index: u64, place: Place) {
+        let mut state = self.state.lock();
+        if let Some(known) = state.groups.get_mut(&group)
+            && known.repairs.get(&index) == Some(&place)
+        {
+            known.repairs.remove(&index);
+            known.faulty.insert(index, None);
+        }
+    }
+
+    /// Forgets a damaged checkpoint; `false` when it lies elsewhere by now.
+    pub(super) fn forget_checkpoint(&self, group: GroupId, applied: EntryId, place: Place) -> bool {
+        let mut state = self.state.lock();
+        let Some(known) = state.groups.get_mut(&group) else { return true };
+        let before = known.checkpoints.len();
+        known
+            .checkpoints
+            .retain(|kept| kept.id != applied || kept.place != Some(place) || kept.state.is_some());
+        let forgotten = known.checkpoints.len() < before;
+        forgotten || known.checkpoint(applied).is_none()
+    }
+
+    /// Checks the footer of a sealed segment, and writes it again from the blocks if it is damaged.
+    /// `true`: it was damaged, so callers read again what they had read from it.
+    #[boxed]
+    pub(super) async fn repair_footer(&self, sequence: u64) -> io::Result<bool> {
+        let Ok(_alone) = self.footer_repair.acquire().await else { return Err(self.stopped()) };
+        let known = {
+            let state = self.state.lock();
+            state.segments.get(&sequence).and_then(|segment| {
+                Some((segment.header, segment.trailer()?, segment.len, segment.last_batch))
+            })
+        };
+        let Some((header, trailer, len, last_batch)) = known else { return Ok(false) };
+        let Some(file) = self.file(sequence)? else { return Ok(true) };
+        let intact = is_intact(&*file, &header, trailer).await;
+        if let Ok(true) = intact {
+            return Ok(false);
+        }
+        let Some(directory) = self.scan_again(&header, len).await? else {
+            // An I/O error of the disk is returned as such.
+            intact?;
+            return Err(footer::lost(&header));
+        };
+        let encoded = footer::encode(&header, &directory, len, last_batch);
+        writer::write_footer(&*file, &encoded).await?;
+        file.sync().await?;
+        // The new footer may list other checkpoints than the old one (opening leaves out damaged
+        // ones), so its parts may lie elsewhere. The numbers of the entries in its table stay the
+        // same.
+        if let Some(segment) = self.state.lock().segments.get_mut(&sequence) {
+            segment.stage = Stage::Sealed(encoded.trailer);
+        }
+        self.metrics.observe_footer_repaired();
+        tracing::warn!(segment = name(sequence), "rewrote the damaged footer of a log segment");
+        Ok(true)
+    }
+
+    /// Positions from a footer's table. `None`: the footer was damaged and is repaired now, so the
+    /// caller looks at the index again.
+    pub(super) async fn positions(
+        &self,
+        file: &dyn File,
+        segment: u64,
+        trailer: &Trailer,
+        at: u64,
+        count: u64,
+    ) -> io::Result<Option<Vec<Position>>> {
+        match trailer.read_positions(file, at, count).await {
+            Ok(positions) => Ok(Some(positions)),
+            Err(_) if self.repair_footer(segment).await? => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The directory that the blocks of a segment give; `None` when a block is damaged.
+    async fn scan_again(&self, header: &Header, len: u64) -> io::Result<Option<Directory>> {
+        let Some(file) = self.file(header.sequence)? else { return Ok(None) };
+        let mut scanner = Scanner::new(file, *header, len);
+        let mut directory = Directory::default();
+        while scanner.at < len {
+            let Next::Block(block) = scanner.next().await? else { return Ok(None) };
+            for found in block.frames {
+                directory.note(&found.head, found.offset);
+            }
+        }
+        Ok(Some(directory))
+    }
+
+    /// Reads the entries of a sealed segment whose heads lie in `from..to`, one by one, so that
+    /// damaged ones are marked as faulty.
+    pub(super) async fn check_entries(&self, sequence: u64, from: u64, to: u64) -> io::Result<()> {
+        let runs: Vec<_> = {
+            let state = self.state.lock();
+            let here = |(&id, group): (&GroupId, &super::group::Group)| {
+                let runs = group.runs().filter(|run| run.segment == sequence);
+                runs.map(|run| (id, *run)).collect::<Vec<_>>()
+            };
+            state.groups.iter().flat_map(here).collect()
+        };
+        let trailer = self.state.lock().segments.get(&sequence).and_then(|known| known.trailer());
+        let (Some(trailer), Some(file)) = (trailer, self.file(sequence)?) else { return Ok(()) };
+        for (group, run) in runs {
+            let positions = trailer.read_positions(&*file, run.table_at, run.count).await?;
+            for (index, position) in (run.first..).zip(positions) {
+                if (from..to).contains(&offset_of(position)) {
+                    // The read marks damage; any other error comes up again where it matters.
+                    let _ = self.read(group, index..index + 1, 1).await;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a footer is as it was written.
+async fn is_intact(file: &dyn File, header: &Header, trailer: Trailer) -> io::Result<bool> {
+    let same = Trailer::read(file, header).await? == Some(trailer);
+    let directory = trailer.read_directory(file, header).await?.is_some();
+    Ok(same && directory && trailer.table_is_intact(file, header).await?)
+}
+
+/// Whether the index says that this entry lies at `place`.
+fn lies_at(state: &State, group: GroupId, id: EntryId, place: Place) -> bool {
+    let Some(known) = state.groups.get(&group) else { return false };
+    if known.id(id.index) != Some(id) {
+        return false;
+    }
+    match known.place(id.index) {
+        Some(at) => at == place,
+        None => known.run(id.index).is_some_and(|run| {
+            run.segment == place.segment
+                && state
+                    .segments
+                    .get(&run.segment)
+                    .is_some_and(|segment| matches!(segment.stage, Stage::Sealed(_)))
+        }),
+    }
+}
+
+/// Whether the entry in this frame is faulty here; an error when the frame holds another entry.
+fn check_repair(state: &mut State, group: GroupId, frame: &Frame) -> io::Result<bool> {
+    if let Some(stop) = &state.stop {
+        return Err(stop.error());
+    }
+    let Some((id, kind)) = frame.head.entry() else { return Ok(false) };
+    let Some(known) = state.groups.get(&group) else { return Ok(false) };
+    if known.removed {
+        return Err(removed(group));
+    }
+    let Some(faulty) = known.faulty.get(&id.index) else { return Ok(false) };
+    let same = known.id(id.index) == Some(id)
+        && faulty.is_none_or(|head| is_same(&head, id, kind, &frame.head));
+    match same {
+        true => Ok(true),
+        false => Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            format!(
+                "group {group}: the replacement does not match the damaged entry at {}",
+                id.index
+            ),
+        )),
+    }
+}
+
+fn is_same(damaged: &Head, id: EntryId, kind: EntryKind, given: &Head) -> bool {
+    damaged.entry() == Some((id, kind))
+        && (damaged.len, damaged.payload_crc) == (given.len, given.payload_crc)
+        && damaged.stamp_ms == given.stamp_ms
+}

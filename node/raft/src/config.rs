@@ -1,0 +1,95 @@
+//! The timeouts of consensus, and the settings of openraft that follow from them.
+//!
+//! Invariant: every setting that would break a promise is off, and says why. Must not know any open group.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use openraft::SnapshotPolicy;
+use tristream_base::planted;
+use tristream_proto::domain::GroupId;
+
+use super::Renewal;
+
+/// openraft's lease in a group without heartbeats: a leader takes no proposals after it, so it must never end. `leader_status`
+/// keeps the lease that counts.
+const ENDLESS_MS: u64 = 20 * 365 * 24 * 3_600_000;
+
+/// How long a replica may take to receive and install a checkpoint.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Timeouts of every group.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// Between two heartbeats of a leader that sends any, and twice the time between two pulses.
+    pub heartbeat: Duration,
+    /// A follower misses its leader after such a silence.
+    pub election_timeout_min: Duration,
+    /// A leader misses its majority after such a silence: its lease.
+    pub election_timeout_max: Duration,
+    /// Off where tests make a node pass for one of an older program: then every group has timers of its own.
+    pub knows_pulses: bool,
+    /// When quiet replicas are reopened to free their memory; `None`: never.
+    pub renewal: Option<Renewal>,
+}
+
+impl Config {
+    pub(super) fn pulse(&self) -> Duration {
+        (self.heartbeat / 2).max(Duration::from_millis(5))
+    }
+
+    pub(super) fn lease(&self) -> Duration {
+        self.election_timeout_max
+    }
+
+    /// A node whose disk has been at one write for this long lets others lead.
+    pub(super) fn stall_max(&self) -> Duration {
+        2 * self.election_timeout_max
+    }
+
+    /// Whether a group has openraft's own heartbeats and elections.
+    pub(super) fn ticks(&self, id: GroupId) -> bool {
+        id.is_meta() || !self.knows_pulses
+    }
+
+    pub(super) fn openraft(&self, id: GroupId) -> anyhow::Result<Arc<openraft::Config>> {
+        let config = openraft::Config {
+            cluster_name: "tristream".to_owned(),
+            heartbeat_interval: self.heartbeat.as_millis() as u64,
+            election_timeout_min: self.election_timeout_min.as_millis() as u64,
+            election_timeout_max: self.election_timeout_max.as_millis() as u64,
+            // The log holds the shard's records, so no snapshot may replace it. `Group::purge_trimmed` purges
+            // what retention has trimmed.
+            snapshot_policy: SnapshotPolicy::Never,
+            install_snapshot_timeout: SNAPSHOT_TIMEOUT.as_millis() as u64,
+            max_in_snapshot_log_to_keep: u64::MAX >> 1,
+            replication_lag_threshold: u64::MAX >> 1,
+            max_payload_entries: 256,
+            // The appenders keep these queues short.
+            api_channel_size: Some(1024),
+            state_machine_channel_size: Some(256),
+            // openraft's timer puts 25 notifications a second into this queue, also while openraft waits for the disk.
+            // openraft before 0.10.2 then adds one itself, and waits for ever if the queue is full. So the queue is as
+            // long as openraft's default and takes 40 minutes to fill. Free places cost no memory.
+            notification_channel_size: Some(65_536),
+            // Resuming leadership in the same term after a restart loses acked writes: an entry that was
+            // sent but not synced is lost here, and its log id is given to another entry.
+            enable_leader_restore: Some(planted!(ResumedLeadership)),
+            enable_pre_vote: Some(true),
+            ..Default::default()
+        };
+        let config = match self.ticks(id) {
+            true => config,
+            false => openraft::Config {
+                enable_tick: false,
+                // Without ticks, this is only the time that the answer to a heartbeat may take.
+                heartbeat_interval: config.election_timeout_max,
+                election_timeout_min: ENDLESS_MS,
+                election_timeout_max: ENDLESS_MS + 1,
+                ..config
+            },
+        };
+        Ok(Arc::new(config.validate().context("settings of Raft")?))
+    }
+}

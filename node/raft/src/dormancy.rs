@@ -1,0 +1,260 @@
+//! Dormancy: the replica of a *retired* group (a closed shard) ends its consensus, and stays a state and a range of the
+//! log that can be read. It wakes when this node or a peer needs consensus, as for a trim.
+//!
+//! Invariant: to Raft, falling dormant is a crash and waking is a restart, so a mistake here costs time, never a record.
+//! Each replica decides alone (docs/internals/decisions/008-closed-shards-fall-dormant.md). Must not know why a group is retired,
+//! nor who opens it again.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+use tristream_base::tasks::Tasks;
+use tristream_proto::domain::GroupId;
+
+use super::group::{Group, Inner};
+use super::groups::Groups;
+use super::leader_status::Standing;
+use super::peer_liveness::is_within;
+use super::{Machine, snapshot};
+
+const TICK: Duration = Duration::from_millis(500);
+/// With many replicas that wait to fall dormant, the pause is this for each.
+const TICK_PER_GROUP: Duration = Duration::from_micros(1_500);
+/// How many replicas are examined at a time.
+const AT_ONCE: usize = 32;
+/// For how many leases after it was needed a replica stays awake. It stands for election only in the first one, so a
+/// leader that falls dormant finds no follower that would replace it.
+const AWAKE_LEASES: u32 = 2;
+
+/// What the retired replicas of a node share.
+#[derive(Default)]
+pub(super) struct Retired {
+    /// Those that still run consensus.
+    awake: Mutex<BTreeSet<GroupId>>,
+    /// Those that were woken since `woken` last returned.
+    woken: Mutex<BTreeSet<GroupId>>,
+    arrived: Notify,
+}
+
+impl Retired {
+    pub(super) async fn woken(&self) -> BTreeSet<GroupId> {
+        self.arrived.notified().await;
+        std::mem::take(&mut self.woken.lock())
+    }
+}
+
+/// Where one replica is on its way into dormancy and out of it.
+#[derive(Default)]
+pub(super) struct Dormancy {
+    stage: Stage,
+    /// A replica that is being renewed is woken, too, but its state is not final.
+    is_retired: bool,
+    /// When consensus was last needed.
+    needed: Option<Instant>,
+    /// Its clones keep the replica awake.
+    keepers: Arc<()>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Active,
+    Retired,
+    Dormant,
+    /// It waits to be opened again.
+    Woken(By),
+}
+
+/// Who needs consensus.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum By {
+    /// A request that needs a leader: this replica stands for election at once.
+    Request,
+    /// A peer, or the group's own work: this replica leaves the election to others for a while.
+    Group,
+}
+
+impl<M: Machine> Group<M> {
+    /// Lets this replica fall dormant. Its state must be final as far as readers care: it will not look for a leader
+    /// unless somebody asks.
+    pub fn retire(&self) {
+        let inner = &self.inner;
+        let mut dormancy = inner.dormancy.lock();
+        if dormancy.stage != Stage::Active || inner.config.ticks(inner.id) {
+            return;
+        }
+        (dormancy.stage, dormancy.is_retired) = (Stage::Retired, true);
+        // The followers may retire a little later.
+        dormancy.needed = inner.leadership.borrow().ready_here.then(Instant::now);
+        drop(dormancy);
+        inner.retired.awake.lock().insert(inner.id);
+    }
+
+    /// Whether [`Group::retire`] was called.
+    pub fn is_retired(&self) -> bool {
+        self.inner.is_retired()
+    }
+
+    /// Whether this replica is dormant and waits to be opened again.
+    pub fn is_woken(&self) -> bool {
+        matches!(self.inner.dormancy.lock().stage, Stage::Woken(_))
+    }
+
+    /// Takes over what the replica was woken for in whose place this one was opened.
+    pub fn succeed(&self, former: &Group<M>) {
+        let stage = former.inner.dormancy.lock().stage;
+        if let Stage::Woken(by) = stage {
+            self.inner.rouse(by);
+        }
+    }
+
+    /// This replica does not fall dormant while the result lives.
+    pub fn keep_awake(&self) -> impl Send + use<M> {
+        self.inner.dormancy.lock().keepers.clone()
+    }
+}
+
+impl Inner {
+    pub(super) fn is_retired(&self) -> bool {
+        self.dormancy.lock().is_retired
+    }
+
+    pub(super) fn is_dormant(&self) -> bool {
+        matches!(self.dormancy.lock().stage, Stage::Dormant | Stage::Woken(_))
+    }
+
+    /// Notes that consensus is needed. Returns whether it runs; if not, it soon will.
+    pub(super) fn rouse(&self, by: By) -> bool {
+        let mut dormancy = self.dormancy.lock();
+        match dormancy.stage {
+            Stage::Active => true,
+            Stage::Retired => {
+                let before = dormancy.needed.replace(Instant::now());
+                drop(dormancy);
+                match by {
+                    _ if is_within(before, self.config.lease()) => {}
+                    By::Request => self.news.urge(self.id),
+                    By::Group => self.news.changed(self.id),
+                }
+                true
+            }
+            Stage::Dormant => {
+                dormancy.stage = Stage::Woken(by);
+                self.retired.woken.lock().insert(self.id);
+                self.retired.arrived.notify_one();
+                false
+            }
+            Stage::Woken(_) => false,
+        }
+    }
+
+    /// How many entries this replica has got since it was opened. `None` if it cannot be renewed.
+    pub(super) fn wear(&self) -> Option<u64> {
+        let is_active = self.dormancy.lock().stage == Stage::Active;
+        let may_renew = is_active && self.id.is_shard() && !self.config.ticks(self.id);
+        let last = self.log.state().last.filter(|_| may_renew)?;
+        Some(last.index.saturating_sub(self.opened_at))
+    }
+
+    /// Has this replica opened again at once, as if it were dormant and needed. Returns whether it will be.
+    pub(super) fn renew(&self) -> bool {
+        let mut dormancy = self.dormancy.lock();
+        let is_free = dormancy.stage == Stage::Active && Arc::strong_count(&dormancy.keepers) == 1;
+        if is_free {
+            dormancy.stage = Stage::Dormant;
+        }
+        drop(dormancy);
+        is_free && !self.rouse(By::Group)
+    }
+
+    /// The same for work on the log.
+    pub(super) fn check_awake(&self) -> io::Result<()> {
+        match self.is_dormant() && !self.rouse(By::Group) {
+            true => Err(io::Error::other("the group is dormant and is waking up: try again")),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether this replica can do without a leader.
+    pub(super) fn needs_no_leader(&self) -> bool {
+        let is_unneeded = self.dormancy.lock().is_unneeded(self.config.lease());
+        let last = || self.log.state().last.map(|id| id.index);
+        let applied = || *self.shared.applied.borrow();
+        is_unneeded
+            && applied() >= last()
+            && !self.transport.neighbours.iter().any(|(_, peer)| peer.needs_every_leader())
+    }
+
+    /// Takes the next step towards dormancy, if one is due.
+    pub(super) async fn doze(&self) {
+        let (standing, status) = (self.standing(), self.status());
+        let lags = status.matched.iter().any(|(_, matched)| *matched < status.last_index);
+        match standing {
+            Standing::Stopped | Standing::Follows { .. } => return,
+            Standing::Idle if self.is_learner() => return,
+            // An entry may have come since `takeover` found that it needs no leader.
+            Standing::Unled { .. } => return self.news.changed(self.id),
+            Standing::Leads { .. } if lags => {
+                self.rouse(By::Group);
+                return;
+            }
+            Standing::Leads { .. } | Standing::Yields | Standing::Idle => {}
+        }
+        if !self.needs_no_leader() {
+            return;
+        }
+        // So that it wakes without reading entries. Whoever retired the group purges up to there in time.
+        let state = self.log.state();
+        if state.checkpoint.map(|id| id.index) < status.applied {
+            return drop(timeout(self.config.lease(), self.checkpoint()).await);
+        }
+        let purgeable = self.shared.machine.lock().purgeable();
+        if snapshot::choose(&self.log, purgeable) > state.purged || !self.begin_dormancy() {
+            return;
+        }
+        tracing::debug!(group = %self.id, "group is becoming dormant");
+        self.ending.cancel();
+        // An error is that of the log, which stops the node.
+        let _ = self.raft.shutdown().await;
+    }
+
+    fn begin_dormancy(&self) -> bool {
+        let mut dormancy = self.dormancy.lock();
+        let is_due = dormancy.is_unneeded(self.config.lease() * AWAKE_LEASES);
+        if is_due {
+            dormancy.stage = Stage::Dormant;
+            self.retired.awake.lock().remove(&self.id);
+        }
+        is_due
+    }
+}
+
+impl Dormancy {
+    fn is_unneeded(&self, time: Duration) -> bool {
+        self.stage == Stage::Retired
+            && !is_within(self.needed, time)
+            && Arc::strong_count(&self.keepers) == 1
+    }
+}
+
+/// Lets retired replicas fall dormant, until `groups` returns `None`: the node has closed its groups.
+pub(super) async fn run(retired: Arc<Retired>, tasks: Tasks, groups: impl Fn() -> Option<Groups>) {
+    loop {
+        let count = retired.awake.lock().len();
+        tasks.tick(TICK.max(TICK_PER_GROUP * count as u32)).await;
+        let Some(groups) = groups() else { return };
+        let mut steps = Vec::new();
+        retired.awake.lock().retain(|id| {
+            let Some(group) = groups.peer(*id) else { return false };
+            steps.push(async move { group.doze().await });
+            true
+        });
+        futures::stream::iter(steps).for_each_concurrent(AT_ONCE, |step| step).await;
+    }
+}

@@ -1,0 +1,498 @@
+//! `Group`: a handle on one open Raft group, with its proposals, reads, read barrier (ReadIndex), checkpoints
+//! and purges.
+//!
+//! Invariant: a read shows only applied entries, and a quorum confirms every read barrier. Must not know other
+//! groups, or what a command means.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use openraft::LinearizerOption;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
+use openraft::impls::ProgressResponder;
+use openraft::metrics::RaftDataMetrics;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tristream_base::disk::FreeSpace;
+use tristream_base::planted;
+use tristream_log::{Entry, EntryId, GroupLog};
+use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::wire::GroupCheckpoint;
+
+use super::ack_tracker::Copies;
+use super::dormancy::{By, Dormancy, Retired};
+use super::leader_status::Heard;
+use super::membership::is_voter;
+use super::network::Transport;
+use super::readers::{Reader, Readers};
+use super::repairing_log::{READER_TIMEOUT, RepairingLog};
+use super::state_machine::{Shared, StateMachine};
+use super::takeover::News;
+use super::takeover::Pledge;
+use super::types::{Command, LeaderId, Types};
+use super::{Config, Leadership, Machine, ProposeError, Status, checkpoint_recovery, discard};
+
+pub(super) type Raft = openraft::Raft<Types, StateMachine>;
+
+const OUT_OF_TOUCH: &str = "the leader has lost contact with the majority";
+
+/// A handle on one open group. Clones are cheap.
+pub struct Group<M: Machine> {
+    pub(super) inner: Arc<Inner>,
+    /// The same as `inner.shared`, with the type of its machine.
+    pub(super) shared: Arc<Shared<M>>,
+}
+
+/// A group without the type of its machine, so that consensus is compiled once.
+pub(super) struct Inner {
+    pub(super) id: GroupId,
+    pub(super) me: NodeId,
+    pub(super) raft: Raft,
+    pub(super) readers: Readers,
+    pub(super) log: GroupLog,
+    pub(super) repairing_log: RepairingLog,
+    pub(super) transport: Arc<Transport>,
+    pub(super) shared: Arc<Shared>,
+    pub(super) is_for_readers: fn(&Bytes) -> bool,
+    pub(super) leadership: watch::Sender<Leadership>,
+    pub(super) config: Config,
+    pub(super) news: Arc<News>,
+    /// Whether the group was opened to be moved here, so that this replica began as a learner.
+    pub(super) is_incoming: bool,
+    /// See [`super::discard`].
+    pub(super) floor: Option<EntryId>,
+    /// Held during a step of a move.
+    pub(super) moving: tokio::sync::Mutex<()>,
+    /// The term in which the group was opened here.
+    pub(super) opened_in: u64,
+    /// The last entry of its log at that time.
+    pub(super) opened_at: u64,
+    /// The last term whose leadership this replica began to transfer. openraft takes no more proposals in it.
+    pub(super) handed_over_in: AtomicU64,
+    pub(super) heard: Heard,
+    /// The newest entry that a leader's heartbeat has called committed.
+    pub(super) leader_committed: AtomicU64,
+    pub(super) pledge: Mutex<Pledge>,
+    pub(super) room: FreeSpace,
+    /// This replica must not stay leader: it sends no heartbeats and claims nothing, so that the others elect another one.
+    pub(super) is_resigning: AtomicBool,
+    /// Cancelled when the group closes; ends all waits for repairs.
+    pub(super) closing: CancellationToken,
+    /// Cancelled when the group closes or falls dormant: consensus ends on purpose.
+    pub(super) ending: CancellationToken,
+    pub(super) dormancy: Mutex<Dormancy>,
+    pub(super) retired: Arc<Retired>,
+    /// Set when openraft's task has ended, however it did.
+    pub(super) has_ended: AtomicBool,
+}
+
+impl<M: Machine> Clone for Group<M> {
+    fn clone(&self) -> Self {
+        Group { inner: self.inner.clone(), shared: self.shared.clone() }
+    }
+}
+
+/// A proposal that is in the leader's queue. It resolves when the command is committed and applied.
+pub type Proposal<R> = BoxFuture<'static, Result<(EntryId, R), ProposeError>>;
+
+impl<M: Machine> Group<M> {
+    /// The group's id.
+    pub fn id(&self) -> GroupId {
+        self.inner.id
+    }
+
+    /// Proposes `command`, if this node leads in `term` (`None`: in any term).
+    ///
+    /// Returns as soon as the command has its place in the order, so commands of successive calls stay in
+    /// order. The returned future resolves when the command is committed and applied, or when this node
+    /// can no longer do so. It has no deadline: the caller sets one. Dropping the future does not withdraw
+    /// the command.
+    pub async fn propose(
+        &self,
+        command: Bytes,
+        term: Option<u64>,
+    ) -> Result<Proposal<M::Reply>, ProposeError> {
+        self.inner.rouse(By::Group);
+        if !self.in_touch() {
+            let refused = ProposeError::Unavailable(OUT_OF_TOUCH.to_owned());
+            return Ok(Box::pin(std::future::ready(Err(refused))));
+        }
+        let (responder, done) = ProgressResponder::complete_only();
+        let mut write = self.inner.raft.write(Command(command)).responder(responder);
+        if let Some(term) = term {
+            write = write.with_leader(LeaderId { term, node_id: self.inner.me.0 });
+        }
+        write.await.map_err(|fatal| ProposeError::Unavailable(fatal.to_string()))?;
+        let outcome = async move {
+            let written = match done.await {
+                Ok(Ok(written)) => written,
+                Ok(Err(error)) => return Err(write_error(error)),
+                Err(_) => return Err(ProposeError::Unknown("the group stopped".to_owned())),
+            };
+            let at = super::convert::entry_id(&written.log_id);
+            let reply = written.data.into_inner().and_then(|reply| reply.downcast().ok());
+            match reply {
+                Some(reply) => Ok((at, *reply)),
+                // A machine replies to every command, so this is a bug.
+                None => Err(ProposeError::Unknown("the state machine did not reply".to_owned())),
+            }
+        };
+        Ok(Box::pin(outcome))
+    }
+
+    /// The read barrier: the index that a replica must have applied to show everything that was acked
+    /// before this call. The leader confirms with a quorum that it still leads. Leader only.
+    pub async fn read_barrier(&self, deadline: Duration) -> Result<u64, ProposeError> {
+        if planted!(StaleLeaderRead) && self.status().leader == Some(self.inner.me) {
+            return Ok(self.status().applied.unwrap_or_default());
+        }
+        let leads_here = self.inner.leadership.borrow().leader == Some(self.inner.me);
+        if leads_here && self.inner.is_resigning.load(Ordering::Relaxed) {
+            // It sends no heartbeats, so another replica is about to lead.
+            let why = "the leader cannot read its log and is waiting to be replaced".to_owned();
+            return Err(ProposeError::Unavailable(why));
+        }
+        match tokio::time::timeout(deadline, self.confirmed_index()).await {
+            Ok(Ok(index)) => Ok(index),
+            Ok(Err(why)) => {
+                self.want_leader();
+                let leader = self.inner.leadership.borrow().leader;
+                match leader {
+                    Some(leader) if leader != self.inner.me => {
+                        Err(ProposeError::NotLeader { leader: Some(leader) })
+                    }
+                    _ => Err(ProposeError::Unavailable(why)),
+                }
+            }
+            Err(_) => Err(ProposeError::Unavailable("no quorum responded in time".to_owned())),
+        }
+    }
+
+    /// An index that is committed, and not below any that was committed when this was called: a quorum confirms that
+    /// this node still led after the call.
+    ///
+    /// A new leader gets the index of its own first entry, and waits until an entry at that index is committed (Ongaro,
+    /// Consensus: Bridging Theory and Practice, 2014, section 6.4). Without the wait, the next leader's log could end
+    /// before that index, and a reader that began behind it would miss the entries that the next leader puts there.
+    async fn confirmed_index(&self) -> Result<u64, String> {
+        // openraft could ask the quorum itself (`ReadPolicy::ReadIndex`). But before 0.10.2 it takes a late answer to an
+        // old request for one to a new request, and confirms a leader that was replaced. So it only gives the index,
+        // and the followers are asked here.
+        let in_touch =
+            LinearizerOption::new(None, true).with_wait_timeout(self.inner.config.lease());
+        let barrier = self.inner.raft.get_read_linearizer(in_touch).await;
+        let barrier = barrier.map_err(|error| error.to_string())?;
+        let (index, leader) =
+            (barrier.read_log_id().index(), *barrier.read_log_id().committed_leader_id());
+        if !self.inner.is_followed(leader).await {
+            return Err(OUT_OF_TOUCH.to_owned());
+        }
+        let is_committed = |now: &RaftDataMetrics<Types>| {
+            now.local_committed.as_ref().is_some_and(|id| id.index() >= index)
+        };
+        let mut leadership = self.watch_leader();
+        tokio::select! {
+            biased;
+            committed = self.inner.wait_until(is_committed) => committed.map_err(|error| error.to_string())?,
+            _ = leadership.wait_for(|now| now.term > leader.term) => return Err("another node is the leader".to_owned()),
+        }
+        Ok(index)
+    }
+
+    /// The applied entries from `from` on, up to about `bytes_max` bytes, but at least one if there is any. Repairs
+    /// damaged entries first.
+    pub async fn read(&self, from: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        let applied = *self.inner.shared.applied.borrow();
+        let end = applied.map_or(0, |applied| applied + 1);
+        if from >= end {
+            return Ok(Vec::new());
+        }
+        self.inner.repairing_log.read(from..end, bytes_max, READER_TIMEOUT).await
+    }
+
+    /// Index of the first entry whose stamp is at least `stamp_ms`, or of an entry without a stamp directly
+    /// before it; `None` when there is none. The entry may not be applied yet.
+    ///
+    /// # Errors
+    /// The disk's. Trying again is safe.
+    pub async fn find_stamp(&self, stamp_ms: u64) -> io::Result<Option<u64>> {
+        self.inner.log.find_stamp(stamp_ms).await
+    }
+
+    /// Index of the newest applied entry; changes as entries are applied.
+    pub fn applied(&self) -> watch::Receiver<Option<u64>> {
+        self.inner.shared.applied.subscribe()
+    }
+
+    /// Has this replica learn of commits at once, while the result lives and for a while after.
+    pub fn reader(&self) -> Reader {
+        self.inner.readers.join()
+    }
+
+    /// The newest entry that a leader's heartbeat has called committed. This replica may lack it.
+    pub fn leader_committed(&self) -> u64 {
+        self.inner.leader_committed.load(Ordering::Relaxed)
+    }
+
+    /// The state of the group, as this node sees it.
+    pub fn status(&self) -> Status {
+        self.inner.status()
+    }
+
+    /// Why the group has stopped on this node. `None` while it runs, and once it was closed.
+    pub fn stopped(&self) -> Option<String> {
+        self.inner.stopped()
+    }
+
+    /// Who leads the group; the receiver wakes when that changes.
+    pub fn watch_leader(&self) -> watch::Receiver<Leadership> {
+        self.inner.leadership.subscribe()
+    }
+
+    /// Who leads the group with a majority behind it: see [`Status::led_by`].
+    pub fn led_by(&self) -> Option<NodeId> {
+        self.inner.led_by()
+    }
+
+    /// Whether a majority answered this leader within its lease. Always true on a follower.
+    pub fn in_touch(&self) -> bool {
+        self.inner.in_touch()
+    }
+
+    /// A request has found no leader here. If the group has none, its election goes before those that nobody waits for.
+    /// Wakes a dormant replica.
+    pub fn want_leader(&self) {
+        self.inner.rouse(By::Request);
+        self.inner.news.want(self.inner.id);
+    }
+
+    /// Why the group takes no more records, if the disk of a voter is nearly full.
+    pub fn no_room(&self) -> Option<String> {
+        self.inner.room.refusal(|node| is_voter(&self.inner.raft, node))
+    }
+
+    /// Runs `look` on the machine's current state. `look` must be quick: it blocks the group.
+    pub fn inspect<T>(&self, look: impl FnOnce(&M) -> T) -> T {
+        look(&self.shared.machine.lock())
+    }
+
+    /// Changes the machine on this node only. The change must not influence how the machine applies later
+    /// entries, or the replicas would diverge. `change` must be quick: it blocks the group.
+    pub fn amend<T>(&self, change: impl FnOnce(&mut M) -> T) -> T {
+        change(&mut self.shared.machine.lock())
+    }
+}
+
+impl<M: Machine> Group<M> {
+    /// Everything up to here was purged from the local log.
+    pub fn purged(&self) -> Option<u64> {
+        self.inner.log.state().purged.map(|purged| purged.index)
+    }
+
+    /// The id of the entry at `index` in the local log.
+    pub fn entry_id(&self, index: u64) -> Option<EntryId> {
+        self.inner.log.id(index)
+    }
+
+    /// Whether the entry at `index` can be read without the disk.
+    pub fn is_in_memory(&self, index: u64) -> bool {
+        self.inner.log.is_in_memory(index)
+    }
+
+    /// Which nodes have the entries that this one made.
+    pub fn copies(&self) -> &Copies {
+        &self.inner.transport.copies
+    }
+
+    /// The last entry that the newest checkpoint in the local log covers.
+    pub fn checkpointed(&self) -> Option<u64> {
+        self.inner.log.state().checkpoint.map(|id| id.index)
+    }
+
+    /// Checkpoints the state as of the newest applied entry into the local log, on this node only. Does
+    /// nothing when the newest checkpoint is as new.
+    ///
+    /// # Errors
+    /// The group has stopped, or the log has. Trying again is safe.
+    pub async fn checkpoint(&self) -> io::Result<()> {
+        self.inner.checkpoint().await
+    }
+
+    /// Purges the local log up to the newest checkpoint at or below `Machine::purgeable`. Returns the index
+    /// up to which it will be purged; `None` when there is nothing to purge. A leader that is sending some
+    /// of these entries to a replica purges them later.
+    ///
+    /// # Errors
+    /// The group has stopped, or gave no answer within `deadline`. Trying again is safe.
+    pub async fn purge_trimmed(&self, deadline: Duration) -> io::Result<Option<u64>> {
+        let Inner { raft, log, shared, .. } = &*self.inner;
+        let purgeable = shared.machine.lock().purgeable();
+        let Some(upto) = super::snapshot::choose(log, purgeable).map(|id| id.index) else {
+            return Ok(None);
+        };
+        if log.state().purged.is_some_and(|purged| purged.index >= upto) {
+            return Ok(None);
+        }
+        self.inner.check_awake()?;
+        // openraft purges only what a snapshot covers. The snapshot is this checkpoint, and not a newer one,
+        // so that a replica that installs it still gets all retained entries.
+        let is_built =
+            |now: &RaftDataMetrics<Types>| now.snapshot.as_ref().map(|id| id.index()) >= Some(upto);
+        if !is_built(&raft.data_metrics().borrow_watched()) {
+            raft.trigger().snapshot().await.map_err(io::Error::other)?;
+        }
+        tokio::time::timeout(deadline, self.inner.wait_until(is_built)).await??;
+        raft.trigger().purge_log(upto).await.map_err(io::Error::other)?;
+        // openraft purges nothing that it is sending, so a slow learner would fill this disk with expired records.
+        let Status { members, matched, .. } = self.status();
+        let is_overtaken = |(node, at): &(NodeId, _)| !members.contains(node) && *at < Some(upto);
+        let overtaken = matched.into_iter().filter(is_overtaken);
+        for arrears in overtaken.filter_map(|(node, _)| self.inner.transport.arrears(node)) {
+            arrears.overtake(self.inner.id);
+        }
+        Ok(Some(upto))
+    }
+}
+
+fn write_error(error: ClientWriteError<Types>) -> ProposeError {
+    match error {
+        ClientWriteError::ForwardToLeader(forward) => forward_error(&forward),
+        // The entry was in this node's log and may be in others', so a new leader may commit it.
+        other => ProposeError::Unknown(other.to_string()),
+    }
+}
+
+fn forward_error(forward: &ForwardToLeader<Types>) -> ProposeError {
+    match forward.reason {
+        ForwardReason::LeaseExpired => ProposeError::Unavailable(OUT_OF_TOUCH.to_owned()),
+        _ => ProposeError::NotLeader { leader: forward.leader_id.map(NodeId) },
+    }
+}
+
+impl Inner {
+    /// Waits, without a deadline, until `is_so` holds for the group's log on this node.
+    ///
+    /// # Errors
+    /// The group has stopped.
+    pub(super) async fn wait_until(
+        &self,
+        is_so: impl Fn(&RaftDataMetrics<Types>) -> bool,
+    ) -> io::Result<()> {
+        let mut metrics = self.raft.data_metrics();
+        while !is_so(&metrics.borrow_watched()) {
+            metrics.changed().await.map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    /// A checkpoint that covers `index`, for a replica that cannot go on without one.
+    pub(super) async fn checkpoint_that_covers(&self, index: u64) -> io::Result<GroupCheckpoint> {
+        let purgeable = || self.shared.machine.lock().purgeable();
+        let found = checkpoint_recovery::serve(&self.log, purgeable(), index).await?;
+        let applied = *self.shared.applied.borrow();
+        // An idle group, and the metadata group, may take no checkpoint of their own for a long time.
+        if found.last.is_none() && purgeable() >= applied && applied >= Some(index) {
+            self.checkpoint().await?;
+            return checkpoint_recovery::serve(&self.log, purgeable(), index).await;
+        }
+        Ok(found)
+    }
+
+    pub(super) async fn checkpoint(&self) -> io::Result<()> {
+        self.check_awake()?;
+        let done = self.raft.with_state_machine(|driver: &mut StateMachine| {
+            Box::pin(async move { driver.checkpoint_now().await })
+        });
+        done.await.map_err(io::Error::other)?
+    }
+
+    pub(super) fn stopped(&self) -> Option<String> {
+        if self.ending.is_cancelled() {
+            return None;
+        }
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        match &metrics.running_state {
+            Err(error) => Some(error.to_string()),
+            // A panic leaves no error.
+            Ok(()) => {
+                self.has_ended.load(Ordering::Relaxed).then(|| "consensus panicked".to_owned())
+            }
+        }
+    }
+
+    pub(super) fn status(&self) -> Status {
+        let (stopped, is_retired, runs) = (self.stopped(), self.is_retired(), !self.is_dormant());
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let mut members: Vec<NodeId> = metrics.membership_config.voter_ids().map(NodeId).collect();
+        members.sort_unstable();
+        let matched = metrics.replication.iter().filter(|_| runs).flatten();
+        let age_ms =
+            |at: Option<tokio::time::Instant>| at.map(|at| at.elapsed().as_millis() as u64);
+        Status {
+            leader: metrics.current_leader.filter(|_| runs).map(NodeId),
+            proof_age_ms: age_ms(self.proof(&metrics)),
+            lease_ms: self.config.lease().as_millis() as u64,
+            term: metrics.current_term,
+            members,
+            last_index: metrics.last_log_index,
+            committed: metrics.local_committed.as_ref().map(|id| id.index()),
+            applied: metrics.last_applied.as_ref().map(|id| id.index()),
+            purged: metrics.purged.as_ref().map(|id| id.index()),
+            matched: matched
+                .map(|(node, id)| (NodeId(*node), id.as_ref().map(|id| id.index())))
+                .collect(),
+            quorum_ack_age_ms: age_ms(self.quorum_answer(&metrics)),
+            silent_ms: self.answers(&metrics).map(|(node, at)| (node, age_ms(at))).collect(),
+            stopped,
+            is_retired,
+        }
+    }
+
+    /// Publishes who leads, according to openraft and to the entries that are applied here.
+    pub(super) fn refresh_leadership(&self) -> Leadership {
+        let server = self.raft.server_metrics();
+        let server = server.borrow_watched();
+        let vote = server.vote.leader_id();
+        let leader = server.current_leader.map(NodeId);
+        let here = leader == Some(self.me) && server.vote.is_committed();
+        let own_entry_applied =
+            *self.shared.applied_leader.borrow() == Some((vote.term, vote.node_id));
+        let now = Leadership {
+            leader,
+            term: vote.term,
+            ready_here: here && vote.node_id == self.me.0 && own_entry_applied,
+        };
+        // Only a message of a new leader makes a follower name it, though the answer may still wait for the disk.
+        let before = *self.leadership.borrow();
+        if leader.is_some()
+            && now.term != self.opened_in
+            && (before.leader, before.term) != (leader, now.term)
+        {
+            self.heard.now();
+        }
+        self.leadership.send_if_modified(|old| std::mem::replace(old, now) != now);
+        now
+    }
+
+    /// Whether this replica may stand for election.
+    ///
+    /// # Errors
+    /// Its log has damaged entries, which it could not send to the others, or lacks entries that it once had.
+    pub(super) fn check_candidacy(&self) -> Result<(), String> {
+        if discard::is_below(&self.log, self.floor) {
+            return Err("it has yet to receive the entries that it had before".to_owned());
+        }
+        match self.log.is_damaged() {
+            true => Err("its log is being repaired".to_owned()),
+            false => Ok(()),
+        }
+    }
+}

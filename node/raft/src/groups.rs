@@ -1,0 +1,537 @@
+//! `Groups`: all Raft groups that are open on this node.
+//!
+//! Owns opening and closing groups, and the tasks that serve all of them. Invariants:
+//! consensus starts only once every entry that may be uncommitted can be read; a group that was destroyed is
+//! never opened again. Must not know which group is for what.
+
+mod drain;
+mod leadership;
+mod observer;
+mod transfer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::Context;
+use bytes::Bytes;
+use futures::StreamExt;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tristream_base::disk::FreeSpace;
+use tristream_base::entropy::Entropy;
+use tristream_base::metrics::Metrics;
+use tristream_base::net::Peers;
+use tristream_base::opaque::Opaque;
+use tristream_base::planted;
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::warnings::Warnings;
+use tristream_boxed::boxed;
+use tristream_log::{GroupLog, Log};
+use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::wire;
+
+use super::ack_tracker::Copies;
+use super::dormancy::{self, Retired};
+use super::group::{Group, Inner};
+use super::leader_status::{Heard, Standing};
+use super::log_store::LogStore;
+use super::network::{Factory, Transport};
+use super::peer::Peer;
+use super::peer_liveness::Neighbours;
+use super::readers::Readers;
+use super::repair::{self, Repair};
+use super::repairing_log::RepairingLog;
+use super::state_machine::{Shared, StateMachine};
+use super::takeover::{self, News};
+use super::{
+    Config, Leadership, Machine, Status, convert, discard, founding, heartbeats, pulse, renewal,
+};
+
+/// How long a node that stops tries to transfer its leaderships ...
+const YIELD_ALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// ... and how many at a time.
+const YIELDS_AT_ONCE: usize = 64;
+/// How long it takes checkpoints, which shorten its next start.
+const CHECKPOINT_ALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// For how many leases after a read the next one is expected.
+const READER_LEASES: u32 = 10;
+
+/// What becomes of a group whose log is empty on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seed<'a> {
+    /// It is founded with these voters, in the same order on every replica. They are empty for a group that is not new
+    /// or may have been deleted: it then has no members until a leader sends it entries.
+    Founders(&'a [NodeId]),
+    /// Its replica is being moved here. This node is a learner until its log names it as a voter.
+    Incoming,
+}
+
+/// The groups open on this node. Clones are handles.
+#[derive(Clone)]
+pub struct Groups {
+    inner: Arc<Opaque<Registry>>,
+}
+
+struct Registry {
+    config: Config,
+    log: Log,
+    me: NodeId,
+    transport: Arc<Transport>,
+    repair: Arc<Repair>,
+    peers: Peers,
+    tasks: Tasks,
+    metrics: Arc<Metrics>,
+    room: FreeSpace,
+    news: Arc<News>,
+    open: RwLock<BTreeMap<GroupId, Arc<dyn Peer>>>,
+    /// Groups that are being opened. The token of each ends its waits for repairs.
+    opening: Mutex<BTreeMap<GroupId, CancellationToken>>,
+    /// Counts the groups whose consensus has ended.
+    ends: watch::Sender<u64>,
+    retired: Arc<Retired>,
+    drained_until: watch::Sender<Option<Instant>>,
+    /// Whether the voters of a group may be others than the current nodes: it waits for a move, or the cluster has grown.
+    voters_differ: AtomicBool,
+}
+
+/// Keeps a group in `Registry::opening` until it is dropped.
+struct Opening<'a> {
+    registry: &'a Registry,
+    id: GroupId,
+}
+
+impl Drop for Opening<'_> {
+    fn drop(&mut self) {
+        self.registry.opening.lock().remove(&self.id);
+    }
+}
+
+impl Groups {
+    /// Opens no group yet.
+    pub fn new(
+        config: &Config,
+        log: Log,
+        peers: &Peers,
+        entropy: &dyn Entropy,
+        tasks: Tasks,
+        metrics: Arc<Metrics>,
+    ) -> anyhow::Result<Groups> {
+        config.openraft(GroupId::META)?;
+        let room = FreeSpace::new();
+        let transport = Arc::new(Transport::new(
+            peers,
+            entropy.u64(),
+            config.election_timeout_min,
+            config.pulse(),
+            &room,
+            &tasks,
+        ));
+        let repair = Arc::new(Repair::new(log.clone(), transport.clone()));
+        let groups = Groups {
+            inner: Arc::new(Opaque::new(Registry {
+                config: config.clone(),
+                log,
+                me: peers.roster().now().me,
+                transport,
+                repair,
+                peers: peers.clone(),
+                tasks,
+                metrics,
+                room,
+                news: Arc::new(News::new(config.pulse())),
+                open: RwLock::default(),
+                opening: Mutex::default(),
+                ends: watch::channel(0).0,
+                retired: Arc::default(),
+                drained_until: watch::channel(None).0,
+                voters_differ: AtomicBool::new(false),
+            })),
+        };
+        groups.spawn_tasks();
+        Ok(groups)
+    }
+
+    fn spawn_tasks(&self) {
+        let Registry { config, log, transport, repair, tasks, .. } = &**self.inner;
+        let weak = Arc::downgrade(&self.inner);
+        let here = move || weak.upgrade().map(|inner| Groups { inner });
+        tasks.spawn(Kind::Helper, observer::run(here.clone()));
+        tasks.spawn(Kind::Helper, repair::run(repair.clone(), tasks.clone(), here.clone()));
+        tasks.spawn(
+            Kind::Helper,
+            dormancy::run(self.inner.retired.clone(), tasks.clone(), here.clone()),
+        );
+        tasks.spawn(Kind::Failover, heartbeats::run(config.clone(), tasks.clone(), here.clone()));
+        tasks.spawn(Kind::Helper, drain::run(self.inner.drained_until.subscribe(), here.clone()));
+        if let Some(renewal) = config.renewal {
+            tasks.spawn(
+                Kind::Helper,
+                renewal::run(renewal, self.inner.metrics.clone(), here.clone()),
+            );
+        }
+        tasks.spawn(Kind::Failover, takeover::run(here));
+        tasks.spawn(
+            Kind::Failover,
+            pulse::send_to_all(transport.clone(), log.clone(), config.clone(), tasks.clone()),
+        );
+    }
+
+    /// Like [`Groups::open_from`], with [`Seed::Founders`].
+    pub async fn open<M: Machine>(
+        &self,
+        id: GroupId,
+        machine: M,
+        founders: &[NodeId],
+    ) -> anyhow::Result<Group<M>> {
+        self.open_from(id, machine, Seed::Founders(founders)).await
+    }
+
+    /// Opens a group on this node: restores `machine` from its newest checkpoint, and applies the entries after
+    /// it that are known to be committed.
+    pub async fn open_from<M: Machine>(
+        &self,
+        id: GroupId,
+        machine: M,
+        seed: Seed<'_>,
+    ) -> anyhow::Result<Group<M>> {
+        let shared = Shared::new(machine);
+        let inner = self.start(id, shared.clone(), M::stamp_ms, M::is_for_readers, seed).await?;
+        Ok(Group { inner, shared })
+    }
+
+    /// Boxed and not generic, so that openraft is compiled here and not in each crate that opens a group.
+    #[boxed]
+    async fn start(
+        &self,
+        id: GroupId,
+        shared: Arc<Shared>,
+        stamp_ms: fn(&Bytes) -> u64,
+        is_for_readers: fn(&Bytes) -> bool,
+        seed: Seed<'_>,
+    ) -> anyhow::Result<Arc<Inner>> {
+        let founders = match seed {
+            Seed::Founders(founders) => founders.to_vec(),
+            Seed::Incoming if planted!(JoinerFounds) => self.inner.transport.roster.now().ids(),
+            Seed::Incoming => Vec::new(),
+        };
+        let registry = &self.inner;
+        anyhow::ensure!(!registry.open.read().contains_key(&id), "group {id} is already open");
+        let closing = CancellationToken::new();
+        registry.opening.lock().insert(id, closing.clone());
+        let opening = Opening { registry, id };
+        let repairing_log = RepairingLog::new(id, registry.repair.clone(), closing.clone());
+        let log = repairing_log.log().clone();
+        // Consensus takes all that it reads in the log as durable. If the group was open before, the log may still be
+        // writing what that one gave it.
+        log.settle().await.with_context(|| format!("the log of group {id}"))?;
+        founding::found(&log, &founders).await.with_context(|| format!("founding group {id}"))?;
+        repairing_log
+            .repair_uncommitted()
+            .await
+            .with_context(|| format!("the log of group {id}"))?;
+        let driver = StateMachine::restore(shared.clone(), &repairing_log)
+            .await
+            .with_context(|| format!("restoring the state of group {id}"))?;
+        let factory = Factory { transport: registry.transport.clone(), group: id };
+        let covered = *shared.applied.borrow();
+        let copies = registry.transport.copies.clone();
+        let store = LogStore::new(id, repairing_log.clone(), copies, stamp_ms, covered);
+        let vote = log.state().vote.map(|vote| convert::decode_vote(&vote)).transpose()?;
+        let floor = discard::floor(&log)?;
+        let config = registry.config.openraft(id)?;
+        let raft = openraft::Raft::new(registry.me.0, config, factory, store, driver).await;
+        let raft = raft.with_context(|| format!("starting group {id}"))?;
+        // `give_up_opening` no longer finds the group; from here on, the token means that the group closes.
+        drop(opening);
+        if closing.is_cancelled() {
+            // No peer can have reached the group yet.
+            let _ = raft.shutdown().await;
+            anyhow::bail!("the opening of group {id} was abandoned");
+        }
+        repairing_log.set_open();
+        raft.runtime_config().elect(!log.is_damaged());
+        let inner = Arc::new(Inner {
+            id,
+            me: registry.me,
+            raft,
+            readers: Readers::new(registry.config.lease() * READER_LEASES),
+            opened_at: log.state().last.map_or(0, |last| last.index),
+            log,
+            repairing_log,
+            transport: registry.transport.clone(),
+            ending: closing.child_token(),
+            closing,
+            dormancy: Mutex::default(),
+            retired: registry.retired.clone(),
+            shared,
+            is_for_readers,
+            leadership: watch::channel(Leadership::default()).0,
+            config: registry.config.clone(),
+            news: registry.news.clone(),
+            is_incoming: seed == Seed::Incoming,
+            floor,
+            moving: tokio::sync::Mutex::default(),
+            opened_in: vote.map_or(0, |vote| vote.leader_id().term),
+            handed_over_in: AtomicU64::new(0),
+            heard: Heard::default(),
+            leader_committed: AtomicU64::new(0),
+            pledge: Mutex::default(),
+            room: registry.room.clone(),
+            is_resigning: AtomicBool::new(false),
+            has_ended: AtomicBool::new(false),
+        });
+        registry.open.write().insert(id, inner.clone());
+        self.spawn_leadership(&inner);
+        tracing::debug!(group = %id, "group is open");
+        Ok(inner)
+    }
+
+    /// Stands for election without waiting for this replica's turn, if the group has no leader: for new groups.
+    pub fn campaign(&self, id: GroupId) {
+        self.inner.news.urge(id);
+    }
+
+    /// Whether the disks of this node and of its peers have room for records.
+    pub fn room(&self) -> &FreeSpace {
+        &self.inner.room
+    }
+
+    /// Which nodes have the entries that this one made, and its durability.
+    pub fn copies(&self) -> &Copies {
+        &self.inner.transport.copies
+    }
+
+    /// What the node warns its operator of.
+    pub fn warnings(&self) -> &Warnings {
+        self.inner.metrics.warnings()
+    }
+
+    /// Status of an open group.
+    pub fn status(&self, id: GroupId) -> Option<Status> {
+        self.peer(id).map(|group| group.status())
+    }
+
+    /// Who leads a group with a majority behind it: see [`Status::led_by`]. Without a voting replica here, who says so.
+    pub fn led_by(&self, id: GroupId) -> Option<NodeId> {
+        match self.peer(id) {
+            Some(group) if id.is_meta() || !group.is_learner() => group.led_by(),
+            _ => self.neighbours().claimant(id),
+        }
+    }
+
+    /// Who leads an open group.
+    pub fn leadership(&self, id: GroupId) -> Option<watch::Receiver<Leadership>> {
+        self.peer(id).map(|group| group.leadership())
+    }
+
+    /// How many groups are open.
+    pub fn count(&self) -> usize {
+        self.inner.open.read().len()
+    }
+
+    /// Ids of the open groups.
+    pub fn ids(&self) -> Vec<GroupId> {
+        self.inner.open.read().keys().copied().collect()
+    }
+
+    /// Sets for each open group whether its replica here may stand for election.
+    pub(super) fn allow_candidacy(&self, may: impl Fn(GroupId) -> bool) {
+        for (&id, group) in &*self.inner.open.read() {
+            group.allow_candidacy(may(id));
+        }
+    }
+
+    /// Sets for each open group whether its replica here may stay leader.
+    pub(super) fn allow_leading(&self, may: impl Fn(GroupId) -> bool) {
+        for (&id, group) in &*self.inner.open.read() {
+            group.allow_leading(may(id));
+        }
+    }
+
+    /// The log of a group, whether the group is open or not.
+    pub(super) fn log(&self, id: GroupId) -> GroupLog {
+        self.inner.log.group(id)
+    }
+
+    /// Closes a group; its log stays.
+    #[boxed]
+    pub async fn close(&self, id: GroupId) {
+        let group = self.inner.open.write().remove(&id);
+        self.inner.news.changed(id);
+        if let Some(group) = group {
+            group.shutdown().await;
+        }
+    }
+
+    /// Closes a group that has stopped. When this returns, nothing of it runs any more, so that it can be opened again.
+    #[boxed]
+    pub async fn close_stopped(&self, id: GroupId) {
+        let group = self.inner.open.write().remove(&id);
+        self.inner.news.changed(id);
+        if let Some(group) = group {
+            group.shutdown().await;
+            group.end().await;
+        }
+    }
+
+    /// Wakes when the consensus of any group has ended, by an error or because the group was closed.
+    pub fn watch_ends(&self) -> watch::Receiver<u64> {
+        self.inner.ends.subscribe()
+    }
+
+    /// Waits for dormant groups that are to be opened again. For one caller; dropping the future loses none.
+    #[boxed]
+    pub async fn woken(&self) -> BTreeSet<GroupId> {
+        self.inner.retired.woken().await
+    }
+
+    /// Closes all groups. First transfers the leaderships of this node to the peers with the longest logs, so that the
+    /// cluster need not wait for election timeouts.
+    #[boxed]
+    pub async fn close_all(&self) {
+        let ids = self.ids();
+        let me = self.inner.me;
+        let yielding = futures::stream::iter(&ids);
+        let yielding =
+            yielding.for_each_concurrent(YIELDS_AT_ONCE, |&id| self.yield_leadership(id, None));
+        // Groups whose leadership is not transferred in time are taken over like those of a node that died.
+        let _ = tokio::time::timeout(YIELD_ALL_TIMEOUT, yielding).await;
+        let led_here = |id: &GroupId| self.status(*id).is_some_and(|s| s.leader == Some(me));
+        tracing::debug!("asked the peers to take over");
+        for _ in 0..20 {
+            if !ids.iter().any(led_here) {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(25)).await;
+        }
+        let preparing = futures::stream::iter(&ids).for_each_concurrent(16, |&id| async move {
+            if let Some(group) = self.peer(id) {
+                group.prepare_restart().await;
+            }
+        });
+        let _ = tokio::time::timeout(CHECKPOINT_ALL_TIMEOUT, preparing).await;
+        futures::stream::iter(ids).for_each_concurrent(16, |id| self.close(id)).await;
+    }
+
+    /// Makes `open` fail soon if it is waiting for the repair of the group's log: the group was deleted. Does nothing
+    /// to a group that is open.
+    pub fn give_up_opening(&self, id: GroupId) {
+        if let Some(closing) = self.inner.opening.lock().get(&id) {
+            closing.cancel();
+        }
+    }
+
+    /// Closes a group and removes its log for good.
+    #[boxed]
+    pub async fn destroy(&self, id: GroupId) -> io::Result<()> {
+        self.close(id).await;
+        self.forget_metrics(id);
+        self.inner.log.remove(id).await
+    }
+
+    pub(super) fn forget_metrics(&self, id: GroupId) {
+        let members = self.inner.transport.roster.now();
+        let nodes = members.members.iter().chain(&members.former).map(|member| member.node.0);
+        self.inner.metrics.forget_group(id.0, &nodes.collect::<Vec<_>>());
+    }
+
+    pub(super) fn peer(&self, id: GroupId) -> Option<Arc<dyn Peer>> {
+        self.inner.open.read().get(&id).cloned()
+    }
+
+    /// This node.
+    pub fn me(&self) -> NodeId {
+        self.inner.me
+    }
+
+    /// About how many bytes of entries a group has on this node.
+    pub fn log_bytes(&self, id: GroupId) -> u64 {
+        self.log(id).bytes_from(0)
+    }
+
+    /// The same for all groups together, including those that are not open.
+    pub fn stored_bytes(&self) -> u64 {
+        self.inner.log.groups().into_iter().map(|id| self.log_bytes(id)).sum()
+    }
+
+    /// Notes whether the groups differ in their voters, and limits the rate at which this node receives moved replicas.
+    pub fn set_moves(&self, voters_differ: bool, bytes_per_second: Option<u64>) {
+        self.inner.voters_differ.store(voters_differ, Ordering::Relaxed);
+        self.inner.transport.intake.set_rate(bytes_per_second);
+    }
+
+    /// The time for which a leader counts without proof.
+    pub fn lease(&self) -> Duration {
+        self.inner.config.lease()
+    }
+
+    /// How much this process has written, for peers to remember.
+    pub(super) fn mark(&self) -> Option<wire::Mark> {
+        let start = Some(self.inner.transport.witness.start()).filter(|start| *start != 0)?;
+        Some(wire::Mark { start, block: self.inner.log.durable_block() })
+    }
+
+    pub(super) fn config(&self) -> &Config {
+        &self.inner.config
+    }
+
+    pub(super) fn transport(&self) -> &Arc<Transport> {
+        &self.inner.transport
+    }
+
+    pub(super) fn news(&self) -> &News {
+        &self.inner.news
+    }
+
+    /// Whether this node's disk hangs, so that it could not save a vote.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.inner.log.stalled_for() >= self.inner.config.stall_max()
+    }
+
+    /// What this node knows of the lives of its peers.
+    pub fn neighbours(&self) -> &Neighbours {
+        &self.inner.transport.neighbours
+    }
+
+    /// The running groups that nobody leads with a majority, as far as this node knows.
+    pub fn unled(&self) -> Vec<GroupId> {
+        let mut doubted = self.inner.news.unclaimed();
+        let has_quorums = match self.inner.voters_differ.load(Ordering::Relaxed) {
+            true => self.neighbours().iter().all(|(_, peer)| peer.signs().answers),
+            false => self.neighbours().are_majority(|peer| peer.signs().answers),
+        };
+        match has_quorums {
+            true => doubted.extend(self.inner.transport.failing()),
+            false => doubted.extend(self.ids()),
+        }
+        let is_unled = |group: &Arc<dyn Peer>| {
+            // The other nodes serve a group that has stopped here, and `placement` opens it again.
+            group.led_by().is_none()
+                && group.standing() != Standing::Stopped
+                && !group.is_retired()
+                && !group.is_learner()
+        };
+        doubted.into_iter().filter(|id| self.peer(*id).as_ref().is_some_and(is_unled)).collect()
+    }
+
+    pub(super) async fn refuses_connections(&self, node: NodeId) -> bool {
+        self.inner.peers.refuses_connections(node).await
+    }
+
+    pub(super) fn tasks(&self) -> &Tasks {
+        &self.inner.tasks
+    }
+
+    fn get(&self, id: GroupId) -> anyhow::Result<Arc<dyn Peer>> {
+        self.peer(id).with_context(|| format!("group {id} is not open here"))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,58 @@
+//! Publishes who leads a group, and that its consensus has ended.
+//!
+//! Invariant: `takeover` hears of every change. Must not know what a group is for.
+
+use std::sync::{Arc, atomic};
+
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tristream_base::tasks::Kind;
+
+use super::Groups;
+use crate::Leadership;
+use crate::dormancy::By;
+use crate::group::Inner;
+
+impl Groups {
+    /// Keeps `Inner::leadership` up to date, whenever openraft's vote or the newest applied term changes.
+    pub(super) fn spawn_leadership(&self, inner: &Arc<Inner>) {
+        let mut server = inner.raft.server_metrics();
+        let mut applied = inner.shared.applied_leader.subscribe();
+        let (group, metrics) = (Arc::downgrade(inner), self.inner.metrics.clone());
+        let ends = self.inner.ends.clone();
+        self.inner.tasks.spawn(Kind::Helper, async move {
+            let mut was_ready = false;
+            loop {
+                let Some(inner) = group.upgrade() else { return };
+                inner.transport.copies.set_voters(inner.id, &inner.voters());
+                let now = inner.refresh_leadership();
+                inner.news.changed(inner.id);
+                if now.ready_here && !was_ready && inner.is_retired() {
+                    inner.rouse(By::Group);
+                } else if now.ready_here && !was_ready {
+                    metrics.observe_election();
+                    tracing::info!(group = %inner.id, term = now.term, "leads");
+                }
+                was_ready = now.ready_here;
+                drop(inner);
+                let changed = tokio::select! {
+                    changed = server.changed() => changed.is_ok(),
+                    changed = applied.changed() => changed.is_ok(),
+                };
+                if !changed {
+                    break;
+                }
+            }
+            if let Some(inner) = group.upgrade() {
+                inner.has_ended.store(true, atomic::Ordering::Relaxed);
+                inner.leadership.send_modify(|now| {
+                    *now = Leadership { leader: None, ready_here: false, ..*now };
+                });
+                inner.news.changed(inner.id);
+                if inner.is_dormant() {
+                    return;
+                }
+            }
+            ends.send_modify(|count| *count += 1);
+        });
+    }
+}

@@ -1,0 +1,77 @@
+//! Keeps the metrics of terms, leaderships and replication lags, and stops the node when its metadata group has stopped.
+//!
+//! Invariant: it changes no group. Must not know what a group is for.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+use tristream_base::tasks::{Kind, pause_between_passes};
+use tristream_proto::domain::GroupId;
+
+use super::{Groups, Registry};
+
+const TICK: Duration = Duration::from_secs(1);
+
+/// Runs until `groups` returns `None`: the node has closed its groups.
+pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
+    let mut due = None::<Instant>;
+    let mut now = Instant::now();
+    loop {
+        sleep_until(now).await;
+        let Some(groups) = groups() else { return };
+        // Without its metadata group a node would serve ever older stream data. `placement` opens those of shards again.
+        if let Some(reason) = groups.status(GroupId::META).and_then(|status| status.stopped) {
+            return groups.inner.tasks.failed(Kind::Metadata, reason);
+        }
+        if due <= Some(now) {
+            due = Some(now + pause_between_passes(TICK, groups.count()));
+            groups.inner.observe();
+        }
+        now = groups.tasks().next_tick(TICK);
+    }
+}
+
+impl Registry {
+    fn observe(&self) {
+        let open: Vec<_> = self.open.read().iter().map(|(id, g)| (*id, g.clone())).collect();
+        let (mut running, mut led, mut dormant, mut leads) = (0, 0, 0, BTreeSet::new());
+        let members = self.transport.roster.now();
+        let nodes: Vec<_> =
+            members.members.iter().chain(&members.former).map(|it| it.node).collect();
+        for (id, group) in &open {
+            let status = group.status();
+            if status.stopped.is_some() {
+                continue;
+            }
+            if status.is_dormant() {
+                dormant += 1;
+                let nodes: Vec<u64> = status.members.iter().map(|node| node.0).collect();
+                self.metrics.forget_group(id.0, &nodes);
+                continue;
+            }
+            running += 1;
+            // A follower knows no lags, and a replica that has left the group has none.
+            let is_unknown = |node: &&_| !status.matched.iter().any(|(known, _)| known == *node);
+            nodes
+                .iter()
+                .filter(is_unknown)
+                .for_each(|node| self.metrics.forget_replica(id.0, node.0));
+            self.metrics.set_term(id.0, status.term);
+            led += usize::from(status.led_by() == Some(self.me));
+            // Also without a majority: then all others lag.
+            let here = status.leader == Some(self.me);
+            leads.extend(here.then_some(*id));
+            for (node, matched) in status.matched.iter().filter(|_| here) {
+                let lag = status.last_index.map_or(0, |last| last + 1)
+                    - matched.map_or(0, |at| at + 1).min(status.last_index.map_or(0, |l| l + 1));
+                self.metrics.set_replica_lag(id.0, node.0, lag);
+            }
+        }
+        self.transport.forget_closed(|id| self.open.read().contains_key(&id));
+        self.metrics.set_groups(running, led, dormant);
+        let warnings = self.metrics.warnings();
+        let lost = self.transport.lost_memories(|id| leads.contains(&id), warnings);
+        self.metrics.set_lost_memories(lost);
+    }
+}

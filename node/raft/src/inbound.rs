@@ -1,0 +1,384 @@
+//! Serves the requests of peers to the groups of this node: replicated entries, heartbeats, votes, leader
+//! transfers, snapshots, and entries for the repair of a peer's log.
+//!
+//! Invariants: a request of another cluster, or entries and votes that are
+//! meant for another node, never reach a group; for a group that is not open here the answer is "unreachable",
+//! and nothing changes. Must not know tonic's services:
+//! `rpc` calls this module.
+
+mod sessions;
+
+use futures::stream::{BoxStream, FuturesUnordered};
+use futures::{Stream, StreamExt};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+use tristream_base::planted;
+use tristream_base::tasks::Kind;
+use tristream_boxed::boxed;
+use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::wire;
+
+use super::groups::Groups;
+use super::peer_stream::{FORMAT, NO_SESSION};
+use super::snapshot::{SnapshotMetaOf, SnapshotOf};
+use super::{checkpoint_recovery, convert, peer, pieces, pulse, repair, takeover};
+use sessions::Sessions;
+
+/// How many answers of one stream, of all its sessions, may wait to be sent.
+const ANSWERS_WAITING_MAX: usize = 256;
+
+/// How many heartbeats of one stream are answered at a time. Further ones wait on the wire.
+const HEARTBEATS_AT_ONCE_MAX: usize = 1_024;
+
+/// The frames of a peer's stream.
+pub trait Frames:
+    Stream<Item = Result<wire::ReplicateFrame, Status>> + Send + Unpin + 'static
+{
+}
+impl<T> Frames for T where
+    T: Stream<Item = Result<wire::ReplicateFrame, Status>> + Send + Unpin + 'static
+{
+}
+
+type Answers = mpsc::Sender<Result<wire::ReplicateAnswer, Status>>;
+
+/// Serves peers from the groups of this node. Clones are handles.
+#[derive(Clone)]
+pub struct Inbound {
+    groups: Groups,
+    cluster: String,
+}
+
+impl Inbound {
+    /// Serves `groups` to peers of `cluster`.
+    pub fn new(groups: Groups, cluster: String) -> Inbound {
+        Inbound { groups, cluster }
+    }
+
+    /// Serves one peer's stream of entries until it ends.
+    pub async fn replicate(
+        &self,
+        mut frames: impl Frames,
+    ) -> Result<ReceiverStream<Result<wire::ReplicateAnswer, Status>>, Status> {
+        let (answers, out) = mpsc::channel(ANSWERS_WAITING_MAX);
+        let inbound = self.clone();
+        self.groups.tasks().spawn(Kind::Connection, async move {
+            let Some(hello) = inbound.welcome(&mut frames, &answers).await else { return };
+            inbound.report_held(NodeId(hello.node), &answers);
+            let mut sessions = Sessions::new(inbound, answers);
+            while let Some(Ok(frame)) = frames.next().await {
+                sessions.take(frame).await;
+            }
+        });
+        Ok(ReceiverStream::new(out))
+    }
+
+    /// Serves one peer's stream of heartbeats (appends without entries), of pulses or of votes until it ends.
+    pub async fn beat(
+        &self,
+        mut frames: impl Frames,
+    ) -> Result<ReceiverStream<Result<wire::ReplicateAnswer, Status>>, Status> {
+        let (answers, out) = mpsc::channel(ANSWERS_WAITING_MAX);
+        let inbound = self.clone();
+        self.groups.tasks().spawn(Kind::Connection, async move {
+            let Some(hello) = inbound.welcome(&mut frames, &answers).await else { return };
+            // A group that waits for its disk must not delay the answers of the others.
+            let mut asked = FuturesUnordered::new();
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(answer) = asked.next() => {
+                        // Fails when the peer has closed the stream.
+                        let _ = answers.send(Ok(answer)).await;
+                    }
+                    frame = frames.next(), if asked.len() < HEARTBEATS_AT_ONCE_MAX => match frame {
+                        Some(Ok(frame)) => {
+                            inbound.groups.neighbours().called(NodeId(hello.node));
+                            asked.push(inbound.answer_beat(NodeId(hello.node), frame));
+                        }
+                        _ => break,
+                    },
+                }
+            }
+            drop((asked, frames, answers));
+            pulse::suspect(&inbound.groups, NodeId(hello.node)).await;
+        });
+        Ok(ReceiverStream::new(out))
+    }
+
+    async fn answer_beat(
+        &self,
+        from: NodeId,
+        frame: wire::ReplicateFrame,
+    ) -> wire::ReplicateAnswer {
+        let (group, session) = (frame.group, frame.session);
+        let voted = |answer| wire::AppendAnswer { voted: Some(answer), ..Default::default() };
+        let answer = match frame {
+            wire::ReplicateFrame { pulse: Some(pulse), .. }
+                if self.groups.config().knows_pulses =>
+            {
+                let changed = |id| self.groups.news().changed(id);
+                let claims_version =
+                    self.groups.neighbours().get(from).map(|peer| peer.pulsed(pulse, changed));
+                Ok(wire::AppendAnswer {
+                    claims_version,
+                    knows_dormancy: true,
+                    mark: self.groups.mark(),
+                    drained_ms: self.groups.drained_for().as_millis() as u64,
+                    ..Default::default()
+                })
+            }
+            wire::ReplicateFrame { vote: Some(vote), .. } => self.vote(vote).await.map(voted),
+            wire::ReplicateFrame { pre_vote: Some(vote), .. } => {
+                self.pre_vote(vote).await.map(voted)
+            }
+            wire::ReplicateFrame { append, .. } => {
+                self.append(group, append.unwrap_or_default()).await
+            }
+        };
+        self.answer(
+            group,
+            session,
+            answer.unwrap_or_else(|status| unreachable_answer(status.message())),
+        )
+    }
+
+    async fn append(
+        &self,
+        group: u64,
+        request: wire::AppendRequest,
+    ) -> Result<wire::AppendAnswer, Status> {
+        let request = convert::from_wire_append(request).map_err(bad)?;
+        let appended = self.group(group)?.append(request).await.map_err(Status::unavailable)?;
+        Ok(convert::to_wire_appended(&appended))
+    }
+
+    /// An answer of this node. Each also tells the peer whether this node's disk is nearly full.
+    fn answer(
+        &self,
+        group: u64,
+        session: u64,
+        append: wire::AppendAnswer,
+    ) -> wire::ReplicateAnswer {
+        let storage_full = self.groups.room().is_low();
+        let append = Some(append);
+        wire::ReplicateAnswer { group, session, append, storage_full, ..Default::default() }
+    }
+
+    /// Has `leader` told over this stream which of its entries are in memory here, if durability asks for that.
+    fn report_held(&self, leader: NodeId, answers: &Answers) {
+        let (answers, room) = (answers.downgrade(), self.groups.room().clone());
+        let report = move |group: GroupId, id| {
+            let answer = wire::ReplicateAnswer {
+                group: group.0,
+                session: NO_SESSION,
+                storage_full: room.is_low(),
+                held: Some(convert::to_wire_id(&convert::log_id(id))),
+                ..Default::default()
+            };
+            // Without room on the stream, the answer that follows the sync tells the leader.
+            if let Some(answers) = answers.upgrade() {
+                let _ = answers.try_send(Ok(answer));
+            }
+        };
+        self.groups.copies().report_to(leader, Box::new(report));
+    }
+
+    /// Reads the Hello with which a stream begins. `None`: the peer was refused.
+    async fn welcome(&self, frames: &mut impl Frames, answers: &Answers) -> Option<wire::Hello> {
+        let refused = match frames.next().await {
+            Some(Ok(wire::ReplicateFrame { hello: Some(hello), .. })) => {
+                match self.check_hello(&hello) {
+                    Ok(()) => {
+                        self.groups.neighbours().called(NodeId(hello.node));
+                        return Some(hello);
+                    }
+                    Err(status) => status,
+                }
+            }
+            _ => Status::invalid_argument("no Hello"),
+        };
+        tracing::warn!(status = %refused, "refused a stream");
+        // Fails when the peer has closed the stream.
+        let _ = answers.send(Err(refused)).await;
+        None
+    }
+
+    fn check_hello(&self, hello: &wire::Hello) -> Result<(), Status> {
+        self.check_cluster(&hello.cluster)?;
+        self.check_addressee(hello.to)?;
+        if self.groups.transport().roster.now().is_gone(NodeId(hello.node)) {
+            let why = format!("node {} was replaced or removed", hello.node);
+            return Err(Status::failed_precondition(why));
+        }
+        if hello.format != FORMAT {
+            let why = format!("replication format {} is not supported by this node", hello.format);
+            return Err(Status::failed_precondition(why));
+        }
+        Ok(())
+    }
+
+    fn check_cluster(&self, cluster: &str) -> Result<(), Status> {
+        if cluster != self.cluster {
+            let why = format!("this node belongs to cluster {}, not {cluster}", self.cluster);
+            return Err(Status::failed_precondition(why));
+        }
+        Ok(())
+    }
+
+    /// A node that answered for another one would count twice in a majority. Older programs name no addressee.
+    fn check_addressee(&self, to: u64) -> Result<(), Status> {
+        let me = self.groups.me();
+        if to != 0 && to != me.0 && !planted!(AddresseeUnchecked) {
+            let why = format!(
+                "this is node {me}, not node {to}: the sender has a wrong address in its settings"
+            );
+            return Err(Status::failed_precondition(why));
+        }
+        Ok(())
+    }
+
+    fn group(&self, id: u64) -> Result<std::sync::Arc<dyn peer::Peer>, Status> {
+        let group = self.groups.peer(GroupId(id));
+        let awake = group.filter(|group| group.rouse());
+        awake.ok_or_else(|| Status::not_found(format!("group {id} is not open here")))
+    }
+
+    /// Answers a candidate of an election that asks for this node's vote.
+    #[boxed]
+    pub async fn vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
+        self.check_cluster(&message.cluster)?;
+        self.check_addressee(message.to)?;
+        self.groups.neighbours().called(NodeId(message.node));
+        let mut request = convert::from_wire_vote_request(&message).map_err(bad)?;
+        let group = self.group(message.group)?;
+        // An older program, or a leader that has restarted, stands in the ordinary way, which does not pass a lease that never ends.
+        request.leadership_transfer |= takeover::misses_leader(&self.groups, &*group);
+        let answer = group.vote(request).await.map_err(Status::unavailable)?;
+        Ok(convert::to_wire_vote_answer(&answer))
+    }
+
+    /// Answers whether a node would get this node's vote. Changes no vote and no log.
+    #[boxed]
+    pub async fn pre_vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
+        self.check_cluster(&message.cluster)?;
+        self.check_addressee(message.to)?;
+        self.groups.neighbours().called(NodeId(message.node));
+        let request = convert::from_wire_vote_request(&message).map_err(bad)?;
+        let group = self.group(message.group)?;
+        let answer =
+            takeover::answer_pre_vote(&self.groups, GroupId(message.group), group, request)
+                .await
+                .map_err(Status::unavailable)?;
+        Ok(convert::to_wire_vote_answer(&answer))
+    }
+
+    /// Leader transfer: a leader asks this node to take over its group, or (`only_asks`) whether it would.
+    #[boxed]
+    pub async fn transfer_leader(
+        &self,
+        message: wire::GroupTransfer,
+    ) -> Result<wire::TransferAnswer, Status> {
+        self.check_cluster(&message.cluster)?;
+        // A peer whose version does not know this question gets no leadership by transfer, only by elections.
+        if message.only_asks {
+            let needed = message.last.as_ref().map(convert::from_wire_id);
+            let needed = needed.as_ref().map(convert::entry_id);
+            let is_drained = !self.groups.drained_for().is_zero();
+            let accepted = self.group(message.group)?.may_take_over(needed) && !is_drained;
+            return Ok(wire::TransferAnswer { accepted });
+        }
+        let from = convert::required_vote(message.from.as_ref()).map_err(bad)?;
+        let last = message.last.as_ref().map(convert::from_wire_id);
+        let request = peer::transfer_request(from, message.to, last);
+        let group = self.group(message.group)?;
+        let accepted = group.take_over(request).await.map_err(Status::unavailable)?;
+        Ok(wire::TransferAnswer { accepted })
+    }
+}
+
+impl Inbound {
+    /// Installs a leader's snapshot: the leader has purged entries that this replica lacks.
+    #[boxed]
+    pub async fn install_snapshot(
+        &self,
+        message: wire::GroupSnapshot,
+    ) -> Result<wire::SnapshotAnswer, Status> {
+        self.check_cluster(&message.cluster)?;
+        self.check_addressee(message.to)?;
+        let vote = convert::required_vote(message.vote.as_ref()).map_err(bad)?;
+        let last = message.last.as_ref().map(convert::from_wire_id);
+        let last = last.ok_or_else(|| Status::invalid_argument("a snapshot of no entry"))?;
+        // A snapshot that cannot be read must not reach the group.
+        let (last_membership, _) =
+            convert::decode_checkpoint(message.state.clone()).map_err(bad)?;
+        let meta = SnapshotMetaOf { last_log_id: Some(last), last_membership };
+        let snapshot = SnapshotOf { meta, snapshot: message.state };
+        let group = self.group(message.group)?;
+        let vote = group.install_snapshot(vote, snapshot).await.map_err(Status::unavailable)?;
+        Ok(wire::SnapshotAnswer { vote: Some(convert::to_wire_vote(&vote)) })
+    }
+
+    /// Installs a snapshot that arrives in pieces.
+    pub async fn install_snapshot_in_pieces(
+        &self,
+        pieces: impl Stream<Item = Result<wire::GroupSnapshot, Status>> + Unpin,
+    ) -> Result<wire::SnapshotAnswer, Status> {
+        self.install_snapshot(pieces::join(pieces).await?).await
+    }
+}
+
+impl Inbound {
+    /// Sends a peer the entries that are damaged in its log, as far as they are intact here.
+    #[boxed]
+    pub async fn fetch_entries(
+        &self,
+        message: wire::GroupIndexes,
+    ) -> Result<wire::GroupEntries, Status> {
+        self.check_cluster(&message.cluster)?;
+        if message.indexes.len() > repair::ENTRIES_MAX {
+            return Err(Status::invalid_argument("too many entries requested at once"));
+        }
+        // Reads the log, not the group: the group may not be open here yet, because it waits for an entry itself.
+        let log = self.groups.log(GroupId(message.group));
+        Ok(repair::serve(&log, &message.indexes).await)
+    }
+
+    /// Sends a checkpoint to a peer that cannot continue from its own log.
+    #[boxed]
+    pub async fn fetch_checkpoint(
+        &self,
+        message: wire::GroupPosition,
+    ) -> Result<wire::GroupCheckpoint, Status> {
+        self.check_cluster(&message.cluster)?;
+        let id = GroupId(message.group);
+        let found = match self.groups.peer(id) {
+            Some(group) => group.checkpoint_for(message.index).await,
+            // Without the machine, only the purge point shows what is trimmed.
+            None => checkpoint_recovery::serve(&self.groups.log(id), None, message.index).await,
+        };
+        found.map_err(|error| Status::unavailable(error.to_string()))
+    }
+
+    /// Sends the same checkpoint in pieces.
+    #[boxed]
+    pub async fn fetch_checkpoint_in_pieces(
+        &self,
+        message: wire::GroupPosition,
+    ) -> Result<BoxStream<'static, Result<wire::GroupCheckpoint, Status>>, Status> {
+        Ok(pieces::split(self.fetch_checkpoint(message).await?).map(Ok).boxed())
+    }
+}
+
+fn bad(error: std::io::Error) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+fn unreachable_answer(why: &str) -> wire::AppendAnswer {
+    wire::AppendAnswer {
+        result: wire::append_answer::Result::Unreachable.into(),
+        message: why.to_owned(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,202 @@
+//! Consensus: one Raft group per shard, one for the metadata and one for the lease tables, all on the node's shared log.
+//!
+//! Owns the types by which the floors above use a group: `Machine`, `Group`, `Groups`. No other floor uses
+//! `openraft`. Invariant: a proposal that is answered with `Ok` is synced on a majority and applied here. Must
+//! not know what a command means.
+//!
+//! ```text
+//!  Group::propose --> openraft core --> LogStore ----------> log (fsync) --.
+//!                         |                                                | both peers' acks
+//!                         '--> Connection --> PeerStream ==gRPC==> Inbound-' and the local one commit
+//!                                                                          v
+//!  Proposal resolves <---------------- StateMachine::apply <---------- committed
+//! ```
+//!
+//! | topic | file |
+//! |---|---|
+//! | proposals, read barrier (ReadIndex) | `group`, `confirmation` |
+//! | open and close groups, leader transfer | `groups` |
+//! | who counts toward a quorum | `quorum` |
+//! | moving a replica to another node, its rate, and what stays of it | `membership`, `intake`, `discard` |
+//! | timeouts, settings of openraft | `config` |
+//! | signs of life between nodes: sending, receiving | `pulse`, `heartbeats`; `peer_liveness` |
+//! | elections, failover | `takeover` |
+//! | closed shards, which need no consensus | `dormancy` |
+//! | quiet shards, whose memory is freed | `renewal` |
+//! | followers that need not learn of commits at once | `readers` |
+//! | openraft's channels | `runtime` |
+//! | replication: sending, receiving | `network`, `peer_stream`; `inbound`, `peer` |
+//! | snapshots, purges | `snapshot`, `state_machine`; on the wire: `network/checkpoints`, `pieces` |
+//! | a peer that lacks what it had acked | `lost_memory` |
+//! | whether a group has a leader, as far as this node knows | `leader_status` |
+//! | who has an entry since when: receipts, lower durability | `ack_tracker` |
+//! | backup, restore | `export`, `rebuild` |
+//! | damaged entries | `repair`, `repairing_log`, `checkpoint_recovery` |
+
+mod ack_tracker;
+mod alone;
+mod checkpoint_recovery;
+mod config;
+mod confirmation;
+mod convert;
+mod discard;
+mod dormancy;
+mod export;
+mod founding;
+mod group;
+mod groups;
+mod heartbeats;
+mod inbound;
+mod intake;
+mod leader_status;
+mod log_store;
+mod lost_memory;
+mod membership;
+mod network;
+mod peer;
+mod peer_liveness;
+mod peer_stream;
+mod pieces;
+mod pulse;
+mod quorum;
+mod readers;
+mod rebuild;
+mod renewal;
+mod repair;
+mod repairing_log;
+mod runtime;
+mod snapshot;
+mod state_machine;
+mod takeover;
+#[cfg(test)]
+mod testing;
+mod types;
+
+use bytes::Bytes;
+use tristream_log::EntryId;
+use tristream_proto::domain::NodeId;
+
+pub use ack_tracker::{Copies, Levels, RECEIPTS_MAX};
+#[doc(hidden)]
+pub use alone::Alone;
+pub use config::Config;
+pub use group::{Group, Proposal};
+pub use groups::{Groups, Seed};
+pub use inbound::Inbound;
+pub use membership::{MoveStep, Stage};
+pub use peer_liveness::Neighbours;
+pub use quorum::Voters;
+pub use readers::Reader;
+pub use rebuild::{Piece, Pieces, Rebuild};
+pub use renewal::Renewal;
+
+/// The target under which `openraft` logs. It reports an absent peer several times a second for each group.
+pub const LOG_TARGET: &str = "openraft";
+
+/// The state that a group replicates. `apply` must be deterministic: it uses no clock and no randomness.
+pub trait Machine: Send + 'static {
+    /// What a proposer gets back.
+    type Reply: Send + 'static;
+
+    /// Applies one committed command. A command that the machine does not know stops the group on this
+    /// node: it is never skipped.
+    fn apply(&mut self, at: EntryId, command: &Bytes) -> Result<Self::Reply, MachineError>;
+
+    /// The time in milliseconds at which the leader proposed the command, for commands whose times never
+    /// fall along the log; 0 for others. The log stores it beside the entry and can search by it.
+    fn stamp_ms(_command: &Bytes) -> u64 {
+        0
+    }
+
+    /// Whether the command matters only to readers. A follower without any may then apply it a moment later.
+    fn is_for_readers(_command: &Bytes) -> bool {
+        false
+    }
+
+    /// Notes that an entry without a command (blank, membership) was applied.
+    fn advance(&mut self, _at: EntryId) {}
+
+    /// The whole state as of the last applied entry. An error stops the group on this node.
+    fn checkpoint(&self) -> Result<Bytes, MachineError>;
+
+    /// Replaces the state by a checkpoint.
+    fn restore(&mut self, checkpoint: Bytes) -> Result<(), MachineError>;
+
+    /// Bytes of commands applied after which the state is checkpointed into the log.
+    fn checkpoint_every_bytes(&self) -> u64 {
+        16 << 20
+    }
+
+    /// The last entry that no reader and no replica needs any more; `None` while every entry is needed. The
+    /// group purges its log up to the newest checkpoint at or before it.
+    fn purgeable(&self) -> Option<u64> {
+        None
+    }
+}
+
+/// Why a machine cannot continue: an unknown command, or a damaged checkpoint.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct MachineError(pub String);
+
+/// Why a proposal has no reply.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ProposeError {
+    /// Another node leads, or none. The command had no effect.
+    #[error("not the leader")]
+    NotLeader {
+        /// Who leads, as far as is known.
+        leader: Option<NodeId>,
+    },
+    /// No quorum answers, or the group is closing. The command had no effect.
+    #[error("unavailable: {0}")]
+    Unavailable(String),
+    /// The command may be committed, now or later: leadership was lost, or the deadline passed.
+    #[error("outcome unknown: {0}")]
+    Unknown(String),
+}
+
+/// The state of a group, as this node sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// The newest leader that is known. It may be dead, or have lost its majority: see [`Status::led_by`].
+    pub leader: Option<NodeId>,
+    /// Milliseconds since this node last had proof that `leader` leads; `None` if it never had any.
+    pub proof_age_ms: Option<u64>,
+    /// Older proof counts for nothing: the leader's lease has ended.
+    pub lease_ms: u64,
+    /// Current term.
+    pub term: u64,
+    /// The voters; empty until the group is initialised.
+    pub members: Vec<NodeId>,
+    /// Last entry of the local log.
+    pub last_index: Option<u64>,
+    /// Newest entry known to be committed.
+    pub committed: Option<u64>,
+    /// Newest entry applied here.
+    pub applied: Option<u64>,
+    /// Everything up to here was purged from the local log.
+    pub purged: Option<u64>,
+    /// On the leader: how far each replica is known to have the log. Empty elsewhere.
+    pub matched: Vec<(NodeId, Option<u64>)>,
+    /// Milliseconds since a quorum last answered; on the leader only.
+    pub quorum_ack_age_ms: Option<u64>,
+    /// On the leader: milliseconds since each other replica last answered, `None` when it never did.
+    /// Empty elsewhere.
+    pub silent_ms: Vec<(NodeId, Option<u64>)>,
+    /// Why the group has stopped on this node. `None` while it runs, and once it was closed.
+    pub stopped: Option<String>,
+    /// See [`Group::retire`].
+    pub is_retired: bool,
+}
+
+/// Who leads a group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// The leader, if known.
+    pub leader: Option<NodeId>,
+    /// Its term.
+    pub term: u64,
+    /// Whether it is this node, confirmed by a quorum and with everything of earlier terms applied here.
+    pub ready_here: bool,
+}

@@ -1,0 +1,321 @@
+//! Moves a group's replica to another node of its zone, one committed step at a time.
+//!
+//! ```text
+//!  {1,2,3}  -->  {1,2,3} + learner 4  --4 has caught up-->  {1,2,3} and {1,2,4}  -->  {1,2,4}
+//! ```
+//!
+//! Invariants: the next step follows from the membership alone, so any leader can continue after any crash, also toward
+//! another destination. A node votes only once it has everything that was committed a moment before. After a move was
+//! reported as done, no step of an earlier one follows. Must not know who asks for the steps.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use openraft::alias::StoredMembershipOf;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::metrics::RaftDataMetrics;
+use openraft::{EntryPayload, Membership, Precondition};
+use tokio::time::timeout;
+use tristream_base::planted;
+use tristream_boxed::boxed;
+use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::wire;
+use tristream_proto::wire::step_move_response::Stage as WireStage;
+
+use super::dormancy::By;
+use super::group::{Group, Inner};
+use super::quorum::Voters;
+use super::types::{LeaderId, Types};
+use super::{Groups, Machine, ProposeError, discard};
+
+/// A learner has caught up if it reaches within this time the entry that was committed when the time began. Under load
+/// no replica ever has the newest entry.
+const CATCH_UP_TIME: Duration = Duration::from_secs(1);
+/// How long the commit of a membership may take.
+const COMMIT_TIME: Duration = Duration::from_secs(2);
+
+/// Where a move stands after a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// The destination was added as a learner.
+    Added,
+    /// The destination has not caught up yet.
+    Copying,
+    /// The joint membership is committed.
+    Joint,
+    /// The destination votes, and no other node of its zone does.
+    Done,
+}
+
+/// The result of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MoveStep {
+    /// Where the move stands.
+    pub stage: Stage,
+    /// About how many bytes of the leader's log the destination lacks.
+    pub bytes_left: u64,
+}
+
+/// The membership that follows `now` on the way to one in which `to` votes in place of the nodes that `gives_way`
+/// accepts, and the stage that it reaches. Those that are among `learners` remain members. `None`: there is nothing left
+/// to do.
+fn next(
+    now: &Membership<u64, ()>,
+    to: u64,
+    gives_way: impl Fn(u64) -> bool,
+    learners: &[u64],
+) -> Option<(Membership<u64, ()>, Stage)> {
+    let sets = now.get_joint_config();
+    // A joint membership ends in either of its sets, so a move can be taken back.
+    let voters = sets.iter().rfind(|set| set.contains(&to)).or(sets.first())?;
+    let leaves = |node: u64| gives_way(node) && !learners.contains(&node);
+    let staying = now.nodes().map(|(node, ())| *node).filter(|node| !leaves(*node));
+    let with = |sets| Membership::new_with_defaults(sets, staying.chain([to]));
+    if voters.contains(&to) {
+        let is_open = sets.len() > 1 || now.nodes().any(|(node, ())| leaves(*node));
+        return is_open.then(|| (with(vec![voters.clone()]), Stage::Done));
+    }
+    if !voters.iter().any(|node| gives_way(*node)) {
+        return None;
+    }
+    if sets.len() > 1 || now.get_node(&to).is_none() {
+        return Some((with(vec![voters.clone()]), Stage::Added));
+    }
+    let wanted: BTreeSet<u64> =
+        voters.iter().map(|&node| if gives_way(node) { to } else { node }).collect();
+    Some((with(vec![voters.clone(), wanted]), Stage::Joint))
+}
+
+fn unavailable(why: impl ToString) -> ProposeError {
+    ProposeError::Unavailable(why.to_string())
+}
+
+impl Groups {
+    /// Takes the next step in making `to` the group's only voter of its zone. Wakes a dormant group. `is_due` is awaited
+    /// while this node leads and takes no other step, and must confirm that the move is still wanted.
+    ///
+    /// # Errors
+    /// This node does not lead, or the step did not finish. Trying again is safe, at any node.
+    pub async fn step_move(
+        &self,
+        id: GroupId,
+        to: NodeId,
+        is_due: impl Future<Output = Result<(), ProposeError>> + Send,
+    ) -> Result<MoveStep, ProposeError> {
+        let elsewhere = || ProposeError::NotLeader { leader: self.neighbours().claimant(id) };
+        let group = self.peer(id).ok_or_else(elsewhere)?;
+        if let Some(step) = group.step_move(to, Box::pin(is_due)).await? {
+            return Ok(step);
+        }
+        self.yield_leadership(id, self.log(id).state().committed).await;
+        Err(ProposeError::NotLeader { leader: None })
+    }
+
+    /// Makes every current node that does not vote in a group a learner of it, and no other node. Leader only.
+    #[boxed]
+    pub async fn teach_all(&self, id: GroupId) -> Result<(), ProposeError> {
+        self.peer(id).ok_or_else(|| unavailable("the group is closed"))?.teach_all().await
+    }
+}
+
+const STAGES: [(Stage, WireStage); 4] = [
+    (Stage::Added, WireStage::Added),
+    (Stage::Copying, WireStage::Copying),
+    (Stage::Joint, WireStage::Joint),
+    (Stage::Done, WireStage::Done),
+];
+
+impl From<MoveStep> for wire::StepMoveResponse {
+    fn from(MoveStep { stage, bytes_left }: MoveStep) -> Self {
+        let stage = STAGES.iter().find(|(ours, _)| *ours == stage).map_or(0, |(_, it)| *it as i32);
+        wire::StepMoveResponse { stage, bytes_left, refusal: None }
+    }
+}
+
+impl From<wire::StepMoveResponse> for MoveStep {
+    fn from(response: wire::StepMoveResponse) -> Self {
+        let stage = STAGES.iter().find(|(_, theirs)| *theirs == response.stage());
+        let stage = stage.map_or(Stage::Copying, |(stage, _)| *stage);
+        MoveStep { stage, bytes_left: response.bytes_left }
+    }
+}
+
+impl<M: Machine> Group<M> {
+    /// Whether this replica is still receiving the group's log, and has no vote as far as it knows.
+    pub fn is_learner(&self) -> bool {
+        self.inner.is_learner()
+    }
+}
+
+impl Inner {
+    pub(super) async fn step_move(
+        &self,
+        to: NodeId,
+        is_due: impl Future<Output = Result<(), ProposeError>>,
+    ) -> Result<Option<MoveStep>, ProposeError> {
+        let _turn = self.moving.lock().await;
+        let leadership = *self.leadership.borrow();
+        if !leadership.ready_here {
+            self.rouse(By::Request);
+            self.news.want(self.id);
+            return Err(ProposeError::NotLeader { leader: leadership.leader });
+        }
+        self.rouse(By::Group);
+        is_due.await?;
+        let (now, members) = (self.committed_membership()?, self.transport.roster.now());
+        let nodes = now.membership().nodes().map(|(node, ())| NodeId(*node));
+        if let Some(node) = nodes.chain([to]).find(|node| members.get(*node).is_none()) {
+            return Err(unavailable(format!("the leader has not learned of node {node} yet")));
+        }
+        let gives_way = |node: u64| node != to.0 && members.share_zone(NodeId(node), to);
+        let all = members.members.iter().filter(|_| self.id.is_meta());
+        let learners: Vec<u64> = all.map(|member| member.node.0).collect();
+        let Some((membership, stage)) = next(now.membership(), to.0, gives_way, &learners) else {
+            // A deposed leader may have an outdated membership.
+            return match self
+                .is_followed(LeaderId { term: leadership.term, node_id: self.me.0 })
+                .await
+            {
+                true => Ok(Some(MoveStep { stage: Stage::Done, bytes_left: 0 })),
+                false => Err(unavailable("no quorum responded in time")),
+            };
+        };
+        let matched =
+            |metrics: &RaftDataMetrics<Types>| *metrics.replication.as_ref()?.get(&to.0)?;
+        let at = |stage| {
+            let next =
+                matched(&self.raft.data_metrics().borrow_watched()).map_or(0, |id| id.index() + 1);
+            Some(MoveStep { stage, bytes_left: self.log.bytes_from(next) })
+        };
+        // Also before the last step: a node without the joint membership would not know that it votes, and in a
+        // dormant group nobody would tell it.
+        if stage != Stage::Added && !planted!(PromotedEarly) {
+            let committed = self.raft.data_metrics().borrow_watched().local_committed;
+            let caught_up = self.wait_until(|metrics| matched(metrics) >= committed);
+            match timeout(CATCH_UP_TIME, caught_up).await {
+                Ok(Ok(())) => {}
+                // Not `Copying`, after which the driver would ask again at once.
+                Ok(Err(_)) => return Err(unavailable("the group closed")),
+                Err(_) => return Ok(at(Stage::Copying)),
+            }
+        }
+        if !membership.get_joint_config().iter().all(|voters| voters.contains(&self.me.0)) {
+            return Ok(None);
+        }
+        if *self.leadership.borrow() != leadership {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
+        if now.membership().get_node(&to.0).is_none() {
+            // A node that returns has discarded what it had acknowledged.
+            self.transport.forget_acks(to, self.id);
+        }
+        self.change_membership(&now, membership).await.map(|()| at(stage))
+    }
+
+    pub(super) async fn teach_all(&self) -> Result<(), ProposeError> {
+        let Ok(_turn) = self.moving.try_lock() else { return Ok(()) };
+        let (now, nodes) = (self.committed_membership()?, self.transport.roster.now().ids());
+        let sets = now.membership().get_joint_config().clone();
+        let wanted = Membership::new_with_defaults(sets, nodes.iter().map(|node| node.0));
+        match wanted == *now.membership() {
+            true => Ok(()),
+            false => self.change_membership(&now, wanted).await,
+        }
+    }
+
+    fn committed_membership(&self) -> Result<StoredMembershipOf<Types>, ProposeError> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        match metrics.local_committed >= *metrics.membership_config.log_id() {
+            true => Ok((*metrics.membership_config).clone()),
+            false => Err(unavailable("a membership is not committed yet")),
+        }
+    }
+
+    async fn change_membership(
+        &self,
+        now: &StoredMembershipOf<Types>,
+        new: Membership<u64, ()>,
+    ) -> Result<(), ProposeError> {
+        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *now.log_id() };
+        let appended = self.raft.append_membership(new, EntryPayload::Blank, [unchanged]);
+        match timeout(COMMIT_TIME, appended).await {
+            Ok(result) => result.map(drop).map_err(unavailable),
+            Err(_) => Err(unavailable("no quorum responded in time")),
+        }
+    }
+
+    pub(super) fn voters(&self) -> Voters {
+        Voters::of(self.raft.server_metrics().borrow_watched().membership_config.membership())
+    }
+
+    /// A replica that has been promoted may not know it yet. It grants votes all the same. One that returns finds itself
+    /// as a voter in old memberships.
+    pub(super) fn is_learner(&self) -> bool {
+        (self.is_incoming || self.id.is_meta()) && !is_voter(&self.raft, self.me)
+            || discard::is_below(&self.log, self.floor)
+    }
+}
+
+pub(super) fn is_voter(raft: &super::group::Raft, node: NodeId) -> bool {
+    raft.server_metrics().borrow_watched().membership_config.voter_ids().any(|id| id == node.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each step from this membership until `to` has replaced `lost`, as voter sets and learners.
+    fn steps(sets: &[&[u64]], learners: &[u64], lost: &[u64], to: u64) -> Vec<String> {
+        let sets = sets.iter().map(|set| set.iter().copied().collect()).collect();
+        let mut now = Membership::new_with_defaults(sets, learners.iter().copied());
+        let mut steps = vec![];
+        while let Some((after, stage)) = next(&now, to, |node| lost.contains(&node), &[]) {
+            let learners: Vec<u64> = after.learner_ids().collect();
+            steps.push(format!("{stage:?} {:?} {learners:?}", after.get_joint_config()));
+            assert!(steps.len() < 5, "{steps:?}");
+            now = after;
+        }
+        steps
+    }
+
+    #[test]
+    fn a_move_takes_three_steps_and_resumes_after_any_of_them() {
+        let all =
+            ["Added [{1, 2, 3}] [4]", "Joint [{1, 2, 3}, {1, 2, 4}] []", "Done [{1, 2, 4}] []"];
+        assert_eq!(steps(&[&[1, 2, 3]], &[], &[3], 4), all);
+        assert_eq!(steps(&[&[1, 2, 3]], &[4], &[3], 4), all[1..]);
+        assert_eq!(steps(&[&[1, 2, 3], &[1, 2, 4]], &[], &[3], 4), all[2..]);
+        assert_eq!(steps(&[&[1, 2, 4]], &[], &[3], 4), all[3..]);
+    }
+
+    #[test]
+    fn a_destination_that_is_lost_at_any_step_is_replaced_in_turn() {
+        let after_learner = steps(&[&[1, 2, 3]], &[4], &[3, 4], 5);
+        assert_eq!(after_learner[0], "Added [{1, 2, 3}] [5]");
+        let after_joint = steps(&[&[1, 2, 3], &[1, 2, 4]], &[], &[3, 4], 5);
+        assert_eq!(after_joint[0], "Added [{1, 2, 3}] [5]");
+        for steps in [after_learner, after_joint] {
+            assert_eq!(steps.last().unwrap(), "Done [{1, 2, 5}] []");
+        }
+    }
+
+    #[test]
+    fn a_move_is_taken_back_from_any_step() {
+        let back = ["Done [{1, 2, 3}] []"];
+        assert_eq!(steps(&[&[1, 2, 3]], &[4], &[4], 3), back);
+        assert_eq!(steps(&[&[1, 2, 3], &[1, 2, 4]], &[], &[4], 3), back);
+        assert_eq!(steps(&[&[1, 2, 4]], &[], &[4], 3).last().unwrap(), back[0]);
+    }
+
+    #[test]
+    fn a_node_that_gives_up_its_vote_in_the_metadata_group_goes_on_learning() {
+        let sets = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 4])];
+        let step = |now| next(now, 4, |node| [3, 5].contains(&node), &[1, 2, 3, 4, 5]);
+        let joint = Membership::new_with_defaults(sets, [5]);
+        let (done, _) = step(&joint).unwrap();
+        assert_eq!(done.voter_ids().collect::<Vec<_>>(), [1, 2, 4]);
+        assert_eq!(done.learner_ids().collect::<Vec<_>>(), [3, 5]);
+        assert_eq!(step(&done), None);
+    }
+}

@@ -1,0 +1,142 @@
+//! Sends the requests of one session and receives their answers, without a task of its own.
+//!
+//! A *notice* is a request without entries, which only tells what is committed. While the follower says that it can wait
+//! (`readers`), a notice is held back, and any later request replaces it. Invariant: the follower learns of every commit
+//! within the delay, or the session fails. Must not know what is in an entry.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::time::Duration;
+
+use futures::{Stream, StreamExt};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use tokio::time::{Instant, Sleep, sleep};
+use tristream_base::planted;
+use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
+use tristream_proto::wire;
+
+use super::{RpcError, unreachable};
+use crate::convert;
+use crate::peer_stream::{IN_FLIGHT_MAX, Reply, Session};
+use crate::types::Types;
+
+/// A session sends no further request while so many bytes of committed entries are in flight. No put waits for those,
+/// and a replica that copies a long log would otherwise keep `IN_FLIGHT_MAX` full requests in memory.
+const CATCH_UP_BYTES_MAX: usize = 2 * REPLICATION_BYTES_TARGET;
+
+type Request = AppendEntriesRequest<Types>;
+
+pub(super) struct Pump {
+    session: Session,
+    /// The next request.
+    waiting: Option<Request>,
+    /// The *catch-up bytes* of each request that the peer has not accepted yet: its size if all its entries are committed
+    /// already, or else 0.
+    in_flight: VecDeque<usize>,
+    input_ended: bool,
+    commit_can_wait: bool,
+    /// Whether `waiting` is a notice that is held back, until `due` at the latest.
+    is_held: bool,
+    due: Pin<Box<Sleep>>,
+    delay: Duration,
+}
+
+impl Pump {
+    pub(super) fn new(session: Session, first: Request, delay: Duration) -> Pump {
+        Pump {
+            session,
+            waiting: Some(first),
+            in_flight: VecDeque::new(),
+            input_ended: false,
+            commit_can_wait: false,
+            is_held: false,
+            due: Box::pin(sleep(delay)),
+            delay,
+        }
+    }
+
+    pub(super) fn catch_up_bytes(&self) -> usize {
+        self.in_flight.iter().sum()
+    }
+
+    /// Whether a request is waiting for the stream or for its answer.
+    pub(super) fn is_busy(&self) -> bool {
+        !self.in_flight.is_empty() || self.has_to_send()
+    }
+
+    fn has_to_send(&self) -> bool {
+        self.waiting.is_some() && !self.is_held
+    }
+
+    /// The next answer; `None` once the input has ended and every request is answered.
+    pub(super) async fn next(
+        &mut self,
+        input: &mut (impl Stream<Item = Request> + Unpin),
+    ) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
+        let broke = || Some(Err(unreachable("the replication stream broke")));
+        let connection = self.session.connection.clone();
+        loop {
+            self.is_held &= self.commit_can_wait && !self.input_ended;
+            if self.input_ended && !self.is_busy() {
+                return None;
+            }
+            let has_to_send = self.has_to_send();
+            let wants_input = !self.input_ended
+                && !has_to_send
+                && self.in_flight.len() < IN_FLIGHT_MAX
+                && self.catch_up_bytes() < CATCH_UP_BYTES_MAX;
+            tokio::select! {
+                biased;
+                reply = self.session.answers.next() => match reply {
+                    Some(Reply::Answer(answer)) => return Some(self.answered(&answer)),
+                    Some(Reply::AwaitsCommit) => self.commit_can_wait = false,
+                    None => return broke(),
+                },
+                permit = connection.permit(), if has_to_send => {
+                    let Some(permit) = permit else { return broke() };
+                    if let Some(request) = self.waiting.take() {
+                        self.in_flight.push_back(catch_up_bytes(&request));
+                        permit.send(self.session.frame(convert::to_wire_append(request)));
+                    }
+                }
+                request = input.next(), if wants_input => match request {
+                    Some(request) => {
+                        let last = request.entries.last().map(|entry| entry.log_id);
+                        let last = last.or(request.prev_log_id);
+                        self.take(request);
+                        if planted!(AckBeforeQuorum) {
+                            return Some(Ok(Ok(last)));
+                        }
+                    }
+                    None => self.input_ended = true,
+                },
+                () = &mut self.due, if self.is_held => self.is_held = false,
+            }
+        }
+    }
+
+    fn take(&mut self, request: Request) {
+        let holds = request.entries.is_empty() && self.commit_can_wait;
+        if holds && !self.is_held {
+            self.due.as_mut().reset(Instant::now() + self.delay);
+        }
+        (self.waiting, self.is_held) = (Some(request), holds);
+    }
+
+    fn answered(
+        &mut self,
+        answer: &wire::AppendAnswer,
+    ) -> Result<StreamAppendResult<Types>, RpcError> {
+        self.commit_can_wait = answer.commit_can_wait;
+        let answer = convert::from_wire_appended(answer).map_err(unreachable);
+        if let Ok(Ok(_)) = answer {
+            self.in_flight.pop_front();
+        }
+        answer
+    }
+}
+
+fn catch_up_bytes(request: &Request) -> usize {
+    let is_committed = request.entries.last().map(|entry| entry.log_id) <= request.leader_commit;
+    if is_committed { convert::command_bytes(request) } else { 0 }
+}

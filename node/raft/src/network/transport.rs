@@ -1,0 +1,151 @@
+//! `Transport`: the streams to every peer, and what this node has learnt over them.
+//!
+//! Invariant: a pulse never waits behind the messages of groups. Must not know openraft.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tonic::transport::Channel;
+use tristream_base::disk::FreeSpace;
+use tristream_base::members::{Member, PerPeer, Roster};
+use tristream_base::net::Peers;
+use tristream_base::tasks::Tasks;
+use tristream_base::warnings::Warnings;
+use tristream_base::witness::Witness;
+use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::wire;
+
+use super::retry_backlog::Arrears;
+use crate::ack_tracker::Copies;
+use crate::intake::Intake;
+use crate::lost_memory::Acks;
+use crate::peer_liveness::Neighbours;
+use crate::peer_stream::{FORMAT, Lane, PeerStream};
+use crate::pulse::Claims;
+
+/// The connections to all peers, shared by all groups of the node.
+pub(crate) struct Transport {
+    pub(super) cluster: String,
+    pub(super) me: NodeId,
+    pub(super) peers: PerPeer<Link>,
+    /// For how long a follower without readers may remain unaware of a commit.
+    pub(super) commit_delay: Duration,
+    pub(crate) roster: Roster,
+    pub(crate) witness: Witness,
+    pub(crate) intake: Intake,
+    pub(crate) neighbours: Neighbours,
+    pub(crate) claims: Claims,
+    pub(crate) copies: Arc<Copies>,
+}
+
+/// The connections to one peer: `bulk` carries large messages, so that small ones on `control` need not wait.
+pub(super) struct Link {
+    pub(super) entries: PeerStream,
+    pub(super) heartbeats: PeerStream,
+    pub(super) control: Channel,
+    pub(super) bulk: Channel,
+    pub(super) acks: Acks,
+    pub(super) arrears: Arrears,
+    pub(super) votes: PeerStream,
+    pulses: PeerStream,
+}
+
+impl Transport {
+    /// Reaches no peer.
+    #[cfg(test)]
+    pub(crate) fn nowhere() -> Transport {
+        let net: Arc<dyn tristream_base::net::Net> = Arc::new(tristream_base::net::TcpNet);
+        let peers = Peers::new(&net, &Default::default()).expect("there is no address");
+        Transport::new(&peers, 0, Duration::ZERO, Duration::ZERO, &FreeSpace::new(), &Tasks::new())
+    }
+
+    pub(crate) fn new(
+        peers: &Peers,
+        incarnation: u64,
+        missed_after: Duration,
+        commit_delay: Duration,
+        room: &FreeSpace,
+        tasks: &Tasks,
+    ) -> Self {
+        let (roster, witness) = (peers.roster().clone(), peers.witness().clone());
+        let (cluster, me) = (roster.now().cluster.clone(), roster.now().me);
+        let copies = Copies::start(&roster, tasks);
+        let hello = wire::Hello {
+            cluster: cluster.clone(),
+            node: me.0,
+            incarnation,
+            format: FORMAT,
+            to: 0,
+        };
+        let parts = (peers.clone(), room.clone(), copies.clone(), tasks.clone());
+        let link = move |&Member { node, ref name, .. }: &Member| {
+            let (bulk, control) = (parts.0.bulk(node)?, parts.0.control(node)?);
+            let stream = |lane, channel: &Channel| {
+                let (_, room, copies, tasks) = parts.clone();
+                let hello = wire::Hello { to: node.0, ..hello.clone() };
+                PeerStream::new(lane, node, channel.clone(), hello, room, copies, tasks)
+            };
+            Some(Link {
+                entries: stream(Lane::Entries, &bulk),
+                heartbeats: stream(Lane::Heartbeats, &control),
+                votes: stream(Lane::Heartbeats, &control),
+                pulses: stream(Lane::Heartbeats, &control),
+                control,
+                bulk,
+                acks: Acks::new(node, name),
+                arrears: Arrears::new(),
+            })
+        };
+        Transport {
+            cluster,
+            me,
+            peers: PerPeer::new(&roster, link),
+            commit_delay,
+            neighbours: Neighbours::new(&roster, missed_after),
+            roster,
+            witness,
+            intake: Intake::default(),
+            claims: Claims::new(incarnation),
+            copies,
+        }
+    }
+
+    /// Sends a pulse, and waits for the answer.
+    pub(crate) async fn pulse(
+        &self,
+        to: NodeId,
+        pulse: wire::Pulse,
+    ) -> Result<wire::AppendAnswer, String> {
+        let link = self.peers.get(to).ok_or("no such peer")?;
+        link.pulses.ask(wire::ReplicateFrame { pulse: Some(pulse), ..Default::default() }).await
+    }
+
+    pub(crate) fn arrears(&self, with: NodeId) -> Option<&Arrears> {
+        self.peers.get(with).map(|link| &link.arrears)
+    }
+
+    /// The groups whose requests fail at a peer that answers pulses.
+    pub(crate) fn failing(&self) -> impl Iterator<Item = GroupId> {
+        let answering = self.neighbours.iter().filter(|(_, peer)| peer.signs().answers);
+        answering.filter_map(|(node, _)| self.arrears(node)).flat_map(Arrears::failing)
+    }
+
+    pub(crate) fn forget_acks(&self, of: NodeId, group: GroupId) {
+        self.peers.get(of).inspect(|link| link.acks.forget(group));
+    }
+
+    pub(crate) fn forget_closed(&self, is_open: impl Fn(GroupId) -> bool) {
+        self.peers.iter().for_each(|(_, link)| link.arrears.retain(&is_open));
+        self.copies.retain(&is_open);
+    }
+
+    /// How many peers have lost memory, as the groups that this node leads show. Warns of each, and forgets what the peers
+    /// acked in all other groups.
+    pub(crate) fn lost_memories(
+        &self,
+        is_led: impl Fn(GroupId) -> bool,
+        warnings: &Warnings,
+    ) -> usize {
+        self.peers.iter().filter(|(_, link)| link.acks.review(&is_led, warnings)).count()
+    }
+}

@@ -1,0 +1,418 @@
+//! `Peer`: an open group without the type of its machine, as `inbound` and `groups` use it.
+//!
+//! Invariant: no call blocks for longer than openraft, the log or a peer does. Must not know other groups.
+
+use std::io;
+use std::sync::atomic;
+
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
+use openraft::EntryPayload;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendError as Refusal, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
+};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tristream_log::EntryId;
+use tristream_proto::domain::NodeId;
+use tristream_proto::wire::GroupCheckpoint;
+
+use super::convert::{self, Appended};
+use super::dormancy::By;
+use super::group::Inner;
+use super::leader_status::Standing;
+use super::membership::is_voter;
+use super::quorum::Voters;
+use super::readers::Readers;
+use super::snapshot::SnapshotOf;
+use super::takeover::Pledge;
+use super::types::{RaftEntry, RaftVote, Types};
+use super::{Leadership, MoveStep, ProposeError, Status, discard};
+
+/// An open group without the type of its machine.
+pub(super) trait Peer: Send + Sync {
+    fn append(
+        &self,
+        request: AppendEntriesRequest<Types>,
+    ) -> BoxFuture<'_, Result<Appended, String>>;
+    fn stream_append(
+        &self,
+        requests: BoxStream<'static, AppendEntriesRequest<Types>>,
+    ) -> BoxStream<'static, Result<Appended, String>>;
+    fn vote(
+        &self,
+        request: VoteRequest<Types>,
+    ) -> BoxFuture<'_, Result<VoteResponse<Types>, String>>;
+    fn pre_vote(
+        &self,
+        request: VoteRequest<Types>,
+    ) -> BoxFuture<'_, Result<VoteResponse<Types>, String>>;
+    /// Whether this replica would accept leadership, and has the log as far as `needed`.
+    fn may_take_over(&self, needed: Option<EntryId>) -> bool;
+    /// Leader transfer, on the side of the new leader. `false`: refused.
+    fn take_over(
+        &self,
+        request: TransferLeaderRequest<Types>,
+    ) -> BoxFuture<'_, Result<bool, String>>;
+    fn install_snapshot(
+        &self,
+        vote: RaftVote,
+        snapshot: SnapshotOf,
+    ) -> BoxFuture<'_, Result<RaftVote, String>>;
+    /// Leader transfer, on the side of the old leader.
+    fn transfer_leadership(&self, to: u64) -> BoxFuture<'_, Result<(), String>>;
+    /// Stands for election as the target of a leader transfer: voters grant their votes although the old leader's lease
+    /// has not ended.
+    fn campaign(&self) -> BoxFuture<'_, Result<(), String>>;
+    /// Sends a heartbeat, if this replica leads and is to stay leader. Returns whether it does. Never waits.
+    fn heartbeat(&self) -> bool;
+    fn standing(&self) -> Standing;
+    /// A peer needs this replica. Returns whether it is awake; if not, it soon will be.
+    fn rouse(&self) -> bool;
+    /// Takes the next step towards dormancy, if one is due.
+    fn doze(&self) -> BoxFuture<'_, ()>;
+    fn is_retired(&self) -> bool;
+    /// How many entries this replica has got since it was opened. `None` if it cannot be renewed.
+    fn wear(&self) -> Option<u64>;
+    /// Has this replica opened again. Returns whether it will be.
+    fn renew(&self) -> bool;
+    fn readers(&self) -> &Readers;
+    /// Whether the leader may delay telling this replica what is committed.
+    fn commit_can_wait(&self) -> bool;
+    /// The request with which this node would ask for votes now.
+    fn pre_vote_request(&self) -> VoteRequest<Types>;
+    fn pledge(&self) -> &Mutex<Pledge>;
+    /// Sets whether this replica may stand for election.
+    fn allow_candidacy(&self, may: bool);
+    /// Sets whether this replica may stay leader.
+    fn allow_leading(&self, may: bool);
+    /// A checkpoint that covers `index`, for a replica that cannot continue without one.
+    fn checkpoint_for(&self, index: u64) -> BoxFuture<'_, io::Result<GroupCheckpoint>>;
+    fn status(&self) -> Status;
+    fn voters(&self) -> Voters;
+    fn is_learner(&self) -> bool;
+    /// See [`Groups::step_move`](super::Groups::step_move). `None`: this node must give up the leadership first.
+    fn step_move<'a>(
+        &'a self,
+        to: NodeId,
+        is_due: BoxFuture<'a, Result<(), ProposeError>>,
+    ) -> BoxFuture<'a, Result<Option<MoveStep>, ProposeError>>;
+    /// See [`Groups::teach_all`](super::Groups::teach_all).
+    fn teach_all(&self) -> BoxFuture<'_, Result<(), ProposeError>>;
+    /// Who leads with a majority behind it. Cheaper than `status`.
+    fn led_by(&self) -> Option<NodeId>;
+    fn leadership(&self) -> watch::Receiver<Leadership>;
+    /// Shortens the next opening by a checkpoint, if it can.
+    fn prepare_restart(&self) -> BoxFuture<'_, ()>;
+    fn shutdown(&self) -> BoxFuture<'_, ()>;
+    /// After `shutdown`: ends what is left of the group, and waits until nothing of it can write to the log.
+    fn end(&self) -> BoxFuture<'_, ()>;
+}
+
+impl Peer for Inner {
+    fn append(
+        &self,
+        request: AppendEntriesRequest<Types>,
+    ) -> BoxFuture<'_, Result<Appended, String>> {
+        use openraft::raft::AppendEntriesResponse as Answer;
+        Box::pin(async move {
+            let previous = request.prev_log_id;
+            let committed = request.leader_commit.map_or(0, |id| id.index());
+            self.leader_committed.fetch_max(committed, atomic::Ordering::Relaxed);
+            let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+            let answer = self.raft.append_entries(request).await.map_err(|e| e.to_string())?;
+            if !matches!(answer, Answer::HigherVote(_)) {
+                self.heard.now();
+            }
+            Ok(match answer {
+                Answer::Success => Ok(last),
+                Answer::PartialSuccess(id) => Ok(id),
+                Answer::HigherVote(vote) => Err(Refusal::HigherVote(vote)),
+                Answer::Conflict => {
+                    Err(Refusal::Conflict(previous.ok_or("a conflict before the first entry")?))
+                }
+            })
+        })
+    }
+
+    fn stream_append(
+        &self,
+        requests: BoxStream<'static, AppendEntriesRequest<Types>>,
+    ) -> BoxStream<'static, Result<Appended, String>> {
+        let requests = match self.is_learner() && !self.id.is_meta() {
+            true => self.paced(requests),
+            false => requests,
+        };
+        let readers = self.readers.clone();
+        let is_for_readers = self.is_for_readers;
+        let requests = requests.inspect(move |request| {
+            let is_urgent = |entry: &&RaftEntry| {
+                !matches!(&entry.payload, EntryPayload::Normal(it) if is_for_readers(&it.0))
+            };
+            if let Some(entry) = request.entries.iter().rfind(is_urgent) {
+                readers.urge(entry.log_id.index());
+            }
+        });
+        let requests = requests.take_until(self.ending.clone().cancelled_owned()).boxed();
+        let (answers, heard) = (self.raft.stream_append(requests), self.heard.clone());
+        Box::pin(answers.map(move |answer| {
+            if !matches!(answer, Err(_) | Ok(Err(Refusal::HigherVote(_)))) {
+                heard.now();
+            }
+            answer.map_err(|fatal| fatal.to_string())
+        }))
+    }
+
+    fn vote(
+        &self,
+        request: VoteRequest<Types>,
+    ) -> BoxFuture<'_, Result<VoteResponse<Types>, String>> {
+        if request.last_log_id < self.floor.map(convert::log_id) {
+            return self.pre_vote(request);
+        }
+        Box::pin(async move { self.raft.vote(request).await.map_err(|e| e.to_string()) })
+    }
+
+    fn pre_vote(
+        &self,
+        request: VoteRequest<Types>,
+    ) -> BoxFuture<'_, Result<VoteResponse<Types>, String>> {
+        Box::pin(async move {
+            let (theirs, floor) = (request.last_log_id, self.floor.map(convert::log_id));
+            let mut answer = self.raft.pre_vote(request).await.map_err(|e| e.to_string())?;
+            answer.vote_granted &= theirs >= floor;
+            answer.last_log_id = answer.last_log_id.max(floor);
+            Ok(answer)
+        })
+    }
+
+    fn allow_candidacy(&self, may: bool) {
+        self.raft.runtime_config().elect(may);
+    }
+
+    /// openraft has no call by which a leader resigns without naming a successor. So the leader stops its heartbeats
+    /// and gives up its claim, and the others elect another one.
+    fn allow_leading(&self, may: bool) {
+        self.raft.runtime_config().heartbeat(may);
+        let resigned = self.is_resigning.swap(!may, atomic::Ordering::Relaxed);
+        if resigned == may {
+            self.news.changed(self.id);
+        }
+        if !may && !resigned {
+            tracing::info!(group = %self.id, "this replica must not stay leader: it cannot read entries that it may have to send");
+        }
+    }
+
+    fn checkpoint_for(&self, index: u64) -> BoxFuture<'_, io::Result<GroupCheckpoint>> {
+        Box::pin(self.checkpoint_that_covers(index))
+    }
+
+    fn may_take_over(&self, needed: Option<EntryId>) -> bool {
+        self.check_candidacy().is_ok() && self.log.state().last >= needed
+    }
+
+    fn take_over(
+        &self,
+        request: TransferLeaderRequest<Types>,
+    ) -> BoxFuture<'_, Result<bool, String>> {
+        Box::pin(async move {
+            if !self.may_take_over(None) {
+                return Ok(false);
+            }
+            self.heard.transfer(request.from_leader().leader_id().term);
+            // openraft waits for the leader's last entry as long as its election timeout, which may be endless.
+            let answer = self.raft.handle_transfer_leader(request);
+            let Ok(answer) = tokio::time::timeout(self.config.lease(), answer).await else {
+                return Ok(false);
+            };
+            answer.map(|answer| answer.is_ok()).map_err(|e| e.to_string())
+        })
+    }
+
+    fn install_snapshot(
+        &self,
+        vote: RaftVote,
+        snapshot: SnapshotOf,
+    ) -> BoxFuture<'_, Result<RaftVote, String>> {
+        Box::pin(async move {
+            let last = snapshot.meta.last_log_id.as_ref().map(|id| id.index());
+            let answer = self.raft.install_full_snapshot(vote, snapshot).await;
+            let answer = answer.map_err(|e| e.to_string())?;
+            // If the snapshot has nothing new, openraft before 0.10.2 answers without waiting for the sync of the
+            // entries that it covers.
+            if let Some(last) = last {
+                self.log.wait_durable(last).await.map_err(|e| e.to_string())?;
+            }
+            Ok(answer.vote)
+        })
+    }
+
+    fn transfer_leadership(&self, to: u64) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let now = *self.leadership.borrow();
+            if now.leader != Some(self.me) {
+                return Ok(());
+            }
+            // Without the claim, the others elect a leader even if the transfer fails.
+            self.handed_over_in.store(now.term, atomic::Ordering::Relaxed);
+            self.news.changed(self.id);
+            self.raft.trigger().transfer_leader(to).await.map_err(|e| e.to_string())
+        })
+    }
+
+    fn campaign(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            self.check_candidacy()?;
+            let vote = self.raft.server_metrics().borrow_watched().vote;
+            if vote.is_committed()
+                && vote.leader_id().node_id == self.me.0
+                && vote.leader_id().term == self.opened_in
+            {
+                // A leader that has restarted: openraft took back its vote in memory only, and refuses a transfer while that
+                // differs from the saved one. Voters that miss the leader take an ordinary request, too.
+                return self.raft.trigger().elect(false).await.map_err(|e| e.to_string());
+            }
+            let request = TransferLeaderRequest::new(vote, self.me.0, None);
+            let answer = self.raft.handle_transfer_leader(request).await;
+            answer.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
+        })
+    }
+
+    fn heartbeat(&self) -> bool {
+        // Unconstrained: the call is pending only if the group's queue is full.
+        let send = || tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
+        matches!(self.standing(), Standing::Leads { .. }) && send().is_some()
+    }
+
+    fn standing(&self) -> Standing {
+        Inner::standing(self)
+    }
+
+    fn rouse(&self) -> bool {
+        Inner::rouse(self, By::Group)
+    }
+
+    fn doze(&self) -> BoxFuture<'_, ()> {
+        Box::pin(Inner::doze(self))
+    }
+
+    fn is_retired(&self) -> bool {
+        Inner::is_retired(self)
+    }
+
+    fn wear(&self) -> Option<u64> {
+        Inner::wear(self)
+    }
+
+    fn renew(&self) -> bool {
+        Inner::renew(self)
+    }
+
+    fn readers(&self) -> &Readers {
+        &self.readers
+    }
+
+    fn commit_can_wait(&self) -> bool {
+        let applied = *self.shared.applied.borrow();
+        self.id.is_shard() && self.readers.can_wait(applied)
+    }
+
+    fn pre_vote_request(&self) -> VoteRequest<Types> {
+        let last = self.log.state().last.map(convert::log_id);
+        let term = self.raft.server_metrics().borrow_watched().vote.leader_id().term;
+        VoteRequest::new(RaftVote::new(term + 1, self.me.0), last)
+    }
+
+    fn pledge(&self) -> &Mutex<Pledge> {
+        &self.pledge
+    }
+
+    fn status(&self) -> Status {
+        Inner::status(self)
+    }
+
+    fn voters(&self) -> Voters {
+        Inner::voters(self)
+    }
+
+    fn is_learner(&self) -> bool {
+        Inner::is_learner(self)
+    }
+
+    fn step_move<'a>(
+        &'a self,
+        to: NodeId,
+        is_due: BoxFuture<'a, Result<(), ProposeError>>,
+    ) -> BoxFuture<'a, Result<Option<MoveStep>, ProposeError>> {
+        Box::pin(Inner::step_move(self, to, is_due))
+    }
+
+    fn teach_all(&self) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(Inner::teach_all(self))
+    }
+
+    fn led_by(&self) -> Option<NodeId> {
+        Inner::led_by(self)
+    }
+
+    fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.subscribe()
+    }
+
+    fn prepare_restart(&self) -> BoxFuture<'_, ()> {
+        Box::pin(
+            self.raft
+                .with_state_machine(|driver| Box::pin(driver.checkpoint_for_restart()))
+                .map(drop),
+        )
+    }
+
+    fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            tracing::debug!(group = %self.id, "closing");
+            self.closing.cancel();
+            if let Err(error) = self.raft.shutdown().await {
+                tracing::warn!(group = %self.id, %error, "group did not shut down cleanly");
+            }
+        })
+    }
+
+    fn end(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.shared.end())
+    }
+}
+
+impl Inner {
+    /// Delays `requests` by the node's limit on moves, for as long as this replica is a learner. They end when the disk
+    /// is low, so that a move does not use up the reserve.
+    fn paced(
+        &self,
+        requests: BoxStream<'static, AppendEntriesRequest<Types>>,
+    ) -> BoxStream<'static, AppendEntriesRequest<Types>> {
+        let (transport, raft, me) = (self.transport.clone(), self.raft.clone(), self.me);
+        let (log, floor, room) = (self.log.clone(), self.floor, self.room.clone());
+        let admitted = requests.then(move |request| {
+            let is_learner = !is_voter(&raft, me) || discard::is_below(&log, floor);
+            let (transport, bytes) = (transport.clone(), convert::command_bytes(&request));
+            let has_room = !is_learner || bytes == 0 || !room.is_low();
+            async move {
+                if is_learner {
+                    transport.intake.admit(bytes).await;
+                }
+                has_room.then_some(request)
+            }
+        });
+        Box::pin(admitted.scan((), |(), request| std::future::ready(request)))
+    }
+}
+
+pub(super) fn transfer_request(
+    from: RaftVote,
+    to: u64,
+    last: Option<super::types::RaftLogId>,
+) -> TransferLeaderRequest<Types> {
+    TransferLeaderRequest::new(from, to, last)
+}

@@ -1,0 +1,395 @@
+//! Repairs damaged log entries: fetches them from the replicas that hold them.
+//!
+//! Owns the requests to peers, and the answers to theirs. Invariant: an entry is written back only if it matches the
+//! id and the checksum that this node's log has of it, so an outdated peer does no harm. Must not know what is in an
+//! entry, nor who waits for it (`repairing_log`).
+//!
+//! A replica that has damaged entries of a group
+//! - does not stand for election: it could not send these entries to the others;
+//! - stays leader if they are committed: a majority holds them, and the other replicas may be damaged too;
+//! - gives up leadership if one of them may be uncommitted: no other replica may hold it;
+//! - gives up leadership, too, if a follower may still need an entry that one peer has purged and no peer that answers
+//!   holds: the peer that has purged it can lead without it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use tristream_base::tasks::Tasks;
+use tristream_boxed::boxed;
+use tristream_log::{Entry, EntryId, GroupLog, Log};
+use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
+use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::wire;
+
+use super::groups::Groups;
+use super::network::{Connection, Transport};
+use super::{Status, checkpoint_recovery, convert};
+
+/// How often the damaged entries are looked up. Scrubbing finds them at about this pace.
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+/// How many entries are asked of a peer in one call.
+pub(super) const ENTRIES_MAX: usize = 64;
+/// How long to wait for a peer's entries.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for a peer's checkpoint.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How many groups are repaired at a time.
+const GROUPS_AT_ONCE: usize = 8;
+
+/// A peer's answer to a request for entries.
+pub(super) struct Fetched {
+    /// The entries that are intact there, as many as fit into one answer.
+    pub(super) entries: Vec<Entry>,
+    /// The ids of all entries that its log has, intact or not.
+    pub(super) ids: Vec<EntryId>,
+    /// The newest entry that it knows to be committed.
+    pub(super) committed: Option<EntryId>,
+}
+
+impl Fetched {
+    /// Whether the peer has purged this entry: it is committed, and not in the peer's log.
+    fn has_purged(&self, index: u64) -> bool {
+        let is_there = self.ids.iter().any(|id| id.index == index);
+        !is_there && self.committed.is_some_and(|committed| index <= committed.index)
+    }
+}
+
+/// Indexes of entries, by group.
+pub(super) type Indexes = BTreeMap<GroupId, Vec<u64>>;
+
+/// The result of asking all peers for damaged entries.
+#[derive(Default)]
+pub(super) struct Outcome {
+    /// How many entries were repaired.
+    pub(super) repaired: usize,
+    /// The entries that a peer has purged, if no peer could supply any. (A peer that lags never had them, or has others
+    /// in their place.)
+    purged: Vec<u64>,
+}
+
+/// Repairs the damaged entries of all groups.
+pub(super) struct Repair {
+    pub(super) log: Log,
+    transport: Arc<Transport>,
+}
+
+impl Repair {
+    pub(super) fn new(log: Log, transport: Arc<Transport>) -> Repair {
+        Repair { log, transport }
+    }
+
+    /// The nodes to ask, those that respond first.
+    pub(super) fn others(&self) -> Vec<NodeId> {
+        let mut others: Vec<_> = self.transport.roster.now().others().map(|it| it.node).collect();
+        others.sort_by_cached_key(|node| !self.transport.neighbours.responds(*node));
+        others
+    }
+
+    /// Asks the peers in turn for these entries of `group`, until all are repaired or all peers were asked.
+    #[boxed]
+    pub(super) async fn fetch(&self, group: GroupId, mut indexes: Vec<u64>) -> Outcome {
+        indexes.truncate(ENTRIES_MAX);
+        let asked = indexes.len();
+        let mut purged = BTreeSet::new();
+        for peer in self.others() {
+            if let Some(fetched) = self.ask(group, peer, &indexes).await {
+                purged.extend(indexes.iter().copied().filter(|&index| fetched.has_purged(index)));
+                self.write_back(group, peer, fetched.entries, &mut indexes).await;
+            }
+            if indexes.is_empty() {
+                break;
+            }
+        }
+        let repaired = asked - indexes.len();
+        // An answer has a limited size: a peer that sent some entries may hold the others, too.
+        let purged = if repaired == 0 { purged.into_iter().collect() } else { Vec::new() };
+        Outcome { repaired, purged }
+    }
+
+    /// Like `fetch`. In addition, if a peer's answer proves that a damaged entry was never committed, removes it from
+    /// the log, with all entries after it. Returns whether anything changed.
+    ///
+    /// Only for a group that is not open: consensus must not be using the log.
+    #[boxed]
+    pub(super) async fn repair_or_drop(
+        &self,
+        group: GroupId,
+        mut indexes: Vec<u64>,
+    ) -> io::Result<bool> {
+        indexes.truncate(ENTRIES_MAX);
+        let (log, asked) = (self.log.group(group), indexes.len());
+        for peer in self.others() {
+            let Some(fetched) = self.ask(group, peer, &indexes).await else { continue };
+            self.write_back(group, peer, fetched.entries, &mut indexes).await;
+            let there = |index: u64| {
+                fetched.ids.iter().chain(&fetched.committed).find(|id| id.index == index)
+            };
+            let uncommitted = indexes.iter().copied().find(|&index| {
+                let here = log.id(index);
+                let is_known = self.are_committed(group, &[index]);
+                let is_proven =
+                    |here| was_never_committed(here, there(index).copied(), fetched.committed);
+                !is_known && here.is_some_and(is_proven)
+            });
+            if let Some(index) = uncommitted {
+                log.truncate_after(index.checked_sub(1)).await?;
+                tracing::info!(%group, index, %peer, "dropped a damaged log entry that was never committed");
+                return Ok(true);
+            }
+            if indexes.is_empty() {
+                break;
+            }
+        }
+        Ok(indexes.len() < asked)
+    }
+
+    /// Restarts the group's log from a peer's checkpoint that covers `index`. Returns whether a peer had one.
+    ///
+    /// Only for a group that is not open: consensus must not be using the log.
+    #[boxed]
+    pub(super) async fn restart_from_checkpoint(
+        &self,
+        group: GroupId,
+        index: u64,
+    ) -> io::Result<bool> {
+        for peer in self.others() {
+            let connection = Connection::new(self.transport.clone(), group, peer);
+            let (at, state) = match connection.fetch_checkpoint(index, CHECKPOINT_TIMEOUT).await {
+                Ok(Some(fetched)) if fetched.0.index >= index => fetched,
+                Ok(_) => continue,
+                Err(error) => {
+                    tracing::debug!(%group, %peer, %error, "cannot fetch a checkpoint");
+                    continue;
+                }
+            };
+            match checkpoint_recovery::restart_at(&self.log.group(group), at, state).await {
+                Ok(()) => {
+                    tracing::warn!(%group, index, ?at, from = %peer, "restarted the log from a peer's checkpoint: it had damaged entries that the peers have purged");
+                    return Ok(true);
+                }
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    tracing::warn!(%group, ?at, %peer, %error, "cannot restart the log from a peer's checkpoint");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Asks one peer for these entries. `None`: it did not answer.
+    async fn ask(&self, group: GroupId, peer: NodeId, indexes: &[u64]) -> Option<Fetched> {
+        let connection = Connection::new(self.transport.clone(), group, peer);
+        let fetched = connection.fetch_entries(indexes, FETCH_TIMEOUT).await;
+        fetched
+            .inspect_err(|error| tracing::debug!(%group, %peer, %error, "cannot fetch entries"))
+            .ok()
+    }
+
+    /// Writes fetched entries into the log, and removes those that this repairs from `damaged`.
+    async fn write_back(
+        &self,
+        group: GroupId,
+        peer: NodeId,
+        entries: Vec<Entry>,
+        damaged: &mut Vec<u64>,
+    ) {
+        for entry in entries {
+            let index = entry.id.index;
+            match self.log.group(group).repair(entry).await {
+                Ok(()) => {
+                    damaged.retain(|&damaged| damaged != index);
+                    tracing::info!(%group, index, from = %peer, "repaired a damaged log entry");
+                }
+                // An outdated replica may hold another entry there.
+                Err(error) => {
+                    tracing::debug!(%group, index, %peer, %error, "cannot repair a damaged log entry")
+                }
+            }
+        }
+    }
+
+    /// Sets which groups may stand for election here, and which may stay leader. Returns those that may not stay
+    /// leader.
+    fn restrict_leadership(
+        &self,
+        here: &Groups,
+        damaged: &Indexes,
+        purged: &Indexes,
+    ) -> Vec<GroupId> {
+        here.allow_candidacy(|group| !damaged.contains_key(&group));
+        let must_yield = |group: GroupId, at: &[u64]| {
+            let gone = purged.get(&group).and_then(|gone| gone.last());
+            let status = gone.and_then(|_| here.status(group));
+            let needed = |gone: &u64| status.is_some_and(|status| is_needed(&status, *gone));
+            !self.are_committed(group, at) || gone.is_some_and(needed)
+        };
+        let yielding = damaged.iter().filter(|(group, at)| must_yield(**group, at));
+        let yielding: Vec<GroupId> = yielding.map(|(group, _)| *group).collect();
+        here.allow_leading(|group| !yielding.contains(&group));
+        yielding
+    }
+
+    fn are_committed(&self, group: GroupId, indexes: &[u64]) -> bool {
+        let committed = self.log.group(group).state().committed.map(|id| id.index);
+        indexes.iter().all(|index| committed >= Some(*index))
+    }
+
+    /// The known damaged entries, by group.
+    pub(super) fn damaged(&self) -> Indexes {
+        let mut damaged = Indexes::new();
+        for (group, index) in self.log.faulty() {
+            damaged.entry(group).or_default().push(index);
+        }
+        damaged
+    }
+}
+
+/// Whether a peer's log proves that the entry `here` was never committed and never will be. The peer has the entry
+/// `there` at the same index, and knows that `committed` is committed.
+///
+/// Up to `committed`, the peer's entries are the committed ones, so another entry at the same index proves it. After
+/// `committed`, it is proven if an earlier leader made `here` than made `committed`: a leader's log has all committed
+/// entries when it is elected, and its own entries come after them (Ongaro, Consensus: Bridging Theory and Practice,
+/// 2014, section 3.6.3).
+fn was_never_committed(here: EntryId, there: Option<EntryId>, committed: Option<EntryId>) -> bool {
+    let Some(committed) = committed else { return false };
+    match here.index <= committed.index {
+        true => there.is_some_and(|there| there != here),
+        false => (here.term, here.node) < (committed.term, committed.node),
+    }
+}
+
+/// Repairs damaged entries in the background, until `groups` returns `None`: the node has closed its groups.
+pub(super) async fn run(repair: Arc<Repair>, tasks: Tasks, groups: impl Fn() -> Option<Groups>) {
+    // The damaged entries that a peer has purged.
+    let mut purged = Indexes::new();
+    let mut restricts = false;
+    for look in 0.. {
+        tasks.tick(INTERVAL).await;
+        let damaged = repair.damaged();
+        let Some(here) = groups() else { return };
+        // Spares the pass over all groups. Only those with timers need one: they may have been damaged when they opened.
+        if !std::mem::replace(&mut restricts, !damaged.is_empty())
+            && damaged.is_empty()
+            && here.config().knows_pulses
+        {
+            here.peer(GroupId::META).inspect(|metadata| metadata.allow_candidacy(true));
+            continue;
+        }
+        here.allow_candidacy(|group| !damaged.contains_key(&group));
+        let fetch = |(group, indexes)| {
+            let fetch = repair.fetch(group, next_to_ask(indexes, look));
+            async move { (group, fetch.await.purged) }
+        };
+        let asked = futures::stream::iter(damaged).map(fetch).buffer_unordered(GROUPS_AT_ONCE);
+        let asked: Vec<(GroupId, Vec<u64>)> = asked.collect().await;
+        let still = repair.damaged();
+        restricts |= !still.is_empty();
+        asked.into_iter().for_each(|(group, gone)| purged.entry(group).or_default().extend(gone));
+        for (group, gone) in &mut purged {
+            gone.retain(|index| {
+                still.get(group).is_some_and(|still| still.binary_search(index).is_ok())
+            });
+            gone.sort_unstable();
+            gone.dedup();
+        }
+        purged.retain(|_, gone| !gone.is_empty());
+        let yielding = futures::stream::iter(repair.restrict_leadership(&here, &still, &purged));
+        let yielding = yielding.for_each_concurrent(GROUPS_AT_ONCE, |group| {
+            // A replica that lacks a committed entry would accept leadership, and not be elected.
+            here.yield_leadership(group, repair.log.group(group).state().committed)
+        });
+        yielding.await;
+    }
+}
+
+/// Whether a leader may have to send this entry: a follower is not known to have it.
+fn is_needed(status: &Status, index: u64) -> bool {
+    status.leader.is_some() && status.matched.iter().any(|(_, matched)| *matched < Some(index))
+}
+
+/// The entries to ask for next, as many as one call takes. Each round asks for others, because no peer may hold the
+/// first ones.
+fn next_to_ask(mut indexes: Vec<u64>, look: usize) -> Vec<u64> {
+    let begin = look.wrapping_mul(ENTRIES_MAX) % indexes.len().max(1);
+    indexes.rotate_left(begin);
+    indexes.truncate(ENTRIES_MAX);
+    indexes
+}
+
+/// Answers a peer's request for entries: those that are intact here, up to about the size of one replication request,
+/// and the newest that is known to be committed.
+pub(super) async fn serve(log: &GroupLog, indexes: &[u64]) -> wire::GroupEntries {
+    let state = log.state();
+    // Read before the entries: entries up to here cannot change while they are read.
+    let committed = state.committed.max(state.purged).map(convert::log_id);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
+    for &index in indexes.iter().take(ENTRIES_MAX) {
+        // The entry is purged, not there yet, or damaged here too. The peer asks another replica.
+        let Ok(read) = log.read(index..index.saturating_add(1), 1).await else { continue };
+        for entry in read {
+            bytes += entry.payload.len();
+            entries.push(convert::to_wire_log_entry(entry));
+        }
+        if bytes >= REPLICATION_BYTES_TARGET {
+            break;
+        }
+    }
+    let asked = indexes.iter().take(ENTRIES_MAX);
+    let ids = asked
+        .filter_map(|&index| log.id(index))
+        .map(|id| convert::to_wire_id(&convert::log_id(id)));
+    let committed = committed.as_ref().map(convert::to_wire_id);
+    wire::GroupEntries { entries, committed, ids: ids.collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(term: u64, node: u64, index: u64) -> EntryId {
+        EntryId { term, node: NodeId(node), index }
+    }
+
+    #[test]
+    fn a_peers_log_can_prove_that_an_entry_was_never_committed() {
+        let here = id(3, 1, 10);
+        assert!(!was_never_committed(here, None, None), "the peer knows nothing");
+        assert!(
+            !was_never_committed(here, Some(id(4, 2, 10)), Some(id(2, 1, 9))),
+            "nor is that committed"
+        );
+        assert!(
+            was_never_committed(here, Some(id(4, 2, 10)), Some(id(4, 2, 10))),
+            "another one is, there"
+        );
+        assert!(!was_never_committed(here, Some(here), Some(id(4, 2, 20))), "so is this one");
+        assert!(
+            !was_never_committed(here, None, Some(id(4, 2, 20))),
+            "the peer cannot say which is"
+        );
+        assert!(
+            was_never_committed(here, None, Some(id(4, 2, 9))),
+            "a later leader's log had no such entry"
+        );
+        assert!(was_never_committed(here, None, Some(id(3, 2, 9))), "of the same term, and later");
+        assert!(
+            !was_never_committed(here, None, Some(id(3, 1, 9))),
+            "its own leader may commit it yet"
+        );
+    }
+
+    #[test]
+    fn other_entries_are_asked_for_at_each_look() {
+        assert_eq!(next_to_ask(vec![], 3), [0; 0]);
+        assert_eq!(next_to_ask(vec![7, 9], 3), [7, 9]);
+        let many: Vec<u64> = (0..150).collect();
+        let asked: Vec<u64> = (0..3).flat_map(|look| next_to_ask(many.clone(), look)).collect();
+        assert!(many.iter().all(|index| asked.contains(index)));
+        assert!((0..3).all(|look| next_to_ask(many.clone(), look).len() == ENTRIES_MAX));
+    }
+}

@@ -1,0 +1,77 @@
+//! Snapshots: chooses the checkpoint that a leader sends to a replica that lags too far, and up to which a log is
+//! purged.
+//!
+//! Owns nothing: the log stores the checkpoints. Invariant: a snapshot is a checkpoint at or below the trim point, or
+//! the one at the purge point, so a replica that installs it misses no retained entry. (After a snapshot of the
+//! newest state it would lack the whole log.) Must not know what is in a state.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use openraft::storage::RaftSnapshotBuilder;
+use tristream_base::planted;
+use tristream_log::{EntryId, GroupLog};
+
+use super::convert;
+use super::state_machine::Shared;
+use super::types::Types;
+
+pub(super) type SnapshotMetaOf = openraft::alias::SnapshotMetaOf<Types>;
+pub(super) type SnapshotOf = openraft::alias::SnapshotOf<Types, Bytes>;
+
+/// A purge may remove the chosen checkpoint before it is read. Then another one is chosen, this often.
+const TRIES: usize = 8;
+
+/// The newest checkpoint at or below the trim point, or else the one at the purge point. `purgeable`: see
+/// `Machine::purgeable`.
+pub(super) fn choose(log: &GroupLog, purgeable: Option<u64>) -> Option<EntryId> {
+    let purged = log.state().purged.map(|purged| purged.index);
+    let upto = purgeable.max(purged)?;
+    log.checkpoint_upto(upto)
+}
+
+/// The chosen checkpoint as a snapshot; `None` when there is none to choose.
+pub(super) async fn read(log: &GroupLog, purgeable: Option<u64>) -> io::Result<Option<SnapshotOf>> {
+    let purgeable = if planted!(SnapshotPastTrim) { Some(u64::MAX) } else { purgeable };
+    for _ in 0..TRIES {
+        let Some(id) = choose(log, purgeable) else { return Ok(None) };
+        let Some(bytes) = log.read_checkpoint(id).await? else { continue };
+        let (last_membership, _) = convert::decode_checkpoint(bytes.clone())?;
+        let last_log_id = Some(convert::log_id(id));
+        let meta = SnapshotMetaOf { last_log_id, last_membership };
+        return Ok(Some(SnapshotOf { meta, snapshot: bytes }));
+    }
+    Err(io::Error::other("the log is purged faster than its checkpoints can be read"))
+}
+
+/// Whether there is a checkpoint to choose that can be read. The log forgets damaged ones.
+pub(super) async fn is_readable(log: &GroupLog, purgeable: Option<u64>) -> io::Result<bool> {
+    while let Some(id) = choose(log, purgeable) {
+        match log.read_checkpoint(id).await {
+            Ok(Some(_)) => return Ok(true),
+            Ok(None) => {}
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                tracing::warn!(%error, "a checkpoint is damaged: trying an older one");
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(false)
+}
+
+/// "Builds" a snapshot for openraft by choosing a checkpoint that is already in the log.
+pub(super) struct Builder {
+    pub(super) log: GroupLog,
+    pub(super) shared: Arc<Shared>,
+}
+
+impl RaftSnapshotBuilder<Types> for Builder {
+    type SnapshotData = Bytes;
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
+        let purgeable = self.shared.machine.lock().purgeable();
+        let missing = || convert::bad("the log was purged and has no checkpoint to start from");
+        read(&self.log, purgeable).await?.ok_or_else(missing)
+    }
+}

@@ -1,0 +1,331 @@
+//! Applies committed entries to a group's `Machine`, on behalf of openraft.
+//!
+//! Owns the applied position, the membership as of that position, and the time at which the state is checkpointed.
+//! Invariants: the machine sees each command once, in order, exactly up to `applied`; a machine restored from a
+//! checkpoint has the same state as one that applied every entry. Must not know what a command means.
+
+use std::any::Any;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt};
+use openraft::entry::RaftEntry as _;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tristream_base::planted;
+use tristream_log::{EntryId, GroupLog};
+
+use super::repairing_log::RepairingLog;
+use super::snapshot::{self, Builder, SnapshotMetaOf, SnapshotOf};
+use super::types::{RaftLogId, RaftMembership, Reply, Types};
+use super::{MachineError, convert};
+
+/// Bytes of commands that a node which is stopped leaves to its next start, in each group.
+const RESTART_BYTES_MAX: u64 = 256 << 10;
+
+/// A `Machine` without its type, so that openraft is compiled once for all of them.
+pub(super) trait AnyMachine: Send {
+    fn apply(&mut self, at: EntryId, command: &Bytes) -> Result<Box<dyn Any + Send>, MachineError>;
+    fn advance(&mut self, at: EntryId);
+    fn checkpoint(&self) -> Result<Bytes, MachineError>;
+    fn restore(&mut self, checkpoint: Bytes) -> Result<(), MachineError>;
+    fn checkpoint_every_bytes(&self) -> u64;
+    fn purgeable(&self) -> Option<u64>;
+}
+
+impl<M: super::Machine> AnyMachine for M {
+    fn apply(&mut self, at: EntryId, command: &Bytes) -> Result<Box<dyn Any + Send>, MachineError> {
+        Ok(Box::new(super::Machine::apply(self, at, command)?))
+    }
+
+    fn advance(&mut self, at: EntryId) {
+        super::Machine::advance(self, at);
+    }
+
+    fn checkpoint(&self) -> Result<Bytes, MachineError> {
+        super::Machine::checkpoint(self)
+    }
+
+    fn restore(&mut self, checkpoint: Bytes) -> Result<(), MachineError> {
+        super::Machine::restore(self, checkpoint)
+    }
+
+    fn checkpoint_every_bytes(&self) -> u64 {
+        super::Machine::checkpoint_every_bytes(self)
+    }
+
+    fn purgeable(&self) -> Option<u64> {
+        super::Machine::purgeable(self)
+    }
+}
+
+/// The part of the state that the group's handles read.
+pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
+    /// Index of the newest applied entry.
+    pub(super) applied: watch::Sender<Option<u64>>,
+    /// The leader that made the newest applied entry: (term, node). A new leader is ready once this is itself.
+    pub(super) applied_leader: watch::Sender<Option<(u64, u64)>>,
+    /// Set when nobody waits for further entries to be applied.
+    is_abandoned: AtomicBool,
+    /// Cancelled when the `StateMachine` is gone. Until then it may write checkpoints.
+    ended: CancellationToken,
+    pub(super) machine: Mutex<M>,
+}
+
+impl<M> Shared<M> {
+    pub(super) fn new(machine: M) -> Arc<Shared<M>> {
+        Arc::new(Shared {
+            machine: Mutex::new(machine),
+            applied: watch::channel(None).0,
+            applied_leader: watch::channel(None).0,
+            is_abandoned: AtomicBool::new(false),
+            ended: CancellationToken::new(),
+        })
+    }
+}
+
+impl<M: ?Sized> Shared<M> {
+    /// Makes the `StateMachine` end at the next entry, and waits until it is gone. openraft must have stopped: it does
+    /// not wait for the task in which it applies entries.
+    pub(super) async fn end(&self) {
+        self.is_abandoned.store(true, Ordering::Relaxed);
+        self.ended.cancelled().await;
+    }
+}
+
+/// openraft's state machine: feeds committed entries to `Shared::machine`.
+pub(super) struct StateMachine {
+    shared: Arc<Shared>,
+    log: GroupLog,
+    applied: Option<RaftLogId>,
+    membership: RaftMembership,
+    bytes_since_checkpoint: u64,
+    /// Cancels `Shared::ended`.
+    _ending: DropGuard,
+}
+
+impl StateMachine {
+    /// Restores the machine to its newest checkpoint in the log.
+    pub(super) async fn restore(
+        shared: Arc<Shared>,
+        repairing_log: &RepairingLog,
+    ) -> io::Result<StateMachine> {
+        let log = repairing_log.log().clone();
+        let (applied, membership) = loop {
+            match restore_here(&shared.machine, &log).await {
+                Ok(restored) => break restored,
+                Err(error) if is_lost(&error) => repairing_log.replace_checkpoint(error).await?,
+                Err(error) => return Err(error),
+            }
+        };
+        let driver = StateMachine {
+            _ending: shared.ended.clone().drop_guard(),
+            shared,
+            log,
+            applied: applied.map(convert::log_id),
+            membership,
+            bytes_since_checkpoint: 0,
+        };
+        if let Some(at) = applied {
+            driver.publish_applied(at);
+        }
+        Ok(driver)
+    }
+
+    async fn checkpoint_if_due(&mut self) -> io::Result<()> {
+        if self.bytes_since_checkpoint == 0 {
+            return Ok(());
+        }
+        let is_due = {
+            let machine = self.shared.machine.lock();
+            self.bytes_since_checkpoint >= machine.checkpoint_every_bytes()
+        };
+        if is_due { self.checkpoint_now().await } else { Ok(()) }
+    }
+
+    /// Checkpoints if the next opening would have much to apply.
+    pub(super) async fn checkpoint_for_restart(&mut self) -> io::Result<()> {
+        if self.bytes_since_checkpoint < RESTART_BYTES_MAX {
+            return Ok(());
+        }
+        self.checkpoint_now().await
+    }
+
+    /// Checkpoints the state as of `applied`, unless the newest checkpoint is as new.
+    pub(super) async fn checkpoint_now(&mut self) -> io::Result<()> {
+        let Some(applied) = self.applied.as_ref().map(convert::entry_id) else { return Ok(()) };
+        if self.log.state().checkpoint.is_some_and(|newest| newest.index >= applied.index) {
+            return Ok(());
+        }
+        let state = self.shared.machine.lock().checkpoint().map_err(machine_error)?;
+        self.bytes_since_checkpoint = 0;
+        let checkpoint = convert::encode_checkpoint(&self.membership, &state);
+        self.log.checkpoint(applied, checkpoint).await
+    }
+
+    fn publish_applied(&self, at: EntryId) {
+        self.shared.applied.send_replace(Some(at.index));
+        let leader = Some((at.term, at.node.0));
+        self.shared.applied_leader.send_if_modified(|now| std::mem::replace(now, leader) != leader);
+    }
+}
+
+/// The log is purged, and none of its checkpoints can be read: the group can only continue from a peer's.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the log was purged and no checkpoint can be read")]
+struct Lost;
+
+fn lost() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, Lost)
+}
+
+fn is_lost(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Lost>())
+}
+
+/// Restores the machine from this node's own log.
+async fn restore_here(
+    machine: &Mutex<dyn AnyMachine>,
+    log: &GroupLog,
+) -> io::Result<(Option<EntryId>, RaftMembership)> {
+    let restored = restore_checkpoint(machine, log).await?;
+    // The machine may have used a newer checkpoint; openraft needs one for replicas that lag.
+    let is_purged = log.state().purged.is_some();
+    let purgeable = machine.lock().purgeable();
+    if is_purged && !snapshot::is_readable(log, purgeable).await? {
+        return Err(lost());
+    }
+    Ok(restored)
+}
+
+/// Restores the machine from the newest checkpoint that can be read. The log forgets damaged ones.
+async fn restore_checkpoint(
+    machine: &Mutex<dyn AnyMachine>,
+    log: &GroupLog,
+) -> io::Result<(Option<EntryId>, RaftMembership)> {
+    let (applied, bytes) = loop {
+        let state = log.state();
+        let Some(applied) = state.checkpoint else {
+            return match state.purged {
+                None => Ok((None, RaftMembership::default())),
+                Some(_) => Err(lost()),
+            };
+        };
+        match log.read_checkpoint(applied).await {
+            Ok(Some(bytes)) => break (applied, bytes),
+            Ok(None) => {}
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                tracing::warn!(%error, "a checkpoint is damaged: trying an older one");
+            }
+            Err(error) => return Err(error),
+        }
+    };
+    let (membership, state) = convert::decode_checkpoint(bytes)?;
+    machine.lock().restore(state).map_err(machine_error)?;
+    Ok((Some(applied), membership))
+}
+
+fn machine_error(error: MachineError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+}
+
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = Bytes;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, RaftMembership)> {
+        Ok((self.applied, self.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
+    {
+        while let Some(next) = entries.next().await {
+            if self.shared.is_abandoned.load(Ordering::Relaxed) {
+                return Err(io::Error::other("the group is closed"));
+            }
+            let (entry, responder) = next?;
+            let log_id = entry.log_id();
+            let at = convert::entry_id(&log_id);
+            let reply = match entry.payload {
+                EntryPayload::Normal(_)
+                    if planted!(SkippedApply) && responder.is_none() && at.index % 16 == 11 =>
+                {
+                    self.shared.machine.lock().advance(at);
+                    None
+                }
+                EntryPayload::Normal(command) => {
+                    self.bytes_since_checkpoint += command.0.len() as u64;
+                    let reply = self.shared.machine.lock().apply(at, &command.0);
+                    Some(reply.map_err(machine_error)?)
+                }
+                EntryPayload::Blank => {
+                    self.shared.machine.lock().advance(at);
+                    None
+                }
+                EntryPayload::Membership(config) => {
+                    self.membership = RaftMembership::new(Some(log_id), config);
+                    self.shared.machine.lock().advance(at);
+                    None
+                }
+            };
+            self.applied = Some(log_id);
+            self.publish_applied(at);
+            if let Some(responder) = responder {
+                responder.send(Reply::new(reply));
+            }
+        }
+        self.checkpoint_if_due().await
+    }
+
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+        let purgeable = self.shared.machine.lock().purgeable();
+        let is_possible = snapshot::choose(&self.log, purgeable).is_some();
+        (force || is_possible).then(|| self.builder())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        self.builder()
+    }
+
+    /// Replaces the state by the leader's snapshot. Durable when it returns, because openraft then reports everything
+    /// up to there as durable.
+    ///
+    /// The log reports a checkpoint only if it has the last entry that the checkpoint covers, or is purged up to there.
+    /// So the purge must be durable, too; openraft's own comes later and does nothing. The log queues the checkpoint
+    /// before the purge, so no crash leaves a purge without its checkpoint.
+    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf, data: Bytes) -> io::Result<()> {
+        let Some(last) = meta.last_log_id else { return Ok(()) };
+        let (membership, state) = convert::decode_checkpoint(data.clone())?;
+        self.shared.machine.lock().restore(state).map_err(machine_error)?;
+        let at = convert::entry_id(&last);
+        self.log.checkpoint(at, data).await?;
+        self.log.purge(at).await?;
+        tracing::info!(group = %self.log.group(), ?at, "installed a snapshot from the leader");
+        self.membership = membership;
+        self.applied = Some(last);
+        self.bytes_since_checkpoint = 0;
+        self.publish_applied(at);
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf>> {
+        let purgeable = self.shared.machine.lock().purgeable();
+        snapshot::read(&self.log, purgeable).await
+    }
+}
+
+impl StateMachine {
+    fn builder(&self) -> Builder {
+        Builder { log: self.log.clone(), shared: self.shared.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,333 @@
+//! One call, from its admission through its permissions to its line in the audit log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, pending};
+use http::header::USER_AGENT;
+use http::request::Parts;
+use http::{HeaderValue, StatusCode};
+use serde_json::Value;
+use tristream_aws::Exception;
+use tristream_aws::request::Credential;
+use tristream_aws::signature::unknown_key;
+use tristream_base::trust::Stage;
+use tristream_proto::domain::Timestamp;
+use tristream_proto::sigv4;
+use tristream_security::directory::ROLE_PREFIX;
+use tristream_security::token::{Purpose, Token};
+
+use super::authenticate::{Holder, Principal, Proof, unconfirmed};
+use super::need::Denial;
+use super::{Class, Guard, Need, Remote};
+use crate::audit::{Event, Identity, Refusal};
+
+/// A longer access key ID is not audited, because it may be a secret in the wrong place.
+const AUDITED_KEY_BYTES_MAX: usize = 32;
+
+/// A request whose sender is not known yet.
+#[derive(Clone, Copy)]
+pub struct Attempt<'a> {
+    /// Its head.
+    pub parts: &'a Parts,
+    /// The other end of its connection.
+    pub remote: Remote,
+    /// The ID in its response.
+    pub request_id: &'a str,
+    /// The signing name of its service.
+    pub service: &'static str,
+    /// Its operation.
+    pub name: &'static str,
+    /// What that does.
+    pub class: Class,
+    /// Whether it is checked as on an enforced cluster as soon as the node has a secret.
+    pub is_strict: bool,
+}
+
+/// An admitted call.
+#[derive(Clone)]
+pub struct Call {
+    guard: Arc<Guard>,
+    /// The stage that applies to it.
+    stage: Stage,
+    principal: Option<Principal>,
+    remote: Remote,
+    service: &'static str,
+    name: &'static str,
+    class: Class,
+    /// Left out where nothing can be audited, which keeps puts on an open cluster cheap.
+    trail: Option<Box<Trail>>,
+}
+
+/// What only the audit log needs.
+#[derive(Clone, Default)]
+struct Trail {
+    access_key: Option<String>,
+    region: Option<String>,
+    user_agent: Option<HeaderValue>,
+    host: Vec<u8>,
+    request_id: String,
+}
+
+impl Guard {
+    /// Admits a request, or refuses it with AWS's error.
+    pub async fn admit(
+        self: &Arc<Guard>,
+        attempt: Attempt<'_>,
+        proof: Proof<'_>,
+    ) -> Result<Call, Exception> {
+        let mut call = self.unverified(attempt);
+        if call.stage == Stage::Open {
+            return Ok(call);
+        }
+        let is_final = call.stage == Stage::Enforced;
+        let verified = match proof {
+            Proof::Native if !attempt.remote.is_over_tls => Err(Exception::new("TlsRequired")
+                .with_message(
+                    "The cluster is secured, so its peer port requires TLS. A client needs ca.pem and an access \
+                     key, and a node needs the cluster secret.",
+                )),
+            _ => Box::pin(self.authenticate(attempt.parts, attempt.service, proof, is_final)).await,
+        };
+        let verified = match verified {
+            Ok(signer) if matches!(proof, Proof::Native) => {
+                self.assume(attempt.parts, (signer, call.remote)).await
+            }
+            verified => verified,
+        };
+        match verified {
+            Ok(principal) => call.principal = Some(principal),
+            Err(exception) if exception.status.is_server_error() && is_final => {
+                return Err(exception);
+            }
+            // During a trial, the other nodes would serve this request.
+            Err(exception) if self.parts.trust.now().is_provisional => {
+                let why = exception.text().unwrap_or(exception.name);
+                return Err(Exception::unavailable().with_message(format!(
+                    "The node is still joining its cluster. Try again. It would refuse now: {why}"
+                )));
+            }
+            Err(exception) => {
+                call.audit_refusal(&exception, format!("{}:{}", call.service, call.name), None);
+                if is_final {
+                    return Err(exception);
+                }
+            }
+        }
+        Ok(call)
+    }
+
+    /// A call whose caller has shown its right in some other way. On an enforced cluster it has no permissions.
+    pub fn unverified(self: &Arc<Guard>, attempt: Attempt<'_>) -> Call {
+        let Attempt { parts, remote, request_id, service, name, class, is_strict } = attempt;
+        let stage = match is_strict && self.parts.trust.now().held.is_some() {
+            true => Stage::Enforced,
+            false => self.parts.trust.stage(),
+        };
+        let trail = (stage != Stage::Open || self.parts.audit.wants(class)).then(|| {
+            let credential = Credential::of(parts);
+            // A slash in a misplaced secret shifts the scope.
+            let key = credential.filter(|it| it.service == Some(service)).map(|it| it.access_key);
+            Box::new(Trail {
+                access_key: key.filter(|it| it.len() <= AUDITED_KEY_BYTES_MAX).map(str::to_owned),
+                region: credential.and_then(|it| it.region).map(str::to_owned),
+                user_agent: parts.headers.get(USER_AGENT).cloned(),
+                host: sigv4::host(parts).unwrap_or_default().to_vec(),
+                request_id: request_id.to_owned(),
+            })
+        });
+        let remote = remote.client(&parts.headers, &self.parts.trusted_proxies);
+        Call { guard: self.clone(), stage, principal: None, remote, service, name, class, trail }
+    }
+}
+
+impl Call {
+    /// The caller, if it was verified.
+    pub fn principal(&self) -> Option<&Principal> {
+        self.principal.as_ref()
+    }
+
+    /// The guard that admitted it.
+    pub fn guard(&self) -> &Guard {
+        &self.guard
+    }
+
+    /// Whether [`Call::permit`] can refuse it. This can become true while the call waits for its message.
+    pub fn is_enforced(&self) -> bool {
+        self.stage == Stage::Enforced || self.guard.parts.trust.stage() == Stage::Enforced
+    }
+
+    /// Whether [`Call::permit`] looks at its needs at all.
+    pub fn is_checked(&self) -> bool {
+        self.is_enforced() || self.principal.is_some()
+    }
+
+    /// Whether [`Call::finish`] records it.
+    pub fn is_audited(&self) -> bool {
+        self.guard.parts.audit.wants(self.class)
+    }
+
+    /// Refuses the call unless the policies allow all of its needs. During the trial it only audits that.
+    pub async fn permit(&self, needs: &[Need]) -> Result<(), Exception> {
+        match (&self.principal, self.is_enforced()) {
+            (Some(principal), true) if !self.guard.still_holds(principal, &self.guard.view()) => {
+                Err(self.refuse(unknown_key().text().unwrap_or_default()))
+            }
+            (Some(principal), true) => self.demand(principal, needs).await,
+            (Some(principal), false) => {
+                if let Some((need, denial)) = self.first_denial(principal, needs) {
+                    self.deny(need, denial);
+                }
+                Ok(())
+            }
+            (None, true) => Err(self.refuse("This call requires a key.")),
+            (None, false) => Ok(()),
+        }
+    }
+
+    /// Where policies are not enforced: whether the owner of a resource admits this call from another `account`.
+    pub async fn is_invited(&self, account: &str, needs: &[Need]) -> Result<(), Exception> {
+        let stand_in = || self.guard.stand_in(account, None);
+        let principal = self.principal.clone().unwrap_or_else(stand_in);
+        Call { stage: Stage::Enforced, ..self.clone() }.demand(&principal, needs).await
+    }
+
+    /// Refuses the call for a reason that no policy can change.
+    pub fn refuse(&self, why: &str) -> Exception {
+        let exception = denied(why);
+        self.audit_refusal(&exception, format!("{}:{}", self.service, self.name), None);
+        exception
+    }
+
+    /// Resolves when a call that goes on has lost its key or one of its permissions.
+    pub fn revocation(&self, needs: Vec<Need>) -> BoxFuture<'static, ()> {
+        let (call, trust) = (self.clone(), &self.guard.parts.trust);
+        let Some(principal) = self.principal.clone() else {
+            return trust.when(|posture| posture.stage == Stage::Enforced);
+        };
+        let Some(metadata) = self.guard.metadata.get() else { return Box::pin(pending()) };
+        let (mut postures, mut views) = (trust.watch(), metadata.views.clone());
+        Box::pin(async move {
+            loop {
+                let posture = postures.borrow_and_update().clone();
+                let view = views.borrow_and_update().clone();
+                let is_lost = !call.guard.still_holds(&principal, &view)
+                    || call.first_denial(&principal, &needs).is_some();
+                if is_lost && posture.stage == Stage::Enforced {
+                    return;
+                }
+                // Conditions on the time change without any event.
+                tokio::select! {
+                    Ok(()) = postures.changed() => {}
+                    Ok(()) = views.changed() => {}
+                    () = tokio::time::sleep(Duration::from_secs(60)) => {}
+                }
+            }
+        })
+    }
+
+    /// A bearer token for the caller's key, and its expiry.
+    pub fn issue_token(&self, purpose: Purpose, life: Duration) -> Option<(String, Timestamp)> {
+        let access_key_id = self.principal.as_ref()?.access_key.clone();
+        let expires = self.guard.parts.clock.now().after(life);
+        Some((
+            Token { purpose, access_key_id, expires }.seal(&self.guard.common_secret()?),
+            expires,
+        ))
+    }
+
+    /// Audits a call that was carried out, or has failed with `error_code`.
+    pub fn finish(&self, parameters: impl FnOnce() -> Value, error_code: Option<&'static str>) {
+        if self.is_audited() {
+            self.guard.parts.audit.record(Event {
+                parameters: parameters(),
+                error_code,
+                ..self.event()
+            });
+        }
+    }
+
+    async fn demand(&self, principal: &Principal, needs: &[Need]) -> Result<(), Exception> {
+        if self.first_denial(principal, needs).is_none() {
+            return Ok(());
+        }
+        // Another node may have just confirmed the policy, the tag or the stream that allows it.
+        let is_confirmed = self.guard.confirm().await || self.principal.is_none();
+        match self.first_denial(principal, needs) {
+            None => Ok(()),
+            Some((need, denial)) if is_confirmed => Err(self.deny(need, denial)),
+            Some(_) => Err(unconfirmed()),
+        }
+    }
+
+    fn first_denial<'a>(
+        &self,
+        principal: &Principal,
+        needs: &'a [Need],
+    ) -> Option<(&'a Need, Denial)> {
+        let view = self.guard.view();
+        let decide = |need| self.guard.decide(&view, (principal, self.remote), need);
+        needs.iter().find_map(|need| Some((need, decide(need).err()?)))
+    }
+
+    fn deny(&self, need: &Need, denial: Denial) -> Exception {
+        let exception = denied(&denial.message);
+        self.audit_refusal(&exception, need.action.to_string(), Some(denial.resource));
+        exception
+    }
+
+    fn audit_refusal(&self, exception: &Exception, action: String, resource: Option<String>) {
+        // Only these messages are known to repeat nothing of a header, which may hold a token.
+        let message = match exception.name {
+            "IncompleteSignatureException" => "The signature is incomplete or malformed.",
+            _ => exception.text().unwrap_or_default(),
+        };
+        let (message, is_trial) = (message.to_owned(), !self.is_enforced());
+        let refusal = Some(Refusal { message, action, resource, is_trial });
+        self.guard.parts.audit.record(Event {
+            error_code: Some(exception.name),
+            refusal,
+            ..self.event()
+        });
+    }
+
+    fn event(&self) -> Event {
+        let Trail { access_key, region, user_agent, host, request_id } =
+            self.trail.as_deref().cloned().unwrap_or_default();
+        let identity = match &self.principal {
+            None => Identity { kind: "Unknown", arn: None, access_key },
+            Some(principal) => Identity {
+                kind: match principal.holder {
+                    Holder::Root => "Root",
+                    Holder::Node | Holder::Worker => "AWSService",
+                    Holder::User(ref name) if name.starts_with(ROLE_PREFIX) => "AssumedRole",
+                    Holder::User(_) => "IAMUser",
+                },
+                arn: Some(principal.arn.clone()),
+                access_key: Some(principal.access_key.clone()),
+            },
+        };
+        let text =
+            |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(512)]).into_owned();
+        Event {
+            time: self.guard.parts.clock.now(),
+            identity,
+            service: self.service,
+            name: self.name,
+            class: self.class,
+            region: text(region.as_ref().unwrap_or(&self.guard.parts.region).as_bytes()),
+            source_ip: self.remote.ip,
+            is_over_tls: self.remote.is_over_tls,
+            user_agent: user_agent.map(|agent| text(agent.as_bytes())).unwrap_or_default(),
+            host: text(&host),
+            request_id,
+            parameters: Value::Null,
+            error_code: None,
+            refusal: None,
+        }
+    }
+}
+
+pub(super) fn denied(why: &str) -> Exception {
+    Exception::access_denied().with_status(StatusCode::BAD_REQUEST).with_message(why)
+}

@@ -1,0 +1,159 @@
+//! Who calls, and what they may do (docs/operating/security.md). Every door of the node goes through here.
+//!
+//! Invariants: on an enforced cluster a [`Call`] exists only for a verified caller, and every refusal is audited. During
+//! the trial the same checks run, but only audit. A key or a policy that this node has not heard of causes a refusal only
+//! after it has asked for the newest metadata. Must not know what a call does.
+//!
+//! ```text
+//!  Guard::admit --> authenticate  signature or token -> Principal
+//!  Call::permit --> need          action and resource -> the policies' decision
+//!  Call::finish --> `crate::audit`
+//! ```
+
+mod authenticate;
+mod call;
+mod need;
+mod role;
+mod source;
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+
+use futures::future::BoxFuture;
+use ipnet::IpNet;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+use tristream_base::clock::{Clock, SystemClock};
+use tristream_base::trust::Trust;
+use tristream_boxed::boxed;
+use tristream_proto::domain::{Incarnation, StreamName};
+use tristream_proto::sigv4::SigningKey;
+use tristream_security::Secret;
+use tristream_security::policy::Policy;
+use tristream_state::metadata::View;
+
+use crate::audit::Audit;
+
+pub use crate::audit::Class;
+pub use authenticate::{Principal, Proof};
+pub use call::{Attempt, Call};
+pub use need::{ADMIN, FAULTS, Need, OBSERVE, Part, Resource, WORK};
+pub use source::{Remote, parse_networks};
+
+/// The most entries in each cache. A full cache is emptied.
+const CACHED_MAX: usize = 1_024;
+
+/// The node's access to the metadata.
+pub struct Metadata {
+    /// Its view.
+    pub views: watch::Receiver<Arc<View>>,
+    /// Brings the view up to date, and tells whether a quorum confirmed that. Concurrent calls share the work.
+    pub confirm: Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>,
+}
+
+/// What a [`Guard`] works with.
+pub struct Parts {
+    /// The stage and the secrets.
+    pub trust: Trust,
+    /// The audit log.
+    pub audit: Audit,
+    /// Wall-clock time.
+    pub clock: Arc<dyn Clock>,
+    /// The cluster's own account.
+    pub account: String,
+    /// The cluster's own region.
+    pub region: String,
+    /// The proxies whose forwarding headers count.
+    pub trusted_proxies: Vec<IpNet>,
+}
+
+/// Admits the calls of one node.
+pub struct Guard {
+    /// What it works with.
+    pub parts: Parts,
+    /// Empty until the node has joined its cluster.
+    metadata: OnceLock<Metadata>,
+    /// Whether a quorum has confirmed the view since the start. Until then it may predate a revocation that this node
+    /// had obeyed before.
+    is_caught_up: AtomicBool,
+    /// By access key ID and scope. Only a correct signature adds one.
+    signing_keys: RwLock<HashMap<String, SigningKey>>,
+    /// Resource policies by their text.
+    policies: Mutex<HashMap<String, Arc<Policy>>>,
+}
+
+impl Guard {
+    /// A guard that knows only the keys that derive from the secret, until it gets the metadata.
+    pub fn new(parts: Parts) -> Arc<Guard> {
+        Arc::new(Guard {
+            parts,
+            metadata: OnceLock::new(),
+            is_caught_up: AtomicBool::new(false),
+            signing_keys: RwLock::default(),
+            policies: Mutex::default(),
+        })
+    }
+
+    /// The guard of a node that has no secret and no audit log.
+    pub fn open() -> Arc<Guard> {
+        Guard::new(Parts {
+            trust: Trust::default(),
+            audit: Audit::default(),
+            clock: Arc::new(SystemClock),
+            account: "000000000000".to_owned(),
+            region: "us-east-1".to_owned(),
+            trusted_proxies: Vec::new(),
+        })
+    }
+
+    /// Gives it the users and the streams.
+    pub fn attach(&self, metadata: Metadata) {
+        self.metadata.get_or_init(|| metadata);
+    }
+
+    /// The node's view, which is empty until it has joined its cluster.
+    pub fn view(&self) -> Arc<View> {
+        self.metadata.get().map(|metadata| metadata.views.borrow().clone()).unwrap_or_default()
+    }
+
+    /// A secret that all nodes have, also during a rotation.
+    pub fn common_secret(&self) -> Option<Secret> {
+        let (posture, view) = (self.parts.trust.now(), self.view());
+        let current = view.security.secret_id().and_then(|id| posture.secrets()?.get(id));
+        current.or_else(|| posture.secrets()?.all().last()).cloned()
+    }
+
+    /// The name of the stream that has this incarnation, which is usually `likely`.
+    pub async fn name_of(
+        &self,
+        likely: &StreamName,
+        incarnation: Incarnation,
+    ) -> Option<StreamName> {
+        let find = |view: Arc<View>| {
+            let mut streams = view.streams.get(likely).into_iter().chain(view.streams.values());
+            streams
+                .find(|stream| stream.incarnation == incarnation)
+                .map(|stream| stream.name.clone())
+        };
+        match find(self.view()) {
+            None if self.confirm().await => find(self.view()),
+            found => found,
+        }
+    }
+
+    #[boxed]
+    async fn confirm(&self) -> bool {
+        let Some(metadata) = self.metadata.get() else { return false };
+        let is_confirmed = (metadata.confirm)().await;
+        self.is_caught_up.fetch_or(is_confirmed, std::sync::atomic::Ordering::AcqRel);
+        is_confirmed
+    }
+}
+
+fn cache<T>(cache: &mut HashMap<String, T>, key: String, value: T) {
+    if cache.len() >= CACHED_MAX {
+        cache.clear();
+    }
+    cache.insert(key, value);
+}

@@ -1,0 +1,77 @@
+//! Roles. A role is a user whose name begins with `role/`. It has no key: a native call that is signed with another key
+//! names it in a header, and then has its permissions.
+//!
+//! Invariant: the call keeps the key that signed it, so revoking that key ends it.
+
+use http::request::Parts;
+use tristream_aws::Exception;
+use tristream_boxed::boxed;
+use tristream_proto::domain::{DIRECT_PUT_PREFIX, is_job_group};
+use tristream_proto::sigv4::ROLE_HEADER;
+use tristream_security::directory::ROLE_PREFIX;
+use tristream_state::metadata::View;
+
+use super::authenticate::{Principal, unconfirmed};
+use super::call::denied;
+use super::{Guard, Need, Part, Remote, Resource, WORK};
+
+pub(super) const ASSUME: &str = "sts:AssumeRole";
+
+impl Guard {
+    /// The role that a request names, or else its signer.
+    #[boxed]
+    pub(super) async fn assume(
+        &self,
+        parts: &Parts,
+        (signer, remote): (Principal, Remote),
+    ) -> Result<Principal, Exception> {
+        let Some(name) = parts.headers.get(ROLE_HEADER) else { return Ok(signer) };
+        let assume = || {
+            let view = self.view();
+            let role = self.role(&view, name.to_str().unwrap_or_default())?;
+            let may = |need| self.decide(&view, (&signer, remote), &need).map_err(|it| it.message);
+            may(Need::new(ASSUME, Resource::Other(role.arn.clone())))?;
+            let runs_jobs = may(Need::of_cluster(WORK)).is_ok();
+            Ok::<_, String>(Principal { access_key: signer.access_key.clone(), runs_jobs, ..role })
+        };
+        match assume() {
+            Ok(role) => Ok(role),
+            Err(_) if self.confirm().await => assume().map_err(|why| denied(&why)),
+            Err(_) => Err(unconfirmed()),
+        }
+    }
+
+    /// Why an account has no such role, or why that role does not meet all `needs`.
+    pub fn denial_of_role(&self, (account, name): (&str, &str), needs: &[Need]) -> Option<String> {
+        let view = self.view();
+        let role = match self.role(&view, name) {
+            Ok(role) if role.account == account => role,
+            Ok(_) => return Some(format!("The role {name} does not belong to account {account}.")),
+            Err(why) => return Some(why),
+        };
+        let remote = Remote { is_over_tls: true, ..Remote::default() };
+        needs.iter().find_map(|need| Some(self.decide(&view, (&role, remote), need).err()?.message))
+    }
+
+    fn role(&self, view: &View, name: &str) -> Result<Principal, String> {
+        let name = format!("{ROLE_PREFIX}{name:.64}");
+        let missing =
+            || format!("There is no {name}. Create it with `tristream user create {name}`.");
+        let user = view.security.directory.users.get(&name).ok_or_else(missing)?;
+        Ok(self.stand_in(&user.account, Some(&name)))
+    }
+
+    /// Whether a worker needs this for its own purposes, so that the role's policies, as written for AWS, do not allow it.
+    pub(super) fn is_part_of_job(&self, principal: &Principal, need: &Need) -> bool {
+        let Resource::Stream(stream, part) = &need.resource else { return false };
+        let owner = stream.scope().map_or(&*self.parts.account, |(owner, _)| owner);
+        principal.runs_jobs
+            && owner == principal.account
+            && match (&*need.action, part) {
+                ("tristream:UseGroup", Part::Group(group)) => is_job_group(group),
+                ("kinesis:ListShards", _) => true,
+                ("kinesis:GetRecords", _) => stream.plain().starts_with(DIRECT_PUT_PREFIX),
+                _ => false,
+            }
+    }
+}

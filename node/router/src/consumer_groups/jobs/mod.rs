@@ -1,0 +1,172 @@
+//! Jobs: the deliveries and mappings of all accounts. Each is an item in the tables, and a native group that workers join.
+//!
+//! The table belongs to an account that no caller can have. Invariant: the node runs no command and contacts no
+//! destination. Must not know the APIs through which jobs are defined.
+
+mod workers;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use tristream_boxed::boxed;
+use tristream_jobs::catalog::{Catalog, Name};
+use tristream_jobs::{Invalid, Job};
+use tristream_proto::domain::{ReadFrom, Timestamp};
+use tristream_proto::wire::{JobReport, JobStatus};
+use tristream_tables::Call;
+
+use self::workers::Workers;
+use super::items::{self, Key, text};
+use super::{ConsumerGroups, store};
+use crate::router::{Error, Router};
+
+const TABLE: &str = "tristream.jobs";
+/// Stands for the account and the region of the table.
+const SCOPE: &str = "cluster";
+const JOBS_MAX: usize = 1_000;
+const JOB_BYTES_MAX: usize = 64 << 10;
+const JOBS_BYTES_MAX: usize = 4 << 20;
+/// How long a name that no worker has listed is waited for. A worker reads its file, and reports, once a second.
+const CATALOG_WAIT: Duration = Duration::from_millis(2_500);
+const CATALOG_PAUSE: Duration = Duration::from_millis(100);
+
+/// The jobs and their workers, as one node knows them.
+pub struct Jobs {
+    groups: ConsumerGroups,
+    workers: Mutex<Workers>,
+}
+
+impl Jobs {
+    /// Knows no worker yet.
+    pub fn new(groups: ConsumerGroups) -> Arc<Jobs> {
+        Arc::new(Jobs { groups, workers: Mutex::default() })
+    }
+
+    /// The groups in which jobs keep their checkpoints.
+    pub fn groups(&self) -> &ConsumerGroups {
+        &self.groups
+    }
+
+    /// The streams and the tables.
+    pub fn router(&self) -> &Router {
+        &self.groups.inner.router
+    }
+
+    /// All jobs, by ARN. One that this version cannot read is left out.
+    #[boxed]
+    pub async fn list(&self) -> Result<Vec<Job>, Error> {
+        let mut jobs = Vec::new();
+        let add = |item: &Value| {
+            jobs.extend(parsed(item));
+            Some(())
+        };
+        let scan = json!({"TableName": TABLE, "ConsistentRead": true});
+        store::read(self.router(), (SCOPE, SCOPE), "Scan", scan, add).await?;
+        jobs.sort_by(|one, other| one.arn.cmp(&other.arn));
+        self.workers.lock().keep_only(&jobs);
+        Ok(jobs)
+    }
+
+    /// The job that has this ARN.
+    #[boxed]
+    pub async fn get(&self, arn: &str) -> Result<Option<Job>, Error> {
+        if self.router().confirmed_view().await?.tables.is_none() {
+            return Ok(None);
+        }
+        let get = json!({"Key": {"arn": text(arn)}, "ConsistentRead": true});
+        let found = store::run(self.router(), call("GetItem", get)).await?;
+        Ok(found.and_then(|found| parsed(&found["Item"])))
+    }
+
+    /// Stores a job in place of `old`. Returns `false` if another call has interfered.
+    #[boxed]
+    pub async fn put(&self, job: &Job, old: Option<&Job>) -> Result<bool, Error> {
+        let stored = |job| serde_json::to_string(job).unwrap_or_default();
+        let (all, new) = (self.list().await?, stored(job));
+        let others = all.iter().filter(|other| other.arn != job.arn).map(|it| stored(it).len());
+        let (count, bytes) = others.fold((1, new.len()), |(count, sum), it| (count + 1, sum + it));
+        if count > JOBS_MAX || bytes > JOBS_BYTES_MAX || new.len() > JOB_BYTES_MAX {
+            return Err(Error::ChangeLimit(format!(
+                "A cluster has at most {JOBS_MAX} deliveries and mappings, whose definitions have \
+                 at most 64 KiB each, and 4 MiB together."
+            )));
+        }
+        if all.is_empty() {
+            let table = json!({
+                "AttributeDefinitions": [{"AttributeName": "arn", "AttributeType": "S"}],
+                "KeySchema": [{"AttributeName": "arn", "KeyType": "HASH"}],
+                "BillingMode": "PAY_PER_REQUEST",
+            });
+            store::run(self.router(), call("CreateTable", table)).await?;
+        }
+        let item = json!({"arn": text(&job.arn), "writer": text(&job.call), "job": text(new)});
+        let mut put = json!({"Item": item, "ConditionExpression": "attribute_not_exists(arn)"});
+        if let Some(old) = old {
+            put["ConditionExpression"] = "writer = :writer".into();
+            put["ExpressionAttributeValues"] = json!({":writer": text(&old.call)});
+        }
+        store::write(self.router(), vec![call("PutItem", put)]).await
+    }
+
+    /// Creates the group of a new job, at `start` or else at the newest records. If this fails, a worker creates it.
+    #[boxed]
+    pub async fn begin(&self, job: &Job, start: Option<Timestamp>) {
+        let start = start.map_or(ReadFrom::Latest, ReadFrom::Time);
+        if let Some(key) = self.key(job)
+            && let Err(error) = self.groups.ensure(&key, start).await
+        {
+            tracing::debug!(%error, job = job.arn, "cannot create the group of a job");
+        }
+    }
+
+    /// Deletes a job, and then its checkpoints.
+    #[boxed]
+    pub async fn delete(&self, job: &Job) -> Result<(), Error> {
+        let mut calls = vec![call("DeleteItem", json!({"Key": {"arn": text(&job.arn)}}))];
+        if let Some(key) = self.key(job) {
+            calls.extend(key.delete(&store::load(self.router(), &key).await?));
+        }
+        store::write(self.router(), calls).await.map(drop)
+    }
+
+    /// Notes a worker's report. Returns `false` if there are too many workers.
+    pub fn hear(&self, worker: String, catalog: Catalog, reports: Vec<JobReport>) -> bool {
+        self.workers.lock().hear(worker, catalog, reports, Instant::now())
+    }
+
+    /// Refuses names unless one worker has listed all of them.
+    #[boxed]
+    pub async fn check_names(&self, names: &[Name]) -> Result<(), Invalid> {
+        let until = Instant::now() + CATALOG_WAIT;
+        loop {
+            let checked = self.workers.lock().check(names, Instant::now());
+            if checked.is_ok() || Instant::now() >= until {
+                return checked;
+            }
+            sleep(CATALOG_PAUSE).await;
+        }
+    }
+
+    /// How a job is doing.
+    pub fn status(&self, job: &Job) -> JobStatus {
+        self.workers.lock().status(job, Instant::now())
+    }
+
+    fn key(&self, job: &Job) -> Option<Key> {
+        let (view, (account, region)) = (self.router().view(), &self.groups.inner.home);
+        let stream = view.streams.get(&job.stream)?;
+        Key::new(&stream.name, stream.incarnation, &job.group(), (account, region)).ok()
+    }
+}
+
+fn call(operation: &str, mut body: Value) -> Call {
+    body["TableName"] = TABLE.into();
+    items::call(SCOPE, SCOPE, operation, &body)
+}
+
+fn parsed(item: &Value) -> Option<Job> {
+    serde_json::from_str(item["job"]["S"].as_str()?).ok()
+}

@@ -1,0 +1,221 @@
+//! The sessions of members with this node, during one term in which it leads the tables.
+//!
+//! Invariants: a group has one coordinator while it has a session. When the term ends, all sessions end and no member's
+//! item is removed, so the members keep their shards under the next leader. Must not know the items.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tristream_base::entropy::Entropy;
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_boxed::boxed;
+use tristream_proto::domain::{ReadFrom, Shard, StreamName};
+
+use super::items::{Key, Lease};
+use super::{Refusal, SILENCE_MAX, coordinator};
+use crate::router::{Error, Router};
+
+/// Members of one group.
+const MEMBERS_MAX: usize = 256;
+/// Members of all groups.
+const SESSIONS_MAX: usize = 4_096;
+
+/// The shards that a member holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    /// The name of the cluster.
+    pub cluster: String,
+    /// The stream, as the metadata name it.
+    pub stream: StreamName,
+    /// Distinguishes the group from earlier ones of its name.
+    pub instance: u64,
+    /// The shards, by rising id.
+    pub shards: Vec<Held>,
+}
+
+/// A shard of an assignment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Held {
+    /// The shard.
+    pub shard: Shard,
+    /// Its item.
+    pub lease: Lease,
+    /// Whether the member is asked to release it.
+    pub is_recalled: bool,
+}
+
+/// The newest message for a member, if there is any yet.
+type News = Option<Result<Assignment, Error>>;
+
+/// The coordinator's side of a session.
+#[derive(Clone)]
+pub(super) struct Seat {
+    /// Where the group begins if this member creates it.
+    pub(super) start: ReadFrom,
+    instance: Option<u64>,
+    news: watch::Sender<News>,
+}
+
+impl Seat {
+    pub(super) fn new(instance: Option<u64>, start: ReadFrom) -> Seat {
+        Seat { start, instance, news: watch::Sender::new(None) }
+    }
+
+    /// The instance of the group that the member has joined. `None` for a new member.
+    pub(super) fn instance(&self) -> Option<u64> {
+        match &*self.news.borrow() {
+            Some(Ok(assignment)) => Some(assignment.instance),
+            _ => self.instance,
+        }
+    }
+
+    /// Sends an assignment if it has changed, or an error that ends the session.
+    pub(super) fn tell(&self, news: Result<Assignment, Error>) {
+        self.news.send_if_modified(|told| {
+            let is_new = told.as_ref().is_none_or(|told| told.is_ok() && *told != news);
+            if is_new {
+                *told = Some(news);
+            }
+            is_new
+        });
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        matches!(*self.news.borrow(), Some(Err(_)))
+    }
+}
+
+/// A member's session. The member leaves its group when this is dropped.
+pub struct Session {
+    term: Arc<Term>,
+    key: Key,
+    member: String,
+    news: watch::Receiver<News>,
+}
+
+impl Session {
+    /// The next assignment. An error ends the session.
+    #[boxed]
+    pub async fn next(&mut self) -> Result<Assignment, Refusal> {
+        loop {
+            self.news.changed().await.map_err(|_| Refusal::NotLeader(None))?;
+            if let Some(news) = self.news.borrow_and_update().clone() {
+                return Ok(news?);
+            }
+        }
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        if let Some(roll) = self.term.groups.lock().get_mut(&self.key) {
+            // The member may have opened a newer session.
+            let is_own = |seat: &Seat| seat.news.subscribe().same_channel(&self.news);
+            if roll.seats.get(&self.member).is_some_and(is_own) {
+                roll.seats.remove(&self.member);
+                roll.wake.notify_one();
+            }
+        }
+    }
+}
+
+/// A term in which this node leads the tables.
+pub(super) struct Term {
+    pub(super) router: Router,
+    pub(super) entropy: Arc<dyn Entropy>,
+    /// Until then, members of the previous leader may still reconnect.
+    pub(super) grace_end: Instant,
+    /// Held while a group is counted and added, so that the limit on groups is exact.
+    pub(super) creating: tokio::sync::Mutex<()>,
+    tasks: Tasks,
+    ended: CancellationToken,
+    groups: Mutex<BTreeMap<Key, Roll>>,
+}
+
+/// The sessions of a group that has a coordinator.
+#[derive(Default)]
+struct Roll {
+    seats: BTreeMap<String, Seat>,
+    wake: Arc<Notify>,
+}
+
+impl Term {
+    pub(super) fn begin(router: Router, entropy: Arc<dyn Entropy>, tasks: Tasks) -> Arc<Term> {
+        let (creating, ended, groups) = Default::default();
+        let grace_end = Instant::now() + SILENCE_MAX;
+        Arc::new(Term { router, entropy, grace_end, creating, tasks, ended, groups })
+    }
+
+    pub(super) fn end(&self) {
+        self.ended.cancel();
+        self.groups.lock().clear();
+    }
+
+    /// Opens a session, which replaces an earlier one of the member.
+    pub(super) fn seat(
+        self: &Arc<Self>,
+        key: Key,
+        member: String,
+        seat: Seat,
+    ) -> Result<Session, Refusal> {
+        let mut groups = self.groups.lock();
+        if self.ended.is_cancelled() {
+            return Err(Refusal::NotLeader(None));
+        }
+        let sessions: usize = groups.values().map(|roll| roll.seats.len()).sum();
+        let roll = self.roll(&mut groups, &key);
+        if !roll.seats.contains_key(&member) {
+            let full = |what: String| Err(Error::ChangeLimit(what).into());
+            if roll.seats.len() >= MEMBERS_MAX {
+                return full(format!("group {} has {MEMBERS_MAX} members, the limit", key.name));
+            }
+            if sessions >= SESSIONS_MAX {
+                return full(format!("all groups have {SESSIONS_MAX} members together, the limit"));
+            }
+        }
+        let news = seat.news.subscribe();
+        roll.seats.insert(member.clone(), seat);
+        roll.wake.notify_one();
+        Ok(Session { term: self.clone(), key, member, news })
+    }
+
+    /// Starts the group's coordinator, unless it runs.
+    pub(super) fn visit(self: &Arc<Self>, key: Key) {
+        self.roll(&mut self.groups.lock(), &key);
+    }
+
+    /// Makes the group's coordinator, if it runs, read the items again.
+    pub(super) fn wake(&self, key: &Key) {
+        if let Some(roll) = self.groups.lock().get(key) {
+            roll.wake.notify_one();
+        }
+    }
+
+    pub(super) fn seats(&self, key: &Key) -> BTreeMap<String, Seat> {
+        self.groups.lock().get(key).map(|roll| roll.seats.clone()).unwrap_or_default()
+    }
+
+    /// Whether the group's coordinator may end, because the group has no session. If so, it must end.
+    pub(super) fn retire(&self, key: &Key) -> bool {
+        let mut groups = self.groups.lock();
+        let is_empty = groups.get(key).is_none_or(|roll| roll.seats.is_empty());
+        if is_empty {
+            groups.remove(key);
+        }
+        is_empty
+    }
+
+    fn roll<'a>(self: &Arc<Self>, groups: &'a mut BTreeMap<Key, Roll>, key: &Key) -> &'a mut Roll {
+        groups.entry(key.clone()).or_insert_with(|| {
+            let roll = Roll::default();
+            let work = coordinator::run(self.clone(), key.clone(), roll.wake.clone());
+            let work = self.ended.clone().run_until_cancelled_owned(Box::pin(work));
+            self.tasks.spawn(Kind::Helper, async move { work.await.unwrap_or_default() });
+            roll
+        })
+    }
+}

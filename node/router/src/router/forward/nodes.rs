@@ -1,0 +1,101 @@
+//! The calls to other nodes that joins, moves, drains and remote replicas need. All of them may be repeated after any failure.
+
+use std::time::Duration;
+
+use tristream_base::members::Member;
+use tristream_proto::domain::NodeId;
+use tristream_proto::wire;
+use tristream_proto::wire::operator_client::OperatorClient;
+use tristream_proto::wire::refusal::Kind;
+
+use super::{AttemptError, Forward, bounded, peer_client, refused, refused_repeatable, repeatable};
+use crate::router::Error;
+
+impl Forward {
+    /// The nonce of whichever directory is served at the address of `member`.
+    pub(in crate::router) async fn nonce_at(
+        &self,
+        member: &Member,
+        left: Duration,
+    ) -> Option<String> {
+        let mut client = peer_client(self.peers.at_address_of(member).ok()?);
+        let asked = client.probe(bounded(wire::ProbeRequest::default(), left));
+        Some(repeatable(&member.name, asked, left).await.ok()?.nonce)
+    }
+
+    pub(in crate::router) async fn join(
+        &self,
+        node: NodeId,
+        request: wire::JoinRequest,
+        left: Duration,
+    ) -> Result<wire::JoinResponse, AttemptError> {
+        let mut client = self.peer(node)?;
+        repeatable(self.zone(node), client.join(bounded(request, left)), left).await
+    }
+
+    pub(in crate::router) async fn inspect(
+        &self,
+        node: NodeId,
+        request: wire::InspectRequest,
+        left: Duration,
+    ) -> Result<wire::InspectResponse, AttemptError> {
+        let mut client = self.peer(node)?;
+        repeatable(self.zone(node), client.inspect(bounded(request, left)), left).await
+    }
+
+    pub(in crate::router) async fn step_move(
+        &self,
+        node: NodeId,
+        request: wire::StepMoveRequest,
+        left: Duration,
+    ) -> Result<wire::StepMoveResponse, AttemptError> {
+        let mut client = self.peer(node)?;
+        let asked = client.step_move(bounded(request, left));
+        let response = repeatable(self.zone(node), asked, left).await?;
+        refused_repeatable(response.refusal.as_ref())?;
+        Ok(response)
+    }
+
+    pub(in crate::router) async fn read_shard(
+        &self,
+        node: NodeId,
+        request: wire::ReadShardRequest,
+        left: Duration,
+    ) -> Result<wire::ReadShardResponse, AttemptError> {
+        let mut client = self.peer(node)?;
+        let asked = client.read_shard(bounded(request, left));
+        let response = repeatable(self.zone(node), asked, left).await?;
+        if let Some(refusal) = &response.refusal
+            && refusal.kind() == Kind::Throttled
+            && request.is_counted
+        {
+            return Err(AttemptError::Final(Error::Throttled(refusal.message.clone())));
+        }
+        refused_repeatable(response.refusal.as_ref())?;
+        Ok(response)
+    }
+
+    pub(in crate::router) async fn seek_shard(
+        &self,
+        node: NodeId,
+        request: wire::SeekShardRequest,
+        left: Duration,
+    ) -> Result<wire::SeekShardResponse, AttemptError> {
+        let mut client = self.peer(node)?;
+        let asked = client.seek_shard(bounded(request, left));
+        let response = repeatable(self.zone(node), asked, left).await?;
+        refused_repeatable(response.refusal.as_ref())?;
+        Ok(response)
+    }
+
+    pub(in crate::router) async fn drain(
+        &self,
+        request: wire::DrainRequest,
+        left: Duration,
+    ) -> Result<(), AttemptError> {
+        let node = NodeId(request.node);
+        let mut client = OperatorClient::new(self.channel(node)?);
+        let asked = client.drain(bounded(request, left));
+        refused(repeatable(self.zone(node), asked, left).await?.refusal)
+    }
+}

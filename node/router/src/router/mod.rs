@@ -1,0 +1,309 @@
+//! Routing: finds the leader of a key's shard and calls it, on this node or one hop away.
+//!
+//! Owns forwarding (a forwarded request is never forwarded again) and retries within a deadline. Invariant: the
+//! router never repeats a request whose outcome is unknown, except a write that carries the id of its call,
+//! which the shard or the tables recognize. Must not know HTTP, JSON, or what a gRPC service does.
+
+mod ages;
+mod attempt;
+mod backup;
+mod barrier;
+mod encryption;
+mod feed;
+mod forward;
+mod gather;
+mod join;
+mod keys;
+mod loads;
+mod moves;
+mod puts;
+mod quota;
+mod receipts;
+mod records;
+mod remote_reads;
+mod replicas;
+mod reshard;
+mod route;
+mod security;
+mod shard_metrics;
+mod status;
+mod streams;
+mod subscription_leases;
+mod tables;
+mod unreachable_peers;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch};
+use tristream_base::clock::Clock;
+use tristream_base::entropy::Entropy;
+use tristream_base::members::{Members, Roster};
+use tristream_base::net::Peers;
+use tristream_base::opaque::Opaque;
+use tristream_base::tasks::Tasks;
+use tristream_log::ages::Ages;
+use tristream_proto::domain::{Effect, GroupId, NodeId, Retry, Shard, ShardId, StreamName};
+use tristream_proto::wire;
+use tristream_raft::Groups;
+use tristream_state::metadata::{self, Settings, StreamMode, View};
+use tristream_state::shard::{self, Shards};
+
+pub use ages::ClockSample;
+pub use feed::{Feed, Portion, Portions};
+pub use join::SILENT_LEASES;
+pub use keys::Keys;
+pub use loads::observed;
+pub use replicas::Replica;
+pub use streams::Fresh;
+#[doc(hidden)]
+pub use streams::judge;
+pub use subscription_leases::{Claim, Held, Holds, Lost};
+pub use unreachable_peers::Absent;
+
+use barrier::Barriers;
+use forward::Forward;
+use unreachable_peers::Outlook;
+
+pub use moves::MoveMetrics;
+pub use shard_metrics::ShardMetrics;
+
+/// Why a node of a new cluster refuses clients.
+pub const AWAITS_VERSION: &str =
+    "the cluster is new and serves once all three nodes have been up together";
+
+/// The stream that `Router::create_stream` makes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewStream {
+    /// Its name.
+    pub name: StreamName,
+    /// How many shards.
+    pub shard_count: u32,
+    /// Provisioned or on demand.
+    pub mode: StreamMode,
+    /// Largest record in bytes.
+    pub record_bytes_max: usize,
+    /// Labels.
+    pub tags: BTreeMap<String, String>,
+    /// What else the user sets from the start.
+    pub settings: Settings,
+}
+
+/// Why a request got no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// No such stream (or it is not the incarnation meant).
+    #[error("stream {0} not found")]
+    StreamNotFound(StreamName),
+    /// The name is taken.
+    #[error("stream {0} already exists")]
+    AlreadyExists(StreamName),
+    /// Too many shards.
+    #[error("{open} shards are open and the limit is {limit}")]
+    ShardLimit {
+        /// Open shards now.
+        open: usize,
+        /// The limit.
+        limit: usize,
+    },
+    /// The stream is being created, changed or deleted, and the request needs it ACTIVE.
+    #[error("stream {0} is not active")]
+    NotActive(StreamName),
+    /// The stream is on demand, so the caller must not change its shards.
+    #[error("stream {0} is on demand")]
+    OnDemand(StreamName),
+    /// The stream has no such shard.
+    #[error("no such shard: {0}")]
+    NoShard(ShardId),
+    /// The shard is closed, or being split or merged.
+    #[error("{0} is closed, or being split or merged")]
+    NotEligible(ShardId),
+    /// The split or merge does not fit the shards' ranges.
+    #[error("invalid hash key ranges: {0}")]
+    BadRange(String),
+    /// AWS's limits on changes forbid it, in AWS's words.
+    #[error("{0}")]
+    ChangeLimit(String),
+    /// The shard's queue is full, or it has taken or given what it may in a second.
+    #[error("throttled: {0}")]
+    Throttled(String),
+    /// The disk of a replica is nearly full. The request had no effect.
+    #[error("not stored: {0}")]
+    StorageFull(String),
+    /// KMS refuses the stream's key: see [`tristream_base::kms::KeyError::Refused`]. The request had no effect.
+    #[error("{0}")]
+    KeyRefused(String),
+    /// No leader or no quorum could be reached within the deadline. The request had no effect.
+    #[error("unavailable: {0}")]
+    Unavailable(String),
+    /// The request may have taken effect, or may still do so.
+    #[error("outcome unknown: {0}")]
+    Unknown(String),
+    /// The request breaks a rule.
+    #[error("invalid: {0}")]
+    Invalid(String),
+    /// A replica's log cannot be read.
+    #[error("damaged: {0}")]
+    Damaged(String),
+}
+
+impl Error {
+    /// Whether the caller may send the request again.
+    pub fn retry(&self) -> Retry {
+        match self {
+            Error::Throttled(_)
+            | Error::StorageFull(_)
+            | Error::Unavailable(_)
+            | Error::Unknown(_) => Retry::Later,
+            Error::Damaged(_) => Retry::Elsewhere,
+            _ => Retry::Never,
+        }
+    }
+
+    /// Whether the request took effect.
+    pub fn effect(&self) -> Effect {
+        match self {
+            Error::Unknown(_) => Effect::Unknown,
+            _ => Effect::None,
+        }
+    }
+}
+
+/// The router of a node. Clones are handles.
+#[derive(Clone)]
+pub struct Router {
+    inner: Arc<Opaque<Inner>>,
+}
+
+struct Inner {
+    me: NodeId,
+    roster: Roster,
+    /// The progress of moves, while this node drives them.
+    moves: Mutex<Option<wire::MoveStatus>>,
+    /// The layout in which this node, as the metadata leader, has found nothing to move.
+    settled: Mutex<Option<Arc<metadata::Layout>>>,
+    forward: Forward,
+    metadata: metadata::Handle,
+    shards: Shards,
+    tables: watch::Receiver<Option<tristream_state::table_group::Handle>>,
+    groups: Groups,
+    clock: Arc<dyn Clock>,
+    ages: Ages,
+    entropy: Arc<dyn Entropy>,
+    barriers: Barriers,
+    /// The subscriptions to the shards that this node leads.
+    holds: Holds,
+    /// Who answered when the other nodes were last asked.
+    outlook: Mutex<Outlook>,
+    /// Whether AWS's limits on control calls are enforced.
+    limited: bool,
+    keys: Arc<Keys>,
+    /// Whether a quorum has confirmed the view since this node started and the cluster got its secret.
+    has_confirmed_keys: AtomicBool,
+    /// What other nodes have last reported of the encrypted shards that have no complete replica here.
+    fences: Mutex<BTreeMap<GroupId, shard::Summary>>,
+    is_starting: AtomicBool,
+    /// Permits: reads that may still begin.
+    reads: Semaphore,
+}
+
+impl Router {
+    /// A router over this node's replicas (`metadata`, `shards`, `tables`; `groups` gives their status) and the other nodes
+    /// (`peers`). `clock` dates new streams, `ages` tells how old entries are, `entropy` randomises the pauses between
+    /// attempts; `limited` says whether AWS's limits on control calls are enforced; `tasks` has those that forward puts.
+    #[expect(clippy::too_many_arguments, reason = "one for each floor below")]
+    pub fn new(
+        metadata: metadata::Handle,
+        shards: Shards,
+        tables: watch::Receiver<Option<tristream_state::table_group::Handle>>,
+        groups: Groups,
+        peers: Peers,
+        clock: Arc<dyn Clock>,
+        ages: Ages,
+        entropy: Arc<dyn Entropy>,
+        limited: bool,
+        keys: Arc<Keys>,
+        tasks: Tasks,
+    ) -> Router {
+        let roster = peers.roster().clone();
+        let (forward, barriers) = (Forward::new(peers, tasks), Barriers::default());
+        let inner = Inner {
+            me: roster.now().me,
+            roster,
+            moves: Mutex::default(),
+            settled: Mutex::default(),
+            forward,
+            metadata,
+            shards,
+            tables,
+            groups,
+            clock,
+            ages,
+            entropy,
+            barriers,
+            holds: Holds::default(),
+            outlook: Mutex::default(),
+            limited,
+            keys,
+            has_confirmed_keys: AtomicBool::new(false),
+            fences: Mutex::default(),
+            is_starting: AtomicBool::new(true),
+            reads: Semaphore::new(records::READS_MAX),
+        };
+        Router { inner: Arc::new(Opaque::new(inner)) }
+    }
+
+    /// Whether clients are still refused, for the reason that [`AWAITS_VERSION`] gives.
+    pub fn is_starting(&self) -> bool {
+        self.inner.is_starting.load(Ordering::Acquire)
+    }
+
+    /// Opens the node to clients.
+    pub fn finish_starting(&self) {
+        self.inner.is_starting.store(false, Ordering::Release);
+    }
+
+    /// The nodes.
+    pub fn members(&self) -> Arc<Members> {
+        self.inner.roster.now()
+    }
+
+    /// The metadata view of this node, which may lag behind the leader's.
+    pub fn view(&self) -> Arc<View> {
+        self.inner.metadata.view()
+    }
+
+    /// The same view, and every newer one.
+    pub fn watch_view(&self) -> watch::Receiver<Arc<View>> {
+        self.inner.metadata.watch()
+    }
+
+    /// Who leads a group with a majority behind it, as far as this node knows. For all who show it.
+    pub fn led_by(&self, group: GroupId) -> Option<NodeId> {
+        self.inner.groups.led_by(group)
+    }
+
+    /// Whom to ask first as the leader of a group: the newest one known, which may be dead.
+    pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        if group.is_meta() {
+            return self.inner.metadata.watch_leader().borrow().leader;
+        }
+        let known = match group {
+            GroupId::TABLES => self.local_tables().and_then(|it| it.watch_leader().borrow().leader),
+            _ => self.local_shard(group).and_then(|shard| shard.leadership().leader),
+        };
+        known.or_else(|| self.inner.groups.neighbours().claimant(group))
+    }
+
+    /// Whether a shard is closed and needs no leader, as far as this node knows.
+    pub fn is_retired(&self, shard: &Shard) -> bool {
+        !shard.is_open() && self.complete_replica(shard.group).ok().is_none_or(|it| it.is_retired())
+    }
+
+    /// This node's replica of a shard, when it is open.
+    pub fn local_shard(&self, group: GroupId) -> Option<shard::Handle> {
+        self.inner.shards.get(group)
+    }
+}

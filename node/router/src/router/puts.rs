@@ -1,0 +1,461 @@
+//! Puts: groups the records by shard, sends each group to the shard's leader, and carries it through a split or
+//! merge.
+//!
+//! ```text
+//!  records --group by shard--> shares --at the leader--> sequence numbers, or an error
+//!             ^                               | the shard is sealed, or the map is old
+//!             `---- newer map of the view ----' the share waits: it had no effect so far
+//! ```
+//!
+//! Invariants: a reshard that ends before the deadline causes no error for the caller. A share is sent again only
+//! when nothing of it was stored, or when every record carries the id of its call, by which the shard recognises it.
+//! The outcome is "no effect" only when no attempt was in doubt. Must not know what opens or seals a shard.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use tristream_base::entropy::Entropy;
+use tristream_base::metrics::Refusal;
+use tristream_boxed::boxed;
+use tristream_proto::domain::limits::{BATCH_RECORDS_MAX, PUT_RECORDS_BYTES_MAX};
+use tristream_proto::domain::{
+    GroupId, MapVersion, NodeId, Record, SequenceNumber, Shard, ShardId,
+};
+use tristream_proto::wire;
+use tristream_raft::Leadership;
+use tristream_state::metadata::{Stream, StreamStatus, View};
+use tristream_state::shard::AppendError;
+
+use super::attempt::{AttemptError, at_leader};
+use super::route::{Route, Search};
+use super::{Error, Router};
+
+/// An attempt that can be repeated waits for a silent node at most for the remaining time divided by this: meanwhile
+/// the group may have elected a new leader, ...
+const ATTEMPT_TIME_PART: u32 = 2;
+/// ... but it waits at least this long.
+const ATTEMPT_TIME_MIN: Duration = Duration::from_secs(1);
+
+/// A leader that was deposed answers what it still can within this time.
+const ANSWER_GRACE: Duration = Duration::from_millis(100);
+
+/// The answer of a shard's leader to a put.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum PutAnswer {
+    /// A number per record. When there are fewer, the shard's quota had no room for the other records.
+    Stored(Vec<SequenceNumber>),
+    /// Nothing was stored, because the shard takes no more records. A map of this version or a newer one names the
+    /// shards that do.
+    Moved(MapVersion),
+}
+
+type Outcome = Result<SequenceNumber, Error>;
+
+impl Router {
+    /// Stores the records of one call, each on the shard of its key. Returns one outcome per record, in the order of
+    /// `records`.
+    ///
+    /// The records for one shard are a *share*: the shard stores all of them, in this order, or none; if its quota has
+    /// no room for all, it stores the first ones and refuses the others. When the shard is split meanwhile, the share
+    /// is divided by child, and each part is stored in the same way. When two shards are merged, their shares stay
+    /// apart, in no order between them. (Records of one key are always in one share.)
+    ///
+    /// After an unknown outcome the router repeats the attempt if every record of the share has an origin.
+    pub async fn put(
+        &self,
+        stream: &Stream,
+        records: Vec<Record>,
+        deadline: Duration,
+    ) -> Vec<Result<SequenceNumber, Error>> {
+        let until = Instant::now() + deadline;
+        let mut outcomes = put(self, stream, records, until).await;
+        let is_gone = |outcome: &Outcome| matches!(outcome, Err(Error::StreamNotFound(_)));
+        if outcomes.iter().any(is_gone) {
+            let gone =
+                self.confirm_gone(stream, until.saturating_duration_since(Instant::now())).await;
+            outcomes
+                .iter_mut()
+                .filter(|outcome| is_gone(outcome))
+                .for_each(|outcome| *outcome = Err(gone.clone()));
+        }
+        self.count_failures(&outcomes);
+        let explain = |outcome: Outcome| outcome.map_err(|error| self.explained(error, "stored"));
+        outcomes.into_iter().map(explain).collect()
+    }
+
+    /// Counts a put that ran out of time, once per reason. No shard may have seen it; a shard counts only the attempts
+    /// that it refuses.
+    fn count_failures(&self, outcomes: &[Outcome]) {
+        let metrics = self.inner.shards.metrics();
+        if outcomes.iter().any(|outcome| matches!(outcome, Err(Error::Unavailable(_)))) {
+            metrics.observe_refusal(Refusal::Unavailable);
+        }
+        if outcomes.iter().any(|outcome| matches!(outcome, Err(Error::Unknown(_)))) {
+            metrics.observe_refusal(Refusal::Unknown);
+        }
+    }
+
+    /// Waits until this node knows another leader than `silent`, which had time to answer since: it may be paused or cut
+    /// off, and its connection stands.
+    async fn deposed(&self, group: GroupId, silent: NodeId) {
+        if let Some(shard) = self.local_shard(group) {
+            let mut leadership = shard.watch_leadership();
+            // This node may yet have to learn that the silent one leads.
+            let term = leadership.borrow().term;
+            let other = |now: &Leadership| {
+                now.term > term && now.leader.is_some_and(|leader| leader != silent)
+            };
+            if leadership.wait_for(other).await.is_ok() {
+                return tokio::time::sleep(ANSWER_GRACE).await;
+            }
+        }
+        // Without a replica here, only the claims of the other nodes tell.
+        let neighbours = self.inner.groups.neighbours();
+        let before = neighbours.claimant(group);
+        while neighbours.claimant(group).is_none_or(|now| now == silent || Some(now) == before) {
+            tokio::time::sleep(ANSWER_GRACE).await;
+        }
+        tokio::time::sleep(ANSWER_GRACE).await;
+    }
+
+    async fn put_here(
+        &self,
+        stream: &Stream,
+        group: GroupId,
+        records: Vec<Record>,
+        left: Duration,
+    ) -> Result<PutAnswer, AttemptError> {
+        let Some(shard) = self.local_shard(group) else {
+            return Err(AttemptError::retry(format!("group {group} is not open here")));
+        };
+        match shard.append_some(records, left).await {
+            Ok(numbers) => Ok(PutAnswer::Stored(numbers)),
+            Err(AppendError::Sealed) => Ok(PutAnswer::Moved(next(stream.map_version()))),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// What a put needs of the cluster: the router provides it, and a fake in tests.
+trait Cluster: Sync {
+    fn me(&self) -> NodeId;
+    fn views(&self) -> watch::Receiver<Arc<View>>;
+    fn leader_of(&self, group: GroupId) -> Option<NodeId>;
+    fn entropy(&self) -> &dyn Entropy;
+    /// Makes one attempt to store `records` on `shard`, to which `stream`'s map assigns them.
+    fn attempt<'a>(
+        &'a self,
+        route: Route,
+        stream: &'a Stream,
+        shard: &'a Shard,
+        records: &'a [Record],
+        left: Duration,
+    ) -> BoxFuture<'a, Result<PutAnswer, AttemptError>>;
+}
+
+impl Cluster for Router {
+    fn me(&self) -> NodeId {
+        self.inner.me
+    }
+
+    fn views(&self) -> watch::Receiver<Arc<View>> {
+        self.inner.metadata.watch()
+    }
+
+    fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        Router::leader_of(self, group)
+    }
+
+    fn entropy(&self) -> &dyn Entropy {
+        &*self.inner.entropy
+    }
+
+    fn attempt<'a>(
+        &'a self,
+        route: Route,
+        stream: &'a Stream,
+        shard: &'a Shard,
+        records: &'a [Record],
+        left: Duration,
+    ) -> BoxFuture<'a, Result<PutAnswer, AttemptError>> {
+        Box::pin(async move {
+            match route {
+                Route::Here => self.put_here(stream, shard.group, records.to_vec(), left).await,
+                Route::There(node) => {
+                    let request = put_request(stream, shard, records);
+                    let put = self.inner.forward.put(node, request, left);
+                    match records.iter().all(|record| record.origin.is_some()) {
+                        false => put.await,
+                        true => tokio::select! {
+                            biased;
+                            answer = put => answer,
+                            () = self.deposed(shard.group, node) => {
+                                let why = "no response, and the leader has changed".to_owned();
+                                Err(AttemptError::Final(Error::Unknown(why)))
+                            }
+                        },
+                    }
+                }
+                Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
+            }
+        })
+    }
+}
+
+/// The records of one call for one shard.
+#[derive(Debug)]
+struct Share {
+    /// Their places in the call.
+    places: Vec<usize>,
+    records: Vec<Record>,
+    /// The error of an attempt that may have stored them.
+    doubt: Option<String>,
+}
+
+/// How the attempts to store a share by one shard map ended.
+enum ShareEnd {
+    Done(Vec<usize>, Result<Vec<SequenceNumber>, Error>),
+    /// The map is outdated: go on with this newer one.
+    Rerouted(Share, Arc<Stream>),
+}
+
+async fn put(
+    cluster: &dyn Cluster,
+    stream: &Stream,
+    records: Vec<Record>,
+    until: Instant,
+) -> Vec<Outcome> {
+    let mut outcomes = vec![];
+    outcomes.resize_with(records.len(), || Err(no_outcome()));
+    let stream = newest(&cluster.views().borrow(), stream);
+    let call = Share { places: (0..records.len()).collect(), records, doubt: None };
+    let mut running = FuturesUnordered::new();
+    running.extend(shares(&stream, call).map(|(shard, share)| {
+        let stream = stream.clone();
+        put_share(cluster, stream, shard, share, until)
+    }));
+    while let Some(end) = running.next().await {
+        match end {
+            ShareEnd::Done(places, put) => settle(&mut outcomes, places, put),
+            ShareEnd::Rerouted(share, stream) => running.extend(
+                shares(&stream, share)
+                    .map(|(shard, share)| put_share(cluster, stream.clone(), shard, share, until)),
+            ),
+        }
+    }
+    outcomes
+}
+
+/// The stream with the newest map that this node knows for the incarnation.
+fn newest(view: &View, stream: &Stream) -> Arc<Stream> {
+    match view.streams.get(&stream.name) {
+        Some(known)
+            if known.incarnation == stream.incarnation
+                && known.map_version() >= stream.map_version() =>
+        {
+            known.clone()
+        }
+        _ => Arc::new(stream.clone()),
+    }
+}
+
+/// Groups the records by the shard that owns their key. Keeps the order within each group.
+fn shares(stream: &Stream, all: Share) -> impl Iterator<Item = (ShardId, Share)> + use<> {
+    let mut shares: BTreeMap<ShardId, Share> = BTreeMap::new();
+    for (place, record) in all.places.into_iter().zip(all.records) {
+        let owner = stream.map.owner(record.hash_key()).id;
+        let empty = || Share { places: vec![], records: vec![], doubt: all.doubt.clone() };
+        let share = shares.entry(owner).or_insert_with(empty);
+        share.places.push(place);
+        share.records.push(record);
+    }
+    shares.into_iter()
+}
+
+/// Stores a share, or finds that a newer map is needed.
+async fn put_share(
+    cluster: &dyn Cluster,
+    stream: Arc<Stream>,
+    shard: ShardId,
+    mut share: Share,
+    until: Instant,
+) -> ShareEnd {
+    let error = match at_shard(cluster, &stream, shard, &mut share, until).await {
+        Ok(PutAnswer::Stored(numbers)) => return ShareEnd::Done(share.places, Ok(numbers)),
+        Ok(PutAnswer::Moved(version)) => {
+            tracing::debug!(stream = %stream.name, %shard, %version, "a put is waiting for a newer shard map");
+            match next_map(cluster, &stream, version, until).await {
+                Ok(newer) => return ShareEnd::Rerouted(share, newer),
+                Err(error) => error,
+            }
+        }
+        Err(error) => error,
+    };
+    let error = match share.doubt {
+        Some(why) => Error::Unknown(why),
+        None => error,
+    };
+    ShareEnd::Done(share.places, Err(error))
+}
+
+/// Makes attempts at the leader of one shard until there is an answer. `share` keeps a doubt about the outcome.
+async fn at_shard(
+    cluster: &dyn Cluster,
+    stream: &Stream,
+    shard: ShardId,
+    share: &mut Share,
+    until: Instant,
+) -> Result<PutAnswer, Error> {
+    check_size(&share.records)?;
+    let shard = stream.map.get(shard).ok_or(Error::NoShard(shard))?;
+    let records = &share.records;
+    let count = records.len();
+    let is_repeatable = records.iter().all(|record| record.origin.is_some());
+    let (views, doubt) = (cluster.views(), Mutex::new(share.doubt.take()));
+    let (views, in_doubt) = (&views, &doubt);
+    let attempt = |route, left| -> BoxFuture<'_, Result<PutAnswer, AttemptError>> {
+        Box::pin(async move {
+            match ownership(&views.borrow(), stream, shard) {
+                Ownership::Holds => {}
+                Ownership::Moved(version) => return Ok(PutAnswer::Moved(version)),
+                Ownership::Gone => return Err(AttemptError::Final(not_found(stream))),
+            }
+            let time = match route {
+                Route::There(_) if is_repeatable => attempt_time(left),
+                _ => left,
+            };
+            let answer = cluster.attempt(route, stream, shard, records, time).await;
+            let mut doubt = in_doubt.lock();
+            match answer {
+                Err(AttemptError::Final(Error::Unknown(why))) if is_repeatable => {
+                    *doubt = Some(why.clone());
+                    Err(AttemptError::RetryInDoubt(why))
+                }
+                // The caller handles throttling, of all records or of the last ones, unless an earlier attempt is in
+                // doubt: then the outcome must be found out first.
+                Err(AttemptError::Final(Error::Throttled(why))) if doubt.is_some() => {
+                    Err(AttemptError::retry(why))
+                }
+                Ok(PutAnswer::Stored(numbers)) if numbers.len() < count && doubt.is_some() => {
+                    Err(AttemptError::retry("the shard's write quota for this second is used up"))
+                }
+                answer => answer,
+            }
+        })
+    };
+    let search = Search::new(cluster.me(), &shard.replicas);
+    let leader = || cluster.leader_of(shard.group);
+    let answer = at_leader(search, leader, until, cluster.entropy(), attempt).await;
+    share.doubt = doubt.into_inner();
+    answer
+}
+
+fn attempt_time(left: Duration) -> Duration {
+    (left / ATTEMPT_TIME_PART).max(ATTEMPT_TIME_MIN).min(left)
+}
+
+/// Whether the shard that a put was routed to still owns its keys, by the newest view.
+#[derive(Debug, PartialEq, Eq)]
+enum Ownership {
+    /// It does, as far as the view knows.
+    Holds,
+    /// It does not, by the map of this version.
+    Moved(MapVersion),
+    /// The stream was deleted or is being deleted.
+    Gone,
+}
+
+fn ownership(view: &View, stream: &Stream, shard: &Shard) -> Ownership {
+    let Some(known) = live_stream(view, stream) else { return Ownership::Gone };
+    let is_open = known.map.get(shard.id).is_some_and(Shard::is_open);
+    match known.map_version() > stream.map_version() && !is_open {
+        true => Ownership::Moved(known.map_version()),
+        false => Ownership::Holds,
+    }
+}
+
+/// The stream, unless it was deleted or is being deleted.
+fn live_stream<'a>(view: &'a View, stream: &Stream) -> Option<&'a Arc<Stream>> {
+    view.streams.get(&stream.name).filter(|known| {
+        known.incarnation == stream.incarnation && known.status != StreamStatus::Deleting
+    })
+}
+
+/// Waits until the view has a map of at least `version`.
+#[boxed]
+async fn next_map(
+    cluster: &dyn Cluster,
+    stream: &Stream,
+    version: MapVersion,
+    until: Instant,
+) -> Result<Arc<Stream>, Error> {
+    let mut views = cluster.views();
+    let decided = views.wait_for(|view| {
+        live_stream(view, stream).is_none_or(|known| known.map_version() >= version)
+    });
+    let unavailable = |why: &str| Error::Unavailable(why.to_owned());
+    let view = timeout_at(until, decided).await;
+    let view = view
+        .map_err(|_| unavailable("the shard is sealed, and no newer shard map arrived in time"))?;
+    let view = view.map_err(|_| unavailable("the node is stopping"))?;
+    live_stream(&view, stream).cloned().ok_or_else(|| not_found(stream))
+}
+
+fn not_found(stream: &Stream) -> Error {
+    Error::StreamNotFound(stream.name.clone())
+}
+
+fn next(version: MapVersion) -> MapVersion {
+    MapVersion(version.0 + 1)
+}
+
+fn no_outcome() -> Error {
+    Error::Unknown("a record without an outcome".to_owned())
+}
+
+fn over_quota() -> Error {
+    Error::Throttled("the shard's write quota for this second is used up".to_owned())
+}
+
+fn settle(outcomes: &mut [Outcome], places: Vec<usize>, put: Result<Vec<SequenceNumber>, Error>) {
+    for (at, place) in places.into_iter().enumerate() {
+        outcomes[place] = match &put {
+            Ok(numbers) => numbers.get(at).copied().ok_or_else(over_quota),
+            Err(error) => Err(error.clone()),
+        };
+    }
+}
+
+fn check_size(records: &[Record]) -> Result<(), Error> {
+    let bytes: usize = records.iter().map(Record::bytes).sum();
+    if records.is_empty() || records.len() > BATCH_RECORDS_MAX || bytes > PUT_RECORDS_BYTES_MAX {
+        let count = records.len();
+        return Err(Error::Invalid(format!("a put of {count} records and {bytes} bytes")));
+    }
+    Ok(())
+}
+
+fn put_request(stream: &Stream, shard: &Shard, records: &[Record]) -> wire::PutRequest {
+    wire::PutRequest {
+        stream: stream.name.to_string(),
+        incarnation: stream.incarnation.0,
+        map_version: stream.map_version().0,
+        shard_index: shard.id.index(),
+        group: shard.group.0,
+        records: records.iter().map(wire::Record::from).collect(),
+        // Set when it is sent.
+        deadline_ms: 0,
+        takes_part: true,
+    }
+}
+
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+pub(super) use tests::stream;

@@ -1,0 +1,231 @@
+//! Reads records from this node's own replica, and asks the leader for a barrier when a page ends at the tip.
+//!
+//! Invariant: an answer that is not marked stale has every record that was acked before the read began. Must not know
+//! what the reader does with it.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tristream_boxed::boxed;
+use tristream_proto::domain::{GroupId, ReadFrom, RecordPosition, Shard};
+use tristream_proto::wire;
+use tristream_state::shard::{self, Page, ReadError};
+
+use super::{Error, Router};
+
+/// How long a read waits for a quorum to confirm the tip. After that its answer is marked stale.
+const CONFIRM_TIME: Duration = Duration::from_millis(500);
+/// How long a read waits for a replica that is about to open.
+const OPEN_TIME: Duration = Duration::from_millis(500);
+/// Reads at a time. They may wait for memory, and must leave some of the node's requests to puts.
+pub(super) const READS_MAX: usize = 768;
+
+impl Router {
+    /// Returns committed records from `from` on, and whether the answer may be stale. A quorum confirms a page that
+    /// ends at the tip; without a quorum the page has what this replica knows, and may be stale. The end of a sealed
+    /// shard needs no confirmation, because nothing follows it. It counts as a tip until the metadata have the shard
+    /// as closed.
+    #[boxed]
+    pub async fn read(
+        &self,
+        shard: &Shard,
+        from: RecordPosition,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<(Page, bool), Error> {
+        if self.has_replica(shard) {
+            return self.read_here(shard, from, count_max, bytes_max).await;
+        }
+        self.forward_read(shard, from, (count_max, bytes_max), false).await
+    }
+
+    pub(super) async fn forward_read(
+        &self,
+        shard: &Shard,
+        from: RecordPosition,
+        size: (usize, usize),
+        is_counted: bool,
+    ) -> Result<(Page, bool), Error> {
+        let _reading = self.inner.reads.try_acquire().map_err(|_| ReadError::Busy)?;
+        let how = wire::ReadShardRequest { is_counted, ..Default::default() };
+        let read = Box::pin(self.read_there(shard, from, size, how)).await?;
+        Ok((read.page, read.is_stale))
+    }
+
+    pub(super) async fn read_here(
+        &self,
+        shard: &Shard,
+        from: RecordPosition,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<(Page, bool), Error> {
+        let _reading = self.inner.reads.try_acquire().map_err(|_| ReadError::Busy)?;
+        let replica = self.replica(shard.group).await?;
+        let reader = replica.reader();
+        let mut page = replica.read(from, count_max, bytes_max).await?;
+        if is_certain(&mut page) {
+            return Ok((page, false));
+        }
+        let until = Instant::now() + CONFIRM_TIME;
+        let Ok(confirmed) = self.barrier(shard.group, &shard.replicas, until).await else {
+            return Ok((page, true));
+        };
+        match judge(&page, confirmed) {
+            Verdict::Whole => return Ok((page, false)),
+            // The first reader finds a replica that was not told of the last commit, and should get that record, too.
+            Verdict::Prefix if !reader.is_first => {
+                page.at_tip = false;
+                return Ok((page, false));
+            }
+            Verdict::Prefix | Verdict::Behind => {}
+        }
+        let left = until.saturating_duration_since(Instant::now());
+        let has_caught_up = replica.wait_applied(confirmed, left).await;
+        let mut page = replica.read(from, count_max, bytes_max).await?;
+        let is_certain = is_certain(&mut page);
+        Ok((page, !has_caught_up && !is_certain))
+    }
+
+    /// The position at which a read of `from` begins. A quorum confirms `Latest`, if there is one.
+    ///
+    /// # Errors
+    /// `Unavailable` when no record of this replica has reached the time asked for, and the replica cannot catch up:
+    /// the records that it lacks may be older than that time, and the read must not show them. The caller may try
+    /// again, at any node. (A time in the future means the tip, although records with earlier stamps follow.)
+    #[boxed]
+    pub async fn seek(&self, shard: &Shard, from: ReadFrom) -> Result<RecordPosition, Error> {
+        match from {
+            ReadFrom::Latest if !self.has_replica(shard) => self.seek_there(shard, None).await,
+            ReadFrom::Time(at) if !self.has_replica(shard) => {
+                self.seek_there(shard, Some(at)).await
+            }
+            _ => self.seek_here(shard, from).await,
+        }
+    }
+
+    pub(super) async fn seek_here(
+        &self,
+        shard: &Shard,
+        from: ReadFrom,
+    ) -> Result<RecordPosition, Error> {
+        let until = Instant::now() + CONFIRM_TIME;
+        match from {
+            ReadFrom::TrimHorizon => return Ok(RecordPosition::default()),
+            ReadFrom::At(position) => return Ok(position),
+            ReadFrom::Latest => {
+                // Whether this replica has caught up does not matter: reads wait for the rest.
+                if let Ok(confirmed) = self.barrier(shard.group, &shard.replicas, until).await {
+                    return Ok(RecordPosition { index: confirmed.saturating_add(1), position: 0 });
+                }
+            }
+            ReadFrom::Time(_) => {}
+        }
+        let replica = self.replica(shard.group).await?;
+        // Read before the search, which may miss entries that are applied meanwhile.
+        let known = *replica.watch_applied().borrow();
+        let found = replica.seek(from).await?;
+        let is_time = matches!(from, ReadFrom::Time(_));
+        let is_at_tip = known.is_none_or(|at| found.index > at);
+        if !is_time || !is_at_tip {
+            return Ok(found);
+        }
+        let confirmed = self.barrier(shard.group, &shard.replicas, until).await;
+        let confirmed = confirmed.map_err(|error| self.explained(error, "read"))?;
+        let left = until.saturating_duration_since(Instant::now());
+        if !replica.wait_applied(confirmed, left).await {
+            let why = "this replica is lagging, and may be missing records from before the requested \
+                 time";
+            return Err(Error::Unavailable(why.to_owned()));
+        }
+        Ok(replica.seek(from).await?)
+    }
+
+    /// This node's replica. Waits a moment if it is not open yet.
+    pub(super) async fn replica(&self, group: GroupId) -> Result<shard::Handle, Error> {
+        let missing = || Error::Unavailable(format!("group {group} is not open here"));
+        self.inner.shards.wait_open(group, OPEN_TIME).await.ok_or_else(missing)
+    }
+}
+
+/// Whether a page needs no confirmation by a quorum: it ends before this replica's tip, or at the end of a sealed
+/// shard, which is then marked as the tip.
+fn is_certain(page: &mut Page) -> bool {
+    page.at_tip |= page.at_end;
+    page.at_end || !page.at_tip
+}
+
+/// How a page that ends at this replica's tip compares with the index that a quorum confirmed.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    /// Nothing was acked after it.
+    Whole,
+    /// Correct, but more was committed elsewhere: it does not end at the shard's tip.
+    Prefix,
+    /// Empty, although records may have been acked: this replica must catch up first.
+    Behind,
+}
+
+fn judge(page: &Page, confirmed: u64) -> Verdict {
+    match (confirmed < page.next.index, page.records.is_empty()) {
+        (true, _) => Verdict::Whole,
+        (false, false) => Verdict::Prefix,
+        (false, true) => Verdict::Behind,
+    }
+}
+
+impl From<ReadError> for Error {
+    fn from(error: ReadError) -> Self {
+        let text = error.to_string();
+        match error {
+            ReadError::NotLeader { .. } | ReadError::Unavailable(_) => Error::Unavailable(text),
+            ReadError::KeyRefused(_) => Error::KeyRefused(text),
+            ReadError::Busy => Error::Throttled(text),
+            ReadError::Damaged(_) => Error::Damaged(text),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use tristream_proto::domain::{PartitionKey, StoredRecord, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn a_page_at_the_tip_is_whole_only_when_the_confirmed_index_is_in_it() {
+        let page = |records: usize, next: u64| Page {
+            records: vec![
+                StoredRecord {
+                    sequence_number: "49674026002850188218576229259473476449429298564223254594"
+                        .parse()
+                        .expect("an AWS sequence number"),
+                    arrival: Timestamp(1),
+                    partition_key: PartitionKey::new("k").expect("a legal key"),
+                    data: Bytes::new(),
+                };
+                records
+            ],
+            next: RecordPosition { index: next, position: 0 },
+            at_tip: true,
+            ..Page::default()
+        };
+        assert_eq!(judge(&page(0, 8), 7), Verdict::Whole);
+        assert_eq!(judge(&page(2, 8), 7), Verdict::Whole);
+        assert_eq!(judge(&page(0, 8), 8), Verdict::Behind);
+        assert_eq!(judge(&page(2, 8), 8), Verdict::Prefix);
+        assert_eq!(judge(&page(0, 0), 0), Verdict::Behind);
+    }
+
+    #[test]
+    fn the_end_of_a_sealed_shard_needs_no_quorum_and_is_a_tip() {
+        let certain = |at_tip, at_end| {
+            let mut page = Page { at_tip, at_end, ..Page::default() };
+            (is_certain(&mut page), page.at_tip)
+        };
+        assert_eq!(certain(true, false), (false, true), "others may know more");
+        assert_eq!(certain(false, false), (true, false));
+        assert_eq!(certain(true, true), (true, true));
+        assert_eq!(certain(false, true), (true, true));
+    }
+}

@@ -1,0 +1,206 @@
+//! Reads a shard through another node, while this one has no complete replica of it.
+//!
+//! Invariant: a forwarded read gives what the same read at that node would give, and is never forwarded
+//! again. Must not know why the replica here is incomplete.
+
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+use tristream_boxed::boxed;
+use tristream_log::EntryId;
+use tristream_proto::domain::limits::GET_RECORDS_BYTES_MAX;
+use tristream_proto::domain::{GroupId, NodeId, ReadFrom, RecordPosition, Shard, Timestamp};
+use tristream_proto::wire;
+use tristream_state::shard::{self, Page, PageSize};
+
+use super::attempt::{AttemptError, at_leader};
+use super::route::{Route, Search};
+use super::{Error, Router};
+
+/// The size of a page for a read that waits, for which no memory is set aside.
+const AWAITED_BYTES_MAX: usize = 64 << 10;
+/// How long a read that waits for an entry does so.
+const WAIT_TIME: Duration = Duration::from_secs(1);
+const ATTEMPT_TIME: Duration = Duration::from_secs(2);
+const READ_TIME: Duration = Duration::from_secs(4);
+
+/// What another node has read.
+pub(super) struct Remote {
+    pub(super) page: Page,
+    pub(super) is_stale: bool,
+    /// The id of the entry at which the read began.
+    pub(super) entry: Option<EntryId>,
+}
+
+fn to_wire(RecordPosition { index, position }: RecordPosition) -> Option<wire::ShardPosition> {
+    Some(wire::ShardPosition { index, position })
+}
+
+fn from_wire(position: Option<wire::ShardPosition>) -> RecordPosition {
+    let wire::ShardPosition { index, position } = position.unwrap_or_default();
+    RecordPosition { index, position }
+}
+
+impl Router {
+    /// Whether this node reads the shard from a replica of its own.
+    pub fn has_replica(&self, shard: &Shard) -> bool {
+        shard.replicas.contains(&self.inner.me) || self.complete_replica(shard.group).is_ok()
+    }
+
+    pub(super) fn complete_replica(&self, group: GroupId) -> Result<shard::Handle, Error> {
+        let missing = || Error::Unavailable(format!("group {group} has no complete replica here"));
+        self.local_shard(group).filter(|replica| !replica.is_learner()).ok_or_else(missing)
+    }
+
+    /// Like [`Router::read`], at another node. `how` has the flags of the request.
+    pub(super) async fn read_there(
+        &self,
+        shard: &Shard,
+        from: RecordPosition,
+        (count_max, bytes_max): (usize, usize),
+        how: wire::ReadShardRequest,
+    ) -> Result<Remote, Error> {
+        let size = PageSize {
+            count_max,
+            bytes_max: bytes_max.min(if how.waits {
+                AWAITED_BYTES_MAX
+            } else {
+                GET_RECORDS_BYTES_MAX
+            }),
+            may_shrink: how.peek_upto.is_none(),
+        };
+        let (router, shard) = (self.clone(), shard.clone());
+        let read = move |count_max: usize, bytes_max: usize| {
+            let request = wire::ReadShardRequest {
+                group: shard.group.0,
+                from: to_wire(from),
+                count_max: u32::try_from(count_max).unwrap_or(u32::MAX),
+                bytes_max: bytes_max as u32,
+                ..how
+            };
+            let (router, shard) = (router.clone(), shard.clone());
+            async move { router.ask_for_page(&shard, request).await }.boxed()
+        };
+        let (page, (is_stale, entry)) = self.inner.shards.fetch(size, how.waits, read).await?;
+        Ok(Remote { page, is_stale, entry })
+    }
+
+    async fn ask_for_page(
+        &self,
+        shard: &Shard,
+        request: wire::ReadShardRequest,
+    ) -> Result<(Page, (bool, Option<EntryId>)), Error> {
+        let forward = &self.inner.forward;
+        let read = |node, left| forward.read_shard(node, request, left).boxed();
+        let response = self.at_replica(shard, read).await?;
+        let records = response.records.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
+        let page = Page {
+            records: records
+                .map_err(|error| Error::Unavailable(format!("invalid page: {error}")))?,
+            encrypted: response.encrypted,
+            next: from_wire(response.next),
+            at_tip: response.at_tip,
+            at_end: response.at_end,
+            newest_arrival: response.newest_arrival_ms.map(Timestamp),
+        };
+        let id =
+            |id: wire::LogId| EntryId { term: id.term, node: NodeId(id.node), index: id.index };
+        Ok((page, (response.stale, response.entry.map(id))))
+    }
+
+    /// The position of the first record at or after `time`, or without one the tip, as another node finds it.
+    pub(super) async fn seek_there(
+        &self,
+        shard: &Shard,
+        time: Option<Timestamp>,
+    ) -> Result<RecordPosition, Error> {
+        let request = wire::SeekShardRequest { group: shard.group.0, time_ms: time.map(|it| it.0) };
+        let forward = &self.inner.forward;
+        let seek = |node, left| forward.seek_shard(node, request, left).boxed();
+        Ok(from_wire(self.at_replica(shard, seek).await?.position))
+    }
+
+    /// The other current nodes among the shard's replicas, those that respond first.
+    pub(super) fn other_replicas(&self, shard: &Shard) -> Vec<NodeId> {
+        let (members, neighbours) = (self.members(), self.inner.groups.neighbours());
+        let replicas = shard.replicas.iter().map(|node| members.in_place_of(*node));
+        let mut replicas: Vec<NodeId> = replicas.filter(|node| *node != members.me).collect();
+        replicas.sort_by_cached_key(|node| !neighbours.responds(*node));
+        replicas
+    }
+
+    /// Asks the current nodes among the shard's replicas in turn, the leader first.
+    async fn at_replica<'a, T: Send + 'a>(
+        &self,
+        shard: &Shard,
+        ask: impl Fn(NodeId, Duration) -> BoxFuture<'a, Result<T, AttemptError>>,
+    ) -> Result<T, Error> {
+        let (me, replicas) = (self.inner.me, self.other_replicas(shard));
+        let attempt = |route, left: Duration| match route {
+            Route::There(node) => ask(node, left.min(ATTEMPT_TIME)),
+            Route::Here | Route::NoLeader => {
+                Box::pin(async { Err(AttemptError::retry("no other replica responds")) })
+            }
+        };
+        let (search, leader) = (Search::new(me, &replicas), || self.leader_of(shard.group));
+        at_leader(search, leader, Instant::now() + READ_TIME, &*self.inner.entropy, attempt).await
+    }
+
+    /// Serves a read that another node has forwarded.
+    #[boxed]
+    pub async fn read_for_peer(
+        &self,
+        request: wire::ReadShardRequest,
+    ) -> Result<wire::ReadShardResponse, Error> {
+        let (replica, from) =
+            (self.complete_replica(GroupId(request.group))?, from_wire(request.from));
+        if request.waits {
+            replica.wait_applied(from.index, WAIT_TIME).await;
+        }
+        let (count_max, bytes_max) = (request.count_max as usize, request.bytes_max as usize);
+        let (page, stale) = match request.peek_upto {
+            // A single entry is read whole, as a search backwards needs it.
+            Some(last) if last == from.index => {
+                (replica.peek(from, last, count_max, usize::MAX).await?, false)
+            }
+            Some(last) => (replica.peek(from, last, count_max, bytes_max).await?, false),
+            // Like a feed at this node, it asks no quorum.
+            None if request.waits => {
+                let mut page = replica.read(from, count_max, bytes_max).await?;
+                page.at_tip |= page.at_end;
+                let is_stale = page.at_tip && !page.at_end && !replica.is_led();
+                (page, is_stale)
+            }
+            None if request.is_counted => {
+                self.count_read(&replica, from, count_max, bytes_max).await?
+            }
+            None => self.read_here(replica.shard(), from, count_max, bytes_max).await?,
+        };
+        let id = |id: EntryId| wire::LogId { term: id.term, node: id.node.0, index: id.index };
+        Ok(wire::ReadShardResponse {
+            records: page.records.iter().map(Into::into).collect(),
+            encrypted: page.encrypted,
+            next: to_wire(page.next),
+            at_tip: page.at_tip,
+            at_end: page.at_end,
+            newest_arrival_ms: page.newest_arrival.map(|time| time.0),
+            stale,
+            entry: replica.entry_id(from.index).map(id),
+            refusal: None,
+        })
+    }
+
+    /// Serves a search that another node has forwarded.
+    #[boxed]
+    pub async fn seek_for_peer(
+        &self,
+        request: wire::SeekShardRequest,
+    ) -> Result<wire::SeekShardResponse, Error> {
+        let replica = self.complete_replica(GroupId(request.group))?;
+        let from = request.time_ms.map_or(ReadFrom::Latest, |ms| ReadFrom::Time(Timestamp(ms)));
+        let position = to_wire(self.seek_here(replica.shard(), from).await?);
+        Ok(wire::SeekShardResponse { position, refusal: None })
+    }
+}

@@ -1,0 +1,232 @@
+//! The nodes that do not answer this one, for errors, logs and `/readyz` to name.
+//!
+//! The others are asked only while there is a sign of trouble, so a healthy cluster pays nothing. Must not know which
+//! groups suffer.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::Instant;
+use tristream_base::members::{Member, Members};
+use tristream_boxed::boxed;
+use tristream_proto::domain::{Effect, NodeId};
+
+use super::attempt::AttemptError;
+use super::{Error, Router};
+
+/// A node that does not answer within this time is absent.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// Longer, because the node that is asked for its status asks the others first.
+const STATUS_TIME: Duration = Duration::from_secs(2);
+/// A node that sent something within this time reaches this one. Without a leader it asks for votes more often.
+const CALL_TIME: Duration = Duration::from_secs(5);
+
+/// A node that does not answer this one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Absent {
+    /// Its name.
+    pub name: String,
+    /// Where this node looks for it.
+    pub peer: String,
+    /// What came in place of an answer, as a sentence.
+    pub why: String,
+    /// Since when.
+    pub since: Instant,
+    /// Whether it has reached this node since then.
+    pub reaches_us: bool,
+}
+
+/// What `look_around` found.
+#[derive(Debug, Default)]
+pub(super) struct Outlook {
+    absent: Vec<Absent>,
+    elsewhere: Option<String>,
+}
+
+impl Absent {
+    /// Who does not answer, and where it was looked for: the node may have moved.
+    pub fn sentence(&self) -> String {
+        let Absent { why, peer, .. } = self;
+        let looked = format!("{why}; its address in this node's settings is {peer}");
+        match self.reaches_us {
+            true => format!(
+                "{looked}, but it is running and reaches this node: correct the address, or check \
+                 what blocks it"
+            ),
+            false => looked,
+        }
+    }
+}
+
+impl Router {
+    /// Asks every other node who it is, and remembers those that do not answer as the node that they should be. If all
+    /// do and this node has no leader for long (`is_unled`), asks them where they look for it.
+    #[boxed]
+    pub async fn look_around(&self, is_unled: bool) {
+        let members = &*self.members();
+        let before = &self.absent();
+        let own_az = members.get(members.me).map(|me| me.az.clone()).unwrap_or_default();
+        let ask = members.others().map(|member| {
+            let answer = self.inner.forward.probe(member.node, own_az.clone(), ANSWER_TIME);
+            async move {
+                let why = match answer.await {
+                    Ok(answer) if answer.cluster != members.cluster || answer.az != member.az => {
+                        format!("a node other than {} responds", member.name)
+                    }
+                    Ok(answer) => {
+                        // A node that was removed no longer gets the metadata that would tell it.
+                        self.inner.roster.learn_from(&answer);
+                        return None;
+                    }
+                    Err(AttemptError::Retry { why, .. } | AttemptError::RetryInDoubt(why)) => why,
+                    Err(AttemptError::Final(error)) => error.to_string(),
+                };
+                let known = before.iter().find(|absent| absent.name == member.name);
+                let since = known.map_or_else(Instant::now, |absent| absent.since);
+                let recently = CALL_TIME.min(since.elapsed());
+                let reaches_us = self.inner.groups.neighbours().has_called(member.node, recently);
+                let (name, peer) = (member.name.clone(), member.peer.clone());
+                Some(Absent { name, peer, why, since, reaches_us })
+            }
+        });
+        let absent: Vec<Absent> = join_all(ask).await.into_iter().flatten().collect();
+        let elsewhere = match absent.is_empty() && is_unled {
+            true => self.ask_where_they_look().await,
+            false => None,
+        };
+        *self.inner.outlook.lock() = Outlook { absent, elsewhere };
+    }
+
+    /// Whether another node answers now, as the node that it should be. No group takes part.
+    #[boxed]
+    pub async fn answers(&self, member: &Member) -> bool {
+        let members = &*self.members();
+        let own_az = members.get(members.me).map(|me| me.az.clone()).unwrap_or_default();
+        let answer = self.inner.forward.probe(member.node, own_az, ANSWER_TIME).await;
+        answer.is_ok_and(|answer| answer.cluster == members.cluster && answer.az == member.az)
+    }
+
+    /// The trouble is over.
+    pub fn forget_absent(&self) {
+        *self.inner.outlook.lock() = Outlook::default();
+    }
+
+    /// Who did not answer `look_around`.
+    pub fn absent(&self) -> Vec<Absent> {
+        self.inner.outlook.lock().absent.clone()
+    }
+
+    /// The nodes that look for this one at another address than it has, as a sentence. This node has moved, and their
+    /// settings have not.
+    pub fn looked_for_elsewhere(&self) -> Option<String> {
+        self.inner.outlook.lock().elsewhere.clone()
+    }
+
+    /// Why no group can have a majority; `None` while enough nodes answer.
+    pub fn no_majority(&self) -> Option<String> {
+        no_majority(&self.members(), &self.inner.outlook.lock().absent)
+    }
+
+    async fn ask_where_they_look(&self) -> Option<String> {
+        let members = &*self.members();
+        let me = members.get(members.me)?;
+        let ask = members.others().map(|member| async move {
+            let status = self.inner.forward.cluster_status(member.node, STATUS_TIME).await.ok()?;
+            let known = status.nodes.into_iter().find(|node| NodeId(node.id) == me.node)?;
+            (known.peer != me.peer)
+                .then(|| format!("{} looks for it at {}", member.name, known.peer))
+        });
+        let elsewhere: Vec<String> = join_all(ask).await.into_iter().flatten().collect();
+        (!elsewhere.is_empty()).then(|| {
+            format!(
+                "this node is at {}, but {}: correct the settings there",
+                me.peer,
+                listed(&elsewhere)
+            )
+        })
+    }
+
+    /// Names in an error that a missing majority causes who does not answer, and what became of the request. `done` is
+    /// what it asks for: "stored" or "changed".
+    pub(super) fn explained(&self, error: Error, done: &str) -> Error {
+        match (self.fate(error.effect(), done), error) {
+            (Some(text), Error::Unavailable(_)) => Error::Unavailable(text),
+            (Some(text), Error::Unknown(_)) => Error::Unknown(text),
+            (_, error) => error,
+        }
+    }
+
+    /// What became of a request that failed while there was no majority, and why; `None` if there is one.
+    pub fn fate(&self, effect: Effect, done: &str) -> Option<String> {
+        let why = self.no_majority()?;
+        Some(match effect {
+            Effect::None => format!("{why}: nothing was {done}, try again later"),
+            Effect::Unknown => format!("{why}: it may have been {done}, or may still be"),
+        })
+    }
+}
+
+fn no_majority(members: &Members, absent: &[Absent]) -> Option<String> {
+    let is_absent = |member: &Member| absent.iter().any(|absent| absent.name == member.name);
+    if members.has_most_zones(|member| !is_absent(member)) {
+        return None;
+    }
+    let names: Vec<String> = absent.iter().map(|absent| absent.name.clone()).collect();
+    let own = members.get(members.me).map_or("this node", |me: &Member| me.name.as_str());
+    let verb = if names.len() == 1 { "does" } else { "do" };
+    Some(format!("no majority: {own} is there, but {} {verb} not answer it", listed(&names)))
+}
+
+/// `a`, `a and b`, `a, b and c`.
+fn listed(names: &[String]) -> String {
+    match names {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        names => names.concat(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn absent(az: &str) -> Absent {
+        Absent {
+            name: az.to_owned(),
+            peer: "10.0.0.2:5567".to_owned(),
+            why: format!("{az} does not respond (timed out)"),
+            since: Instant::now(),
+            reaches_us: false,
+        }
+    }
+
+    #[test]
+    fn a_majority_is_missed_with_two_of_three_and_they_are_named() {
+        let member = |node: u64| Member {
+            node: NodeId(node),
+            name: format!("az-{node}"),
+            az: format!("az-{node}"),
+            peer: String::new(),
+            kinesis: String::new(),
+        };
+        let members = [1, 2, 3].map(member).to_vec();
+        let members =
+            Members { cluster: String::new(), me: NodeId(1), members, ..Members::default() };
+        assert_eq!(no_majority(&members, &[]), None);
+        assert_eq!(no_majority(&members, &[absent("az-2")]), None);
+        assert_eq!(
+            no_majority(&members, &[absent("az-2"), absent("az-3")]).as_deref(),
+            Some("no majority: az-1 is there, but az-2 and az-3 do not answer it")
+        );
+    }
+
+    #[test]
+    fn the_sentence_has_the_address_and_says_whether_the_node_lives() {
+        let silent = absent("az-b");
+        assert_eq!(
+            silent.sentence(),
+            "az-b does not respond (timed out); its address in this node's settings is 10.0.0.2:5567"
+        );
+        let moved = Absent { reaches_us: true, ..silent };
+        assert!(moved.sentence().contains("reaches this node"), "{moved:?}");
+    }
+}

@@ -1,0 +1,86 @@
+//! Starts the audit log's file, and the copy of its lines in a stream.
+//!
+//! Invariant: the copy is written without a call, so it causes no events of its own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tristream_base::entropy::Entropy;
+use tristream_base::metrics::Metrics;
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_proto::domain::{CallId, Origin, PartitionKey, Record, StreamName};
+use tristream_router::audit::Audit;
+use tristream_router::audit::file::Writer;
+use tristream_router::router::{Error, Router};
+
+use crate::config::Config;
+
+/// Lines that wait for the stream, and the most in one put.
+const WAITING_LINES: usize = 16_384;
+const PUT_LINES: usize = 100;
+const DEADLINE: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_secs(1);
+const SUBJECT: &str = "audit_stream";
+
+/// Copies lines into the stream.
+pub(super) struct Copier {
+    stream: StreamName,
+    zone: String,
+    lines: mpsc::Receiver<String>,
+    metrics: Arc<Metrics>,
+}
+
+/// The audit log, and its copier if the settings name a stream.
+pub(super) fn start(
+    config: &Config,
+    metrics: &Arc<Metrics>,
+    tasks: &Tasks,
+) -> (Audit, Option<Copier>) {
+    let (audit, lines) = Audit::new(config.audit_data_calls, metrics.dropped_audit_events());
+    let copying = config.audit_stream.clone().map(|stream| {
+        let (copies, lines) = mpsc::channel(WAITING_LINES);
+        (copies, Copier { stream, zone: config.name().to_owned(), lines, metrics: metrics.clone() })
+    });
+    let ((copies, copier), dir) = (copying.unzip(), config.data_dir.join("audit"));
+    let writer = Writer { audit: audit.clone(), lines, dir, copies, metrics: metrics.clone() };
+    tasks.spawn_to_end(Kind::Helper, writer.run(tasks.stopping()));
+    (audit, copier)
+}
+
+impl Copier {
+    pub(super) async fn run(
+        mut self,
+        mut routers: watch::Receiver<Option<Router>>,
+        entropy: Arc<dyn Entropy>,
+    ) {
+        let router = routers.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let Some(router) = router else { return };
+        let partition_key = PartitionKey::new(&self.zone).unwrap_or_else(PartitionKey::absent);
+        let mut lines = Vec::new();
+        while self.lines.recv_many(&mut lines, PUT_LINES).await > 0 {
+            // With their origins, records that are put again are stored once.
+            let call = CallId::minted(entropy.u64(), entropy.u64());
+            let record = |(line, ordinal): (String, _)| Record {
+                partition_key: partition_key.clone(),
+                explicit_hash_key: None,
+                data: line.into(),
+                origin: Some(Origin { call, ordinal }),
+            };
+            let records: Vec<Record> = lines.drain(..).zip(0..).map(record).collect();
+            while let Err(error) = self.put(&router, records.clone()).await {
+                let text =
+                    format!("cannot copy the audit log into the stream {}: {error}", self.stream);
+                self.metrics.warnings().set(SUBJECT, text);
+                tokio::time::sleep(PAUSE).await;
+            }
+            self.metrics.warnings().clear(SUBJECT);
+        }
+    }
+
+    async fn put(&self, router: &Router, records: Vec<Record>) -> Result<(), Error> {
+        let stream = router.view().streams.get(&self.stream).cloned();
+        let stream = stream.ok_or_else(|| Error::StreamNotFound(self.stream.clone()))?;
+        router.put(&stream, records, DEADLINE).await.into_iter().try_for_each(|it| it.map(drop))
+    }
+}

@@ -1,0 +1,37 @@
+//! Gives the HTTP server its console, which starts once the router runs.
+
+use std::sync::{Arc, OnceLock};
+
+use tristream_api::http::Server;
+use tristream_base::faults::{Faults, Processes};
+use tristream_base::net::Net;
+use tristream_base::tasks::Kind;
+use tristream_console::{Console, Parts};
+
+use super::boot::Boot;
+
+/// `net` is that of clients, without faults.
+pub(super) fn attach(
+    server: Server,
+    boot: &Boot,
+    net: Arc<dyn Net>,
+    faults: Option<Faults>,
+    processes: Arc<OnceLock<Box<dyn Processes>>>,
+) -> Server {
+    let (config, slot) = (&boot.config, Arc::new(OnceLock::new()));
+    // The settings were validated. If they were not, only local pages pass.
+    let origins = config.origins().unwrap_or_default();
+    let server = server.with_console(slot.clone(), boot.rpc.lag.subscribe(), origins);
+    let (mut routers, floors) = (boot.rpc.router.subscribe(), boot.floors.clone());
+    let (metrics, clock) = (boot.metrics.clone(), boot.world.clock.clone());
+    let (tasks, guard) = (boot.tasks.clone(), boot.guard.clone());
+    boot.tasks.spawn(Kind::Helper, async move {
+        let router = routers.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let (Some(router), Some(floors)) = (router, floors.get()) else { return };
+        let (groups, log) = (floors.groups.clone(), floors.log.clone());
+        let parts =
+            Parts { router, groups, log, metrics, clock, net, faults, processes, guard, tasks };
+        slot.get_or_init(|| Console::start(parts));
+    });
+    server
+}

@@ -1,0 +1,236 @@
+//! How a node enters its cluster: as whom it starts, founding or joining, and opening the log.
+//!
+//! Invariant: the log is opened only in a directory that belongs to a cluster and is not known to be stale. Must not know
+//! what runs on the log.
+
+use std::io;
+use std::path::PathBuf;
+
+use anyhow::{Context, bail};
+use tristream_base::identity::{Folder, Identity};
+use tristream_base::members::{Member, Members, Roster};
+use tristream_base::net::{self, PeerChannel, Peers};
+use tristream_base::planted;
+use tristream_base::tasks::Kind;
+use tristream_base::witness::Witness;
+use tristream_base::world::World;
+use tristream_control::founding::{self, Arrival, SelfPortrait, eligibility};
+use tristream_log::{self as log, Log};
+use tristream_proto::domain::GroupId;
+use tristream_state::metadata;
+
+use super::boot::Boot;
+use super::readiness;
+use crate::config::{Config, NodeAddress};
+
+pub(super) fn log_dir(config: &Config) -> PathBuf {
+    config.data_dir.join("log")
+}
+
+/// Decides as whom this node starts, and refuses a directory that is known not to be current.
+pub(super) async fn arrive(
+    config: &Config,
+    world: &World,
+    folder: &Folder,
+    mut identity: Identity,
+) -> anyhow::Result<(SelfPortrait, Arrival)> {
+    let has_marks = config.cluster_version_max >= metadata::cluster_version::JOINS;
+    let witness = Witness::new(if has_marks { world.entropy.u64() } else { 0 });
+    let mut arrival = if config.join || config.rejoin { Arrival::Join } else { Arrival::Found };
+    let is_rejoining = config.rejoin && identity.founding.is_some();
+    if is_rejoining && planted!(ReturnsEmpty) {
+        folder.set_aside(&identity).await?;
+        identity.is_stale = false;
+    } else if is_rejoining {
+        folder.aside(&identity).await?;
+        let fresh = Identity::new(&config.az, &*world.entropy);
+        arrival = Arrival::Rejoin(Box::new(std::mem::replace(&mut identity, fresh)));
+    } else {
+        eligibility::check_not_stale(folder, &identity)?;
+        check_log(config, world, &identity)?;
+        witness.load(folder).await;
+    }
+    let portrait = SelfPortrait::new(identity, config.cluster_version_max);
+    let address = (config.name() != config.az).then(|| config.own().address());
+    Ok((portrait.with(config.durability, witness, is_rejoining).at(address), arrival))
+}
+
+/// Refuses a data folder whose log has disappeared. The node has forgotten its votes with it, so it could vote
+/// twice in a term.
+fn check_log(config: &Config, world: &World, identity: &Identity) -> anyhow::Result<()> {
+    let dir = log_dir(config);
+    let names = match world.disk.list(&dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => vec![],
+        names => names.with_context(|| format!("cannot list {}", dir.display()))?,
+    };
+    if identity.restored_ids_from.is_some() && identity.founding.is_none() && names.is_empty() {
+        let dir = config.data_dir.display();
+        bail!(
+            "the restore of {dir} has not finished: run `tristream restore` again, or empty the directory"
+        );
+    }
+    if identity.log_created && names.is_empty() {
+        bail!(
+            "the log in {} is missing: this node must not vote without it. Put it back, or start with --rejoin to \
+             join as a new node",
+            dir.display()
+        );
+    }
+    let is_new = identity.founding.is_none() && identity.restored_ids_from.is_none();
+    if is_new && (config.join || config.rejoin) && !names.is_empty() {
+        bail!(
+            "data directory {} holds a log, but no identity, so it cannot join as a new node. Put its identity.toml \
+             back, or empty the directory",
+            config.data_dir.display()
+        );
+    }
+    Ok(())
+}
+
+impl Boot {
+    /// Founds or joins the cluster, makes sure that this directory may take part in it, and opens the log.
+    pub(super) async fn enter(&self) -> anyhow::Result<(Peers, Log)> {
+        let Boot { folder, portrait, world, .. } = self;
+        let others = self.others()?;
+        let waits = |why: &str| {
+            let _ = self.ready.send_replace(Err(format!("put=no read=no: waiting to join: {why}")));
+        };
+        let firsts = self.config.nodes.iter().filter(|node| node.name() == node.az);
+        let zones: Vec<&str> = firsts.map(|node| node.az.as_str()).collect();
+        founding::join_or_found(
+            folder,
+            portrait,
+            &self.arrival,
+            (&zones, &others),
+            &*world.entropy,
+            waits,
+        )
+        .await?;
+        if matches!(self.arrival, Arrival::Rejoin(_)) {
+            self.keeper.forget_stage().await?;
+        }
+        let _ = self.ready.send_replace(Err(readiness::STARTING.to_owned()));
+        let roster = Roster::new(self.members()?);
+        let members = roster.now();
+        tracing::info!(node = %members.me, az = %self.config.az, cluster = %members.cluster, "starting");
+        let responses = eligibility::ask_peers(folder, portrait, &roster, &others).await?;
+        let log = self.open_log().await?;
+        eligibility::check_log(folder, portrait, log.durable_block(), &responses).await?;
+        let peers = Peers::following(&world.net, roster.clone(), portrait.witness().clone())?;
+        let (folder, portrait, tasks) = (folder.clone(), portrait.clone(), self.tasks.clone());
+        self.tasks.spawn_to_end(Kind::Boot, async move {
+            if let Err(reason) = eligibility::keep(&folder, &portrait, &roster, &tasks).await {
+                tasks.failed(Kind::Boot, format!("{reason:#}"));
+            }
+        });
+        Ok((peers, log))
+    }
+
+    fn others(&self) -> anyhow::Result<Vec<(String, PeerChannel)>> {
+        let channel = |node: &NodeAddress| {
+            let channel = net::peer_channel(&self.world.net, &self.config.az, &node.peer, 1 << 16)?;
+            Ok((node.name().to_owned(), channel))
+        };
+        self.config.others().map(channel).collect()
+    }
+
+    fn members(&self) -> anyhow::Result<Members> {
+        let member = |founder: &tristream_base::identity::Founder| {
+            let address = self.config.nodes.iter().find(|node| node.name() == founder.az);
+            let address =
+                address.with_context(|| format!("the settings name no node in {}", founder.az))?;
+            Ok(Member {
+                node: founder.node,
+                name: founder.az.clone(),
+                az: founder.az.clone(),
+                peer: address.peer.clone(),
+                kinesis: address.kinesis.clone(),
+            })
+        };
+        let identity = self.portrait.identity();
+        let (me, founding) = (identity.node().zip(identity.founding.as_ref()))
+            .context("this data directory is not in the cluster's founding document")?;
+        let members = founding.founders.iter().map(member).collect::<anyhow::Result<Vec<_>>>()?;
+        let (cluster, configured) = (
+            founding.cluster.clone(),
+            self.config.nodes.iter().map(NodeAddress::address).collect(),
+        );
+        let mut members = Members { cluster, me, members, configured, ..Members::default() };
+        members.learn(&identity.successors, &identity.removed);
+        let (name, dir) = (members.name_of(me), self.config.data_dir.display());
+        if name != self.config.name() {
+            bail!(
+                "data directory {dir} belongs to the node {name}, not to {}: check data_dir and name",
+                self.config.name()
+            );
+        }
+        Ok(members)
+    }
+
+    async fn open_log(&self) -> anyhow::Result<Log> {
+        let config = log::Config {
+            dir: log_dir(&self.config),
+            segment_bytes: self.config.log.segment_bytes,
+            tail_bytes: self.config.log.tail_bytes,
+            queue_bytes: self.config.log.queue_bytes,
+            rewrite_bytes_per_second: self.config.log.rewrite_bytes_per_second,
+            scrub_bytes_per_second: self.config.log.scrub_bytes_per_second,
+            direct_writes: self.config.log.direct_writes,
+        };
+        let log = Log::open(
+            config,
+            self.world.disk.clone(),
+            self.world.entropy.clone(),
+            self.tasks.clone(),
+            self.metrics.clone(),
+        )
+        .await
+        .context("opening the log")?;
+        if !self.portrait.identity().log_created {
+            // A successor writes nothing until a leader reaches it, and a log without a file would pass for a lost one.
+            log.group(GroupId::META).settle().await.context("creating the log")?;
+            self.portrait.change(&self.folder, |identity| identity.log_created = true).await?;
+        }
+        Ok(log)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_is_gone_only_when_it_is_not_there() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let config: Config =
+            toml::from_str("az = 'az-a'\nnodes = []\ndata_dir = ''").expect("settings");
+        let config = Config { data_dir: dir.path().into(), ..config };
+        let identity = Identity {
+            format: 1,
+            az: config.az.clone(),
+            nonce: String::new(),
+            log_created: true,
+            founding: None,
+            ..Identity::default()
+        };
+        let check = || check_log(&config, &World::real(), &identity).map_err(|e| format!("{e:#}"));
+        let gone = check().expect_err("no log");
+        assert!(gone.contains("is missing"), "{gone}");
+        std::fs::write(log_dir(&config), "").expect("a file in its place");
+        let refused = check().expect_err("no folder");
+        assert!(refused.contains("Not a directory") && !refused.contains("missing"), "{refused}");
+    }
+
+    #[test]
+    fn a_log_without_its_identity_does_not_join() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let config: Config =
+            toml::from_str("az = 'az-a'\nnodes = []\ndata_dir = ''").expect("settings");
+        let config = Config { data_dir: dir.path().into(), join: true, ..config };
+        let check = || check_log(&config, &World::real(), &Identity::default());
+        std::fs::create_dir(log_dir(&config)).expect("created");
+        check().expect("an empty log");
+        std::fs::write(log_dir(&config).join("1.seg"), "").expect("written");
+        assert!(check().expect_err("a foreign log").to_string().contains("no identity"));
+    }
+}

@@ -1,0 +1,317 @@
+//! Readiness, as `/readyz` and the `ready` line report it: the node can complete every put and every read of the shards
+//! that it holds, through whatever node leads.
+//!
+//! Owns what is told while it cannot: the text of `/readyz`, one line in the log when it begins and one when it is
+//! over, and the warnings of `tristream status`. Streams in CREATING and the children of reshards under way do not count:
+//! no client uses them yet. Nor does a full disk: it refuses puts, and whoever makes room needs the node.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tristream_base::tasks::Tasks;
+use tristream_proto::domain::GroupId;
+use tristream_raft::Groups;
+use tristream_router::router::{self, Absent, Router};
+use tristream_state::metadata::{self, View};
+
+/// How often readiness is checked.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// A node that was ready stays so for this long after a leader was lost. A change of leader is over by then, and
+/// requests wait for it. Nothing is logged any earlier, either.
+const GRACE: Duration = Duration::from_secs(3);
+/// How often the other nodes are asked while something is wrong. It also must have lasted that long.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Warnings at a time: two for other nodes, one for what follows from it, and one for lagging metadata.
+const SUBJECTS_MAX: usize = 4;
+
+/// What `/readyz` says until the node has joined its cluster.
+pub(super) const STARTING: &str = "put=no read=no: the node is starting";
+
+/// What the node lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lack {
+    /// Shards of the map are not open here.
+    Shards,
+    /// That many of its groups have no leader with a majority in sight. `founded`: the metadata group has one.
+    Leaders { unled: usize, of: usize, founded: bool },
+    /// The cluster is new, and does not have its version yet.
+    Version,
+    /// This node's metadata lags behind the leader's.
+    Metadata,
+}
+
+/// Notices a replica that does not catch up. One that keeps up with a busy leader may never have the newest entry, so
+/// it only has to reach the entry that was the newest at an earlier look.
+#[derive(Debug, Default)]
+struct Lag {
+    goal: Option<u64>,
+}
+
+impl Lag {
+    fn lasts(&mut self, applied: u64, leader_committed: u64) -> bool {
+        self.goal = self.goal.or(Some(leader_committed)).filter(|goal| applied < *goal);
+        self.goal.is_some()
+    }
+}
+
+fn lack(groups: &Groups, view: &View, groups_open: bool) -> Option<Lack> {
+    let mut unled = groups.unled();
+    if !unled.is_empty() {
+        let new: BTreeSet<GroupId> =
+            tristream_control::replicas::new_shards(view).map(|shard| shard.group).collect();
+        unled.retain(|group| !new.contains(group));
+    }
+    let founded = groups.led_by(GroupId::META).is_some();
+    match (unled.len(), groups_open) {
+        (0, true) if founded => None,
+        (0, false) if founded => Some(Lack::Shards),
+        (unled, _) => Some(Lack::Leaders { unled: unled.max(1), of: groups.count(), founded }),
+    }
+}
+
+/// Decides from what is seen whether the node counts as ready.
+#[derive(Debug, Default)]
+struct Verdict {
+    is_ready: bool,
+    lacks_since: Option<Instant>,
+}
+
+impl Verdict {
+    fn look(&mut self, lacks: bool, now: Instant) -> bool {
+        if !lacks {
+            *self = Verdict { is_ready: true, lacks_since: None };
+            return true;
+        }
+        let since = *self.lacks_since.get_or_insert(now);
+        self.is_ready &= now.duration_since(since) < GRACE;
+        self.is_ready
+    }
+}
+
+/// Watches one node.
+pub(super) struct Watcher {
+    pub(super) groups: Groups,
+    pub(super) metadata: metadata::Handle,
+    pub(super) groups_open: watch::Receiver<bool>,
+    pub(super) router: Router,
+}
+
+impl Watcher {
+    /// Publishes the readiness until the node stops.
+    pub(super) async fn run(self, ready: &watch::Sender<Result<(), String>>, tasks: &Tasks) {
+        let (mut verdict, mut lag) = (Verdict::default(), Lag::default());
+        let (mut news, mut looking) = (News::default(), None::<BoxFuture<'_, ()>>);
+        let mut looked = Instant::now();
+        loop {
+            let now = Instant::now();
+            let view = self.metadata.view();
+            let lags = lag.lasts(view.applied, self.metadata.leader_committed());
+            let lack = lack(&self.groups, &view, *self.groups_open.borrow())
+                .or(lags.then_some(Lack::Metadata))
+                .or(self.router.is_starting().then_some(Lack::Version));
+            drop(view);
+            let is_unled = matches!(lack, Some(Lack::Leaders { .. }));
+            if !is_unled && !self.groups.neighbours().is_one_quiet() {
+                (looking, looked) = (None, now);
+                self.router.forget_absent();
+            } else if looking.is_none() && now - looked >= LOOK_EVERY {
+                looked = now;
+                let is_lasting = is_unled && !verdict.is_ready;
+                looking = Some(Box::pin(self.router.look_around(is_lasting)));
+            }
+            let told = match (verdict.look(lack.is_some(), now), lack) {
+                (false, Some(lack)) => Err(self.told(lack)),
+                _ => Ok(()),
+            };
+            ready.send_if_modified(|old| {
+                let changed = *old != told;
+                *old = told;
+                changed
+            });
+            if let Some(lasted) = news.look(self.trouble(is_unled, lags), now) {
+                self.tell(&news.told, lasted);
+            }
+            tokio::select! {
+                () = tasks.tick(INTERVAL) => {}
+                () = done(&mut looking) => looking = None,
+            }
+        }
+    }
+
+    /// What `/readyz` says: which of the two the node can, and what it waits for.
+    fn told(&self, lack: Lack) -> String {
+        match lack {
+            // The leaders elsewhere take puts, and a read needs the replica here.
+            Lack::Shards => "put=yes read=no: shards are being opened".to_owned(),
+            Lack::Version => format!("put=no read=no: {}", router::AWAITS_VERSION),
+            Lack::Metadata => format!("put=no read=stale: {}", self.lag()),
+            // The others take puts from this node, but send it no records.
+            Lack::Leaders { .. } if self.router.looked_for_elsewhere().is_some() => {
+                format!("put=yes read=stale: {}", self.why(lack))
+            }
+            Lack::Leaders { .. } => format!("put=no read=stale: {}", self.why(lack)),
+        }
+    }
+
+    fn why(&self, lack: Lack) -> String {
+        let known = self.router.no_majority().or_else(|| self.router.looked_for_elsewhere());
+        known.unwrap_or_else(|| match lack {
+            Lack::Leaders { unled, of, founded: true } => {
+                format!("{unled} of {of} groups have no leader yet")
+            }
+            _ => "the metadata group has no leader yet".to_owned(),
+        })
+    }
+
+    fn lag(&self) -> String {
+        let (applied, committed) = (self.metadata.view().applied, self.metadata.leader_committed());
+        format!(
+            "this node has not caught up with the metadata (it has entry {applied} of {committed}); if this lasts, \
+             see the log of the metadata leader, and upgrade any node that runs an older version"
+        )
+    }
+
+    fn trouble(&self, is_unled: bool, lags: bool) -> Trouble {
+        let absent = self.router.absent();
+        let absent = absent.into_iter().map(|absent| (absent.name, absent.reaches_us)).collect();
+        Trouble { is_unled, lags, has_moved: self.router.looked_for_elsewhere().is_some(), absent }
+    }
+
+    /// Writes one line to the log, and renews the warnings.
+    fn tell(&self, trouble: &Trouble, lasted: Duration) {
+        let warnings = self.groups.warnings();
+        let absent = self.router.absent();
+        let mut texts: Vec<String> = absent.iter().map(Absent::sentence).collect();
+        if absent.len() > SUBJECTS_MAX - 2 {
+            let names: Vec<&str> = absent.iter().map(|absent| absent.name.as_str()).collect();
+            texts = vec![format!("{} nodes do not respond: {}", names.len(), names.join(", "))];
+        }
+        if trouble.is_unled {
+            let lack = lack(&self.groups, &self.metadata.view(), true);
+            texts.extend(lack.map(|lack| self.why(lack)));
+        }
+        texts.extend(trouble.lags.then(|| self.lag()));
+        for place in 0..SUBJECTS_MAX {
+            let subject = format!("nodes that do not answer {place}");
+            match texts.get(place) {
+                Some(text) => warnings.set(&subject, text.clone()),
+                None => warnings.clear(&subject),
+            }
+        }
+        match texts.is_empty() {
+            true => tracing::info!("all nodes are responding again, and all groups have a leader"),
+            false => tracing::warn!(for_s = lasted.as_secs(), "{}", texts.join("; ")),
+        }
+    }
+}
+
+/// Resolves when the other nodes have been asked; never while they are not.
+async fn done(looking: &mut Option<BoxFuture<'_, ()>>) {
+    match looking {
+        Some(looking) => looking.await,
+        None => std::future::pending().await,
+    }
+}
+
+/// What the operator should know.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Trouble {
+    /// Groups lack a leader.
+    is_unled: bool,
+    /// This node's metadata lags behind the leader's.
+    lags: bool,
+    /// The others look for this node where it is not.
+    has_moved: bool,
+    /// The nodes that do not answer, and whether they reach this one.
+    absent: Vec<(String, bool)>,
+}
+
+/// Decides when to tell of trouble: once for each change that lasts for `GRACE`.
+#[derive(Debug, Default)]
+struct News {
+    told: Trouble,
+    seen: Trouble,
+    since: Option<Instant>,
+}
+
+impl News {
+    /// How long `seen` has lasted, if it is to be told now.
+    fn look(&mut self, seen: Trouble, now: Instant) -> Option<Duration> {
+        if seen != self.seen || self.since.is_none() {
+            (self.seen, self.since) = (seen, Some(now));
+        }
+        let lasted = now - self.since?;
+        if self.seen == self.told || lasted < GRACE {
+            return None;
+        }
+        self.told = self.seen.clone();
+        Some(lasted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(start: Instant, seconds: f32) -> Instant {
+        start + Duration::from_secs_f32(seconds)
+    }
+
+    #[test]
+    fn a_change_of_leader_does_not_turn_the_check_red_and_a_lost_majority_does() {
+        let (mut verdict, start) = (Verdict::default(), Instant::now());
+        assert!(!verdict.look(true, start), "a node that starts is not ready");
+        assert!(verdict.look(false, at(start, 1.0)));
+        assert!(verdict.look(true, at(start, 2.0)) && verdict.look(true, at(start, 4.9)));
+        assert!(verdict.look(false, at(start, 4.9)), "the new leader is there");
+        assert!(verdict.look(true, at(start, 6.0)));
+        assert!(!verdict.look(true, at(start, 9.0)));
+        assert!(!verdict.look(true, at(start, 9.1)), "it stays red until all is well");
+        assert!(verdict.look(false, at(start, 9.2)));
+    }
+
+    #[test]
+    fn a_replica_lags_until_it_has_what_was_committed_when_it_fell_behind() {
+        let mut lag = Lag::default();
+        let looks = [(5, 0), (5, 9), (5, 12), (8, 15), (9, 20), (10, 25), (25, 25)];
+        let lasts = looks.map(|(applied, committed)| lag.lasts(applied, committed));
+        assert_eq!(lasts, [false, true, true, true, false, true, false]);
+    }
+
+    #[test]
+    fn trouble_that_lasts_is_told_once_and_so_is_its_end() {
+        let (mut news, start) = (News::default(), Instant::now());
+        let well = Trouble::default;
+        let bad = |absent: &str| Trouble {
+            is_unled: true,
+            lags: false,
+            has_moved: false,
+            absent: vec![(absent.to_owned(), false)],
+        };
+        let mut told: Vec<(u64, String)> = vec![];
+        for (second, seen) in [
+            (0, well()),
+            (9, well()),
+            (10, bad("az-b")),
+            (12, well()),
+            (20, bad("az-b")),
+            (23, bad("az-b")),
+            (24, bad("az-b")),
+            (30, bad("az-c")),
+            (33, bad("az-c")),
+            (40, well()),
+            (43, well()),
+            (50, well()),
+        ] {
+            let now = start + Duration::from_secs(second);
+            if news.look(seen, now).is_some() {
+                told.push((second, news.told.absent.iter().map(|(az, _)| az.as_str()).collect()));
+            }
+        }
+        let expected = [(23, "az-b"), (33, "az-c"), (43, "")];
+        assert_eq!(told, expected.map(|(second, who)| (second, who.to_owned())));
+    }
+}

@@ -1,0 +1,42 @@
+//! Puts together a node's guard and its audit log.
+
+use std::sync::Arc;
+
+use tristream_base::trust::Trust;
+use tristream_base::world::World;
+use tristream_router::access::{self, Guard, Metadata};
+use tristream_router::audit::Audit;
+use tristream_router::router::Router;
+
+use super::boot::Boot;
+use crate::config::Config;
+
+/// The guard of all ports.
+pub(super) fn guard(config: &Config, world: &World, trust: Trust, audit: Audit) -> Arc<Guard> {
+    // The settings were validated. If they were not, no proxy is trusted.
+    let trusted_proxies = access::parse_networks(&config.trusted_proxies).unwrap_or_default();
+    let (account, region, clock) =
+        (config.account.clone(), config.region.clone(), world.clock.clone());
+    Guard::new(access::Parts { trust, audit, clock, account, region, trusted_proxies })
+}
+
+impl Boot {
+    /// Puts the stage of the metadata in force, before the node serves its first client.
+    pub(super) async fn secure(&self, router: &Router) -> anyhow::Result<()> {
+        let views = router.watch_view();
+        let asked = router.clone();
+        let confirm = Box::new(move || -> futures::future::BoxFuture<'static, bool> {
+            let router = asked.clone();
+            Box::pin(async move { router.fresh_view().await.is_confirmed })
+        });
+        self.guard.attach(Metadata { views, confirm });
+        let is_restored = self.portrait.identity().founding.is_some_and(|it| it.is_restored);
+        let securing = self
+            .keeper
+            .clone()
+            .start(router.clone(), self.guard.clone(), is_restored, &self.tasks)
+            .await?;
+        self.rpc.securing.send_replace(Some(securing));
+        Ok(())
+    }
+}

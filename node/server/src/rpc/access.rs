@@ -1,0 +1,232 @@
+//! Admits the calls of the peer port, by a table of all its methods.
+//!
+//! Invariant: a method that the table does not know is open only to nodes. Must not look into a call's messages: a
+//! method whose permission depends on them asks its [`Grant`].
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::future::{BoxFuture, Either, pending};
+use http::header::USER_AGENT;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Full, Limited};
+use serde_json::Value;
+use tonic::Status;
+use tonic::body::Body;
+use tower::Service;
+use tristream_aws::Exception;
+use tristream_base::net::{Caller, Transport, zone_of_agent};
+use tristream_base::trust::Stage;
+use tristream_proto::sigv4::NATIVE_SERVICE;
+use tristream_proto::wire::{self, refusal::Kind};
+use tristream_router::access::Class::{Change, Data, Read};
+use tristream_router::access::{ADMIN, Attempt, Call, Class, Guard, Need, OBSERVE, Proof, Remote};
+
+use self::Rule::{Action, AnyKey, ByMessage};
+use super::status;
+
+/// The largest request of a method that does not decide by its message. One of them has a policy.
+const MESSAGE_BYTES_MAX: usize = 256 << 10;
+
+/// Who may call a method, in addition to nodes.
+#[derive(Clone, Copy)]
+enum Rule {
+    Nobody,
+    AnyKey,
+    /// Those who are allowed this action on the cluster.
+    Action(&'static str),
+    /// The method decides.
+    ByMessage,
+}
+
+/// The methods that are not only for nodes. The search is linear, so the put comes first. A method of the class
+/// `Change` audits its outcome itself.
+const METHODS: &[(&str, Rule, Class)] = &[
+    ("Tristream/Put", ByMessage, Data),
+    ("Tristream/Subscribe", ByMessage, Data),
+    ("Tristream/GetReceipt", ByMessage, Data),
+    ("Tristream/DescribeStream", ByMessage, Data),
+    ("Tristream/ListStreams", ByMessage, Read),
+    ("Tristream/CreateStream", ByMessage, Change),
+    ("Tristream/DeleteStream", ByMessage, Change),
+    ("Tristream/SplitShard", ByMessage, Change),
+    ("Tristream/MergeShards", ByMessage, Change),
+    ("Tristream/UpdateShardCount", ByMessage, Change),
+    ("Tristream/UpdateStreamMode", ByMessage, Change),
+    ("Tristream/ClusterStatus", Action(OBSERVE), Data),
+    ("ConsumerGroups/Join", ByMessage, Data),
+    ("ConsumerGroups/Step", ByMessage, Data),
+    ("Cursors/ClaimCursor", ByMessage, Data),
+    ("Cursors/StoreCursor", ByMessage, Data),
+    ("Workers/Work", ByMessage, Data),
+    ("GroupAdmin/ListGroupLags", Action(OBSERVE), Data),
+    ("GroupAdmin/DescribeGroupLag", Action(OBSERVE), Data),
+    ("GroupAdmin/SeekGroup", Action(ADMIN), Change),
+    ("GroupAdmin/DeleteGroup", Action(ADMIN), Change),
+    ("Operator/Drain", Action(ADMIN), Change),
+    ("Operator/SetMoveRate", Action(ADMIN), Change),
+    ("Operator/RemoveNode", Action(ADMIN), Change),
+    ("Backup/Begin", Action(ADMIN), Read),
+    ("Backup/Tables", Action(ADMIN), Read),
+    ("Backup/Cut", Action(ADMIN), Data),
+    ("Backup/Read", Action(ADMIN), Data),
+    ("Security/DescribeSecurity", Action(ADMIN), Read),
+    ("Security/SetSecrets", Action(ADMIN), Change),
+    ("Security/Enforce", Action(ADMIN), Change),
+    ("Security/ChangeAccess", Action(ADMIN), Change),
+    ("Security/ListAccess", Action(ADMIN), Read),
+    ("Security/CheckAccess", Action(ADMIN), Read),
+    ("Security/IssueToken", AnyKey, Change),
+    ("Peer/Probe", AnyKey, Data),
+];
+
+/// Stands for every method that is only for nodes.
+const FOR_NODES: (&str, Rule, Class) = ("Peer/NodeCall", Rule::Nobody, Data);
+
+/// The admitted call of a client. The default is that of a node, or of a call that nothing can refuse or audit.
+#[derive(Clone, Default)]
+pub(super) struct Grant(Option<Arc<Call>>);
+
+impl Grant {
+    pub(super) fn of<T>(request: &tonic::Request<T>) -> Grant {
+        request.extensions().get().cloned().unwrap_or_default()
+    }
+
+    pub(super) fn call(&self) -> Option<&Call> {
+        self.0.as_deref()
+    }
+
+    /// Refuses the call unless it is allowed what it needs.
+    pub(super) async fn permit(&self, need: impl FnOnce() -> Need) -> Result<(), wire::Refusal> {
+        let Some(call) = self.call().filter(|call| call.is_checked()) else { return Ok(()) };
+        let permitted = Box::pin(call.permit(&[need()])).await;
+        permitted.map_err(|error| {
+            let kind =
+                if error.status.is_server_error() { Kind::Unavailable } else { Kind::Denied };
+            status::refusal(kind, error.text().unwrap_or_default())
+        })
+    }
+
+    /// Resolves when a call that goes on has lost its key or this permission.
+    pub(super) fn revocation(&self, need: Need) -> BoxFuture<'static, wire::Refusal> {
+        let Some(call) = self.call() else { return Box::pin(pending()) };
+        let revoked = call.revocation(vec![need]);
+        // The client tries again, and then learns what it lacks.
+        Box::pin(async {
+            revoked.await;
+            status::refusal(Kind::Unavailable, "the permissions of this call have changed")
+        })
+    }
+
+    /// Audits the outcome of a change. A denial has been audited already.
+    pub(super) fn finish(&self, parameters: Value, refusal: Option<&wire::Refusal>) {
+        let kind = refusal.map(wire::Refusal::kind);
+        if let Some(call) = self.call().filter(|_| kind != Some(Kind::Denied)) {
+            call.finish(|| parameters, kind.map(|kind| kind.as_str_name()));
+        }
+    }
+}
+
+/// Whether a request comes from a node. Until the cluster is enforced, nodes may connect in the clear, and
+/// then all such connections are closed.
+pub(super) fn is_node(agent: Option<&str>, caller: &Caller, stage: Stage) -> bool {
+    match caller.transport {
+        Transport::Node => true,
+        Transport::Tls => false,
+        Transport::Clear => stage != Stage::Enforced && agent.and_then(zone_of_agent).is_some(),
+    }
+}
+
+/// Passes on the calls that the guard admits.
+#[derive(Clone)]
+pub(super) struct Guarded<S> {
+    pub(super) inner: S,
+    pub(super) guard: Arc<Guard>,
+}
+
+impl<S> Service<Request<Body>> for Guarded<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
+    S::Future: Send,
+{
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = Either<S::Future, BoxFuture<'static, Result<S::Response, S::Error>>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let path = request.uri().path().strip_prefix("/tristream.v1.").unwrap_or_default();
+        let method @ (path, _, class) =
+            *METHODS.iter().find(|it| it.0 == path).unwrap_or(&FOR_NODES);
+        let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
+        let (posture, is_strict) = (self.guard.parts.trust.now(), path.starts_with("Security/"));
+        let agent = request.headers().get(USER_AGENT).and_then(|agent| agent.to_str().ok());
+        let is_moot = posture.held.is_none() && !self.guard.parts.audit.wants(class);
+        if !is_strict && (is_moot || is_node(agent, &caller, posture.stage)) {
+            return Either::Left(self.inner.call(request));
+        }
+
+        // `poll_ready` was called on this instance, so it responds, and the clone gets the next request.
+        let (next, guard) = (self.inner.clone(), self.guard.clone());
+        let mut inner = std::mem::replace(&mut self.inner, next);
+        Either::Right(Box::pin(async move {
+            let (mut parts, body) = request.into_parts();
+            let remote =
+                Remote { ip: caller.from, is_over_tls: caller.transport != Transport::Clear };
+            match admit(&guard, (&parts, body), remote, method, is_strict).await {
+                Ok((call, body)) => {
+                    parts.extensions.insert(Grant(Some(Arc::new(call))));
+                    inner.call(Request::from_parts(parts, body)).await
+                }
+                Err(exception) => Ok(status_of(&exception).into_http()),
+            }
+        }))
+    }
+}
+
+async fn admit(
+    guard: &Arc<Guard>,
+    (parts, mut body): (&http::request::Parts, Body),
+    remote: Remote,
+    (path, rule, class): (&'static str, Rule, Class),
+    is_strict: bool,
+) -> Result<(Call, Body), Exception> {
+    let name = path.split_once('/').map_or(path, |(_, name)| name);
+    let attempt =
+        Attempt { parts, remote, request_id: "", service: NATIVE_SERVICE, name, class, is_strict };
+    let call = guard.admit(attempt, Proof::Native).await?;
+    match rule {
+        Rule::Nobody if call.is_enforced() || remote.is_over_tls => {
+            return Err(call.refuse("Only nodes may call this method."));
+        }
+        Rule::Nobody | ByMessage => {}
+        Action(_) | AnyKey => {
+            // The message comes first, so that a caller cannot hold it back until after a revocation.
+            let message = Limited::new(body, MESSAGE_BYTES_MAX).collect().await;
+            let too_large =
+                |_| Exception::too_large().with_message("the request is incomplete or too large");
+            body = Body::new(Full::new(message.map_err(too_large)?.to_bytes()));
+            let need =
+                if let Action(action) = rule { Some(Need::of_cluster(action)) } else { None };
+            call.permit(need.as_slice()).await?;
+        }
+    }
+    if class != Change {
+        call.finish(|| Value::Null, None);
+    }
+    Ok((call, body))
+}
+
+/// The status of a call that was not admitted.
+pub(super) fn status_of(exception: &Exception) -> Status {
+    let message = exception.text().unwrap_or(exception.name);
+    match exception.name {
+        _ if exception.status.is_server_error() => Status::unavailable(message),
+        "RequestEntityTooLargeException" => Status::invalid_argument(message),
+        "AccessDeniedException" => Status::permission_denied(message),
+        _ => Status::unauthenticated(message),
+    }
+}

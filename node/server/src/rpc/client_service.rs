@@ -1,0 +1,454 @@
+//! The gRPC service for native clients: `wire::Tristream`. Nodes forward their puts to it, too.
+//!
+//! Owns the checks of requests and the wording of answers. Invariant: only the leader of a shard accepts a put, and
+//! only while the shard is open; a put that arrives here is never forwarded. Until the node has joined its cluster,
+//! every answer is "unavailable".
+
+pub(super) mod budget;
+mod control;
+mod forwarded;
+mod put_checks;
+mod subscribe;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+use tristream_base::clock::Clock;
+use tristream_base::memory::Responses;
+use tristream_base::tasks::Tasks;
+use tristream_proto::domain::{Incarnation, MapVersion, SequenceNumber, Shard, StreamName, limits};
+use tristream_proto::wire;
+use tristream_proto::wire::refusal::Kind;
+use tristream_proto::wire::tristream_server::{Tristream, TristreamServer};
+use tristream_router::access::{Need, Resource};
+use tristream_router::router::{self, Router};
+use tristream_state::metadata::{Stream, StreamMode, StreamStatus};
+use tristream_state::shard;
+
+use self::budget::{Budgeted, Encoded};
+use self::put_checks::{Routed, check_records, explained, find_shard, not_stored, settings_allow};
+use super::access::Grant;
+use super::status;
+
+/// Longest deadline that a client can ask for.
+const DEADLINE_MAX: Duration = Duration::from_secs(30);
+/// How long a put waits until this node has the shard map by which it was routed.
+const PUT_MAP_TIME: Duration = Duration::from_secs(1);
+/// How long `DescribeStream` waits until this node has the shard map that the client asks for.
+const DESCRIBE_MAP_TIME: Duration = Duration::from_secs(2);
+
+/// The action of everything that shows records.
+const READ: &str = "kinesis:GetRecords";
+
+/// A call, and the action that it needs on its stream.
+type Right<'a> = (&'a Grant, &'static str);
+
+/// The service.
+#[derive(Clone)]
+pub struct ClientService {
+    router: watch::Receiver<Option<Router>>,
+    tasks: Tasks,
+    clock: Arc<dyn Clock>,
+    deadline_default: Duration,
+    budget: Responses,
+    /// The cluster's own account and region.
+    pub(super) home: Arc<(String, String)>,
+}
+
+impl ClientService {
+    /// A service over `router`, which may get its value later. `deadline_default` is for calls that name none.
+    pub fn new(
+        router: watch::Receiver<Option<Router>>,
+        tasks: Tasks,
+        clock: Arc<dyn Clock>,
+        deadline_default: Duration,
+        budget: Responses,
+    ) -> ClientService {
+        ClientService { router, tasks, clock, deadline_default, budget, home: Arc::default() }
+    }
+
+    /// The service for a tonic server, with the limits of the protocol.
+    pub fn into_server(self) -> Budgeted<TristreamServer<ClientService>> {
+        let budget = self.budget.clone();
+        let inner = TristreamServer::new(self)
+            .max_decoding_message_size(limits::GRPC_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(limits::GRPC_MESSAGE_BYTES_MAX);
+        Budgeted { inner, budget }
+    }
+
+    fn is_home(&self, name: &StreamName) -> bool {
+        name.scope() == Some((&self.home.0, &self.home.1))
+    }
+
+    /// The name by which the metadata knows an existing stream. The cluster's own account and region are not part of it.
+    async fn existing_name(&self, text: &str) -> Result<StreamName, wire::Refusal> {
+        let name = stream_name(text)?;
+        if !self.is_home(&name) {
+            return Ok(name);
+        }
+        // Earlier releases stored such a name as it was given. A plain name that no stream has might find one of another
+        // account.
+        let streams = &self.router()?.fresh_view().await.view.streams;
+        let is_plain = !streams.contains_key(&name) && streams.contains_key(&name.at_home());
+        Ok(if is_plain { name.at_home() } else { name })
+    }
+
+    fn router(&self) -> Result<Router, wire::Refusal> {
+        self.router.borrow().clone().ok_or_else(|| {
+            status::refusal(Kind::Unavailable, "the node has not joined its cluster yet")
+        })
+    }
+
+    async fn stream(
+        &self,
+        router: &Router,
+        right: Right<'_>,
+        name: &str,
+    ) -> Result<Arc<Stream>, wire::Refusal> {
+        let name = self.existing_name(name).await?;
+        found(right, router.stream_meant(&name).await, &name).await
+    }
+
+    async fn describe(
+        &self,
+        grant: &Grant,
+        request: &wire::DescribeStreamRequest,
+    ) -> Result<(wire::Stream, Vec<wire::NodeAddress>), wire::Refusal> {
+        let (router, name) = (self.router()?, self.existing_name(&request.name).await?);
+        let version = MapVersion(request.map_version_min);
+        let stream = router.stream_since(&name, version, DESCRIBE_MAP_TIME).await;
+        let stream = found((grant, "kinesis:ListShards"), stream, &name).await?;
+        Ok((describe(&router, &stream), nodes(&router)))
+    }
+
+    async fn receipt(
+        &self,
+        grant: &Grant,
+        request: wire::GetReceiptRequest,
+    ) -> Result<Option<wire::RecordReceipt>, wire::Refusal> {
+        let router = self.router()?;
+        let number = request.sequence_number.parse::<SequenceNumber>();
+        let number = number.map_err(|error| status::refusal(Kind::Invalid, error))?;
+        let mut stream = self.stream(&router, (grant, READ), &request.stream).await?;
+        if stream.map.get(number.shard).is_none() {
+            // The shard may be newer than this node's map.
+            (_, stream) = self.newest((grant, READ), &request.stream).await?;
+        }
+        router.receipt(&stream, number).await.map_err(|e| status::of_router(&e))
+    }
+
+    async fn answer(&self, grant: &Grant, put: wire::PutRequest) -> wire::PutResponse {
+        let refused = |refusal| wire::PutResponse { refusal: Some(refusal), ..Default::default() };
+        self.store(grant, put).await.unwrap_or_else(refused)
+    }
+
+    async fn store(
+        &self,
+        grant: &Grant,
+        request: wire::PutRequest,
+    ) -> Result<wire::PutResponse, wire::Refusal> {
+        let (router, name) = (self.router()?, self.existing_name(&request.stream).await?);
+        let deadline = match request.deadline_ms {
+            0 => self.deadline_default,
+            millis => Duration::from_millis(u64::from(millis)).min(DEADLINE_MAX),
+        };
+        let (until, routed) = (Instant::now() + deadline, Routed::from(&request));
+        let wait = PUT_MAP_TIME.min(deadline);
+        let stream = router.stream_since(&name, routed.map_version, wait).await;
+        let stream = found((grant, "kinesis:PutRecords"), stream, &name).await?;
+        if let Some(refusal) = another(&router, &stream, &name, routed.incarnation).await {
+            return Err(refusal);
+        }
+        let stream = with_newest_settings(&router, stream, &request.records).await;
+        let shard = match find_shard(&stream, &routed) {
+            Ok(shard) => shard,
+            Err(refusal) => {
+                let left = until.saturating_duration_since(Instant::now());
+                return Err(confirmed(&router, &stream, refusal, left).await);
+            }
+        };
+        let records = check_records(&stream, shard, request.records)?;
+        let handle = open_here(&router, shard)?;
+        let (count, left) = (records.len(), until.saturating_duration_since(Instant::now()));
+        let numbers = match request.takes_part {
+            true => handle.append_some(records, left).await,
+            false => handle.append(records, left).await,
+        };
+        let numbers = numbers.map_err(|error| explained(&router, not_stored(&stream, &error)))?;
+        let part = if numbers.len() < count { numbers.len() as u32 } else { 0 };
+        Ok(wire::PutResponse { stored: part, ..stored(&numbers) })
+    }
+}
+
+#[tonic::async_trait]
+impl Tristream for ClientService {
+    type SubscribeStream = futures::stream::Empty<Result<wire::SubscribeEvent, Status>>;
+
+    async fn create_stream(
+        &self,
+        request: Request<wire::CreateStreamRequest>,
+    ) -> Result<Response<wire::CreateStreamResponse>, Status> {
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.name, "shardCount": request.shard_count});
+        let refusal = control::audited(&grant, parameters, self.create(&grant, request).await);
+        Ok(Response::new(wire::CreateStreamResponse { refusal }))
+    }
+
+    async fn delete_stream(
+        &self,
+        request: Request<wire::DeleteStreamRequest>,
+    ) -> Result<Response<wire::DeleteStreamResponse>, Status> {
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.name});
+        let refusal = control::audited(&grant, parameters, self.delete(&grant, request).await);
+        Ok(Response::new(wire::DeleteStreamResponse { refusal }))
+    }
+
+    async fn list_streams(
+        &self,
+        request: Request<wire::ListStreamsRequest>,
+    ) -> Result<Response<wire::ListStreamsResponse>, Status> {
+        let grant = Grant::of(&request);
+        let permitted = grant.permit(|| Need::new("kinesis:ListStreams", Resource::Account)).await;
+        permitted.map_err(|refusal| match refusal.kind() {
+            Kind::Denied => Status::permission_denied(refusal.message),
+            _ => Status::unavailable(refusal.message),
+        })?;
+        let user = grant.call().filter(|it| it.is_enforced()).and_then(|it| it.principal());
+        let is_visible = |stream: &&Arc<Stream>| {
+            let owner = stream.name.scope().map_or(&*self.home.0, |(account, _)| account);
+            user.is_none_or(|user| user.is_root() || user.account == owner)
+        };
+        let router = self.router().map_err(|refusal| Status::unavailable(refusal.message))?;
+        let view = router.fresh_view().await.view;
+        let streams = view
+            .streams
+            .values()
+            .filter(is_visible)
+            .map(|stream| describe(&router, stream))
+            .collect();
+        Ok(Response::new(wire::ListStreamsResponse { streams }))
+    }
+
+    async fn describe_stream(
+        &self,
+        request: Request<wire::DescribeStreamRequest>,
+    ) -> Result<Response<wire::DescribeStreamResponse>, Status> {
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let described = self.describe(&grant, &request).await;
+        let asked = request.name;
+        Ok(Response::new(match described {
+            Ok((stream, nodes)) => {
+                // An older client accepts no other name than the one that it asked for.
+                let stream = Some(wire::Stream { name: asked, ..stream });
+                wire::DescribeStreamResponse { stream, nodes, refusal: None }
+            }
+            Err(refusal) => {
+                wire::DescribeStreamResponse { refusal: Some(refusal), ..Default::default() }
+            }
+        }))
+    }
+
+    async fn split_shard(
+        &self,
+        request: Request<wire::SplitShardRequest>,
+    ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.stream, "shardToSplit": request.shard_index});
+        Ok(control::answer(&grant, parameters, self.split(&grant, request).await))
+    }
+
+    async fn merge_shards(
+        &self,
+        request: Request<wire::MergeShardsRequest>,
+    ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.stream, "shardToMerge": request.shard_index});
+        Ok(control::answer(&grant, parameters, self.merge(&grant, request).await))
+    }
+
+    async fn update_shard_count(
+        &self,
+        request: Request<wire::UpdateShardCountRequest>,
+    ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.stream, "targetShardCount": request.target});
+        Ok(control::answer(&grant, parameters, self.rescale(&grant, request).await))
+    }
+
+    async fn update_stream_mode(
+        &self,
+        request: Request<wire::UpdateStreamModeRequest>,
+    ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
+        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let parameters = json!({"streamName": request.stream, "onDemand": request.on_demand});
+        Ok(control::answer(&grant, parameters, self.set_mode(&grant, request).await))
+    }
+
+    async fn put(
+        &self,
+        request: Request<wire::PutRequest>,
+    ) -> Result<Response<wire::PutResponse>, Status> {
+        Ok(Response::new(self.answer(&Grant::of(&request), request.into_inner()).await))
+    }
+
+    async fn subscribe(
+        &self,
+        request: Request<wire::SubscribeRequest>,
+    ) -> Result<Response<Self::SubscribeStream>, Status> {
+        let mut response = Response::new(futures::stream::empty());
+        let outlet = budget::outlet(&self.budget, request.extensions().get());
+        let events = self.start_subscription(Grant::of(&request), request.into_inner(), outlet);
+        response.extensions_mut().insert(Encoded::new(events));
+        Ok(response)
+    }
+
+    async fn get_receipt(
+        &self,
+        request: Request<wire::GetReceiptRequest>,
+    ) -> Result<Response<wire::GetReceiptResponse>, Status> {
+        Ok(Response::new(match self.receipt(&Grant::of(&request), request.into_inner()).await {
+            Ok(receipt) => wire::GetReceiptResponse { receipt, refusal: None },
+            Err(refusal) => wire::GetReceiptResponse { receipt: None, refusal: Some(refusal) },
+        }))
+    }
+
+    async fn cluster_status(
+        &self,
+        _request: Request<wire::ClusterStatusRequest>,
+    ) -> Result<Response<wire::ClusterStatusResponse>, Status> {
+        let router = self.router().map_err(|refusal| Status::unavailable(refusal.message))?;
+        Ok(Response::new(router.cluster_status().await))
+    }
+}
+
+/// The answer to a put: only the first number, if the others are consecutive.
+fn stored(numbers: &[SequenceNumber]) -> wire::PutResponse {
+    let follows = |pair: &[SequenceNumber]| {
+        pair[1] == SequenceNumber { counter: pair[0].counter + 1, ..pair[0] }
+    };
+    let text = SequenceNumber::to_string;
+    match numbers.first() {
+        Some(first) if numbers.windows(2).all(follows) => {
+            wire::PutResponse { first_sequence_number: text(first), ..Default::default() }
+        }
+        _ => wire::PutResponse {
+            sequence_numbers: numbers.iter().map(text).collect(),
+            ..Default::default()
+        },
+    }
+}
+
+/// The stream, or the refusal that says why there is none. Only a caller that has the right to it learns either.
+async fn found(
+    (grant, action): Right<'_>,
+    stream: Result<Option<Arc<Stream>>, router::Error>,
+    name: &StreamName,
+) -> Result<Arc<Stream>, wire::Refusal> {
+    let actual = stream.as_ref().ok().and_then(Option::as_ref).map_or(name, |it| &it.name);
+    match grant.permit(|| Need::of_stream(action, actual)).await {
+        // The message would reveal that another account or region has a stream of this name.
+        Err(refusal) if refusal.kind() == Kind::Denied && actual != name => {
+            let why =
+                format!("The caller is not authorized to perform: {action} on stream: {name}");
+            grant.permit(|| Need::of_stream(action, name)).await?;
+            return Err(status::refusal(Kind::Denied, why));
+        }
+        permitted => permitted?,
+    }
+    stream.map_err(|e| status::of_router(&e))?.ok_or_else(|| status::stream_not_found(name))
+}
+
+/// The refusal of a put to a stream that is gone, while its plain name now means the stream of another region. A stream of
+/// the same region that was created anew is none.
+async fn another(
+    router: &Router,
+    stream: &Stream,
+    name: &StreamName,
+    routed: Incarnation,
+) -> Option<wire::Refusal> {
+    if stream.name == *name || name.scope().is_some() || stream.incarnation >= routed {
+        return None;
+    }
+    // Either this node has yet to learn of the stream, or it was deleted.
+    let fresh = router.fresh_view().await;
+    let lives = fresh.view.stream_meant(name).is_some_and(|now| now.incarnation >= routed);
+    (fresh.is_confirmed && !lives).then(|| status::stream_not_found(name))
+}
+
+/// The stream with its newest settings, if those that this node knows would refuse a record.
+async fn with_newest_settings(
+    router: &Router,
+    stream: Arc<Stream>,
+    records: &[wire::Record],
+) -> Arc<Stream> {
+    if settings_allow(&stream, records) {
+        return stream;
+    }
+    let newest = router.fresh_view().await.view.streams.get(&stream.name).cloned();
+    newest.filter(|newest| newest.incarnation == stream.incarnation).unwrap_or(stream)
+}
+
+/// Checks with a quorum before the refusal "stream not found" is sent, because this node's view may be old.
+async fn confirmed(
+    router: &Router,
+    stream: &Stream,
+    refusal: wire::Refusal,
+    left: Duration,
+) -> wire::Refusal {
+    match refusal.kind() {
+        Kind::StreamNotFound => status::of_router(&router.confirm_gone(stream, left).await),
+        _ => refusal,
+    }
+}
+
+fn stream_name(text: &str) -> Result<StreamName, wire::Refusal> {
+    text.parse().map_err(|error| status::refusal(Kind::Invalid, error))
+}
+
+/// The open shard on this node.
+fn open_here(router: &Router, shard: &Shard) -> Result<shard::Handle, wire::Refusal> {
+    router.local_shard(shard.group).filter(|replica| !replica.is_learner()).ok_or_else(|| {
+        status::not_leader("the shard is not open on this node", router.leader_of(shard.group))
+    })
+}
+
+fn describe(router: &Router, stream: &Stream) -> wire::Stream {
+    let status = match stream.status {
+        StreamStatus::Creating => wire::StreamStatus::Creating,
+        StreamStatus::Active => wire::StreamStatus::Active,
+        StreamStatus::Updating => wire::StreamStatus::Updating,
+        StreamStatus::Deleting => wire::StreamStatus::Deleting,
+    };
+    let shard = |shard: &Shard| wire::Shard {
+        leader: router.led_by(shard.group).map_or(0, |node| node.0),
+        ..wire::Shard::from(shard)
+    };
+    wire::Stream {
+        name: stream.name.plain().to_owned(),
+        full_name: stream.name.scope().map(|_| stream.name.to_string()).unwrap_or_default(),
+        incarnation: stream.incarnation.0,
+        status: status.into(),
+        created_ms: stream.created.0,
+        map_version: stream.map_version().0,
+        shards: stream.map.shards().iter().map(shard).collect(),
+        on_demand: stream.mode == StreamMode::OnDemand,
+    }
+}
+
+pub(super) fn nodes(router: &Router) -> Vec<wire::NodeAddress> {
+    let address = |member: &tristream_base::members::Member| wire::NodeAddress {
+        node: member.node.0,
+        az: member.az.clone(),
+        peer: member.peer.clone(),
+        kinesis: member.kinesis.clone(),
+    };
+    router.members().members.iter().map(address).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,142 @@
+//! Checks a native put against the shard map, and words the refusals of a shard.
+
+use std::collections::HashSet;
+
+use tristream_proto::domain::{
+    Effect, GroupId, Incarnation, MapVersion, Record, Shard, ShardId, limits,
+};
+use tristream_proto::wire;
+use tristream_proto::wire::refusal::Kind;
+use tristream_router::router::Router;
+use tristream_state::metadata::{Distribution, Stream, StreamStatus};
+use tristream_state::shard::AppendError;
+
+use crate::rpc::status;
+
+/// The shard and shard map by which a put was routed.
+pub(super) struct Routed {
+    pub(super) incarnation: Incarnation,
+    pub(super) map_version: MapVersion,
+    pub(super) shard: ShardId,
+    pub(super) group: GroupId,
+}
+
+impl From<&wire::PutRequest> for Routed {
+    fn from(request: &wire::PutRequest) -> Self {
+        Routed {
+            incarnation: Incarnation(request.incarnation),
+            map_version: MapVersion(request.map_version),
+            shard: ShardId::from(request.shard_index),
+            group: GroupId(request.group),
+        }
+    }
+}
+
+/// The shard that the put is for, if it still takes records.
+///
+/// An older map than this node's is fine while the shard is open, so a reshard elsewhere in the stream does not
+/// disturb the put. That is safe: a group never serves a second shard, the range of a shard never changes, and a
+/// sealed shard refuses records by itself, whatever this node's map says.
+pub(super) fn find_shard<'a>(
+    stream: &'a Stream,
+    routed: &Routed,
+) -> Result<&'a Shard, wire::Refusal> {
+    let known = stream.map_version();
+    if routed.incarnation > stream.incarnation || routed.map_version > known {
+        // This node's map is older than the caller's, so the caller must not be sent back to it.
+        return Err(status::refusal(
+            Kind::Unavailable,
+            "the node has not received this shard map yet",
+        ));
+    }
+    if routed.incarnation < stream.incarnation {
+        return Err(status::stale_map("the stream was deleted and re-created", known));
+    }
+    if stream.status == StreamStatus::Deleting {
+        return Err(status::stream_not_found(&stream.name));
+    }
+    match stream.map.get(routed.shard) {
+        Some(shard) if shard.group != routed.group || !shard.is_open() => {
+            Err(status::stale_map("the shard is closed, or belongs to another group", known))
+        }
+        Some(shard) => Ok(shard),
+        None => Err(status::stale_map("the stream has no such shard", known)),
+    }
+}
+
+/// The refusal for a put that the shard did not store.
+pub(super) fn not_stored(stream: &Stream, error: &AppendError) -> wire::Refusal {
+    match error {
+        // `stream`'s map has the shard as open, so only a later map names its children.
+        AppendError::Sealed => status::stale_map(error, MapVersion(stream.map_version().0 + 1)),
+        error => status::of_append(error),
+    }
+}
+
+/// Names in a refusal that a missing majority causes who does not answer.
+pub(super) fn explained(router: &Router, refusal: wire::Refusal) -> wire::Refusal {
+    let effect = match refusal.kind() {
+        Kind::Unavailable | Kind::NotLeader => Effect::None,
+        Kind::Unknown => Effect::Unknown,
+        _ => return refusal,
+    };
+    match router.fate(effect, "stored") {
+        Some(message) => wire::Refusal { message, ..refusal },
+        None => refusal,
+    }
+}
+
+/// The checks of a record that depend on settings of its stream, which may have just changed.
+fn check_settings(stream: &Stream, is_keyless: bool, bytes: usize) -> Result<(), wire::Refusal> {
+    let Stream { name, record_bytes_max: max, .. } = stream;
+    let why = if is_keyless && stream.settings.distribution != Distribution::Auto {
+        format!("a record of stream {name} needs a partition key")
+    } else if bytes > *max {
+        format!("a record has {bytes} bytes with its key, and stream {name} accepts at most {max}")
+    } else {
+        return Ok(());
+    };
+    Err(status::refusal(Kind::Invalid, why))
+}
+
+/// Whether the stream's settings allow all records.
+pub(super) fn settings_allow(stream: &Stream, records: &[wire::Record]) -> bool {
+    records.iter().all(|wire::Record { partition_key: key, data, .. }| {
+        check_settings(stream, key.is_empty(), key.len() + data.len()).is_ok()
+    })
+}
+
+/// Checks that all records may be stored in `shard`.
+pub(super) fn check_records(
+    stream: &Stream,
+    shard: &Shard,
+    records: Vec<wire::Record>,
+) -> Result<Vec<Record>, wire::Refusal> {
+    let invalid = |what: String| Err(status::refusal(Kind::Invalid, what));
+    if records.is_empty() || records.len() > limits::PUT_RECORDS_COUNT_MAX {
+        let max = limits::PUT_RECORDS_COUNT_MAX;
+        return invalid(format!("a put must have 1 to {max} records, not {}", records.len()));
+    }
+    let records = records
+        .into_iter()
+        .map(Record::try_from)
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| status::refusal(Kind::Invalid, error))?;
+    let (mut bytes, mut origins) = (0, HashSet::with_capacity(records.len()));
+    for record in &records {
+        check_settings(stream, record.partition_key.as_str().is_empty(), record.bytes())?;
+        bytes += record.bytes();
+        if !shard.range.contains(record.hash_key()) {
+            let why = "a record's hash key is not in the shard's range";
+            return Err(status::stale_map(why, stream.map_version()));
+        }
+        if record.origin.is_some_and(|origin| !origins.insert(origin)) {
+            return invalid(format!("two records have the same origin: {:?}", record.origin));
+        }
+    }
+    if bytes > limits::PUT_RECORDS_BYTES_MAX {
+        let max = limits::PUT_RECORDS_BYTES_MAX;
+        return invalid(format!("a put must have at most {max} bytes, not {bytes}"));
+    }
+    Ok(records)
+}

@@ -1,0 +1,380 @@
+//! Subscriptions: pushes the committed records of a shard to one native client.
+//!
+//! Invariants: the records leave as the shard's feed gives them (`router/feed.rs`). A slow subscriber delays the reads,
+//! so that about one event is buffered. The next heartbeat notices a subscriber that is gone.
+
+#[cfg(test)]
+mod reopened_tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tristream_base::clock::Clock;
+use tristream_base::memory::Outlet;
+use tristream_base::tasks::Kind as TaskKind;
+use tristream_proto::domain::{
+    ReadFrom, RecordPosition, SequenceNumber, Shard, ShardId, Timestamp,
+};
+use tristream_proto::wire::{self, refusal::Kind, subscribe_request::From as WireFrom};
+use tristream_router::access::Need;
+use tristream_router::router::{Feed, Portion, Portions, Router};
+use tristream_state::metadata::{Stream, StreamStatus, View};
+use tristream_state::shard;
+
+use super::budget::Events;
+use super::{ClientService, Grant, READ, open_here};
+use crate::rpc::status;
+
+/// Longest time between two events: an empty one is sent if there are no records.
+const HEARTBEAT: Duration = Duration::from_secs(3);
+/// An event has about this many bytes of records at most. One record may be larger.
+const PORTION_BYTES: usize = 1 << 20;
+/// How long a subscription waits until this node knows the shard that it names.
+const SHARD_TIME: Duration = Duration::from_secs(1);
+
+impl ClientService {
+    pub(super) fn start_subscription(
+        &self,
+        grant: Grant,
+        request: wire::SubscribeRequest,
+        outlet: Outlet,
+    ) -> mpsc::Receiver<Bytes> {
+        let (events, receiver) = Events::new(outlet);
+        let service = self.clone();
+        self.tasks.spawn(TaskKind::Connection, async move {
+            if let Err(refusal) = service.serve(&grant, request, &events).await {
+                let event = wire::SubscribeEvent { refusal: Some(refusal), ..Default::default() };
+                // Fails only if the subscriber is gone.
+                let _ = events.send(event).await;
+            }
+        });
+        receiver
+    }
+
+    /// Returns `Ok` when the subscription is complete or the subscriber is gone.
+    async fn serve(
+        &self,
+        grant: &Grant,
+        request: wire::SubscribeRequest,
+        events: &Events,
+    ) -> Result<(), wire::Refusal> {
+        let router = self.router()?;
+        let stream = self.stream(&router, (grant, READ), &request.stream).await?;
+        let revocation = grant.revocation(Need::of_stream(READ, &stream.name));
+        let id = ShardId::from(request.shard_index);
+        let stream = with_shard(&router, &stream, id).await?;
+        let shard = match find_shard(&stream, id) {
+            Ok(shard) => shard,
+            Err(refusal) => {
+                return Err(super::confirmed(&router, &stream, refusal, SHARD_TIME).await);
+            }
+        };
+        let from = read_from(shard, request.from)?;
+        let handle = router.has_replica(shard).then(|| open_here(&router, shard)).transpose()?;
+        let position = router.seek(shard, from).await.map_err(|e| status::of_router(&e))?;
+        // A position past this replica's tip is kept: the subscriber has already read up to it from another replica.
+        let position = match from {
+            ReadFrom::At(asked) => position.max(asked),
+            _ => position,
+        };
+        let (shard, clock, views) = (shard.clone(), self.clock.clone(), router.watch_view());
+        let feed = match handle.clone() {
+            Some(handle) => {
+                Feed::new(stream, shard.id, handle, views, position, PORTION_BYTES).into_stream()
+            }
+            None => router.feed(stream, shard.clone(), position, PORTION_BYTES),
+        };
+        let pusher = Pusher { shard, handle, clock };
+        tokio::select! {
+            biased;
+            refusal = revocation => Err(refusal),
+            ended = pusher.run(feed, position, events) => ended,
+        }
+    }
+}
+
+/// The stream, after a wait until this node knows the shard, or `SHARD_TIME` has passed.
+async fn with_shard(
+    router: &Router,
+    stream: &Stream,
+    id: ShardId,
+) -> Result<Arc<Stream>, wire::Refusal> {
+    let is_settled = |view: &View| {
+        let now = view.streams.get(&stream.name);
+        now.is_none_or(|now| now.incarnation != stream.incarnation || !may_come(now, id))
+    };
+    let mut views = router.watch_view();
+    // `find_shard` checks whether it is there.
+    let _ = timeout(SHARD_TIME, views.wait_for(|view| is_settled(view))).await;
+    match router.view().streams.get(&stream.name).cloned() {
+        Some(now) => Ok(now),
+        None => Err(status::of_router(&router.confirm_gone(stream, SHARD_TIME).await)),
+    }
+}
+
+/// Whether the shard may still appear in the map: it is the child of a reshard under way, or this node does not know
+/// its id yet. A shard that has left the map never returns.
+fn may_come(stream: &Stream, id: ShardId) -> bool {
+    let mut children = stream.reshards.iter().flat_map(|reshard| &reshard.children);
+    let unheard = id.index() >= stream.free_index();
+    stream.map.get(id).is_none() && (unheard || children.any(|child| child.id == id))
+}
+
+fn find_shard(stream: &Stream, id: ShardId) -> Result<&Shard, wire::Refusal> {
+    if stream.status == StreamStatus::Deleting {
+        return Err(status::stream_not_found(&stream.name));
+    }
+    stream.map.get(id).ok_or_else(|| {
+        let kind = if may_come(stream, id) { Kind::Unavailable } else { Kind::Invalid };
+        status::refusal(kind, format!("stream {} has no {id}", stream.name))
+    })
+}
+
+/// Makes the events of one subscription.
+struct Pusher {
+    /// As in the map. The shard in `handle` may lack its creation second.
+    shard: Shard,
+    /// `None` if another node has the replica that is read.
+    handle: Option<shard::Handle>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Pusher {
+    /// Sends what `feed` gives, and heartbeats. Returns `Ok` when the subscription is complete or the subscriber is gone.
+    async fn run(
+        &self,
+        mut feed: Portions,
+        mut position: RecordPosition,
+        events: &Events,
+    ) -> Result<(), wire::Refusal> {
+        let (mut is_behind, mut is_stale) = (true, true);
+        loop {
+            let portion = loop {
+                let news = tokio::select! {
+                    () = events.closed() => return Ok(()),
+                    news = timeout(HEARTBEAT, feed.next()) => news,
+                };
+                match news {
+                    Ok(None) => return Ok(()),
+                    Ok(Some(portion)) => break portion.map_err(|e| status::of_router(&e))?,
+                    // Only a subscriber at the tip may be told that it is not behind.
+                    Err(_) => {
+                        if let Some(handle) = &self.handle {
+                            (is_behind, is_stale) =
+                                (handle.has_records_from(position), !handle.is_led());
+                        }
+                        let heartbeat = self.event(vec![], is_behind.into(), position, is_stale);
+                        if events.offer(heartbeat).is_err() {
+                            return Ok(());
+                        }
+                    }
+                }
+            };
+            (position, is_behind, is_stale) =
+                (portion.page.next, !portion.page.at_tip, portion.is_stale);
+            let is_last = !portion.children.is_empty();
+            if events.send(self.tell(portion)).await.is_err() || is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    fn tell(&self, portion: Portion) -> wire::SubscribeEvent {
+        let Portion { page, children, map_version, is_stale } = portion;
+        let sent = page.records.last().map(|record| record.arrival);
+        let behind = millis_behind(page.at_tip, sent, self.clock.now());
+        let records = page.records.iter().map(wire::StoredRecord::from).collect();
+        let map_version = if children.is_empty() { 0 } else { map_version.0 };
+        let child = |shard: &Shard| wire::ChildShard { shard: Some(wire::Shard::from(shard)) };
+        let children = children.iter().map(child).collect();
+        wire::SubscribeEvent {
+            children,
+            map_version,
+            ..self.event(records, behind, page.next, is_stale)
+        }
+    }
+
+    fn event(
+        &self,
+        records: Vec<wire::StoredRecord>,
+        millis_behind: u64,
+        next: RecordPosition,
+        stale: bool,
+    ) -> wire::SubscribeEvent {
+        wire::SubscribeEvent {
+            records,
+            millis_behind,
+            stale,
+            next_sequence_number: name_position(&self.shard, next).to_string(),
+            ..Default::default()
+        }
+    }
+}
+
+/// Age of the newest record sent; 0 at the tip, and only there.
+fn millis_behind(at_tip: bool, sent: Option<Timestamp>, now: Timestamp) -> u64 {
+    let behind = sent.map_or(Duration::ZERO, |sent| now.since(sent));
+    if at_tip { 0 } else { (behind.as_millis() as u64).max(1) }
+}
+
+/// The sequence number of a position, at which there may be no record yet.
+fn name_position(shard: &Shard, position: RecordPosition) -> SequenceNumber {
+    SequenceNumber {
+        counter: position.counter(),
+        ..SequenceNumber::start_of(shard.id, shard.creation_second)
+    }
+}
+
+/// The position at which the subscriber wants to begin.
+fn read_from(shard: &Shard, from: Option<WireFrom>) -> Result<ReadFrom, wire::Refusal> {
+    match from {
+        Some(WireFrom::TrimHorizon(_)) => Ok(ReadFrom::TrimHorizon),
+        Some(WireFrom::Latest(_)) => Ok(ReadFrom::Latest),
+        Some(WireFrom::AtTimestampMs(millis)) => Ok(ReadFrom::Time(Timestamp(millis))),
+        Some(WireFrom::AtSequenceNumber(text)) => Ok(ReadFrom::At(position(shard, &text)?)),
+        Some(WireFrom::AfterSequenceNumber(text)) => {
+            Ok(ReadFrom::At(position(shard, &text)?.next()))
+        }
+        None => {
+            Err(status::refusal(Kind::Invalid, "a subscription must specify its starting position"))
+        }
+    }
+}
+
+fn position(shard: &Shard, text: &str) -> Result<RecordPosition, wire::Refusal> {
+    let number: SequenceNumber = text.parse().map_err(|e| status::refusal(Kind::Invalid, e))?;
+    if number.shard != shard.id || number.creation_second != shard.creation_second {
+        let what =
+            format!("{text} belongs to another shard, or to an earlier stream with the same name");
+        return Err(status::refusal(Kind::Invalid, what));
+    }
+    Ok(number.position())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tristream_proto::domain::{GroupId, HashKeyRange, Incarnation, MapVersion, ShardMap};
+    use tristream_state::metadata::{Reshard, StreamMode};
+
+    fn shard() -> Shard {
+        Shard {
+            id: ShardId::from(3),
+            group: GroupId(9),
+            range: HashKeyRange::uniform(1)[0],
+            creation_second: 1_790_000_000,
+            parents: vec![],
+            replicas: vec![],
+            closed_second: None,
+        }
+    }
+
+    /// Shard 3, being split into 4 and 5; `published` says whether that is done.
+    fn split(published: bool) -> Stream {
+        let halves = HashKeyRange::uniform(2);
+        let child = |id: u32, range| Shard {
+            id: ShardId::from(id),
+            range,
+            parents: vec![ShardId::from(3)],
+            ..shard()
+        };
+        // By their ranges they come in this order.
+        let children = vec![child(5, halves[0]), child(4, halves[1])];
+        let mut shards = vec![Shard { closed_second: published.then_some(9), ..shard() }];
+        let mut reshards = vec![];
+        if published {
+            shards.extend(children.into_iter().rev());
+        } else {
+            reshards.push(Reshard { parents: vec![shard().id], children, begun: Timestamp(1) });
+        }
+        Stream {
+            name: "orders".parse().expect("a name"),
+            incarnation: Incarnation(5),
+            status: StreamStatus::Updating,
+            mode: StreamMode::Provisioned,
+            created: Timestamp(1),
+            retention_hours: 24,
+            record_bytes_max: 100,
+            tags: Default::default(),
+            map: ShardMap::new(MapVersion(7), shards).expect("tiles"),
+            reshards,
+            goal: None,
+            next_shard: 6,
+            rescaled: vec![],
+            mode_changed: vec![],
+            settings: Default::default(),
+        }
+    }
+
+    #[test]
+    fn a_shard_that_may_come_is_not_refused_for_good() {
+        let refused = |stream: &Stream, id: u32| {
+            find_shard(stream, ShardId::from(id)).err().map(|refusal| refusal.kind())
+        };
+        let before = split(false);
+        for (id, expected) in [
+            (3, None),
+            (4, Some(Kind::Unavailable)),
+            (6, Some(Kind::Unavailable)),
+            // Given out once, and in no map any more.
+            (2, Some(Kind::Invalid)),
+        ] {
+            assert_eq!(refused(&before, id), expected, "{id}");
+        }
+        let after = split(true);
+        assert_eq!([3, 4, 5].map(|id| refused(&after, id)), [None, None, None]);
+        let deleting = Stream { status: StreamStatus::Deleting, ..after };
+        assert_eq!(refused(&deleting, 3), Some(Kind::StreamNotFound));
+    }
+
+    #[test]
+    fn a_shard_has_ended_only_when_its_children_are_in_the_map() {
+        let children = |published| {
+            let stream = split(published);
+            stream.children_of(shard().id).map(|child| child.id.index()).collect::<Vec<_>>()
+        };
+        assert_eq!(children(false), [0; 0]);
+        assert_eq!(children(true), [5, 4], "in the order of their ranges");
+    }
+
+    #[test]
+    fn a_position_named_is_the_position_asked_for() {
+        for position in [
+            RecordPosition::default(),
+            RecordPosition { index: 17, position: 0 },
+            RecordPosition { index: 1 << 40, position: 499 },
+        ] {
+            let text = name_position(&shard(), position).to_string();
+            let from = read_from(&shard(), Some(WireFrom::AtSequenceNumber(text.clone())));
+            assert_eq!(from, Ok(ReadFrom::At(position)));
+            let after = read_from(&shard(), Some(WireFrom::AfterSequenceNumber(text)));
+            assert_eq!(after, Ok(ReadFrom::At(position.next())));
+        }
+    }
+
+    #[test]
+    fn only_a_subscriber_at_the_tip_is_not_behind() {
+        let (sent, now) = (Some(Timestamp(1_000)), Timestamp(4_000));
+        assert_eq!(millis_behind(false, sent, now), 3_000);
+        assert_eq!(millis_behind(false, sent, Timestamp(500)), 1, "the clock went back");
+        assert_eq!(millis_behind(false, None, now), 1);
+        assert_eq!(millis_behind(true, sent, now), 0);
+    }
+
+    #[test]
+    fn numbers_of_other_shards_and_earlier_streams_are_refused() {
+        let earlier = Shard { creation_second: 1_780_000_000, ..shard() };
+        let other = Shard { id: ShardId::from(4), ..shard() };
+        for from in [earlier, other] {
+            let text = from.starting_sequence_number().to_string();
+            let refused = read_from(&shard(), Some(WireFrom::AfterSequenceNumber(text)));
+            assert_eq!(refused.map_err(|refusal| refusal.kind()), Err(Kind::Invalid));
+        }
+        let nothing = read_from(&shard(), None);
+        assert_eq!(nothing.map_err(|refusal| refusal.kind()), Err(Kind::Invalid));
+    }
+}

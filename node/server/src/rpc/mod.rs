@@ -1,0 +1,237 @@
+//! The peer port: gRPC for the other nodes and for native clients.
+//!
+//! Owns the translation between wire messages and domain types. Must not decide anything. The port is open before the
+//! floors below run: until then every service answers UNAVAILABLE.
+
+mod access;
+mod backup_service;
+pub mod client_service;
+mod gate;
+mod group_admin_service;
+mod group_service;
+mod job_service;
+mod misdirected;
+mod operator_service;
+pub mod peer_service;
+pub mod raft_service;
+mod security_service;
+pub mod status;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::ready;
+use tokio::sync::watch;
+use tonic::service::InterceptorLayer;
+use tonic::transport::Server;
+use tonic::{Request, Status};
+use tower::layer::layer_fn;
+use tower::util::option_layer;
+use tristream_base::entropy::Entropy;
+use tristream_base::faults::Faults;
+use tristream_base::memory::Responses;
+use tristream_base::net::{
+    Acceptor, BULK_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, Caller, Greeter, WriteTimeout,
+};
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::trust::Stage;
+use tristream_base::world::World;
+use tristream_control::founding::SelfPortrait;
+use tristream_control::securing::Securing;
+use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
+use tristream_proto::wire::backup_server::BackupServer;
+use tristream_proto::wire::consumer_groups_server::ConsumerGroupsServer;
+use tristream_proto::wire::group_admin_server::GroupAdminServer;
+use tristream_proto::wire::operator_server::OperatorServer;
+use tristream_proto::wire::raft_server::RaftServer;
+use tristream_proto::wire::security_server::SecurityServer;
+use tristream_proto::wire::{cursors_server::CursorsServer, workers_server::WorkersServer};
+use tristream_raft::Inbound;
+use tristream_router::access::Guard;
+use tristream_router::consumer_groups::ConsumerGroups;
+use tristream_router::consumer_groups::lag::Lag;
+use tristream_router::router::Router;
+
+use access::Guarded;
+use backup_service::BackupService;
+use client_service::budget::Budgeted;
+use group_service::GroupService;
+use misdirected::{Screen, is_host_name};
+use operator_service::OperatorService;
+
+pub use client_service::ClientService;
+pub use peer_service::PeerService;
+pub use raft_service::RaftService;
+
+/// After this long without data the port pings the other side, and closes the connection when no answer comes within
+/// the same time: who vanished without a word would otherwise stay for ever.
+const PING_EVERY: Duration = Duration::from_secs(20);
+/// How long the other side may read nothing of what is sent to it.
+const WRITE_WAIT: Duration = Duration::from_secs(60);
+
+/// Largest HTTP/2 frame that the other side may send. By default a megabyte takes 64 frames, each with a write and a read.
+const FRAME_BYTES: u32 = 1 << 20;
+/// Connections of native clients at a time.
+pub const CLIENTS_MAX: usize = 4_096;
+/// Calls at a time on one connection; the other side holds back further ones. Room for the subscriptions of several
+/// consumers.
+const CALLS_MAX: u32 = 4_096;
+
+/// Through these the start hands over the floors below, once they run.
+pub struct Slots {
+    /// For the service of Raft.
+    pub inbound: watch::Sender<Option<Inbound>>,
+    /// For the service that inspects consumer groups.
+    pub lag: watch::Sender<Option<Arc<Lag>>>,
+    /// For the services of peers and clients.
+    pub router: watch::Sender<Option<Router>>,
+    /// For the service of consumer groups.
+    pub groups: watch::Sender<Option<ConsumerGroups>>,
+    /// For the calls that secure the cluster.
+    pub securing: watch::Sender<Option<Securing>>,
+}
+
+/// The services of the port.
+pub struct Services {
+    raft: RaftService,
+    lag: watch::Receiver<Option<Arc<Lag>>>,
+    peer: PeerService,
+    client: ClientService,
+    operator: OperatorService,
+    groups: GroupService,
+    backup: Budgeted<BackupServer<BackupService>>,
+    guard: Arc<Guard>,
+    entropy: Arc<dyn Entropy>,
+    tls_port: Option<u16>,
+}
+
+impl Services {
+    /// Lets native clients spell out the cluster's own account and region in the names of streams.
+    pub fn at_home(mut self, account: &str, region: &str) -> Services {
+        self.client.home = Arc::new((account.to_owned(), region.to_owned()));
+        self
+    }
+
+    /// Admits calls by `guard`. `tls_port` is the port that a link to the console may name.
+    pub fn guarded(self, guard: Arc<Guard>, tls_port: Option<u16>) -> Services {
+        Services { guard, tls_port, ..self }
+    }
+}
+
+/// Makes the services, and the slots that they wait for.
+pub fn services(
+    portrait: SelfPortrait,
+    put_deadline: Duration,
+    budget: Responses,
+    world: &World,
+    tasks: &Tasks,
+) -> (Services, Slots) {
+    let (inbound, inbound_rx) = watch::channel(None);
+    let (lag, lag_rx) = watch::channel(None);
+    let (router, router_rx) = watch::channel(None);
+    let (groups, groups_rx) = watch::channel(None);
+    let (securing, securing_rx) = watch::channel(None);
+    let client = ClientService::new(
+        router_rx.clone(),
+        tasks.clone(),
+        world.clock.clone(),
+        put_deadline,
+        budget.clone(),
+    );
+    let services = Services {
+        raft: RaftService::new(inbound_rx),
+        lag: lag_rx,
+        operator: OperatorService(router_rx.clone()),
+        groups: GroupService { groups: groups_rx, tasks: tasks.clone() },
+        backup: Budgeted { inner: BackupServer::new(BackupService(router_rx.clone())), budget },
+        peer: PeerService::new(portrait, router_rx, securing_rx, client.clone()),
+        client,
+        guard: Guard::open(),
+        entropy: world.entropy.clone(),
+        tls_port: None,
+    };
+    let slots = Slots { inbound, lag, router, groups, securing };
+    (services, slots)
+}
+
+/// Serves until the node stops. `others` are the `host:port` of the other nodes. With `faults`, requests of a peer that
+/// is cut off are held.
+pub fn serve(
+    door: Acceptor,
+    services: Services,
+    others: &[String],
+    faults: Option<Faults>,
+    tasks: &Tasks,
+) {
+    let others: Arc<[String]> =
+        others.iter().filter(|other| is_host_name(other)).cloned().collect();
+    let signpost = door.signpost();
+    let screen = move |inner| Screen { inner, signpost: signpost.clone(), others: others.clone() };
+    let Services { raft, peer, client, operator, groups, backup, guard, entropy, .. } = services;
+    let trust = guard.parts.trust.clone();
+    let greeter = Arc::new(Greeter { trust: trust.clone(), signpost: door.signpost(), entropy });
+    let security = security_service::SecurityService {
+        securing: peer.securing.clone(),
+        tls_port: services.tls_port,
+    };
+    let groups = ConsumerGroupsServer::new(groups)
+        .max_decoding_message_size(group_service::REQUEST_BYTES_MAX);
+    let raft = RaftServer::new(raft)
+        .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
+    let server = Server::builder()
+        .initial_stream_window_size(BULK_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES)
+        .http2_keepalive_interval(Some(PING_EVERY))
+        .http2_keepalive_timeout(Some(PING_EVERY))
+        .max_concurrent_streams(CALLS_MAX)
+        // Callers give up many calls at once while this node is busy. By default the 21st would close their connection.
+        .http2_max_pending_accept_reset_streams(Some(CALLS_MAX as usize))
+        .layer(InterceptorLayer::new(move |request| admit(request, trust.stage())))
+        .layer(option_layer(faults.map(gate::Gate::new)))
+        .layer(layer_fn(screen))
+        .layer(layer_fn(move |inner| Guarded { inner, guard: guard.clone() }))
+        .add_service(raft)
+        .add_service(peer.into_server())
+        .add_service(client.into_server())
+        .add_service(backup)
+        .add_service(groups)
+        .add_service(OperatorServer::new(operator));
+    let (jobs, bytes_max) =
+        (job_service::JobService(services.lag.clone()), job_service::REQUEST_BYTES_MAX);
+    let server = server
+        .add_service(WorkersServer::new(jobs.clone()).max_decoding_message_size(bytes_max))
+        .add_service(CursorsServer::new(jobs).max_decoding_message_size(bytes_max))
+        .add_service(SecurityServer::new(security))
+        .add_service(GroupAdminServer::new(group_admin_service::GroupAdminService(services.lag)));
+    let checks = futures::stream::unfold((door, greeter), |(door, greeter)| async move {
+        let ((stream, from), own) = (door.next().await, greeter.clone());
+        Some((async move { own.greet(stream, from).await }, (door, greeter)))
+    });
+    // The door bounds how many connections wait for their first bytes, and for how long.
+    let checked = checks.buffer_unordered(usize::MAX).filter_map(ready);
+    let incoming = checked.map(|stream| io::Result::Ok(WriteTimeout::new(stream, WRITE_WAIT)));
+    let (stopping, failing) = (tasks.stopping(), tasks.clone());
+    tasks.spawn(Kind::Door, async move {
+        let served = server.serve_with_incoming_shutdown(incoming, stopping.cancelled_owned());
+        if let Err(error) = served.await {
+            failing.failed(Kind::Door, error);
+        }
+    });
+}
+
+/// Refuses a client that came while clients had all their connections.
+fn admit(request: Request<()>, stage: Stage) -> Result<Request<()>, Status> {
+    let agent = request.metadata().get("user-agent").and_then(|agent| agent.to_str().ok());
+    match request.extensions().get::<Caller>() {
+        Some(caller) if !caller.may_stay(access::is_node(agent, caller, stage)) => {
+            Err(Status::unavailable("the node's client connection limit is reached"))
+        }
+        _ => Ok(request),
+    }
+}

@@ -1,0 +1,411 @@
+//! `Appender`: batches waiting puts into entries, and proposes these in order.
+//!
+//! ```text
+//!  append() -> Queue --gather--> stored before? --no--> proposing (one) --placed--> in flight (a few) --applied--.
+//!     |___ withdraws               |__ yes: answered with its sequence numbers                          replies <-'
+//!                                  '__ in an entry in flight: parked until that entry has ended
+//!  seal(), inherit() -> Steps: proposed before the waiting puts; after a seal nothing is proposed
+//! ```
+//!
+//! A task owns all of this (`task`); the handles only put requests into its queues.
+//!
+//! Invariant: an entry is proposed only in the term for which its stamp was chosen, and after everything of earlier
+//! terms was applied here. So stamps never fall, and no record is stored twice while the shard remembers it. Entries
+//! get their places in the order in which they were gathered. A put is answered with "no effect" only if it was never
+//! proposed, or if Raft says that the proposal had none. Must not know readers, streams, or what a record means.
+
+mod control;
+mod early;
+mod in_flight;
+mod quota;
+mod task;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::{Instant, timeout_at};
+use tristream_base::clock::Clock;
+use tristream_base::metrics::Metrics;
+use tristream_base::quotas::Figures;
+use tristream_log::EntryId;
+use tristream_proto::domain::{NodeId, Record, SequenceNumber, Timestamp};
+use tristream_raft::{Group, Leadership, Proposal, ProposeError};
+
+use self::control::{Step, Steps};
+use self::early::Early;
+use self::in_flight::Known;
+use self::task::Task;
+use super::keys::ShardKeys;
+use super::machine::{self, Closed, Outcome, ShardMachine};
+use super::queue::{Put, Queue};
+use super::{AppendError, Inherited, Sealed};
+
+/// How often, while puts wait, the leader checks that a majority still answers it.
+const TOUCH_INTERVAL: Duration = Duration::from_millis(100);
+const QUEUE_NAME: &str = "shard_waiting_bytes";
+
+/// The shard's Raft group, as the appender uses it.
+pub(super) trait Target: Send + Sync + 'static {
+    /// See [`Group::propose`].
+    fn propose(
+        &self,
+        command: Bytes,
+        term: u64,
+    ) -> BoxFuture<'static, Result<Proposal<machine::Reply>, ProposeError>>;
+    /// The stamp of the newest record. Later stamps must not be below it.
+    fn last_arrival(&self) -> Timestamp;
+    /// Why the shard takes no records, when it takes none.
+    fn closed(&self) -> Option<Closed>;
+    /// How the shard ended, if it is sealed.
+    fn sealed(&self) -> Option<Sealed>;
+    /// The epoch of the data key that a leader must know.
+    fn fence(&self) -> u32;
+    /// The sequence numbers of those records that were stored before; `None` when none was.
+    fn known(&self, records: &[Record]) -> Known;
+    /// Who leads.
+    fn watch_leader(&self) -> watch::Receiver<Leadership>;
+    /// See [`Group::in_touch`].
+    fn in_touch(&self) -> bool;
+    /// See [`Group::no_room`].
+    fn no_room(&self) -> Option<String>;
+    /// When the puts of this command, which is proposed next, may be answered before its commit. `None`: never.
+    fn early(&self, command: &Bytes, arrival: Timestamp) -> Option<Early>;
+    /// Notes for its receipt that the puts of a committed entry are answered.
+    fn committed(&self, id: EntryId);
+}
+
+impl Target for Group<ShardMachine> {
+    fn propose(
+        &self,
+        command: Bytes,
+        term: u64,
+    ) -> BoxFuture<'static, Result<Proposal<machine::Reply>, ProposeError>> {
+        let group = self.clone();
+        Box::pin(async move { Group::propose(&group, command, Some(term)).await })
+    }
+
+    fn last_arrival(&self) -> Timestamp {
+        self.inspect(ShardMachine::last_arrival)
+    }
+
+    fn closed(&self) -> Option<Closed> {
+        self.inspect(ShardMachine::closed)
+    }
+
+    fn sealed(&self) -> Option<Sealed> {
+        self.inspect(ShardMachine::sealed)
+    }
+
+    fn fence(&self) -> u32 {
+        self.inspect(|machine| machine.key_use().fence)
+    }
+
+    fn known(&self, records: &[Record]) -> Known {
+        self.inspect(|machine| known(machine, records))
+    }
+
+    fn watch_leader(&self) -> watch::Receiver<Leadership> {
+        Group::watch_leader(self)
+    }
+
+    fn in_touch(&self) -> bool {
+        Group::in_touch(self)
+    }
+
+    fn no_room(&self) -> Option<String> {
+        Group::no_room(self)
+    }
+
+    fn early(&self, command: &Bytes, arrival: Timestamp) -> Option<Early> {
+        let (reached, group) = (self.copies().early(self.id(), command)?, self.clone());
+        Some(Box::pin(async move {
+            let id = reached.await.ok()?;
+            group.inspect(|machine| Some(machine.first_number(machine.opened()?, id, arrival)))
+        }))
+    }
+
+    fn committed(&self, id: EntryId) {
+        self.copies().committed(self.id(), id);
+    }
+}
+
+fn known(machine: &ShardMachine, records: &[Record]) -> Known {
+    let number = |record: &Record| record.origin.and_then(|origin| machine.find(origin));
+    let first = records.iter().position(|record| number(record).is_some())?;
+    Some((0..).zip(records).map(|(at, r)| if at < first { None } else { number(r) }).collect())
+}
+
+/// The bytes that wait at all shards of this node.
+pub(super) struct Depth {
+    bytes: AtomicUsize,
+    /// Beyond this, every shard throttles.
+    bytes_max: usize,
+    metrics: Arc<Metrics>,
+}
+
+impl Depth {
+    pub(super) fn new(metrics: Arc<Metrics>, bytes_max: usize) -> Depth {
+        Depth { bytes: AtomicUsize::new(0), bytes_max, metrics }
+    }
+
+    fn check_room(&self) -> Result<(), AppendError> {
+        let waiting_bytes = self.bytes.load(Ordering::Relaxed);
+        // The sum is negative for a moment if a put's release is counted before its admission.
+        match waiting_bytes.cast_signed() < self.bytes_max.cast_signed() {
+            true => Ok(()),
+            false => Err(AppendError::Throttled { waiting_bytes }),
+        }
+    }
+
+    fn moved(&self, before: usize, after: usize) {
+        // Wrapping addition of a difference is exact, also when it is negative.
+        let difference = after.wrapping_sub(before);
+        let old = self.bytes.fetch_add(difference, Ordering::Relaxed);
+        self.metrics.set_queue_depth(QUEUE_NAME, old.wrapping_add(difference));
+    }
+}
+
+/// One sequence number per record, in the order of the records. Fewer numbers than records: the shard's quota had no
+/// room for the others, and the caller takes a part.
+type Answer = Result<Vec<SequenceNumber>, AppendError>;
+
+/// The caller of a put.
+#[derive(Debug)]
+struct Reply {
+    answer: oneshot::Sender<Answer>,
+    /// Whether it wants the first records stored when the quota has no room for all.
+    takes_part: bool,
+}
+
+impl Reply {
+    /// Answers, unless the caller has stopped waiting.
+    fn send(self, answer: Answer) {
+        let _ = self.answer.send(answer);
+    }
+
+    fn is_closed(&self) -> bool {
+        self.answer.is_closed()
+    }
+}
+
+/// The queues between the callers and the task.
+struct Inbox {
+    queue: Mutex<Queue<Reply>>,
+    steps: Mutex<Steps>,
+    arrived: Notify,
+    depth: Arc<Depth>,
+}
+
+impl Inbox {
+    fn with<T>(&self, change: impl FnOnce(&mut Queue<Reply>) -> T) -> T {
+        let (before, result, after) = {
+            let mut queue = self.queue.lock();
+            let before = queue.held_bytes();
+            let result = change(&mut queue);
+            (before, result, queue.held_bytes())
+        };
+        if before != after {
+            self.depth.moved(before, after);
+        }
+        result
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.queue.lock().is_waiting() || self.steps.lock().is_waiting()
+    }
+
+    /// Refuses everything that waits.
+    fn refuse_all(&self, error: &AppendError) {
+        self.refuse_puts(error);
+        for waiting in self.steps.lock().drain() {
+            let _ = waiting.reply.send(Err(error.clone()));
+        }
+    }
+
+    fn refuse_puts(&self, error: &AppendError) {
+        answer(self.with(Queue::drain), error);
+    }
+
+    /// Refuses a put that has left the queue.
+    fn refuse(&self, put: Put<Reply>, error: AppendError) {
+        self.with(|queue| queue.settle(1, put.cost_bytes()));
+        put.reply.send(Err(error));
+    }
+
+    /// Puts a gathered put back into the queue, unless its caller has stopped waiting.
+    fn put_back(&self, put: Put<Reply>) {
+        self.with(|queue| match put.reply.is_closed() {
+            true => queue.settle(1, put.cost_bytes()),
+            false => queue.put_back(put),
+        });
+    }
+
+    /// Answers a gathered put all of whose records were stored before (deduplication).
+    fn answer_known(&self, put: Put<Reply>, known: Known) {
+        self.with(|queue| queue.settle(1, put.cost_bytes()));
+        self.depth.metrics.observe_deduplicated(put.records.len());
+        put.reply.send(Ok(known.into_iter().flatten().flatten().collect()));
+    }
+}
+
+impl Drop for Inbox {
+    fn drop(&mut self) {
+        self.depth.moved(self.queue.lock().held_bytes(), 0);
+    }
+}
+
+/// Appends to one shard. Clones are handles to the same queue.
+#[derive(Clone)]
+pub(super) struct Appender {
+    inbox: Arc<Inbox>,
+    leader: watch::Receiver<Leadership>,
+    target: Arc<dyn Target>,
+    me: NodeId,
+}
+
+impl Appender {
+    /// The handle, and the task, which the caller spawns. `figures` limit what the shard takes in a second.
+    pub(super) fn new(
+        target: impl Target,
+        me: NodeId,
+        clock: Arc<dyn Clock>,
+        depth: Arc<Depth>,
+        figures: Option<Arc<Figures>>,
+        keys: ShardKeys,
+    ) -> (Appender, impl Future<Output = ()> + Send + 'static) {
+        let (queue, steps) = (Mutex::new(Queue::new()), Mutex::default());
+        let inbox = Arc::new(Inbox { queue, steps, arrived: Notify::new(), depth });
+        let leader = target.watch_leader();
+        let target: Arc<dyn Target> = Arc::new(target);
+        let task = Task::new(inbox.clone(), target.clone(), me, clock, figures, keys);
+        (Appender { inbox, leader, target, me }, task.run())
+    }
+
+    /// Stores `records` in one entry, except those that were stored before. Dropping the future withdraws the put only
+    /// while it waits, not once it is in flight, by itself or by an earlier attempt. `takes_part`: whether the first
+    /// records are stored when the shard's quota has no room for all.
+    pub(super) async fn append(
+        &self,
+        records: Vec<Record>,
+        takes_part: bool,
+        deadline: Instant,
+    ) -> Answer {
+        self.check_leads()?;
+        self.inbox.depth.check_room()?;
+        let (sender, answer) = oneshot::channel();
+        let reply = Reply { answer: sender, takes_part };
+        let id = self.inbox.with(|queue| queue.admit(records, deadline, reply))?;
+        let waiting = Waiting { withdraw: || self.inbox.with(|q| q.withdraw(id)).is_some() };
+        self.inbox.arrived.notify_one();
+        waiting.outcome(answer, deadline).await
+    }
+
+    /// Seals the shard. Does nothing if it is sealed.
+    pub(super) async fn seal(&self, deadline: Instant) -> Result<Sealed, AppendError> {
+        match self.step(Step::Seal, deadline).await? {
+            Outcome::Sealed(sealed) => Ok(sealed),
+            other => Err(AppendError::Unknown(format!("a seal returned {other:?}"))),
+        }
+    }
+
+    /// Proposes an inherit command, by which a child gets what its parents hand over.
+    pub(super) async fn inherit(
+        &self,
+        command: Bytes,
+        deadline: Instant,
+    ) -> Result<Inherited, AppendError> {
+        match self.step(Step::Inherit(command), deadline).await? {
+            Outcome::Inherited(inherited) => Ok(inherited),
+            other => Err(AppendError::Unknown(format!("inherit returned {other:?}"))),
+        }
+    }
+
+    /// Proposes a fence.
+    pub(super) async fn fence(&self, command: Bytes, deadline: Instant) -> Result<(), AppendError> {
+        self.step(Step::Fence(command), deadline).await.map(drop)
+    }
+
+    /// Checks that this node leads and that a majority answers it.
+    pub(super) fn check_leads(&self) -> Result<(), AppendError> {
+        let leader = self.leader.borrow().leader;
+        if leader != Some(self.me) {
+            return Err(AppendError::NotLeader { leader });
+        }
+        if !self.target.in_touch() {
+            return Err(out_of_touch());
+        }
+        Ok(())
+    }
+
+    async fn step(&self, step: Step, deadline: Instant) -> Result<Outcome, AppendError> {
+        self.check_leads()?;
+        let (reply, answer) = oneshot::channel();
+        let id = self.inbox.steps.lock().admit(step, deadline, reply)?;
+        let waiting = Waiting { withdraw: || self.inbox.steps.lock().withdraw(id) };
+        self.inbox.arrived.notify_one();
+        waiting.outcome(answer, deadline).await
+    }
+}
+
+/// A caller that waits for the outcome of a put or a step. `withdraw` removes the request from its queue, and returns
+/// whether it was still there: then it had no effect.
+struct Waiting<F: Fn() -> bool> {
+    withdraw: F,
+}
+
+impl<F: Fn() -> bool> Waiting<F> {
+    async fn outcome<T>(
+        &self,
+        mut answer: oneshot::Receiver<Result<T, AppendError>>,
+        deadline: Instant,
+    ) -> Result<T, AppendError> {
+        if let Ok(Ok(answer)) = timeout_at(deadline, &mut answer).await {
+            return answer;
+        }
+        if (self.withdraw)() {
+            return Err(too_late());
+        }
+        // It has left the queue: either it was answered just now, or it is in an entry.
+        answer.try_recv().unwrap_or_else(|_| {
+            Err(AppendError::Unknown("proposed, but timed out waiting for the outcome".to_owned()))
+        })
+    }
+}
+
+impl<F: Fn() -> bool> Drop for Waiting<F> {
+    fn drop(&mut self) {
+        (self.withdraw)();
+    }
+}
+
+fn too_late() -> AppendError {
+    AppendError::Unavailable("timed out before the put was proposed".to_owned())
+}
+
+fn out_of_touch() -> AppendError {
+    AppendError::Unavailable("the leader has lost contact with the majority".to_owned())
+}
+
+fn answer(puts: Vec<Put<Reply>>, error: &AppendError) {
+    for put in puts {
+        put.reply.send(Err(error.clone()));
+    }
+}
+
+impl From<ProposeError> for AppendError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::NotLeader { leader } => AppendError::NotLeader { leader },
+            ProposeError::Unavailable(why) => AppendError::Unavailable(why),
+            ProposeError::Unknown(why) => AppendError::Unknown(why),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,413 @@
+//! Batching: the task that gathers a shard's waiting puts into entries while this node leads the shard, proposes the
+//! entries, and answers the producers.
+//!
+//! Invariant: see `appender`. A put waits for at most one entry in flight at a time, and is examined again when that
+//! entry has ended. Must not know readers or streams.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tristream_base::clock::Clock;
+use tristream_base::quotas::{Figures, Writes};
+use tristream_log::EntryId;
+use tristream_proto::domain::{NodeId, Timestamp};
+use tristream_raft::{Leadership, Proposal, ProposeError};
+
+use super::control::{Step, StepReply};
+use super::in_flight::{Content, Entry, EntryBuilder, Known, Proposed, RecordsInFlight};
+use super::quota::{self, Admitted};
+use super::{Inbox, Reply, TOUCH_INTERVAL, Target, early};
+use crate::shard::keys::ShardKeys;
+use crate::shard::machine::{self, Appended, Closed, Outcome};
+use crate::shard::queue::{Put, Queue};
+use crate::shard::{AppendError, command};
+
+/// How many entries of one shard may be in flight: while one is synced, the next one is on its way. More would only
+/// be smaller, and an entry costs as much as twenty records in it.
+pub(super) const ENTRIES_IN_FLIGHT_MAX: usize = 2;
+// The dedupe window remembers at least the entries that have just ended, for the puts that waited for them.
+const _: () = assert!(
+    ENTRIES_IN_FLIGHT_MAX * tristream_proto::domain::limits::BATCH_RECORDS_MAX
+        < crate::shard::dedupe_window::ROWS_MAX
+);
+
+/// A proposed entry, and its outcome once Raft has one.
+type Pending<T> = BoxFuture<'static, (Proposed, Result<T, ProposeError>)>;
+type Applied = (EntryId, machine::Reply);
+
+enum Event {
+    Placed(Proposed, Result<Proposal<machine::Reply>, ProposeError>),
+    Ended(Proposed, Result<Applied, ProposeError>),
+    LeaderChanged,
+    GroupClosed,
+    Arrived,
+    Tick,
+}
+
+/// One term of this leader.
+struct Term {
+    number: u64,
+    last_stamp: Timestamp,
+    /// A seal was proposed, and may still take effect.
+    is_sealing: bool,
+    records_in_flight: RecordsInFlight,
+    /// What the shard may take; `None`: anything.
+    quota: Option<Writes>,
+}
+
+impl Term {
+    /// The next entry's stamp: not below that of any earlier entry, in flight or applied.
+    fn stamp(&mut self, applied: Timestamp, now: Timestamp) -> Timestamp {
+        self.last_stamp = self.last_stamp.max(applied).max(now);
+        self.last_stamp
+    }
+}
+
+pub(super) struct Task {
+    inbox: Arc<Inbox>,
+    leader: watch::Receiver<Leadership>,
+    me: NodeId,
+    clock: Arc<dyn Clock>,
+    target: Arc<dyn Target>,
+    figures: Option<Arc<Figures>>,
+    keys: ShardKeys,
+    term: Option<Term>,
+    next_entry_id: u64,
+    proposing: Option<Pending<Proposal<machine::Reply>>>,
+    in_flight: FuturesUnordered<Pending<Applied>>,
+    /// Puts that wait for an entry in flight, by the entry's id. They are examined again when it has ended.
+    parked: BTreeMap<u64, Vec<Put<Reply>>>,
+}
+
+impl Task {
+    pub(super) fn new(
+        inbox: Arc<Inbox>,
+        target: Arc<dyn Target>,
+        me: NodeId,
+        clock: Arc<dyn Clock>,
+        figures: Option<Arc<Figures>>,
+        keys: ShardKeys,
+    ) -> Task {
+        Task {
+            inbox,
+            leader: target.watch_leader(),
+            me,
+            clock,
+            target,
+            figures,
+            keys,
+            term: None,
+            next_entry_id: 0,
+            proposing: None,
+            in_flight: FuturesUnordered::new(),
+            parked: BTreeMap::new(),
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        loop {
+            self.propose_next();
+            match self.next_event().await {
+                Event::Placed(proposed, Ok(proposal)) => {
+                    self.in_flight.push(Box::pin(early::outcome(proposed, proposal)));
+                }
+                Event::Placed(proposed, Err(error)) | Event::Ended(proposed, Err(error)) => {
+                    self.ended(proposed, Err(error));
+                }
+                Event::Ended(proposed, Ok(applied)) => self.ended(proposed, Ok(applied)),
+                Event::LeaderChanged | Event::Arrived | Event::Tick => {}
+                Event::GroupClosed => return,
+            }
+        }
+    }
+
+    async fn next_event(&mut self) -> Event {
+        let Task { inbox, leader, proposing, in_flight, .. } = self;
+        let somebody_waits = inbox.is_waiting();
+        let placed = async {
+            match proposing {
+                Some(placing) => {
+                    let (proposed, result) = placing.await;
+                    *proposing = None;
+                    Event::Placed(proposed, result)
+                }
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            placed = placed => placed,
+            Some((proposed, result)) = in_flight.next() => Event::Ended(proposed, result),
+            changed = leader.changed() => match changed {
+                Ok(()) => Event::LeaderChanged,
+                Err(_) => Event::GroupClosed,
+            },
+            () = inbox.arrived.notified() => Event::Arrived,
+            () = sleep(TOUCH_INTERVAL), if somebody_waits => Event::Tick,
+        }
+    }
+
+    /// Proposes the next entry, if this node leads and not too many entries are in flight.
+    fn propose_next(&mut self) {
+        let leadership = *self.leader.borrow_and_update();
+        if leadership.leader != Some(self.me) {
+            let leader = leadership.leader;
+            self.inbox.refuse_all(&AppendError::NotLeader { leader });
+            return;
+        }
+        // Clients may still reach a leader that has lost its majority. Its entries in flight may never have an
+        // outcome, so the puts that wait are refused while their callers have time to try another node.
+        if !self.target.in_touch() {
+            self.inbox.refuse_all(&super::out_of_touch());
+            return;
+        }
+        // Until all entries of earlier terms are applied here, this node does not know the last stamp, nor which
+        // calls were stored. The puts wait, up to their deadlines.
+        if !leadership.ready_here {
+            return;
+        }
+        self.begin_term(leadership.term);
+        let has_room = self.proposing.is_none() && self.in_flight.len() < ENTRIES_IN_FLIGHT_MAX;
+        let is_sealing = self.term.as_ref().is_some_and(|term| term.is_sealing);
+        if !has_room || is_sealing || self.propose_step() {
+            return;
+        }
+        match self.target.closed() {
+            None => self.propose_puts(),
+            Some(Closed::Waiting) => self.inbox.refuse_puts(&Closed::Waiting.into()),
+            Some(Closed::Sealed) => self.answer_after_seal(),
+        }
+    }
+
+    /// Begins a term, if it is a new one. By now every entry of earlier terms is applied here, or never will be.
+    fn begin_term(&mut self, number: u64) {
+        if self.term.as_ref().is_some_and(|term| term.number == number) {
+            return;
+        }
+        let last_stamp = Timestamp::default();
+        let records_in_flight = RecordsInFlight::default();
+        // The leader before this one may have granted everything up to the newest record. So a second is not granted
+        // twice, and what waited during the change finds room.
+        let idle = self.clock.now().since(self.target.last_arrival());
+        let after = |figures: &Arc<Figures>| Writes::after(idle, figures, Instant::now());
+        let quota = self.figures.as_ref().map(after);
+        self.term = Some(Term { number, last_stamp, is_sealing: false, records_in_flight, quota });
+        for put in std::mem::take(&mut self.parked).into_values().flatten() {
+            self.inbox.put_back(put);
+        }
+    }
+
+    /// Proposes the next step of a reshard. Returns whether there was one.
+    fn propose_step(&mut self) -> bool {
+        let Some(term) = &mut self.term else { return false };
+        let (waiting, command) = loop {
+            let Some(waiting) = self.inbox.steps.lock().next() else { return false };
+            if waiting.deadline <= Instant::now() {
+                let _ = waiting.reply.send(Err(super::too_late()));
+                continue;
+            }
+            match (&waiting.step, self.target.sealed()) {
+                (Step::Inherit(command) | Step::Fence(command), _) => {
+                    let command = command.clone();
+                    break (waiting, command);
+                }
+                (Step::Seal, None) => {
+                    term.is_sealing = true;
+                    break (
+                        waiting,
+                        command::seal(term.stamp(self.target.last_arrival(), self.clock.now())),
+                    );
+                }
+                (Step::Seal, Some(sealed)) => {
+                    let _ = waiting.reply.send(Ok(Outcome::Sealed(sealed)));
+                }
+            }
+        };
+        self.propose(Content::Step(waiting.step, waiting.reply), command);
+        true
+    }
+
+    fn propose_puts(&mut self) {
+        loop {
+            let gathered = self.inbox.with(|queue| queue.gather(Instant::now()));
+            super::answer(gathered.expired, &super::too_late());
+            if gathered.puts.is_empty() {
+                return;
+            }
+            if let Some((mut entry, command)) = self.build_entry(gathered.puts) {
+                entry.early = self.target.early(&command, entry.arrival);
+                self.propose(Content::Puts(entry), command);
+                return;
+            }
+        }
+    }
+
+    /// Builds an entry from the new records of these puts; `None` when there are none, the disks have no room for
+    /// them, or their key is missing. Answers puts that were stored before (deduplication), and parks those that repeat an entry in flight. What
+    /// remains is new, so the quota counts it once, and what it refuses is certainly not stored.
+    fn build_entry(&mut self, puts: Vec<Put<Reply>>) -> Option<(Entry, bytes::Bytes)> {
+        let term = self.term.as_mut()?;
+        let stamp = term.stamp(self.target.last_arrival(), self.clock.now());
+        let (entry_id, no_room) = (self.next_entry_id, self.target.no_room());
+        let cipher = self.keys.cipher(self.target.fence());
+        let (quota, now) = (&mut term.quota, Instant::now());
+        let mut builder = EntryBuilder::new(entry_id, stamp, &mut term.records_in_flight);
+        for put in puts {
+            let known = self.target.known(&put.records);
+            if is_whole(&known) {
+                self.inbox.answer_known(put, known);
+            } else if let Some(entry_id) = builder.find_in_flight(&put, &known) {
+                match builder.is_lost(entry_id) {
+                    true => self.inbox.refuse(put, no_outcome()),
+                    false => self.parked.entry(entry_id).or_default().push(put),
+                }
+            } else if let Some(why) = &no_room {
+                self.inbox.refuse(put, AppendError::StorageFull(why.clone()));
+            } else if let Err(error) = &cipher {
+                self.inbox.refuse(put, error.clone().into());
+            } else {
+                match quota::admit(quota.as_mut(), put, known, now) {
+                    Admitted::New(put, known) => builder.add(put, known),
+                    Admitted::Known(put, known) => self.inbox.answer_known(put, known),
+                    Admitted::None(put) => self.inbox.refuse(put, AppendError::OverQuota),
+                }
+            }
+        }
+        builder.finish(cipher.ok()?)
+    }
+
+    fn propose(&mut self, content: Content, command: bytes::Bytes) {
+        let Some(term) = self.term.as_ref().map(|term| term.number) else { return };
+        let proposed = Proposed { id: self.next_entry_id, term, content };
+        self.next_entry_id += 1;
+        let placing = self.target.propose(command, term);
+        self.proposing = Some(Box::pin(async move { (proposed, placing.await) }));
+    }
+
+    /// Answers waiting puts that were stored before the seal, and refuses the others: the children take them.
+    fn answer_after_seal(&mut self) {
+        loop {
+            let gathered = self.inbox.with(|queue| queue.gather(Instant::now()));
+            super::answer(gathered.expired, &super::too_late());
+            if gathered.puts.is_empty() {
+                return;
+            }
+            for put in gathered.puts {
+                let known = self.target.known(&put.records);
+                match is_whole(&known) {
+                    true => self.inbox.answer_known(put, known),
+                    false => self.inbox.refuse(put, AppendError::Sealed),
+                }
+            }
+        }
+    }
+
+    /// Handles the outcome of an entry.
+    fn ended(&mut self, proposed: Proposed, result: Result<Applied, ProposeError>) {
+        let result = result.map_err(AppendError::from);
+        if let Ok((_, reply)) = &result {
+            self.inbox.depth.metrics.observe_forgotten(reply.forgotten);
+        }
+        match proposed.content {
+            Content::Puts(entry) => {
+                if let Ok((id, _)) = &result {
+                    self.target.committed(*id);
+                }
+                let stored = result.and_then(|applied| stored(&entry, applied));
+                if let Some(term) = self.term.as_mut().filter(|term| term.number == proposed.term) {
+                    match stored {
+                        Err(AppendError::Unknown(_)) => term.records_in_flight.lose(proposed.id),
+                        _ => term.records_in_flight.remove(proposed.id),
+                    }
+                }
+                self.settle(entry, &stored);
+                self.unpark(proposed.id, &stored);
+            }
+            Content::Step(step, reply) => self.step_ended(step, reply, proposed.term, result),
+        }
+    }
+
+    fn step_ended(
+        &mut self,
+        step: Step,
+        reply: StepReply,
+        proposed_in: u64,
+        result: Result<Applied, AppendError>,
+    ) {
+        let is_over = !matches!(result, Err(AppendError::Unknown(_)));
+        if let Some(term) = &mut self.term
+            && step == Step::Seal
+            && is_over
+            && term.number == proposed_in
+        {
+            term.is_sealing = false;
+        }
+        let outcome = result.and_then(|(_, reply)| match reply.outcome {
+            Outcome::NoEffect(closed) => Err(closed.into()),
+            outcome => Ok(outcome),
+        });
+        let _ = reply.send(outcome);
+    }
+
+    /// Answers all puts of an entry, in order, and frees their room in the queue.
+    fn settle(&self, mut entry: Entry, stored: &Result<Appended, AppendError>) {
+        self.inbox.with(|queue| queue.settle(entry.put_count, entry.cost_bytes));
+        let first = stored.as_ref().map(|appended| appended.first).map_err(Clone::clone);
+        entry.answer(&first);
+        self.inbox.depth.metrics.observe_deduplicated(entry.repeated);
+    }
+
+    /// Examines again the puts that waited for an entry. If it was stored, they are answered with the numbers of its
+    /// records. If its outcome is unknown, so is theirs. If it had no effect, they wait for the next entry.
+    fn unpark(&mut self, entry_id: u64, stored: &Result<Appended, AppendError>) {
+        for put in self.parked.remove(&entry_id).unwrap_or_default() {
+            if let Err(AppendError::Unknown(why)) = stored {
+                self.inbox.refuse(put, AppendError::Unknown(why.clone()));
+                continue;
+            }
+            let known = self.target.known(&put.records);
+            match is_whole(&known) {
+                true => self.inbox.answer_known(put, known),
+                false => self.inbox.put_back(put),
+            }
+        }
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        // Puts in flight end as unknown, because their replies are dropped. The waiting ones had no effect.
+        let closing = AppendError::Unavailable("the shard is closing".to_owned());
+        super::answer(self.inbox.with(Queue::close), &closing);
+        for waiting in self.inbox.steps.lock().close() {
+            let _ = waiting.reply.send(Err(closing.clone()));
+        }
+    }
+}
+
+/// The machine's reply to an entry of records.
+fn stored(entry: &Entry, (id, reply): Applied) -> Result<Appended, AppendError> {
+    match reply.outcome {
+        Outcome::Appended(appended) => {
+            let place = (appended.first.position().index, appended.arrival, appended.count);
+            let expected = (id.index, entry.arrival, entry.count);
+            assert_eq!(place, expected, "a proposal was answered with another's outcome");
+            Ok(appended)
+        }
+        Outcome::NoEffect(closed) => Err(closed.into()),
+        // Any other reply is a bug.
+        other => Err(AppendError::Unknown(format!("an append returned {other:?}"))),
+    }
+}
+
+fn no_outcome() -> AppendError {
+    AppendError::Unknown("an earlier attempt may still be stored".to_owned())
+}
+
+fn is_whole(known: &Known) -> bool {
+    known.as_ref().is_some_and(|known| known.iter().all(Option::is_some))
+}

@@ -1,0 +1,457 @@
+//! `Handle`: one open shard of this node, for all floors above: puts, reads, the read barrier, and the steps of a
+//! reshard.
+//!
+//! Owns no state of its own. Invariant: a read shows only applied records at or after the trim point. Must not know
+//! how many shards there are, or where a request came from.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+use tristream_base::memory::Responses;
+use tristream_base::metrics::{Metrics, Refusal};
+use tristream_base::tasks::Tasks;
+use tristream_boxed::boxed;
+use tristream_log::{Entry, EntryId};
+use tristream_proto::domain::{ReadFrom, Record, RecordPosition, SequenceNumber, Shard, Timestamp};
+use tristream_raft::{Group, Leadership, Reader, Status};
+
+use super::appender::Appender;
+use super::keys::ShardKeys;
+use super::load::{Load, Observed};
+use super::machine::ShardMachine;
+use super::reader::{self, Entries, Extent};
+use super::tally::{Tally, Told};
+use super::{
+    AppendError, Coalesce, Inheritance, Inherited, ReadError, Sealed, WindowPart, handover,
+};
+
+mod encryption;
+mod export;
+pub(super) mod pages;
+mod retirement;
+mod summary;
+mod trimming;
+
+pub use summary::Summary;
+pub use trimming::Retained;
+
+/// How often a trim may interrupt one read. Each trim is an entry of the shard's log.
+const HORIZON_MOVES_MAX: usize = 8;
+
+/// A handle on one open shard of this node.
+#[derive(Clone)]
+pub struct Handle {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    shard: Shard,
+    group: Group<ShardMachine>,
+    appender: Appender,
+    keys: ShardKeys,
+    leader: watch::Receiver<Leadership>,
+    applied: watch::Receiver<Option<u64>>,
+    barrier: Coalesce<u64>,
+    load: Load,
+    tally: Arc<Tally>,
+    metrics: Arc<Metrics>,
+    responses: Responses,
+    tasks: Tasks,
+    /// Ends the appender's task.
+    closing: CancellationToken,
+}
+
+impl Handle {
+    #[expect(clippy::too_many_arguments, reason = "one for each part")]
+    pub(super) fn new(
+        shard: Shard,
+        group: Group<ShardMachine>,
+        appender: Appender,
+        keys: ShardKeys,
+        load: Load,
+        tally: Arc<Tally>,
+        metrics: Arc<Metrics>,
+        responses: Responses,
+        tasks: Tasks,
+        closing: CancellationToken,
+    ) -> Handle {
+        let (leader, applied) = (group.watch_leader(), group.applied());
+        let barrier = Coalesce::default();
+        let inner = Inner {
+            shard,
+            group,
+            appender,
+            keys,
+            leader,
+            applied,
+            barrier,
+            load,
+            tally,
+            metrics,
+            responses,
+            tasks,
+            closing,
+        };
+        Handle { inner: Arc::new(inner) }
+    }
+
+    /// The shard as the metadata described it when it was opened here. A child had no creation second then: see
+    /// [`Handle::creation_second`].
+    pub fn shard(&self) -> &Shard {
+        &self.inner.shard
+    }
+
+    /// Stores `records` in one entry, in this order, except those that were stored before (deduplication). Returns
+    /// the sequence number of each record once all are durable on a majority, or earlier if durability is turned
+    /// down. The error says whether they may be stored. Leader only.
+    pub async fn append(
+        &self,
+        records: Vec<Record>,
+        deadline: Duration,
+    ) -> Result<Vec<SequenceNumber>, AppendError> {
+        self.store(records, false, deadline).await
+    }
+
+    /// Like `append`, but when the shard's quota has no room for all records, the first ones are stored. Then there are
+    /// fewer numbers than records; the others were not stored.
+    pub async fn append_some(
+        &self,
+        records: Vec<Record>,
+        deadline: Duration,
+    ) -> Result<Vec<SequenceNumber>, AppendError> {
+        self.store(records, true, deadline).await
+    }
+
+    async fn store(
+        &self,
+        records: Vec<Record>,
+        takes_part: bool,
+        deadline: Duration,
+    ) -> Result<Vec<SequenceNumber>, AppendError> {
+        let begun = Instant::now();
+        let sizes: Vec<usize> = records.iter().map(Record::bytes).collect();
+        let Inner { metrics, load, tally, .. } = &*self.inner;
+        let glance = load.glance(begun, &records);
+        let result = match self.load_key(begun + deadline).await {
+            Ok(()) => self.inner.appender.append(records, takes_part, begun + deadline).await,
+            Err(error) => Err(error),
+        };
+        if let Err(AppendError::NotLeader { .. }) = result {
+            self.inner.group.want_leader();
+        }
+        let count = result.as_ref().map_or(sizes.len(), Vec::len);
+        if let Ok(_) | Err(AppendError::Unknown(_)) = result {
+            let bytes = sizes[..count].iter().sum();
+            metrics.observe_put(count, bytes);
+            tally.stored(count, bytes);
+            load.count(self.leadership().term, glance.map(|glance| glance.cut(count, bytes)));
+        }
+        match &result {
+            Ok(_) if count < sizes.len() => {
+                tally.refused(sizes.len() - count);
+                metrics.observe_refusal(Refusal::Throttled);
+            }
+            Err(AppendError::OverQuota) => tally.refused(count),
+            _ => {}
+        }
+        match &result {
+            Ok(_) => metrics.observe_ack(count, begun.elapsed()),
+            Err(error) => {
+                if let Some(reason) = reason(error) {
+                    metrics.observe_refusal(reason);
+                }
+            }
+        }
+        result
+    }
+
+    /// The part of the dedupe window that entries after `after` brought, as far as they are applied here. The part is
+    /// bounded in bytes; `more` says that another one follows. Leader only.
+    #[boxed]
+    pub async fn window(&self, after: u64) -> Result<WindowPart, AppendError> {
+        self.inner.appender.check_leads()?;
+        Ok(self.inner.group.inspect(|machine| machine.window(after)))
+    }
+
+    /// Seals the shard: after this entry it takes no records. Does nothing if it is sealed. Also returns the part of
+    /// the dedupe window that entries after `after` brought. Leader only.
+    #[boxed]
+    pub async fn seal(
+        &self,
+        after: u64,
+        deadline: Duration,
+    ) -> Result<(Sealed, WindowPart), AppendError> {
+        let sealed = self.inner.appender.seal(Instant::now() + deadline).await?;
+        Ok((sealed, self.inner.group.inspect(|machine| machine.window(after))))
+    }
+
+    /// Gives a child what its parents hand over, and returns how much it has. Skips parts that it has already, so an
+    /// empty inheritance only asks. Leader only.
+    #[boxed]
+    pub async fn inherit(
+        &self,
+        inheritance: Inheritance,
+        deadline: Duration,
+    ) -> Result<Inherited, AppendError> {
+        let until = Instant::now() + deadline;
+        let Inner { appender, group, .. } = &*self.inner;
+        appender.check_leads()?;
+        let mut inherited = group.inspect(ShardMachine::inherited);
+        for step in handover::steps(inheritance)? {
+            if inherited.opened {
+                break;
+            }
+            if step.brings_news(&inherited) {
+                inherited = appender.inherit(step.command()?, until).await?;
+            }
+        }
+        Ok(inherited)
+    }
+
+    pub(super) fn window_bytes(&self) -> usize {
+        self.inner.group.inspect(ShardMachine::window_bytes)
+    }
+
+    /// Has this replica forget the oldest calls beyond `bytes`, as far as entries up to `upto` brought them.
+    pub(super) fn shrink_window(&self, bytes: usize, upto: u64) {
+        let forgotten = self.inner.group.amend(|machine| machine.shrink_window(bytes, upto));
+        self.inner.metrics.observe_forgotten(forgotten);
+    }
+
+    /// Has this replica forget the calls that entries up to `upto` brought, which are too old to matter.
+    pub(super) fn expire_window(&self, upto: u64) {
+        self.inner.group.amend(|machine| machine.shrink_window(0, upto));
+    }
+
+    /// The leading field of the shard's sequence numbers, according to its own log; `None` while a child is not open.
+    pub fn creation_second(&self) -> Option<u64> {
+        let opened = self.inner.group.inspect(ShardMachine::opened);
+        opened.map(|opened| opened.creation_second)
+    }
+
+    /// Records stored since the shard's beginning, as far as applied here.
+    pub fn records(&self) -> u64 {
+        self.inner.group.inspect(ShardMachine::records)
+    }
+
+    /// The id of an entry of this replica's log.
+    pub fn entry_id(&self, index: u64) -> Option<EntryId> {
+        self.inner.group.entry_id(index)
+    }
+
+    /// Number of the newest record applied here; `None` before the first.
+    pub fn last_sequence_number(&self) -> Option<SequenceNumber> {
+        self.inner.group.inspect(ShardMachine::last_sequence_number)
+    }
+
+    /// Counts an answer of so many bytes to a reader, by whichever node it goes out, or returns after which time
+    /// readers may have more. Only the leader's count means anything.
+    pub fn admit_read(&self, bytes: u64) -> Result<(), Duration> {
+        self.inner.tally.admit_read(bytes)
+    }
+
+    /// Whether there is a limit on what readers get in a second.
+    pub fn limits_reads(&self) -> bool {
+        self.inner.tally.limits_reads()
+    }
+
+    /// Has this node refuse reads for so long, because the leader would.
+    pub fn close_reads(&self, time: Duration) {
+        self.inner.tally.close_reads(time);
+    }
+
+    /// Whether the leader would refuse a read, as far as this node was told.
+    pub fn reads_are_closed(&self) -> bool {
+        self.inner.tally.reads_are_closed()
+    }
+
+    /// A reader got records from this node, the last of them of this age.
+    pub fn observe_read(&self, records: usize, bytes: u64, age_ms: Option<u64>) {
+        self.inner.tally.read(records, bytes, age_ms);
+    }
+
+    /// A read was refused at this node, because readers had had enough.
+    pub fn observe_refused_read(&self) {
+        self.inner.tally.read_refused();
+    }
+
+    pub(super) fn tally(&self) -> Arc<Tally> {
+        self.inner.tally.clone()
+    }
+
+    /// What went in and out of the shard at this node.
+    pub fn told(&self) -> Told {
+        self.inner.tally.told()
+    }
+
+    /// The position at which a read from `from` begins, according to the entries applied here. For the horizon this
+    /// is the very first position, and the read skips what is trimmed by then.
+    #[boxed]
+    pub async fn seek(&self, from: ReadFrom) -> Result<RecordPosition, ReadError> {
+        match from {
+            ReadFrom::TrimHorizon => Ok(RecordPosition::default()),
+            ReadFrom::At(position) => Ok(position),
+            ReadFrom::Latest => Ok(RecordPosition { index: self.extent().end(), position: 0 }),
+            ReadFrom::Time(time) => {
+                let group = &self.inner.group;
+                let seek =
+                    |extent: Extent| async move { reader::seek_time(group, &extent, time).await };
+                self.within_horizon(seek).await
+            }
+        }
+    }
+
+    /// The read barrier: the log index that a replica must have applied for a linearizable read. Concurrent calls
+    /// share one question to the quorum. Leader only.
+    #[boxed]
+    pub async fn read_barrier(&self, deadline: Duration) -> Result<u64, ReadError> {
+        let group = &self.inner.group;
+        let ask = async { group.read_barrier(deadline).await.map_err(ReadError::from) };
+        timeout(deadline, self.inner.barrier.join(ask)).await.unwrap_or_else(|_| {
+            Err(ReadError::Unavailable("no quorum responded in time".to_owned()))
+        })
+    }
+
+    /// Waits until this replica has applied `index`; `false` when the deadline passed first.
+    pub async fn wait_applied(&self, index: u64, deadline: Duration) -> bool {
+        let (_reader, mut applied) = (self.reader(), self.watch_applied());
+        let reached = applied.wait_for(|applied| *applied >= Some(index));
+        matches!(timeout(deadline, reached).await, Ok(Ok(_)))
+    }
+
+    /// Has this replica learn of commits at once, while the result lives and for a while after.
+    pub fn reader(&self) -> Reader {
+        self.inner.group.reader()
+    }
+
+    /// Index of the newest applied entry. Without a [`Handle::reader`], a follower may apply records a moment late.
+    pub fn watch_applied(&self) -> watch::Receiver<Option<u64>> {
+        self.inner.applied.clone()
+    }
+
+    /// Who leads the shard.
+    pub fn leadership(&self) -> Leadership {
+        *self.inner.leader.borrow()
+    }
+
+    /// Who leads the shard, now and from now on.
+    pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
+        self.inner.leader.clone()
+    }
+
+    /// Whether a leader with a majority behind it is in sight, or none is needed. If not, newer records may exist elsewhere.
+    pub fn is_led(&self) -> bool {
+        self.inner.group.led_by().is_some() || self.is_retired()
+    }
+
+    /// The load of the shard, observed since the first such call in the term of this leader. `None` if this node does
+    /// not lead.
+    pub fn load(&self) -> Option<Observed> {
+        let leadership = self.leadership();
+        if !leadership.ready_here {
+            self.inner.load.forget();
+            return None;
+        }
+        Some(self.inner.load.observed(leadership.term, Instant::now()))
+    }
+
+    /// Whether this replica is still being moved here, and may lack any part of the shard.
+    pub fn is_learner(&self) -> bool {
+        self.inner.group.is_learner()
+    }
+
+    /// The state of the shard's Raft group, as this node sees it.
+    pub fn status(&self) -> Status {
+        self.inner.group.status()
+    }
+
+    /// Why the shard's group has stopped on this node. `None` while it runs, and once it was closed.
+    pub fn stopped(&self) -> Option<String> {
+        self.inner.group.stopped()
+    }
+
+    /// Refuses all further puts. Those in flight end as unknown.
+    pub(super) fn close(&self) {
+        self.inner.closing.cancel();
+    }
+
+    /// Waits until this handle is closed: nothing more will be applied here. The shard may have another one by then.
+    pub async fn closed(&self) {
+        self.inner.closing.cancelled().await;
+    }
+
+    /// Proposes any bytes as a command. More than the log takes in one piece stop the group, and leave nothing behind;
+    /// an unknown command stops it for good.
+    #[doc(hidden)]
+    pub async fn propose_raw(&self, command: bytes::Bytes) {
+        let proposal = self.inner.group.propose(command, None).await.expect("taken");
+        assert!(proposal.await.is_err());
+    }
+
+    /// Repeats a failed `read` if the shard was trimmed meanwhile, because its entries may have been purged.
+    async fn within_horizon<T, F: Future<Output = Result<T, ReadError>>>(
+        &self,
+        read: impl Fn(Extent) -> F,
+    ) -> Result<T, ReadError> {
+        let mut extent = self.extent();
+        for _ in 0..HORIZON_MOVES_MAX {
+            let answer = read(extent).await;
+            // A handle that was replaced repairs nothing any more.
+            if answer.is_err() && self.inner.closing.is_cancelled() {
+                return Err(ReadError::Unavailable("the shard closed on this node".to_owned()));
+            }
+            let now = self.extent();
+            if answer.is_ok() || now.kept_from <= extent.kept_from {
+                return answer;
+            }
+            extent = now;
+        }
+        Err(ReadError::Unavailable("the shard is trimmed faster than it is read".to_owned()))
+    }
+
+    fn extent(&self) -> Extent {
+        // Read before the machine's state: a seal that is applied in between then lies after `applied`, so no entry
+        // after the seal is taken for records.
+        let applied = *self.inner.applied.borrow();
+        let look = |machine: &ShardMachine| (machine.opened(), machine.sealed(), machine.trimmed());
+        let (opened, sealed, trimmed) = self.inner.group.inspect(look);
+        // A replica that was restored from a checkpoint may be purged before it has applied the trim.
+        let gone = trimmed.max(self.inner.group.purged());
+        let creation_second = opened.map_or(0, |opened| opened.creation_second);
+        Extent {
+            first: SequenceNumber::start_of(self.inner.shard.id, creation_second),
+            begin: opened.map(|opened| opened.index),
+            kept_from: gone.map_or(0, |gone| gone + 1),
+            applied,
+            seal: sealed.map(|sealed| sealed.end),
+        }
+    }
+}
+
+impl Entries for Group<ShardMachine> {
+    async fn read(&self, from: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        Group::read(self, from, bytes_max).await
+    }
+
+    async fn find(&self, time: Timestamp) -> io::Result<Option<u64>> {
+        Group::find_stamp(self, time.0).await
+    }
+}
+
+fn reason(error: &AppendError) -> Option<Refusal> {
+    match error {
+        AppendError::NotLeader { .. } => Some(Refusal::NotLeader),
+        AppendError::Throttled { .. } | AppendError::OverQuota => Some(Refusal::Throttled),
+        AppendError::StorageFull(_) => Some(Refusal::StorageFull),
+        AppendError::Unavailable(_) | AppendError::KeyRefused(_) => Some(Refusal::Unavailable),
+        AppendError::Unknown(_) => Some(Refusal::Unknown),
+        AppendError::Invalid(_) | AppendError::Sealed => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,232 @@
+//! Reads pages of records within the node's budget for responses.
+//!
+//! Invariant: a page counts against the budget for as long as its first record lives, with room for its encoding. Must
+//! not know who gets the page.
+
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::poll;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tristream_base::memory::{Responses, Share};
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_boxed::boxed;
+use tristream_proto::domain::limits::{GET_RECORDS_BYTES_MAX, GET_RECORDS_COUNT_MAX};
+use tristream_proto::domain::{PartitionKey, RecordPosition, StoredRecord, Timestamp};
+
+use super::Handle;
+use crate::shard::machine::ShardMachine;
+use crate::shard::reader::{self, Extent};
+use crate::shard::{Page, ReadError};
+
+/// How long a reader waits for room.
+const ROOM_WAIT: Duration = Duration::from_secs(10);
+/// A read that takes longer, for example because it waits for a repair, leaves its turn at the disk to the next one.
+const DISK_TURN: Duration = Duration::from_secs(1);
+/// The memory of a record beside its key and data, in a page and in the encoded response.
+const RECORD_COST_BYTES: usize = 512;
+/// A smaller page is copied if it was read from the disk or decrypted, so that it does not keep whole entries in memory.
+const COPY_BYTES_MAX: usize = 4 << 20;
+
+/// The bounds of a page.
+#[derive(Clone, Copy)]
+pub struct Size {
+    /// The most records.
+    pub count_max: usize,
+    /// About the most bytes.
+    pub bytes_max: usize,
+    /// Whether the page may be smaller while memory is short.
+    pub may_shrink: bool,
+}
+
+impl Size {
+    /// The records and bytes that the page may have now, and the room to set aside for it.
+    fn within(self, budget: &Responses) -> (usize, usize, usize) {
+        let Size { count_max, bytes_max, may_shrink } = self;
+        let bytes = if may_shrink { budget.page_bytes(bytes_max) } else { bytes_max };
+        let count =
+            if bytes < bytes_max { count_max.min(bytes / RECORD_COST_BYTES) } else { count_max };
+        (count, bytes, cost(0, budget.page_bytes(bytes)))
+    }
+}
+
+/// The memory of a page and of its encoding in Base64.
+fn cost(records: usize, bytes: usize) -> usize {
+    records * RECORD_COST_BYTES + bytes * 7 / 3
+}
+
+impl Handle {
+    /// Committed records from `from` on, as far as this replica knows them: at most `count_max` records and about
+    /// `bytes_max` bytes, and fewer while memory is short. There is at least one record where there is one.
+    ///
+    /// # Errors
+    /// `Busy` if the budget for responses has no room in time.
+    #[boxed]
+    pub async fn read(
+        &self,
+        from: RecordPosition,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<Page, ReadError> {
+        // No page is larger than one answer of GetRecords may be.
+        let (count_max, bytes_max) =
+            (count_max.min(GET_RECORDS_COUNT_MAX), bytes_max.min(GET_RECORDS_BYTES_MAX));
+        let mut page =
+            self.page(from, u64::MAX, Size { count_max, bytes_max, may_shrink: true }).await?;
+        page.newest_arrival = self.inner.group.inspect(ShardMachine::newest_arrival);
+        let bytes = page.records.iter().map(|record| record.data.len()).sum();
+        self.inner.metrics.observe_read(page.records.len(), bytes);
+        Ok(page)
+    }
+
+    /// Like [`Handle::read`], with the entry `last` as the tip at the latest, for those who look at a shard and do not
+    /// consume it. It counts in no metric, and waits rather than giving a smaller page.
+    #[boxed]
+    pub async fn peek(
+        &self,
+        from: RecordPosition,
+        last: u64,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<Page, ReadError> {
+        self.page(from, last, Size { count_max, bytes_max, may_shrink: false }).await
+    }
+
+    /// Whether a read from `from` would find a record. It needs neither memory nor the disk.
+    pub fn has_records_from(&self, from: RecordPosition) -> bool {
+        let last = self.last_sequence_number().map(|last| last.position());
+        last.is_some_and(|last| last >= from && last.index >= self.kept_from())
+    }
+
+    /// When the first record that a read from `from` would find arrived. It usually reads two entries at most.
+    #[boxed]
+    pub async fn arrival_from(&self, from: RecordPosition) -> Result<Option<Timestamp>, ReadError> {
+        let group = &self.inner.group;
+        let look = |extent: Extent| async move { reader::arrival_from(group, &extent, from).await };
+        self.within_horizon(look).await
+    }
+
+    /// The first entry that has not expired.
+    pub fn kept_from(&self) -> u64 {
+        self.extent().kept_from
+    }
+
+    async fn page(&self, from: RecordPosition, last: u64, size: Size) -> Result<Page, ReadError> {
+        let extent = self.extent();
+        let first = from.index.max(extent.kept_from);
+        if first >= extent.end() {
+            return reader::page(&self.inner.group, &self.inner.keys, &extent, from, 1, 0).await;
+        }
+        let handle = self.clone();
+        unattended(&self.inner.tasks, async move { handle.fill(from, last, size).await }).await?
+    }
+
+    async fn fill(&self, from: RecordPosition, last: u64, size: Size) -> Result<Page, ReadError> {
+        let (group, budget) = (&self.inner.group, &self.inner.responses);
+        // The cost of a page that turned out larger than its share.
+        let mut needed = 0;
+        let is_on_disk = || !group.is_in_memory(from.index.max(self.kept_from()));
+        loop {
+            let is_cold = is_on_disk();
+            let room = async {
+                let turn = if is_cold { budget.disk_read().await } else { None };
+                let (count, bytes, expected) = size.within(budget);
+                (turn, count, bytes, budget.reserve(expected.max(needed)).await)
+            };
+            let (turn, count, bytes, mut share) =
+                timeout(ROOM_WAIT, room).await.map_err(|_| ReadError::Busy)?;
+            // The entry may have left memory during the wait.
+            if !is_cold && is_on_disk() {
+                continue;
+            }
+            let mut read = pin!(self.within_horizon(|extent: Extent| async move {
+                let extent = Extent { applied: extent.applied.min(Some(last)), ..extent };
+                reader::page(group, &self.inner.keys, &extent, from, count, bytes).await
+            }));
+            let mut page = match timeout(DISK_TURN, &mut read).await {
+                Ok(page) => page?,
+                Err(_) => {
+                    drop(turn);
+                    read.await?
+                }
+            };
+            let bytes = page.records.iter().map(key_and_data_bytes).sum();
+            needed = cost(page.records.len(), bytes);
+            if !share.try_resize(needed) {
+                continue;
+            }
+            if (is_cold || !page.encrypted.is_empty()) && bytes < COPY_BYTES_MAX {
+                page.records.iter_mut().for_each(detach);
+            }
+            attach(share, &mut page);
+            return Ok(page);
+        }
+    }
+}
+
+/// Gets a page from another node within this node's budget. `read` is given the page's bounds, and is called again if
+/// the page turns out larger than the room. No room is set aside for a read that `waits` for records.
+pub(in crate::shard) async fn fetch<
+    T,
+    E: From<ReadError>,
+    F: Future<Output = Result<(Page, T), E>>,
+>(
+    budget: &Responses,
+    size: Size,
+    waits: bool,
+    read: impl Fn(usize, usize) -> F,
+) -> Result<(Page, T), E> {
+    let mut needed = 0;
+    loop {
+        let (count, bytes, expected) = size.within(budget);
+        let room = budget.reserve(if waits { needed } else { expected.max(needed) });
+        let mut share = timeout(ROOM_WAIT, room).await.map_err(|_| ReadError::Busy)?;
+        let (mut page, rest) = read(count, bytes).await?;
+        needed = cost(page.records.len(), page.records.iter().map(key_and_data_bytes).sum());
+        if share.try_resize(needed) {
+            attach(share, &mut page);
+            return Ok((page, rest));
+        }
+    }
+}
+
+/// Runs a read to its end. The caller is not polled while its client does not read, and that must not hold up those
+/// behind it in line.
+pub(in crate::shard) async fn unattended<T: Send + 'static>(
+    tasks: &Tasks,
+    read: impl Future<Output = T> + Send + 'static,
+) -> Result<T, ReadError> {
+    let mut read = Box::pin(read);
+    if let Poll::Ready(result) = poll!(&mut read) {
+        return Ok(result);
+    }
+    let (mut sender, result) = oneshot::channel();
+    tasks.spawn(Kind::Connection, async move {
+        tokio::select! {
+            result = read => drop(sender.send(result)),
+            () = sender.closed() => {}
+        }
+    });
+    result.await.map_err(|_| ReadError::Unavailable("the node is stopping".to_owned()))
+}
+
+fn attach(share: Share, page: &mut Page) {
+    if let Some(first) = page.records.first_mut() {
+        first.data = share.attach(std::mem::take(&mut first.data));
+    }
+}
+
+fn key_and_data_bytes(record: &StoredRecord) -> usize {
+    record.partition_key.as_str().len() + record.data.len()
+}
+
+/// Gives a record memory of its own.
+fn detach(record: &mut StoredRecord) {
+    record.data = Bytes::copy_from_slice(&record.data);
+    if let Some(key) = PartitionKey::or_absent(record.partition_key.as_str()) {
+        record.partition_key = key;
+    }
+}

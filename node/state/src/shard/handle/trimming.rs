@@ -1,0 +1,132 @@
+//! Retention of one shard: the leader trims the expired records by an entry in the shard's log, then each replica
+//! purges its own log up to there.
+//!
+//! Invariant: a replica purges only what an applied entry has trimmed. Must not know how long records are kept, or
+//! what time it is.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tristream_boxed::boxed;
+use tristream_proto::domain::Timestamp;
+
+use super::Handle;
+use crate::shard::machine::Outcome;
+use crate::shard::reader::Extent;
+use crate::shard::{AppendError, ReadError, command, reader};
+
+/// What a replica keeps of its shard, according to the entries that it has applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retained {
+    /// The records up to this entry are trimmed: readers do not see them.
+    pub trimmed: Option<u64>,
+    /// Entry and stamp of the newest record, trimmed or not; `None` before the first.
+    pub newest: Option<(u64, Timestamp)>,
+    /// The seal, if the shard is sealed. No record follows it.
+    pub sealed: Option<u64>,
+    /// The newest applied entry.
+    pub applied: Option<u64>,
+    /// The last entry that the newest checkpoint of this replica covers.
+    pub checkpointed: Option<u64>,
+    /// Up to this entry this replica's log is purged.
+    pub purged: Option<u64>,
+}
+
+impl Retained {
+    /// Whether readers see no record.
+    pub fn is_empty(&self) -> bool {
+        self.newest.is_none_or(|(newest, _)| self.trimmed.is_some_and(|upto| newest <= upto))
+    }
+
+    /// The newest entry whose age matters: the seal, or the newest record.
+    pub fn last(&self) -> Option<u64> {
+        self.sealed.or(self.newest.map(|(newest, _)| newest))
+    }
+}
+
+impl Handle {
+    /// What this replica keeps.
+    pub fn retained(&self) -> Retained {
+        let group = &self.inner.group;
+        let (checkpointed, purged) = (group.checkpointed(), group.purged());
+        group.inspect(|machine| Retained {
+            trimmed: machine.trimmed(),
+            newest: machine.newest(),
+            sealed: machine.sealed().map(|sealed| sealed.end),
+            applied: machine.applied_index(),
+            checkpointed,
+            purged,
+        })
+    }
+
+    /// Trims the records up to the entry `upto`. Returns the entry up to which the shard is then trimmed. May be
+    /// repeated. Leader only.
+    #[boxed]
+    pub async fn trim(&self, upto: u64, deadline: Duration) -> Result<u64, AppendError> {
+        self.inner.appender.check_leads()?;
+        let leadership = self.leadership();
+        if !leadership.ready_here {
+            return Err(AppendError::Unavailable("earlier terms are not applied yet".to_owned()));
+        }
+        let retained = self.retained();
+        let is_last = retained.newest.is_some_and(|(newest, _)| newest <= upto);
+        // The entries after the last record have none, so they can be trimmed, too.
+        let upto = retained.applied.filter(|_| is_last).unwrap_or(upto);
+        let trim = async {
+            let command = command::trim(upto);
+            let proposal = self.inner.group.propose(command, Some(leadership.term)).await?;
+            let (_, reply) = proposal.await?;
+            match reply.outcome {
+                Outcome::Trimmed(upto) => Ok::<_, AppendError>(upto),
+                Outcome::NoEffect(closed) => Err(closed.into()),
+                // Any other reply is a bug.
+                other => Err(AppendError::Unknown(format!("a trim returned {other:?}"))),
+            }
+        };
+        let late = |_| Err(AppendError::Unknown("a trim timed out".to_owned()));
+        timeout(deadline, trim).await.unwrap_or_else(late)
+    }
+
+    /// Entry and stamp of the oldest record that readers see; `None` when there is none.
+    pub(super) async fn oldest(&self) -> Result<Option<(u64, Timestamp)>, ReadError> {
+        let group = &self.inner.group;
+        let look = |extent: Extent| async move { reader::oldest(group, &extent).await };
+        self.within_horizon(look).await
+    }
+
+    /// An entry up to which all records that readers see are stamped before `time`, and none behind it; `None` when
+    /// there is no such record.
+    #[boxed]
+    pub async fn last_before(&self, time: Timestamp) -> Result<Option<u64>, ReadError> {
+        let retained = self.retained();
+        if retained.is_empty() {
+            return Ok(None);
+        }
+        if let Some((newest, arrival)) = retained.newest
+            && arrival < time
+        {
+            return Ok(Some(newest));
+        }
+        if self.oldest().await?.is_none_or(|(_, arrival)| arrival >= time) {
+            return Ok(None);
+        }
+        let group = &self.inner.group;
+        let seek = |extent: Extent| async move { reader::seek_time(group, &extent, time).await };
+        let kept = self.within_horizon(seek).await?;
+        Ok(kept.index.checked_sub(1).filter(|&upto| Some(upto) > retained.trimmed))
+    }
+
+    /// Checkpoints the state into this replica's log, unless the newest checkpoint is as new.
+    #[boxed]
+    pub async fn checkpoint(&self) -> io::Result<()> {
+        self.inner.group.checkpoint().await
+    }
+
+    /// Purges this replica's log up to the newest checkpoint at or before the trim point. Returns the last purged
+    /// entry; `None` when there is nothing to purge.
+    #[boxed]
+    pub async fn purge_trimmed(&self, deadline: Duration) -> io::Result<Option<u64>> {
+        self.inner.group.purge_trimmed(deadline).await
+    }
+}

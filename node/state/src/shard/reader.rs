@@ -1,0 +1,285 @@
+//! Reads the applied part of a shard's log: pages of records, and the positions where reads begin.
+//!
+//! Invariant: a page contains only applied records between the shard's opening and its seal that are not trimmed, in
+//! order, and its `next` directly follows the last one. A page ends before a batch whose key is missing. Positions come
+//! from clients and may be anything. Must not know who leads.
+
+use std::io;
+
+use tristream_log::{Entry, EntryKind};
+use tristream_proto::domain::{
+    Batch, Record, RecordPosition, SequenceNumber, StoredRecord, Timestamp,
+};
+
+use super::command::{self, Outline};
+use super::keys::ShardKeys;
+use super::{Page, ReadError};
+
+/// Bytes of log that are read at a time. The first read is small, because a page may need only one record.
+const FIRST_READ_BYTES: usize = 256 << 10;
+const READ_BYTES_MAX: usize = 4 << 20;
+/// How many reads of the log one page may take, so that entries without records cannot delay a reader for ever.
+const READS_PER_PAGE_MAX: usize = 64;
+/// Bytes of log that are read to find the first append after an index: one entry, sometimes a few.
+const PROBE_BYTES: usize = 4 << 10;
+
+/// The applied part of a group's log.
+pub(super) trait Entries: Sync {
+    /// Applied entries from `from` up to about `bytes_max`, at least one where there is one.
+    fn read(
+        &self,
+        from: u64,
+        bytes_max: usize,
+    ) -> impl Future<Output = io::Result<Vec<Entry>>> + Send;
+
+    /// The first entry whose stamp is not before `time`, or an entry without a stamp directly before it; `None` when
+    /// all stamps are before `time`.
+    fn find(&self, time: Timestamp) -> impl Future<Output = io::Result<Option<u64>>> + Send;
+}
+
+/// The part of a log that holds the shard's records, according to the applied entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Extent {
+    /// The shard's starting number: all others differ in counter and record second.
+    pub(super) first: SequenceNumber,
+    /// The entry that opened the shard; appends before it stored nothing. `None`: the shard is not open.
+    pub(super) begin: Option<u64>,
+    /// The first entry that is not trimmed. A reader before it continues here.
+    pub(super) kept_from: u64,
+    /// The newest applied entry.
+    pub(super) applied: Option<u64>,
+    /// The entry that sealed the shard; appends after it stored nothing.
+    pub(super) seal: Option<u64>,
+}
+
+impl Extent {
+    /// Index after the last entry that may be read.
+    pub(super) fn end(&self) -> u64 {
+        let applied = self.applied.map_or(0, |applied| applied + 1);
+        applied.min(self.seal.unwrap_or(u64::MAX))
+    }
+
+    /// The arrival time of the records that an entry stored; `None` if it stored none.
+    fn stored(&self, entry: &Entry) -> Result<Option<Timestamp>, ReadError> {
+        if entry.kind != EntryKind::Command {
+            return Ok(None);
+        }
+        match command::outline(&entry.payload).map_err(|e| damaged(entry, e))? {
+            Outline::Append { arrival, .. } => {
+                Ok(self.begin.is_some_and(|begin| entry.id.index >= begin).then_some(arrival))
+            }
+            Outline::Seal { .. }
+            | Outline::Inherit
+            | Outline::Trim { .. }
+            | Outline::Fence { .. } => Ok(None),
+        }
+    }
+}
+
+/// Records of `extent` from `from` on: at most `count_max` and about `bytes_max` bytes of data and
+/// keys, but at least one record where there is one.
+pub(super) async fn page(
+    log: &impl Entries,
+    keys: &ShardKeys,
+    extent: &Extent,
+    from: RecordPosition,
+    count_max: usize,
+    bytes_max: usize,
+) -> Result<Page, ReadError> {
+    let next = from.max(RecordPosition { index: extent.kept_from, position: 0 });
+    let page = Page { next, ..Page::default() };
+    let mut filling = Filling { extent, page, bytes: 0, count_max: count_max.max(1), bytes_max };
+    let mut read_bytes = FIRST_READ_BYTES;
+    let end = extent.end();
+    for _ in 0..READS_PER_PAGE_MAX {
+        let begin = filling.page.next.index;
+        if begin >= end {
+            break;
+        }
+        let mut room = true;
+        for entry in read_from(log, begin, read_bytes).await? {
+            // The log may have grown, and the shard been sealed, since the extent was looked up.
+            if entry.id.index >= end {
+                break;
+            }
+            room = filling.take(&entry, keys).await?;
+            if !room {
+                break;
+            }
+        }
+        if !room {
+            break;
+        }
+        read_bytes = (read_bytes * 2).min(READ_BYTES_MAX);
+    }
+    let mut page = filling.page;
+    page.at_tip = page.next.index >= end;
+    page.at_end = extent.seal.is_some_and(|seal| page.next.index >= seal);
+    Ok(page)
+}
+
+/// The first record stamped at or after `time`; where the next record will be when there is none.
+///
+/// The log finds it by the stamps of its entries, which never fall among those that stored records. Appends that came
+/// before the shard was opened, and stored nothing, may have later stamps.
+pub(super) async fn seek_time(
+    log: &impl Entries,
+    extent: &Extent,
+    time: Timestamp,
+) -> Result<RecordPosition, ReadError> {
+    let end = extent.end();
+    let found = log.find(time).await;
+    let found = found.map_err(|e| ReadError::Damaged(format!("looking for {}: {e}", time.0)))?;
+    let mut index = found.map_or(end, |index| index.clamp(extent.kept_from.min(end), end));
+    while let Some((append, arrival)) = first_append(log, extent, index, end).await? {
+        if arrival >= time {
+            return Ok(RecordPosition { index: append, position: 0 });
+        }
+        index = append + 1;
+    }
+    Ok(RecordPosition { index: end, position: 0 })
+}
+
+/// Entry and stamp of the oldest record that was not trimmed; `None` when there is none.
+pub(super) async fn oldest(
+    log: &impl Entries,
+    extent: &Extent,
+) -> Result<Option<(u64, Timestamp)>, ReadError> {
+    first_append(log, extent, extent.kept_from, extent.end()).await
+}
+
+/// The stamp of the first record at or after `from` that was not trimmed; `None` when there is none. It decodes no
+/// records.
+pub(super) async fn arrival_from(
+    log: &impl Entries,
+    extent: &Extent,
+    from: RecordPosition,
+) -> Result<Option<Timestamp>, ReadError> {
+    let (mut index, end) = (from.index.max(extent.kept_from), extent.end());
+    if index == from.index && from.position > 0 && index < end {
+        let entry = &read_from(log, index, 1).await?[0];
+        if extent.stored(entry)?.is_some()
+            && let Ok(Outline::Append { arrival, count }) = command::outline(&entry.payload)
+            && from.position < count
+        {
+            return Ok(Some(arrival));
+        }
+        index += 1;
+    }
+    Ok(first_append(log, extent, index, end).await?.map(|(_, arrival)| arrival))
+}
+
+/// Index and arrival of the first append in `from..end`.
+async fn first_append(
+    log: &impl Entries,
+    extent: &Extent,
+    mut from: u64,
+    end: u64,
+) -> Result<Option<(u64, Timestamp)>, ReadError> {
+    while from < end {
+        for entry in read_from(log, from, PROBE_BYTES).await? {
+            if entry.id.index >= end {
+                return Ok(None);
+            }
+            if let Some(arrival) = extent.stored(&entry)? {
+                return Ok(Some((entry.id.index, arrival)));
+            }
+            from = entry.id.index + 1;
+        }
+    }
+    Ok(None)
+}
+
+/// At least one entry, the first of which is at `begin`, without holes.
+async fn read_from(
+    log: &impl Entries,
+    begin: u64,
+    bytes_max: usize,
+) -> Result<Vec<Entry>, ReadError> {
+    let entries = log
+        .read(begin, bytes_max)
+        .await
+        .map_err(|e| ReadError::Damaged(format!("reading entries from {begin}: {e}")))?;
+    let in_place = (begin..).zip(&entries).all(|(index, entry)| entry.id.index == index);
+    if entries.is_empty() || !in_place {
+        return Err(ReadError::Damaged(format!("entries from {begin} are missing")));
+    }
+    Ok(entries)
+}
+
+fn damaged(entry: &Entry, error: impl std::fmt::Display) -> ReadError {
+    ReadError::Damaged(format!("entry {}: {error}", entry.id.index))
+}
+
+/// The records of an encrypted entry. The log has verified its checksum, so a failure is not damage that it could repair.
+async fn decrypt(entry: &Entry, epoch: u32, keys: &ShardKeys) -> Result<Batch, ReadError> {
+    let key = keys.load(epoch).await?;
+    command::decrypt(&entry.payload, &key, keys.shard).ok_or_else(|| {
+        let index = entry.id.index;
+        ReadError::Unavailable(format!("entry {index} does not decrypt with data key {epoch}"))
+    })
+}
+
+/// A page under construction.
+struct Filling<'a> {
+    extent: &'a Extent,
+    page: Page,
+    bytes: usize,
+    count_max: usize,
+    bytes_max: usize,
+}
+
+impl Filling<'_> {
+    /// Adds the records of the entry at `next`, as many as fit. Returns `false` when the page is full.
+    async fn take(&mut self, entry: &Entry, keys: &ShardKeys) -> Result<bool, ReadError> {
+        let begin = self.page.next;
+        assert_eq!(begin.index, entry.id.index, "entries come without holes");
+        if self.extent.stored(entry)?.is_some() {
+            let epoch = command::key_epoch(&entry.payload).map_err(|e| damaged(entry, e))?;
+            let batch = match epoch {
+                None => command::batch(&entry.payload).map_err(|e| damaged(entry, e))?,
+                Some(_) if self.page.records.len() >= self.count_max => return Ok(false),
+                Some(epoch) => match decrypt(entry, epoch, keys).await {
+                    // The next read begins here, and reports the error.
+                    Err(_) if !self.page.records.is_empty() => return Ok(false),
+                    batch => batch?,
+                },
+            };
+            for (position, record) in (0u32..).zip(batch.records).skip(begin.position as usize) {
+                self.page.next.position = position;
+                if self.is_full_for(&record) {
+                    return Ok(false);
+                }
+                if epoch.is_some() {
+                    self.page.encrypted.resize(self.page.records.len(), false);
+                    self.page.encrypted.push(true);
+                }
+                self.push(record, batch.arrival);
+            }
+        }
+        self.page.next = RecordPosition { index: entry.id.index + 1, position: 0 };
+        Ok(true)
+    }
+
+    fn is_full_for(&self, record: &Record) -> bool {
+        let taken = self.page.records.len();
+        taken >= self.count_max || (taken > 0 && self.bytes + record.bytes() > self.bytes_max)
+    }
+
+    fn push(&mut self, record: Record, arrival: Timestamp) {
+        self.bytes += record.bytes();
+        self.page.records.push(StoredRecord {
+            sequence_number: SequenceNumber {
+                counter: self.page.next.counter(),
+                record_second: arrival.seconds(),
+                ..self.extent.first
+            },
+            arrival,
+            partition_key: record.partition_key,
+            data: record.data,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests;

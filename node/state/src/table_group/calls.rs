@@ -1,0 +1,168 @@
+//! The responses to recent writes, by which a repeated call is recognized. Pure.
+//!
+//! Invariant: a call is remembered for 60 seconds, or under pressure for at least [`REMEMBERED_MIN`]. Instead of
+//! forgetting one earlier, the leader refuses new ones. Must not know what a call does.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+use tristream_base::planted;
+use tristream_tables::{Call, Response};
+
+use super::batch;
+
+/// How long a call is remembered under any load.
+pub const REMEMBERED_MIN: Duration = Duration::from_secs(10);
+const REMEMBERED_MS: u64 = 60_000;
+const BYTES_MAX: usize = 32 << 20;
+/// The memory that a call takes besides the body of its response.
+const CALL_BYTES: usize = 128;
+
+/// Identifies all attempts of one call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CallId(pub [u8; 16]);
+
+impl CallId {
+    /// The id of a call that its sender knows as `name`. Calls that differ in anything else get different ids.
+    pub fn of(call: &Call, name: &[u8]) -> CallId {
+        let Call { account, region, operation, body, is_internal } = call;
+        let mut hash = Sha256::new_with_prefix([u8::from(*is_internal)]);
+        for part in [account.as_bytes(), region.as_bytes(), operation.as_bytes(), name, body] {
+            hash.update((part.len() as u64).to_le_bytes());
+            hash.update(part);
+        }
+        let hash = hash.finalize();
+        CallId(std::array::from_fn(|at| hash[at]))
+    }
+}
+
+/// The remembered calls.
+#[derive(Default)]
+pub(super) struct Calls {
+    responses: BTreeMap<CallId, Response>,
+    /// The time of each call, oldest first.
+    times_ms: VecDeque<(u64, CallId)>,
+    bytes: usize,
+}
+
+fn cost(response: &Response) -> usize {
+    CALL_BYTES + response.body.len()
+}
+
+impl Calls {
+    pub(super) fn get(&self, id: CallId) -> Option<&Response> {
+        self.responses.get(&id).filter(|_| !planted!(ForgottenCall))
+    }
+
+    /// Remembers the calls of a batch, and forgets those that are old at its time.
+    pub(super) fn add(&mut self, calls: &[batch::Call], now_ms: u64) -> Result<(), &'static str> {
+        for call in calls {
+            let id = CallId(call.id[..].try_into().map_err(|_| "a call has an invalid id")?);
+            let status = call.status.try_into().map_err(|_| "a call has an invalid status")?;
+            // A slice would keep the whole buffer of its entry alive.
+            let response = Response { status, body: Bytes::copy_from_slice(&call.body) };
+            self.bytes += cost(&response);
+            match self.responses.insert(id, response) {
+                Some(former) => self.bytes -= cost(&former),
+                None => self.times_ms.push_back((now_ms.saturating_sub(call.age_ms), id)),
+            }
+        }
+        let (count, bytes) = self.after_forgetting(now_ms);
+        self.times_ms.drain(..count).for_each(|(_, id)| drop(self.responses.remove(&id)));
+        self.bytes = bytes;
+        Ok(())
+    }
+
+    /// Whether no further call can be remembered at this time.
+    pub(super) fn is_full(&self, now_ms: u64) -> bool {
+        self.after_forgetting(now_ms).1 > BYTES_MAX
+    }
+
+    /// How many of the oldest calls are forgotten at this time, and the bytes of the others.
+    fn after_forgetting(&self, now_ms: u64) -> (usize, usize) {
+        let (mut count, mut bytes) = (0, self.bytes);
+        for (time_ms, id) in &self.times_ms {
+            let kept_ms =
+                if bytes > BYTES_MAX { REMEMBERED_MIN.as_millis() as u64 } else { REMEMBERED_MS };
+            if now_ms.saturating_sub(*time_ms) <= kept_ms {
+                break;
+            }
+            (count, bytes) = (count + 1, bytes - self.responses.get(id).map_or(0, cost));
+        }
+        (count, bytes)
+    }
+
+    /// All calls, for a checkpoint.
+    pub(super) fn all(&self, now_ms: u64) -> impl Iterator<Item = batch::Call> {
+        self.times_ms.iter().filter_map(move |(time_ms, id)| {
+            let age_ms = now_ms.saturating_sub(*time_ms);
+            Some(batch::Call { age_ms, ..batch::Call::new(*id, self.responses.get(id)?) })
+        })
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl batch::Call {
+    pub(super) fn new(id: CallId, response: &Response) -> batch::Call {
+        let (id, body) = (Bytes::copy_from_slice(&id.0), response.body.clone());
+        batch::Call { id, status: response.status.into(), body, age_ms: 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn call(id: u8, bytes: usize) -> batch::Call {
+        batch::Call::new(CallId([id; 16]), &Response { status: 200, body: vec![0; bytes].into() })
+    }
+
+    fn known(calls: &Calls) -> Vec<u8> {
+        (0..10).filter(|id| calls.get(CallId([*id; 16])).is_some()).collect()
+    }
+
+    #[test]
+    fn a_call_is_remembered_for_a_minute() {
+        let mut calls = Calls::default();
+        calls.add(&[call(1, 2)], 1_000).unwrap();
+        calls.add(&[call(2, 2)], 61_000).unwrap();
+        assert_eq!(known(&calls), [1, 2]);
+        calls.add(&[], 61_001).unwrap();
+        assert_eq!((known(&calls), calls.bytes()), (vec![2], CALL_BYTES + 2));
+    }
+
+    #[test]
+    fn a_full_memory_refuses_calls_instead_of_forgetting_recent_ones() {
+        let mut calls = Calls::default();
+        calls.add(&[call(1, BYTES_MAX / 2), call(2, 2)], 0).unwrap();
+        assert!(!calls.is_full(0));
+        calls.add(&[call(3, BYTES_MAX / 2)], 10_000).unwrap();
+        assert!(calls.is_full(10_000) && !calls.is_full(10_001));
+        assert_eq!(known(&calls), [1, 2, 3]);
+        calls.add(&[], 10_001).unwrap();
+        assert_eq!(known(&calls), [2, 3], "it forgets no more than it must");
+    }
+
+    #[test]
+    fn calls_that_differ_in_any_part_have_different_ids() {
+        let changes: [fn(&mut Call); 6] = [
+            |_| {},
+            |call| call.account.push('x'),
+            |call| call.region.push('x'),
+            |call| call.operation.push('x'),
+            |call| call.body = "x".into(),
+            |call| call.is_internal = true,
+        ];
+        let ids = changes.iter().flat_map(|change| {
+            let mut call = Call::default();
+            change(&mut call);
+            [CallId::of(&call, b""), CallId::of(&call, b"x")]
+        });
+        assert_eq!(ids.collect::<std::collections::BTreeSet<_>>().len(), 12);
+    }
+}

@@ -1,0 +1,30 @@
+//! The tables outside a running group: in a backup, in the log of a stopped node, and in the log of a restored one.
+
+use std::io;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use tristream_log::GroupLog;
+use tristream_proto::domain::NodeId;
+use tristream_raft::{Machine as _, Pieces, Rebuild};
+
+use super::machine::Machine;
+
+/// The rows after all entries of an old log, committed or not, in the form that a backup has; and why they are those of
+/// an earlier time, if the log shows it. A damaged entry makes all later ones void.
+pub async fn replay(old: Pieces<'_>) -> io::Result<(Bytes, Option<&'static str>)> {
+    let Rebuild { machine, last, damaged, .. } =
+        Rebuild::replay(Machine::in_memory()?, old, None).await?;
+    let empty = last.is_none().then_some("this node had not received them");
+    let damage = (damaged > 0).then_some("their log is damaged, so later changes were left out");
+    Ok((machine.export()?, empty.or(damage)))
+}
+
+/// Writes a log that consists of a checkpoint of the rows that a backup has.
+pub async fn from_backup(rows: Bytes, log: GroupLog, voters: [NodeId; 3]) -> io::Result<()> {
+    let mut machine = Machine::in_memory()?;
+    machine.restore(rows).map_err(io::Error::other)?;
+    let mut rebuild = Rebuild::replay(machine, futures::stream::empty().boxed(), Some(log)).await?;
+    rebuild.finish(Vec::new(), voters).await?;
+    rebuild.purge().await
+}
