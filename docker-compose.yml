@@ -6,7 +6,6 @@
 
 x-node: &node
   image: tristream:latest
-  build: .
   # A small init as process 1 passes signals on and reaps.
   init: true
   # A container that `docker kill` or `docker stop` ended stays down until it is started again.
@@ -40,6 +39,8 @@ x-environment: &environment
 services:
   az-a:
     <<: *node
+    # The other services run the image that this one builds.
+    build: .
     environment:
       <<: *environment
       TRISTREAM_AZ: az-a
