@@ -5,15 +5,15 @@
 //!
 //! | part | file |
 //! |---|---|
-//! | what ran, and how to repeat it | `proof/head.rs` |
-//! | each promise in words, and the sentence on top | `proof/verdicts.rs`, `proof/wording.rs` |
-//! | the steps that show a breach | `proof/story.rs` |
-//! | who watched the nodes when, and their faults | `proof/nodes.rs` |
-//! | shards from birth to close, and their leaders | `proof/shards.rs` |
-//! | the calls of each producer; times without acks | `proof/calls.rs`; `proof/gaps.rs` |
-//! | how far each reader is behind | `proof/readers.rs` |
-//! | one HTML file, of the scripts in `proof/page/` | `proof/page.rs` |
-//! | a small SVG picture | `proof/picture.rs` |
+//! | what ran, and how to repeat it | `report/head.rs` |
+//! | each promise in words, and the sentence on top | `report/verdicts.rs`, `report/wording.rs` |
+//! | the steps that show a breach | `report/story.rs` |
+//! | who watched the nodes when, and their faults | `report/nodes.rs` |
+//! | shards from birth to close, and their leaders | `report/shards.rs` |
+//! | the calls of each producer; times without acks | `report/calls.rs`; `report/gaps.rs` |
+//! | how far each reader is behind | `report/readers.rs` |
+//! | one HTML file, of the scripts in `report/page/` | `report/page.rs` |
+//! | a small SVG picture | `report/picture.rs` |
 
 mod calls;
 mod gaps;

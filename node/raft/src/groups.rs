@@ -511,7 +511,7 @@ impl Groups {
             false => doubted.extend(self.ids()),
         }
         let is_unled = |group: &Arc<dyn Peer>| {
-            // The other nodes serve a group that has stopped here, and `placement` opens it again.
+            // The other nodes serve a group that has stopped here, and `replicas` opens it again.
             group.led_by().is_none()
                 && group.standing() != Standing::Stopped
                 && !group.is_retired()

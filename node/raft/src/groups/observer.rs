@@ -20,7 +20,7 @@ pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
     loop {
         sleep_until(now).await;
         let Some(groups) = groups() else { return };
-        // Without its metadata group a node would serve ever older stream data. `placement` opens those of shards again.
+        // Without its metadata group a node would serve ever older stream data. `replicas` opens those of shards again.
         if let Some(reason) = groups.status(GroupId::META).and_then(|status| status.stopped) {
             return groups.inner.tasks.failed(Kind::Metadata, reason);
         }

@@ -1,6 +1,6 @@
 //! `Shards`: the shards that are open on this node, by their Raft group.
 //!
-//! Invariant: a group has at most one appender here. Must not know why a shard is opened or destroyed (`placement`).
+//! Invariant: a group has at most one appender here. Must not know why a shard is opened or destroyed (`replicas`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
