@@ -114,10 +114,10 @@ fn aws_doors(named: &Named) -> Vec<Door> {
                     doors.push(door(operation.name, request, false));
                 }
             }
+            ("firehose" | "lambda", _) => {}
             (name, _) => panic!("this test does not know how to call the service {name}"),
         }
     }
-    // These two services are not part of the library that the tests link.
     let operations = |service: &str| source(&format!("node/api/src/services/{service}/mod.rs"));
     for name in declared(&operations("firehose"), "Operation::new(\"", "\"") {
         let (target, body) =

@@ -15,7 +15,6 @@ use futures::future::{ready, select_ok};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
-use tonic::Code;
 use tonic::transport::Endpoint;
 use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
@@ -119,8 +118,6 @@ impl Dialer {
             .await?
         {
             Ok(found) => found,
-            // The unit tests of Raft serve no other service.
-            Err(status) if cfg!(test) && status.code() == Code::Unimplemented => return Ok(stream),
             Err(status) if status.source().is_some() => return Err(io::Error::other(status)),
             Err(status) => return Err(io::Error::other(status.message())),
         };

@@ -88,6 +88,15 @@ async fn serve(peer: Peer, connection: DuplexStream) {
                         std::future::ready(Ok::<_, Status>(Response::new(answers)))
                     });
                 let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
+                let probe = tower::service_fn(|_: Request<wire::ProbeRequest>| {
+                    let (cluster, az) = ("test".to_owned(), "az-2".to_owned());
+                    let identity = wire::ProbeResponse { cluster, az, ..Default::default() };
+                    std::future::ready(Ok::<_, Status>(Response::new(identity)))
+                });
+                if request.uri().path().ends_with("/Probe") {
+                    let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
+                    return Ok(grpc.unary(probe, request).await);
+                }
                 io::Result::Ok(match request.uri().path().ends_with("/ForwardPuts") {
                     true => grpc.streaming(puts, request).await,
                     false => Status::unimplemented("a call").into_http(),
