@@ -87,9 +87,8 @@ class Container:
 
     def is_ready(self):
         assert self.process.poll() is None, f"{self.name} has exited"
-        probe = self.spec["readinessProbe"]["httpGet"]
-        assert probe["path"] == "/readyz?whole", "plain /readyz succeeds while a node lags"
-        return http(self.url(probe["port"]) + probe["path"])[0] == 200
+        probes = [self.spec[it]["httpGet"] for it in ("startupProbe", "readinessProbe")]
+        return all(http(self.url(it["port"]) + it["path"])[0] == 200 for it in probes)
 
 
 def containers(release, secrets, ports, *values):

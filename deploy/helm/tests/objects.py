@@ -1,7 +1,9 @@
 """What Kubernetes does with the objects of the chart."""
 
+import http.server
 import pathlib
 import re
+import threading
 
 from kubernetes import SECURED, SIX, WORKERS, ZONE_LABEL, ZONES, pod_name
 from processes import until
@@ -81,6 +83,14 @@ def test_pods_land_in_their_zones_and_get_names_before_they_are_ready(release):
     until("clients reach only the ready node", lambda: published("ts") == {"ts-az-c-0"})
 
 
+def test_only_a_starting_node_must_be_whole_to_get_clients(release):
+    [node] = release.render()["StatefulSet", "ts-az-a"]["spec"]["template"]["spec"]["containers"]
+    assert node["readinessProbe"]["httpGet"]["path"] == "/readyz"
+    startup = node["startupProbe"]
+    assert startup["httpGet"]["path"] == "/readyz?whole", "plain /readyz succeeds while a node lags"
+    assert startup["failureThreshold"] * startup["periodSeconds"] > 30 * 86_400
+
+
 def budget_counts(release, **counts):
     path = release.path("poddisruptionbudgets/ts", "policy")
     until(f"the budget has {counts}",
@@ -139,6 +149,24 @@ def test_only_removed_nodes_are_scaled_away(release):
     until("the last pods stop", lambda: release.stopping() == ["az-a-1", "az-b-1", "az-c-1"])
 
 
+def serve_nodes(release, lagging):
+    """Returns the URL of an HTTP proxy that responds in place of the nodes."""
+    domain = f"ts-nodes.{release.namespace}.svc"
+    nodes = {f"http://{pod_name(it)}.{domain}:4567/readyz": it for it in release.nodes}
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            url, _, query = self.path.partition("?")
+            assert "Authorization" not in self.headers
+            lags = url not in nodes or ("whole" in query and nodes[url] in lagging)
+            self.send_response_only(503 if lags else 200)
+            self.end_headers()
+
+    server = http.server.HTTPServer(("127.0.0.1", 0), Handler)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return f"http://127.0.0.1:{server.server_port}"
+
+
 class Upgrade:
     """A running `helm upgrade` or `helm rollback`, whose job has a pod that has not started."""
 
@@ -164,11 +192,13 @@ class Upgrade:
         token = kubernetes.create(release.path(f"serviceaccounts/{account}/token"), {})
         self.token = token["status"]["token"]
 
-    def start_job(self):
+    def start_job(self, lagging=()):
         [container] = self.pod["spec"]["containers"]
         rights = self.release.kubernetes.kubeconfig(self.release.namespace, self.token)
         words = container["command"] + container["args"]
-        self.job = self.release.processes.start("job", *words, env=rights)
+        env = {it["name"]: it["value"] for it in container["env"] if it["name"] != "HOME"}
+        env["HTTP_PROXY"] = serve_nodes(self.release, lagging)
+        self.job = self.release.processes.start("job", *words, env=env | rights)
 
     def replace(self, node):
         """Expects that this pod alone stops, and returns its successor, which is not ready."""
@@ -237,6 +267,12 @@ def test_an_upgrade_stops_at_a_pod_that_does_not_return_and_is_rolled_back(relea
     upgrade.start_job()
     assert upgrade.job.status() == 1 and not release.stopping()
     release.set_ready("az-c")
+
+    # Nor does it if they are ready, but lag.
+    release.set_ready("az-b")
+    upgrade.start_job(lagging=["az-a", "az-c"])
+    assert upgrade.job.status() == 1 and not release.stopping()
+    release.set_ready("az-b", ready=False)
 
     rollback = Upgrade(release, [
         "helm", "rollback", "ts", "1", "--namespace", release.namespace,

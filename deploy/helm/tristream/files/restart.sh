@@ -1,10 +1,10 @@
 #!/bin/sh
 # Restarts the outdated ones among these pods one at a time, and fails at the first that does not become whole.
-# A pod is ready exactly when its node is whole.
+# A ready pod may have fallen behind since its start, so the node is asked too.
 #
-#   restart.sh NAMESPACE SECONDS POD...
+#   NODES_DOMAIN=DOMAIN restart.sh NAMESPACE SECONDS POD...
 set -eu
-namespace=$1 limit=$2
+namespace=$1 limit=$2 domain=${NODES_DOMAIN:?}
 shift 2
 pods=$*
 
@@ -35,12 +35,14 @@ is_observed() {
 ready='{.status.conditions[?(@.type=="Ready")].status}{.metadata.deletionTimestamp}'
 revision='{.metadata.labels.controller-revision-hash}'
 
+# The image need not have another HTTP client than kubectl, which sends no credentials without TLS.
 is_whole() {
-    [ "$(get pod "$1" "$ready")" = True ]
+    [ "$(get pod "$1" "$ready")" = True ] \
+        && kubectl --server "http://$1.$domain:4567" --request-timeout 10s get --raw '/readyz?whole' >/dev/null
 }
 
 is_back() {
-    [ "$(get pod "$1" "$revision $ready")" = "$wanted True" ]
+    [ "$(get pod "$1" "$revision $ready")" = "$wanted True" ] && is_whole "$1"
 }
 
 # Unlike a deletion, an eviction respects the disruption budget, even while a machine is being drained.

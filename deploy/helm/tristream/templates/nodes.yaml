@@ -102,10 +102,18 @@ spec:
             {{- if .Values.tlsSecret }}
             - { name: tls, containerPort: 6567 }
             {{- end }}
-          readinessProbe:
+          # The disruption budget counts a restarted node only once it is whole.
+          startupProbe:
             httpGet: { path: "/readyz?whole", port: kinesis }
             periodSeconds: 5
             # The response takes over 2 s while another node hangs.
+            timeoutSeconds: 5
+            # Copying a volume may take days, and a restart would not help.
+            failureThreshold: 1000000
+          # A node that lags later, or receives replicas, keeps its clients.
+          readinessProbe:
+            httpGet: { path: /readyz, port: kinesis }
+            periodSeconds: 5
             timeoutSeconds: 5
           lifecycle:
             preStop:

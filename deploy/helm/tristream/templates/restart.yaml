@@ -60,6 +60,7 @@ spec:
           env:
             # For the cache of kubectl.
             - { name: HOME, value: /tmp }
+            - { name: NODES_DOMAIN, value: {{ include "tristream.domain" . | quote }} }
           resources:
             requests: { cpu: 50m, memory: 64Mi }
           {{- include "tristream.container" . | nindent 10 }}
