@@ -14,6 +14,7 @@ pub mod group;
 mod kept;
 mod liveness;
 mod notes;
+mod recovery;
 mod replicas;
 pub mod tables;
 
@@ -29,6 +30,7 @@ use tristream_client::domain::{HashKey, HashKeyRange, Shard};
 pub use copies::Copy;
 pub use liveness::Hope;
 pub use notes::{Aside, CLIENTS, LAB};
+pub use recovery::Recovery;
 pub use replicas::{Census, Promotion, Replica, Replicas};
 
 /// A history that several clients write to. Its lock is never held across an await.
@@ -244,6 +246,8 @@ pub struct History {
     pub tables: tables::Calls,
     /// The batches and positions of a consumer group.
     pub group: group::Group,
+    /// The recovery from a lost majority, if there was one.
+    pub recovery: Option<Recovery>,
     notes: notes::Notes,
     recorded: Option<Recorded>,
     /// Only where records expire and the time is known.
@@ -272,6 +276,7 @@ impl History {
             tables: tables::Calls::default(),
             group: group::Group::default(),
             notes: notes::Notes::default(),
+            recovery: None,
             recorded: None,
             kept: None,
         }

@@ -22,6 +22,7 @@
 //! | a consumer group gets every record, parents first | `promises/groups_deliver_in_order.rs` |
 //! | its batches are repeated whole, and never overlap | `promises/batches_repeat_whole.rs` |
 //! | its deposed members cannot commit, and its positions never fall | `promises/old_epochs_are_fenced.rs` |
+//! | a recovery loses only what no survivor had | `promises/after_recovery.rs` |
 
 pub mod history;
 pub mod losses;

@@ -23,6 +23,8 @@ const TAG_APPEND: u8 = 1;
 pub(super) struct Block {
     /// Number of the segment that it was written for.
     pub(super) segment: u64,
+    /// Its number in the whole log.
+    pub(super) number: u64,
     pub(super) entries: Vec<Entry>,
     /// Where the next one begins.
     pub(super) end: usize,
@@ -52,11 +54,11 @@ pub(super) fn block(bytes: &[u8], at: usize) -> Option<Block> {
     }
     let frames = u32_at(bytes, at + 4)? as usize;
     let payload_bytes = usize::try_from(u64_at(bytes, at + 24)?).ok()?;
-    let segment = u64_at(bytes, at + 32)?;
+    let (number, segment) = (u64_at(bytes, at + 8)?, u64_at(bytes, at + 32)?);
     let heads = (0..frames).map(|frame| at + HEAD * (frame + 1));
     let entries = heads.filter_map(|head| entry(bytes, head)).collect();
     let end = (at + HEAD * (frames + 1)).checked_add(payload_bytes)?;
-    Some(Block { segment, entries, end: end.checked_next_multiple_of(ALIGN)? })
+    Some(Block { segment, number, entries, end: end.checked_next_multiple_of(ALIGN)? })
 }
 
 fn entry(bytes: &[u8], head: usize) -> Option<Entry> {

@@ -21,6 +21,7 @@ use tristream_state::metadata::View;
 use super::blocks::Copy;
 use super::encryption::Secrecy;
 use super::names::{first_in, node_of};
+use super::recoverer::Call;
 
 /// The name of the main stream.
 pub(super) const STREAM: &str = "orders";
@@ -68,6 +69,7 @@ pub(super) struct Board {
     pub(super) shard_count: u32,
     state: Mutex<State>,
     secrecy: Mutex<Secrecy>,
+    recovery: Mutex<Call>,
 }
 
 struct State {
@@ -119,11 +121,16 @@ impl Board {
             shard_count,
             state: Mutex::new(state),
             secrecy: Mutex::default(),
+            recovery: Mutex::default(),
         }))
     }
 
     pub(super) fn secrecy(&self) -> MutexGuard<'_, Secrecy> {
         self.secrecy.lock()
+    }
+
+    pub(super) fn recovery(&self) -> MutexGuard<'_, Call> {
+        self.recovery.lock()
     }
 
     /// Sets the newest view, and the [`Board::removals`].
@@ -247,11 +254,13 @@ impl Board {
         self.state.lock().waits_for = what;
     }
 
-    /// The newest record acked on a shard.
+    /// The newest record acked on a shard, apart from those that a recovery has lost.
     pub(super) fn newest_ack(&self, shard: &str) -> Option<SequenceNumber> {
         let state = self.state.lock();
         let acked = state.history.events().filter_map(|event| match event {
-            Event::Acked(_, position) if position.shard == shard => Some(&position.number),
+            Event::Acked(id, at) if at.shard == shard && !state.history.is_lost(*id, at) => {
+                Some(&at.number)
+            }
             _ => None,
         });
         acked.max().cloned()

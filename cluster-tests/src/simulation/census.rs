@@ -53,7 +53,12 @@ impl Cluster {
     pub(super) fn observe(&mut self, board: &Board, is_news: bool) {
         board.change_history(|history| {
             self.note_marks(history);
-            if !self.growth.view.layout.is_empty() {
+            if self.recovery.is_under_way() {
+                // A recovery names voters that are still empty.
+                let now = history.events().len();
+                history.replicas.moved.values_mut().for_each(|since| *since = since.or(Some(now)));
+                self.observer.moves.clear();
+            } else if !self.growth.view.layout.is_empty() {
                 if is_news {
                     self.note_orders(board, history);
                 }

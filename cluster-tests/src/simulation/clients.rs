@@ -35,7 +35,7 @@ pub(super) const PUT_PAUSE_MAX_MS: u64 = 80;
 /// No delayed call takes effect later than this.
 const SETTLED_AFTER: Duration = Duration::from_secs(8);
 /// The name of the reader that reads during the run.
-const LIVE: &str = "live";
+pub(super) const LIVE: &str = "live";
 
 pub(super) fn native_client() -> Result<Client, Error> {
     client_over(|connection| connection)

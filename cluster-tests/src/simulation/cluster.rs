@@ -25,6 +25,7 @@ use super::inject::{SOON_MS, STOP_MAX_MS};
 use super::names::{AZS, name};
 use super::onlooker::Onlooker;
 use super::place::{Ended, Place, RESERVE_BYTES};
+use super::recovery::Recovery;
 use super::replacement::Replacement;
 use super::watched::WatchedDisk;
 
@@ -104,6 +105,7 @@ pub(super) struct Cluster {
     pub(super) armed: Vec<Fault>,
     pub(super) replacement: Replacement,
     pub(super) growth: Growth,
+    pub(super) recovery: Recovery,
     pub(super) observer: Observer,
     coverage: BTreeMap<String, u64>,
     /// Violations by the nodes.
@@ -160,6 +162,7 @@ impl Cluster {
             armed: Vec::new(),
             replacement: Replacement::default(),
             growth: Growth::new(nodes),
+            recovery: Recovery::default(),
             observer: Observer::default(),
             coverage: BTreeMap::new(),
             violations: Vec::new(),
@@ -283,6 +286,7 @@ impl Cluster {
         }
         self.fire_armed();
         self.operate();
+        self.follow_recovery(board);
         Ok(())
     }
 
@@ -377,6 +381,11 @@ impl Cluster {
                 if reason.contains("was removed") && self.growth.was_asked_to_leave(node) =>
             {
                 self.count("removed_nodes_stopped", 1);
+            }
+            Ended::Failed(reason) | Ended::NotStarted(reason)
+                if self.replace_damaged(node, &reason) => {}
+            Ended::Failed(reason) if self.recovery.explains(&reason) => {
+                self.count("recovery_restarts", 1);
             }
             Ended::Failed(reason) => {
                 self.violate(format!("{} stopped itself: {reason}", name(node)));

@@ -24,7 +24,7 @@ use super::names::{kinesis_address, next_in};
 use crate::clients::event_stream::{Answer, EventStream, Message, subscribe};
 
 /// The name of the reader.
-const READER: &str = "fan_out";
+pub(super) const READER: &str = "fan_out";
 const PAUSE: Duration = Duration::from_millis(150);
 /// Time limit for the next event: idle subscriptions get one every 5 s.
 const SILENCE: Duration = Duration::from_secs(6);

@@ -6,6 +6,8 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
+use super::damage::{self, FileKind, Harm};
+
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
 /// Node `n` is in zone `n % 3`, and its successors keep its number. In a run with three nodes, 3 at the end of a cut link
@@ -71,6 +73,18 @@ pub enum Fault {
     OldDisk { node: usize, age: u64, back_after: u64 },
     /// A node's disk is copied, and after `age` the copy starts as another process on another host.
     SecondCopy { node: usize, age: u64 },
+    /// A node is killed or loses power, and one of its files is damaged. If it refuses to start, an operator replaces it.
+    DamagedFile {
+        node: usize,
+        file: FileKind,
+        harm: Harm,
+        #[serde(default)]
+        power_loss: bool,
+        back_after: u64,
+    },
+    /// One node in each of these zones is lost for good, and the first two share a group. An operator starts at least
+    /// `waiting` empty nodes under their names, and calls `recover`. At most once in a run.
+    LostMajority { zones: Vec<usize>, waiting: usize },
     /// A node loses power when a move reaches this step, after `skip` moves have passed it.
     CrashInMove {
         step: Step,
@@ -131,6 +145,10 @@ pub enum Victim {
 pub enum Milestone {
     /// Every new node runs under its id, so its moves begin.
     Admitted,
+    /// A replica is being moved, or none has been for five seconds.
+    Moving,
+    /// The operator has confirmed the recovery.
+    Recovering,
     /// The view has no moves left, and no node that is lost or leaving.
     Whole,
 }
@@ -169,6 +187,8 @@ impl Fault {
             "add_node",
             "remove_node",
             "lost_node",
+            "damaged_file",
+            "lost_majority",
         ]
         .into_iter()
     }
@@ -206,6 +226,8 @@ impl Fault {
             Fault::AddNode { .. } => "add_node",
             Fault::RemoveNode { .. } => "remove_node",
             Fault::LostNode { .. } => "lost_node",
+            Fault::DamagedFile { .. } => "damaged_file",
+            Fault::LostMajority { .. } => "lost_majority",
             Fault::Wait { .. } => "wait",
         }
     }
@@ -236,6 +258,7 @@ impl Fault {
             | Fault::ClockDrift { node, .. }
             | Fault::LostDisk { node, .. }
             | Fault::OldDisk { node, .. }
+            | Fault::DamagedFile { node, .. }
             | Fault::SecondCopy { node, .. } => vec![node],
             Fault::PowerLossEverywhere { .. }
             | Fault::ClockJumpEverywhere { .. }
@@ -243,6 +266,7 @@ impl Fault {
             | Fault::AddNode { .. }
             | Fault::RemoveNode { .. }
             | Fault::LostNode { .. }
+            | Fault::LostMajority { .. }
             | Fault::Wait { .. } => Vec::new(),
         }
     }
@@ -286,6 +310,7 @@ pub fn schedule(seed: u64, span_ms: u64, storm: Storm) -> Vec<Event> {
     }
     let rotten = rot_on_one_node(&mut random, &mut events);
     events.extend(replacements(seed, span_ms, rotten));
+    damage::add_to(&mut events, seed, span_ms);
     events.extend(all_clocks_set(seed, span_ms));
     events.sort_by_key(|event| event.at);
     events
@@ -402,7 +427,7 @@ fn power_lost_again(random: &mut SmallRng, at: u64, fault: &Fault) -> Option<Eve
     random.random_bool(0.3).then_some(Event { at, fault })
 }
 
-fn draw(random: &mut SmallRng) -> Fault {
+pub(super) fn draw(random: &mut SmallRng) -> Fault {
     let node = random.random_range(0..3);
     let other = (node + random.random_range(1..3)) % 3;
     let lasts = random.random_range(100..4_000);
@@ -485,6 +510,7 @@ mod tests {
     fn every_kind_is_drawn() {
         let events =
             (0..50).flat_map(|seed| super::super::with_growth(mixed(seed), seed, 20_000, None));
+        let events = events.chain(super::super::with_recovery(1, 20_000));
         let drawn: BTreeSet<&str> = events.map(|event| event.fault.kind()).collect();
         assert_eq!(drawn, Fault::kinds().chain(["wait"]).collect());
     }

@@ -20,7 +20,7 @@ const SWITCH_OFF_MS: u64 = 2_000;
 /// What a node is to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It has not been added yet.
+    /// It has not been added yet, or was lost with a majority.
     Absent,
     Joining,
     Member,
@@ -167,7 +167,7 @@ impl Cluster {
 
     /// Follows the newest view, and tells the clients what they need of it. Returns whether it has changed.
     pub(super) fn follow_view(&mut self, board: &Board) -> bool {
-        if !self.growth.is_on() {
+        if !self.growth.is_on() || self.recovery.is_under_way() {
             return false;
         }
         let before = self.growth.view.clone();

@@ -1,4 +1,5 @@
-//! Adds nodes, removals and losses to the faults of a seed, and spreads these faults over the nodes of each zone.
+//! Adds nodes, removals and losses to the faults of a seed, and spreads these faults over the nodes of each zone. Also
+//! draws the seeds that lose a majority.
 //!
 //! Pure. Invariant: it has random numbers of its own, so the faults keep their kinds, zones and times. Must not know how a
 //! fault is carried out.
@@ -6,7 +7,7 @@
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::fault::{Event, Fault, Milestone, Step, Victim, back_after};
+use super::fault::{Event, Fault, Milestone, Step, Victim, back_after, draw};
 
 /// Lets one seed of three grow to between four and nine nodes. A run that begins with `nodes` nodes adds none.
 pub fn with_growth(
@@ -49,6 +50,48 @@ pub fn with_growth(
     }
     events.sort_by_key(|event| event.at);
     events
+}
+
+/// Whether this seed loses a majority, as one of eight does.
+pub fn recovers(seed: u64) -> bool {
+    SmallRng::seed_from_u64(seed ^ 0x2ec0).random_ratio(1, 8)
+}
+
+/// All faults of such a seed. Only the lost nodes lose data.
+pub fn with_recovery(seed: u64, span_ms: u64) -> Vec<Event> {
+    let random = &mut SmallRng::seed_from_u64(seed ^ 0x2ec1);
+    let count = random.random_range(1..=9_usize).max(3);
+    let (spared, step) = (random.random_range(0..3), random.random_range(1..3));
+    let mut at = random.random_range(span_ms / 6..=span_ms / 2);
+    let mut events: Vec<_> = (3..count).map(|node| (0, Fault::AddNode { node })).collect();
+    events.push((0, Fault::Wait { until: Milestone::Admitted }));
+    if count > 3 {
+        events.push((0, Fault::Wait { until: Milestone::Moving }));
+        at = if random.random() { at } else { random.random_range(0..300) };
+    }
+    if random.random_ratio(2, 3) {
+        let lasts = random.random_range(0..=at);
+        let lag = |node| match random.random_range(0..3) {
+            0 => Fault::Isolate { node, clients: false, lasts },
+            1 => Fault::PowerLoss { nodes: vec![node], back_after: lasts },
+            _ => Fault::SlowZone { node, at_least: 150, lasts },
+        };
+        events.extend((spared..count).step_by(3).map(lag).map(|fault| (at - lasts, fault)));
+    }
+    let mut zones = vec![(spared + step) % 3, (spared + 3 - step) % 3];
+    zones.extend((spared + 3 < count && random.random_ratio(1, 4)).then_some(spared));
+    events.push((at, Fault::LostMajority { zones, waiting: random.random_range(0..3) }));
+    events.push((at, Fault::Wait { until: Milestone::Recovering }));
+    for _ in 0..random.random_range(0..=span_ms / 600) {
+        let mut fault = draw(random);
+        fault.targets().into_iter().for_each(|node| *node = random.random_range(0..count));
+        let times = if random.random() { at..=at + 1_000 } else { 0..=span_ms };
+        if !matches!(fault, Fault::Rot { .. } | Fault::EmptyDisk { .. }) {
+            events.push((random.random_range(times), fault));
+        }
+    }
+    events.sort_by_key(|(at, _)| *at);
+    events.into_iter().map(|(at, fault)| Event { at, fault }).collect()
 }
 
 /// A node is removed or lost. Half of the time a crash hits one of its moves.

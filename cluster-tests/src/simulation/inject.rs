@@ -73,6 +73,10 @@ impl Cluster {
                 self.runs(node)
             }
             Fault::LostDisk { node, back_after } => self.destroy_disk(node, back_after),
+            Fault::DamagedFile { node, file, harm, power_loss, back_after } => {
+                self.damage_file(node, (file, harm), power_loss, back_after)
+            }
+            Fault::LostMajority { zones, waiting } => self.lose_majority(&zones, waiting),
             Fault::AddNode { node } => self.add_node(node),
             Fault::RemoveNode { node, cancel_after } => self.remove_node(node, cancel_after),
             Fault::LostNode { node } => self.lose_node(node),

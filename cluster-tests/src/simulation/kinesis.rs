@@ -38,7 +38,7 @@ pub(super) const EXPIRED: &str = "ExpiredIteratorException";
 /// The refusal of a `SequenceNumberForOrdering`.
 const NOT_ORDERED: &str = "ExclusiveMinimumSequenceNumber";
 /// The name of the reader.
-const READER: &str = "kinesis";
+pub(super) const READER: &str = "kinesis";
 
 /// Attempts of one call.
 const ATTEMPTS: u32 = 3;

@@ -22,6 +22,7 @@ use super::clients::{linked_client, stored};
 use super::dynamodb;
 use super::link::Link;
 use super::names::AZS;
+use super::recoverer::Stage;
 
 const GROUP: &str = "group";
 const MEMBERS: usize = 2;
@@ -109,6 +110,13 @@ impl Worker<'_> {
         loop {
             let batch = match member.next().await {
                 Ok(batch) => batch,
+                // The tables have fallen back to before the group was created.
+                Err(error)
+                    if error.to_string().contains("was deleted")
+                        && self.board.recovery().stage >= Stage::Confirmed =>
+                {
+                    return Ok(());
+                }
                 Err(error) if error.retry() == Retry::Never => bail!("a member stopped: {error}"),
                 Err(_) => continue,
             };

@@ -12,6 +12,9 @@
 //! | faults, read from a script | `script.rs` |
 //! | carries out each fault | `inject.rs` |
 //! | lost, old and copied disks, and what an operator does about them | `replacement.rs` |
+//! | truncated, zeroed and deleted files | `damage.rs` |
+//! | the loss of a majority, and the nodes that take its place | `recovery.rs` |
+//! | calls `recover`, and checks that streams and readers go on | `recoverer.rs` |
 //! | additions, removals and losses of nodes, drawn from a seed | `growth_faults.rs` |
 //! | what an operator does about them | `growth.rs` |
 //! | the names of nodes, and which one a client reaches | `names.rs` |
@@ -49,6 +52,7 @@ mod census;
 mod clients;
 mod cluster;
 mod crowd;
+mod damage;
 mod dynamodb;
 mod encryption;
 mod fan_out;
@@ -66,6 +70,8 @@ mod operator;
 pub mod pinned;
 mod place;
 mod plant;
+mod recoverer;
+mod recovery;
 mod replacement;
 mod report;
 mod resharder;
@@ -82,8 +88,9 @@ mod tuner;
 mod watched;
 mod world;
 
+pub use damage::{FileKind, Harm};
 pub use fault::{Event, Fault, Milestone, Step, Storm, Victim, schedule};
-pub use growth_faults::with_growth;
+pub use growth_faults::{recovers, with_growth, with_recovery};
 pub use plant::Plant;
 pub use report::{EVERYWHERE, Report, Sum};
 pub use run::{Settings, older_nodes, retention_seconds, run, workloads};

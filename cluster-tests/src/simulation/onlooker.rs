@@ -74,7 +74,7 @@ impl Cluster {
             match (std::mem::replace(was_down, !state.running), state.running) {
                 (false, false) => {
                     let how = match self.growth.standings[node] {
-                        Standing::Lost => "is lost for good",
+                        Standing::Lost | Standing::Absent => "is lost for good",
                         Standing::Removed => "has been removed",
                         _ if state.lost_power => "loses power",
                         _ => "goes down",
@@ -167,6 +167,8 @@ fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, Stri
         | Fault::AddNode { .. }
         | Fault::RemoveNode { .. }
         | Fault::LostNode { .. }
+        | Fault::DamagedFile { .. }
+        | Fault::LostMajority { .. }
         | Fault::Wait { .. } => return None,
         Fault::Isolate { node, clients: true, lasts } => {
             on(Cut, node, lasts, "is cut off from nodes and clients")

@@ -20,12 +20,11 @@ const PAUSE: Duration = Duration::from_millis(80);
 /// Longest pause between two streams.
 const PAUSE_MAX_MS: u64 = 3_000;
 
-/// Creates and deletes streams until the audit.
-pub(super) async fn operator(seed: u64, board: Arc<Board>) -> turmoil::Result {
+/// Creates and deletes streams until the audit. Their names count up from `number`.
+pub(super) async fn operator(seed: u64, mut number: u64, board: Arc<Board>) -> turmoil::Result {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x0e7);
     board.reached(Phase::Storm).await;
     let client = native_client()?;
-    let mut number = 0;
     let mut asked: BTreeMap<u64, BTreeSet<u32>> = BTreeMap::new();
     while board.phase() < Phase::Audit {
         let began = board.phase();

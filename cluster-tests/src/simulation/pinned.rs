@@ -11,7 +11,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 30] = planted![
+pub const PLANTED: [(&str, &str); 31] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -32,6 +32,7 @@ pub const PLANTED: [(&str, &str); 30] = planted![
     "split-without-seal",
     "version-raised-early",
     "stale-directory-that-votes",
+    "shortened-log-that-votes",
     "addressee-unchecked",
     "learner-promoted-early",
     "learner-counts-in-a-quorum",

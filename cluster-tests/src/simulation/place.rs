@@ -33,6 +33,7 @@ pub(super) const DATA_DIR: &str = "/data";
 pub(super) const RESERVE_BYTES: u64 = 64 << 20;
 /// The folder of a node's log.
 pub(super) const LOG_DIR: &str = "/data/log";
+pub(super) const WATERMARK: &str = "/data/watermark";
 
 /// Metrics of the nodes that count as coverage.
 const COUNTED: [(&str, &str); 8] = [
@@ -45,6 +46,11 @@ const COUNTED: [(&str, &str); 8] = [
     ("trims", "tristream_trims_total"),
     ("purges", "tristream_purges_total"),
 ];
+
+/// The synced identity of a disk's data directory.
+pub(super) fn identity_on(disk: &SimulatedDisk) -> Option<Identity> {
+    toml::from_slice(&disk.synced(&Path::new(DATA_DIR).join("identity.toml")).ok()?).ok()
+}
 
 /// How a node stopped by itself.
 pub(super) enum Ended {
@@ -161,10 +167,8 @@ impl Place {
     }
 
     /// The node id that the data directory has.
-    fn id(&self) -> Option<NodeId> {
-        let bytes =
-            self.disk().restarted().synced(&Path::new(DATA_DIR).join("identity.toml")).ok()?;
-        toml::from_str::<Identity>(std::str::from_utf8(&bytes).ok()?).ok()?.node()
+    pub(super) fn id(&self) -> Option<NodeId> {
+        identity_on(&self.disk())?.node()
     }
 
     /// Runs an older program until the node restarts. Call it before the first start.

@@ -1,4 +1,4 @@
-//! Lost, old and copied disks, and the operator who deals with them as the manual says.
+//! Lost, old, damaged and copied disks, and the operator who deals with them as the manual says.
 //!
 //! Invariants: one node at a time loses its memory, and only while no other one has damaged bits, so no group loses a
 //! disk that it needs; a process runs on an outdated copy only while every running peer knows that it is outdated. Must
@@ -11,6 +11,7 @@ use tristream_base::disk::SimulatedDisk;
 use tristream_client::domain::NodeId;
 
 use super::cluster::{Cluster, SYNC_MIN, Undo};
+use super::damage::{self, FileKind, Harm};
 use super::fault::Milestone;
 use super::inject::SOON_MS;
 use super::names::{AZS, id_of, name};
@@ -39,6 +40,8 @@ enum Stage {
     Copied(Snapshot, u64),
     /// The node runs on the copy, and must be refused.
     Stale(Snapshot),
+    /// The node with this id starts with a damaged file, and may refuse to.
+    Damaged(NodeId, FileKind),
     /// The node waits for a successor, or for its moves.
     Joining,
 }
@@ -80,6 +83,7 @@ impl Replacement {
         let stage = match self.stage {
             Stage::Whole | Stage::Copied(..) => None,
             Stage::Stale(_) => Some("runs on an old copy of its disk"),
+            Stage::Damaged(..) => Some("has a damaged file"),
             Stage::Joining => Some("has lost its data and is being replaced"),
         };
         let twin = self.twin.as_ref().filter(|twin| twin.running.is_some());
@@ -114,7 +118,50 @@ impl Cluster {
         can_spare
     }
 
-    fn swap_disk(&mut self, node: usize, disk: SimulatedDisk, back_after: u64) {
+    /// The fault `damaged_file`. The node must have opened its log, which repairs an earlier damage to its watermark.
+    pub(super) fn damage_file(
+        &mut self,
+        node: usize,
+        (file, harm): (FileKind, Harm),
+        loses_power: bool,
+        back_after: u64,
+    ) -> bool {
+        let is_free = self.damaged().next().is_none() && self.can_spare(node);
+        let Some((id, _)) = self.places[node].window().mark().filter(|_| is_free) else {
+            return false;
+        };
+        match loses_power {
+            true => self.power_loss(&[(node, back_after)]),
+            false => self.process_crash(node, back_after),
+        };
+        let disk = self.places[node].disk();
+        let Some(disk) = damage::damaged_copy(&disk, (file, harm), loses_power, &mut self.random)
+        else {
+            return false;
+        };
+        self.swap_disk(node, disk, back_after);
+        self.count(&format!("damaged_{}", serde_json::json!(file).as_str().unwrap_or_default()), 1);
+        (self.replacement.node, self.replacement.stage) = (node, Stage::Damaged(id, file));
+        true
+    }
+
+    /// Replaces the node if a damaged file is its `reason` not to start, and returns whether it is.
+    pub(super) fn replace_damaged(&mut self, node: usize, reason: &str) -> bool {
+        let Stage::Damaged(id, file) = self.replacement.stage else { return false };
+        if self.replacement.node != node || !file.explains(reason) {
+            return false;
+        }
+        tracing::info!(node, reason, "the operator replaces a damaged directory");
+        self.count("shortened_logs_refused", reason.contains("is stale").into());
+        if !file.holds_entries() {
+            return self.destroy_disk(node, SOON_MS);
+        }
+        self.places[node].flags.lock().rejoin = Some(id);
+        self.replacement.stage = Stage::Joining;
+        true
+    }
+
+    pub(super) fn swap_disk(&mut self, node: usize, disk: SimulatedDisk, back_after: u64) {
         self.power_loss(&[(node, back_after)]);
         self.heal_disk(node);
         disk.set_sync_latency(self.random.random(), SYNC_MIN, self.sync_max);
@@ -213,6 +260,13 @@ impl Cluster {
                 self.process_crash(self.replacement.node, SOON_MS);
                 self.rejoin();
             }
+            Stage::Damaged(_, file)
+                if self.places[self.replacement.node].window().mark().is_some() =>
+            {
+                self.rotten = file.holds_entries().then_some(self.replacement.node);
+                self.count("damaged_files_tolerated", 1);
+                self.replacement.stage = Stage::Whole;
+            }
             Stage::Joining if self.is_replaced() => {
                 tracing::info!(node = self.replacement.node, "the node is whole again");
                 self.count("nodes_replaced", 1);
@@ -251,7 +305,15 @@ impl Cluster {
 
     /// What has yet to happen before the changes of nodes reach this milestone.
     pub(super) fn awaits(&self, milestone: Milestone) -> Option<String> {
-        self.replacement_awaits(milestone).or_else(|| self.growth.awaits(milestone))
+        match milestone {
+            Milestone::Moving => {
+                self.growth.view.moves().next().is_none().then(|| "no move".into())
+            }
+            Milestone::Recovering => self.recovery.awaits(milestone),
+            _ => (self.recovery.awaits(milestone))
+                .or_else(|| self.replacement_awaits(milestone))
+                .or_else(|| self.growth.awaits(milestone)),
+        }
     }
 
     fn replacement_awaits(&self, milestone: Milestone) -> Option<String> {
@@ -260,6 +322,7 @@ impl Cluster {
         let what = match stage {
             Stage::Whole => return None,
             Stage::Copied(..) | Stage::Stale(_) => "has not been refused",
+            Stage::Damaged(..) => "has neither started nor refused its damaged file",
             Stage::Joining if !is_admitted => "has not been admitted",
             Stage::Joining if milestone == Milestone::Admitted => return None,
             Stage::Joining => "has not received all its replicas",

@@ -34,7 +34,7 @@ pub struct Report {
 }
 
 /// Events that a sweep must show, besides a fault of each kind.
-const MUST_HAPPEN: [&str; 52] = [
+const MUST_HAPPEN: [&str; 56] = [
     "acked_records",
     "terms",
     "elections",
@@ -74,6 +74,10 @@ const MUST_HAPPEN: [&str; 52] = [
     "moves_for_repair",
     "stale_directories_refused",
     "second_copies_refused",
+    "shortened_logs_refused",
+    "damaged_files_tolerated",
+    "recoveries",
+    "lost_nodes_refused",
     "table_calls",
     "table_calls_refused",
     "table_calls_repeated",

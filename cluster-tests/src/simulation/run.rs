@@ -22,6 +22,7 @@ use tristream_checker::promises::{self, About, Verdict, three_copies_again};
 use tristream_checker::recording::{self, FaultNote};
 use tristream_client::domain::Durability;
 use tristream_client::recording::Note;
+use tristream_state::metadata::{View, cluster_version};
 
 use super::blocks::Copy;
 use super::board::{Board, Phase, STREAM};
@@ -31,6 +32,7 @@ use super::fault::{Event, Fault, Milestone};
 use super::names::{AZS, NODES_MAX, name};
 use super::onlooker::Onlooker;
 use super::plant::Plant;
+use super::recoverer::{self, Stage, interrupted, reading};
 use super::report::Report;
 use super::script::Workload;
 use super::trace::Trace;
@@ -53,6 +55,9 @@ const AUDIT_MAX_MS: u64 = 60_000;
 /// A lost node is replaced within this time: ten seconds of silence, perhaps twice, and the moves.
 const REPLACED_MAX_MS: u64 = 40_000;
 const REPLACED: &str = "every node replaced, added, removed or repaired";
+const RECOVERED: &str = "the lost majority recovered";
+/// How long faults wait for a move to begin.
+const MOVING_MAX_MS: u64 = 5_000;
 /// The clients of the tables have finished within this time of the audit.
 const SERVED_MAX_MS: u64 = 30_000;
 const SERVED: &str = "the tables and consumer groups served";
@@ -98,6 +103,10 @@ pub struct Settings {
 }
 
 impl Settings {
+    fn recovers(&self) -> bool {
+        self.script.iter().any(|event| matches!(event.fault, Fault::LostMajority { .. }))
+    }
+
     /// The number of nodes, with those that the faults add.
     fn places(&self) -> usize {
         let added = self.script.iter().filter_map(|event| match event.fault {
@@ -168,6 +177,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     let zones = (0..settings.places()).map(|node| (name(node), AZS[node % 3]));
     board.change_history(|history| history.replicas.zones.extend(zones));
     cluster.begin_older(&settings.older);
+    cluster.recovery.is_planned = settings.recovers();
     let level = settings.durability.unwrap_or_default();
     for place in &cluster.places {
         place.durability.get_or_init(|| level);
@@ -193,7 +203,14 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if settings.plant.is_none() && trace.lost_memories() > 0 {
         violations.push("a node was said to have lost memory, and had not".to_owned());
     }
-    let verdicts = board.change_history(|history| losses::verdicts(history, level, verdicts));
+    if settings.plant.is_none() && trace.has_diverged() {
+        violations.push("histories_differ between a replica and its leader".to_owned());
+    }
+    let verdicts = board.change_history(|history| match history.recovery {
+        Some(_) => promises::after_recovery::verdicts(history, verdicts),
+        None => losses::verdicts(history, level, verdicts),
+    });
+    board.count("records_lost_with_a_majority", board.with_history(History::lost_acks) as u64);
     let losses = settings.durability.map(|level| board.with_history(|it| Losses::of(it, level)));
     losses.iter().flat_map(Losses::notes).for_each(|note| board.aside(note));
     if settings.history.is_some() {
@@ -241,8 +258,11 @@ fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
         all.push(clients::producer(number, seed, board.clone()).boxed_local());
     }
     all.push(kinesis::producer(seed, board.clone()).boxed_local());
+    if settings.recovers() {
+        return all.into_iter().chain([auditor]).chain(recovery_clients(settings, board)).collect();
+    }
     all.push(clients::reader(board.clone()).boxed_local());
-    all.push(operator::operator(seed, board.clone()).boxed_local());
+    all.push(operator::operator(seed, 0, board.clone()).boxed_local());
     all.push(resharder::resharder(seed, board.clone()).boxed_local());
     all.push(tuner::tuner(seed, board.clone()).boxed_local());
     all.push(kinesis::reader(seed, board.clone()).boxed_local());
@@ -260,6 +280,25 @@ fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
         Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
         Workload::Renewal => None,
+    }));
+    all
+}
+
+/// The further clients of a run that loses a majority. None of them insists on settings or items that may fall back.
+fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
+    let seed = settings.seed;
+    let mut all = vec![
+        recoverer::run(board.clone()).boxed_local(),
+        clients::reader(board.clone()).boxed_local(),
+        reading(board, kinesis::READER, kinesis::reader(seed, board.clone())),
+        reading(board, fan_out::READER, fan_out::reader(seed, board.clone())),
+        interrupted(board, move |it, again| operator::operator(seed, 1_000 * u64::from(again), it)),
+        interrupted(board, move |it, _| resharder::resharder(seed, it)),
+    ];
+    all.extend(settings.workloads.iter().filter_map(|workload| match workload {
+        Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
+        Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
+        Workload::Table | Workload::Renewal => None,
     }));
     all
 }
@@ -282,6 +321,15 @@ fn phases(
             until(cluster, ENCRYPTED_MAX_MS, board, |_| board.secrecy().from.is_some())?;
         }
     }
+    if settings.recovers() {
+        // Any founder may be the only survivor.
+        let knows = |view: Arc<View>| {
+            view.cluster_version == cluster_version::NEWEST && view.stream(&board.stream).is_some()
+        };
+        let all_know =
+            |it: &Cluster| (0..3).all(|node| it.places[node].window().view().is_some_and(knows));
+        until(cluster, FORMING_MAX_MS, board, all_know)?;
+    }
     for node in AZS.len()..settings.nodes {
         cluster.add_node(node);
     }
@@ -300,7 +348,9 @@ fn phases(
         while let Some(event) = events.next_if(|event| begin + event.at <= cluster.now()) {
             if let Fault::Wait { until: milestone } = event.fault {
                 let paused = cluster.now();
-                until(cluster, REPLACED_MAX_MS, board, |it| it.awaits(milestone).is_none())?;
+                let most_ms =
+                    if milestone == Milestone::Moving { MOVING_MAX_MS } else { REPLACED_MAX_MS };
+                until(cluster, most_ms, board, |it| it.awaits(milestone).is_none())?;
                 begin += cluster.now() - paused;
                 continue;
             }
@@ -317,6 +367,13 @@ fn phases(
         step(cluster, board)?;
     }
     cluster.mend();
+    let unrecovered = |_: &Cluster| {
+        let call = board.recovery();
+        matches!(call.stage, Stage::Lost | Stage::Confirmed).then(|| call.waits_for.clone())
+    };
+    if settings.recovers() && !hope(cluster, board, RECOVERED, REPLACED_MAX_MS, unrecovered)? {
+        return Ok(());
+    }
     board.enter(Phase::Calm);
     until(cluster, CALM_MIN_MS, board, |_| false)?;
     let unreplaced = |cluster: &Cluster| cluster.awaits(Milestone::Whole);
@@ -328,7 +385,9 @@ fn phases(
         let unread = |_: &Cluster| (board.phase() != Phase::Done).then(|| board.waits_for());
         hope(cluster, board, WHOLE, AUDIT_MAX_MS, unread)?;
         // A cluster has no tables while one of its nodes runs an older program.
-        if !settings.workloads.is_empty() && !cluster.places.iter().any(|place| place.is_older()) {
+        if (!settings.workloads.is_empty() || settings.recovers())
+            && !cluster.places.iter().any(|place| place.is_older())
+        {
             hope(cluster, board, SERVED, SERVED_MAX_MS, |_| board.owed())?;
         }
     }

@@ -20,6 +20,9 @@ const LEADER_MOVED: &str = "leadership transferred to the preferred leader";
 /// The log line of a leader that takes another node for one that runs on an older copy of its disk.
 const MEMORY_LOST: &str = "a node has lost data";
 
+/// The log line of a replica whose leader lacks committed entries.
+const DIVERGED: &str = "histories differ";
+
 /// The log line of a replica of the tables that was too far behind for the leader's log.
 const TABLES_SNAPSHOT: &str = "installed a snapshot from the leader group=1000000000000";
 
@@ -30,11 +33,13 @@ pub(super) struct Trace {
     state: Arc<Mutex<State>>,
 }
 
+#[derive(Default)]
 struct State {
     hash: u64,
     lines: u64,
     leader_moves: u64,
     lost_memories: u64,
+    has_diverged: bool,
     table_snapshots: u64,
     line: String,
     file: Option<BufWriter<File>>,
@@ -44,10 +49,7 @@ impl Trace {
     /// A log down to `level`, also written to `file`, where one is given.
     pub(super) fn new(level: Level, file: Option<&Path>) -> io::Result<Trace> {
         let file = file.map(File::create).transpose()?.map(BufWriter::new);
-        let hash = 0xcbf2_9ce4_8422_2325;
-        let (lines, leader_moves, lost_memories, table_snapshots) = (0, 0, 0, 0);
-        let line = String::new();
-        let state = State { hash, lines, leader_moves, lost_memories, table_snapshots, line, file };
+        let state = State { hash: 0xcbf2_9ce4_8422_2325, file, ..State::default() };
         Ok(Trace { level, state: Arc::new(Mutex::new(state)) })
     }
 
@@ -71,6 +73,11 @@ impl Trace {
         self.state.lock().lost_memories
     }
 
+    /// Whether a replica has said that its history differs from its leader's.
+    pub(super) fn has_diverged(&self) -> bool {
+        self.state.lock().has_diverged
+    }
+
     /// How many snapshots the replicas of the tables have installed.
     pub(super) fn table_snapshots(&self) -> u64 {
         self.state.lock().table_snapshots
@@ -81,6 +88,7 @@ impl State {
     fn end_line(&mut self) {
         self.leader_moves += u64::from(self.line.contains(LEADER_MOVED));
         self.lost_memories += u64::from(self.line.contains(MEMORY_LOST));
+        self.has_diverged |= self.line.contains(DIVERGED);
         self.table_snapshots += u64::from(self.line.contains(TABLES_SNAPSHOT));
         self.line.push('\n');
         // FNV-1a over words: what matters is that it is the same everywhere, and quick.

@@ -2,7 +2,8 @@
 //!
 //! A copy counts once the disk has answered the sync that covers its block. Records that a power loss happens to leave
 //! do not count: a node that finds them writes and syncs them again before it reports them. Invariant: watching changes
-//! neither the results nor the timing of the disk. Must not know which records were acknowledged.
+//! neither the results nor the timing of the disk, except that the failure of a watermark's sync also hits the next sync.
+//! Must not know which records were acknowledged.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,7 +18,7 @@ use tristream_base::disk::{Disk, File, Open, SimulatedDisk, Space};
 
 use super::blocks::{self, Copy};
 use super::encryption::SECRET_FILE;
-use super::place::LOG_DIR;
+use super::place::{LOG_DIR, WATERMARK};
 
 /// Gets each copy when it is synced.
 pub(super) type Tell = Arc<dyn Fn(&Copy) + Send + Sync>;
@@ -48,6 +49,8 @@ struct Unsynced {
 
 impl WatchedDisk {
     pub(super) fn new(disk: SimulatedDisk, tell: Tell) -> WatchedDisk {
+        // It nearly always has unsynced writes, which would hide those of the log.
+        disk.leave_uncounted(Path::new(WATERMARK));
         WatchedDisk {
             disk,
             secrets: None,
@@ -124,7 +127,8 @@ impl Disk for WatchedDisk {
         }
         let file = self.disk.open(path, how)?;
         let unsynced = self.watch.of(path);
-        Ok(Arc::new(WatchedFile { file, unsynced, tell: self.watch.tell.clone() }))
+        let watermark_of = (path == Path::new(WATERMARK)).then(|| self.disk.clone());
+        Ok(Arc::new(WatchedFile { file, watermark_of, unsynced, tell: self.watch.tell.clone() }))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -157,6 +161,8 @@ impl Disk for WatchedDisk {
 
 struct WatchedFile {
     file: Arc<dyn File>,
+    /// The disk, if this file is its watermark.
+    watermark_of: Option<SimulatedDisk>,
     unsynced: Arc<Mutex<Unsynced>>,
     tell: Tell,
 }
@@ -201,6 +207,10 @@ impl File for WatchedFile {
             let synced = self.file.sync().await;
             // A failed sync has lost its writes, even if the next one succeeds.
             let covered = self.take(end);
+            // A node ignores this failure, so the fault has yet to hit the log.
+            if let (Err(_), Some(disk)) = (&synced, &self.watermark_of) {
+                disk.fail_syncs(1);
+            }
             synced?;
             covered.iter().for_each(|copy| (self.tell)(copy));
             Ok(())

@@ -10,6 +10,9 @@ pub(crate) static LINKS_AND_CLOCKS: LazyLock<Report> =
 pub(crate) static ROT: LazyLock<Report> =
     LazyLock::new(|| scripted("rot_under_the_longest_log.json"));
 pub(crate) static REPAIR: LazyLock<Report> = LazyLock::new(|| scripted("repair.json"));
+pub(crate) static DAMAGED_FILES: LazyLock<Report> =
+    LazyLock::new(|| scripted("damaged_files.json"));
+pub(crate) static RECOVERY: LazyLock<Report> = LazyLock::new(|| scripted("recovery_of_three.json"));
 pub(crate) static REPLACEMENTS: LazyLock<(Report, String)> =
     LazyLock::new(|| with_page(&["--script", &script("replacements.json")]));
 pub(crate) static THREE_SIX_THREE: LazyLock<(Report, String)> =
@@ -90,7 +93,15 @@ pub(crate) fn count<'a>(reports: impl IntoIterator<Item = &'a Report>, what: &st
 /// The sum of all scripted runs above.
 pub(crate) fn sum_of_scripts() -> Sum {
     let mut sum = Sum::default();
-    let single = [&*LINKS_AND_CLOCKS, &*ROT, &*REPAIR, &REPLACEMENTS.0, &THREE_SIX_THREE.0];
+    let single = [
+        &*LINKS_AND_CLOCKS,
+        &*ROT,
+        &*REPAIR,
+        &*DAMAGED_FILES,
+        &*RECOVERY,
+        &REPLACEMENTS.0,
+        &THREE_SIX_THREE.0,
+    ];
     single.into_iter().chain(DISKS.iter()).for_each(|report| sum.add(report));
     sum
 }

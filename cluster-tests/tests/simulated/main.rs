@@ -5,4 +5,5 @@ mod growth;
 mod lab;
 mod planted;
 mod planted_log;
+mod recovery;
 mod simulation;

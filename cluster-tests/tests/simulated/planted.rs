@@ -108,6 +108,9 @@ pinned! {
     // The third node runs an older program, which stops at the first command that it does not know.
     version_raised_early "version-raised-early",
     stale_directory_that_votes "stale-directory-that-votes",
+    // Two nodes acknowledge records without the third. One of them loses the end of its log, and starts beside the third
+    // while the other is down.
+    shortened_log_that_votes "shortened-log-that-votes",
     // In this script and the next, one of the two remaining voters loses power while the successor is a learner. The other
     // one must then acknowledge nothing.
     addressee_unchecked "addressee-unchecked",

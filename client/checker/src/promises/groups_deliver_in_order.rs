@@ -69,7 +69,7 @@ pub fn undelivered(history: &History) -> Option<&Position> {
 
 fn acks(history: &History) -> impl Iterator<Item = (RecordId, &Position)> {
     history.events().filter_map(|event| match event {
-        Event::Acked(id, position) => Some((*id, position)),
+        Event::Acked(id, position) if !history.is_lost(*id, position) => Some((*id, position)),
         _ => None,
     })
 }

@@ -6,6 +6,7 @@
 
 pub mod acked_records_survive;
 pub mod acks_are_durable;
+pub mod after_recovery;
 pub mod batches_repeat_whole;
 mod expired;
 pub mod groups_deliver_in_order;

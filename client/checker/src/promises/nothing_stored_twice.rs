@@ -2,7 +2,7 @@
 //! unknown outcome, over all shards and generations. All acknowledgements of a call name one place.
 //!
 //! A record that several calls send may be there once for each call. `acked_records_survive` checks that an
-//! acknowledged record is there at all.
+//! acknowledged record is there at all. A recovery from a lost majority forgets the calls before it.
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,7 +24,7 @@ struct Calls<'a> {
 pub fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new("nothing_stored_twice");
     let mut calls = vec![Calls::default(); history.intents().len()];
-    let mut copies: HashMap<(&'static str, RecordId), HashSet<&Position>> = HashMap::new();
+    let mut copies: HashMap<(&'static str, RecordId, bool), HashSet<&Position>> = HashMap::new();
     for event in history.events() {
         match event {
             Event::Sent(id) => {
@@ -49,13 +49,14 @@ pub fn check(history: &History) -> Verdict {
             }
             Event::Read(reader, stored) => {
                 if let Some(id) = history.find(&stored.data) {
-                    copies.entry((*reader, id)).or_default().insert(&stored.position);
+                    let key = (*reader, id, history.is_beyond_recovery(&stored.position));
+                    copies.entry(key).or_default().insert(&stored.position);
                 }
             }
             Event::Refused(_) | Event::SentAgain(_) | Event::ReadAll(..) | Event::Map(_) => {}
         }
     }
-    for ((reader, id), positions) in copies {
+    for ((reader, id, _), positions) in copies {
         let allowed = calls[id.0].may_store;
         verdict.check_about(positions.len() as u64 <= allowed, || {
             let places: Vec<String> = positions.iter().map(ToString::to_string).collect();

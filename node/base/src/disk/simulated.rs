@@ -104,6 +104,11 @@ impl SimulatedDisk {
         self.state().unsynced_bytes()
     }
 
+    /// Leaves this file out of `damage` and `unsynced_bytes`. It fails like any other.
+    pub fn leave_uncounted(&self, path: &Path) {
+        self.state().uncounted = Some(path.to_owned());
+    }
+
     /// How many syncs are held now.
     pub fn waiting_syncs(&self) -> usize {
         self.state().waiting_syncs

@@ -138,10 +138,20 @@ impl Run {
         Ok(self.seconds.map_or_else(written, |seconds| Ok(Some(seconds)))?.unwrap_or(SECONDS))
     }
 
+    /// Whether the seed loses a majority. None does in a run whose options fix the cluster or its faults.
+    fn recovers(&self, seed: u64) -> bool {
+        let is_fixed = self.script.is_some()
+            || self.plant.is_some()
+            || self.durability.is_some()
+            || self.shards.is_some()
+            || self.nodes.is_some();
+        !is_fixed && self.faults == Faults::Mixed && simulation::recovers(seed)
+    }
+
     /// A script's, or the seed's where there is none.
     pub(super) fn retention_seconds(&self, seed: u64) -> anyhow::Result<Option<u64>> {
         // A record that has expired could not be told from one that was lost.
-        if self.durability.is_some() || self.shards.is_some() {
+        if self.durability.is_some() || self.shards.is_some() || self.recovers(seed) {
             return Ok(None);
         }
         let script = self.script()?;
@@ -156,7 +166,7 @@ impl Run {
 
     /// A script's, or the seed's where there is none.
     pub(super) fn older(&self, seed: u64) -> anyhow::Result<Vec<usize>> {
-        if self.shards.is_some() || self.nodes > Some(3) {
+        if self.shards.is_some() || self.nodes > Some(3) || self.recovers(seed) {
             return Ok(Vec::new());
         }
         let script = self.script()?;
@@ -181,6 +191,7 @@ impl Run {
     pub(super) fn faults(&self, seed: u64) -> anyhow::Result<Vec<Event>> {
         let all = match self.script()? {
             Some(script) => script.events,
+            None if self.recovers(seed) => simulation::with_recovery(seed, self.seconds()? * 1000),
             None => {
                 let span_ms = self.seconds()? * 1000;
                 let events = simulation::schedule(seed, span_ms, self.faults.storm());

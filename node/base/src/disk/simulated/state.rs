@@ -56,6 +56,8 @@ pub(super) struct State {
     pub(super) syncs: u64,
     pub(super) waiting_syncs: usize,
     pub(super) damage: Damage,
+    /// The file that neither `damage` nor `unsynced_bytes` counts.
+    pub(super) uncounted: Option<PathBuf>,
     pub(super) faults: Faults,
 }
 
@@ -95,10 +97,16 @@ impl State {
             change.apply(&mut self.durable_names);
         }
         self.names = self.durable_names.clone();
-        for content in self.files.values_mut() {
-            content.lose_power(&mut random, &mut self.damage);
+        let (uncounted, mut ignored) = (self.uncounted_file(), Damage::default());
+        for (file, content) in &mut self.files {
+            let damage = if Some(*file) == uncounted { &mut ignored } else { &mut self.damage };
+            content.lose_power(&mut random, damage);
         }
         self.forget_unnamed();
+    }
+
+    fn uncounted_file(&self) -> Option<FileId> {
+        self.names.get(self.uncounted.as_ref()?).copied()
     }
 
     /// Removes files that no handle holds and that have no name, neither now nor after a power
@@ -174,7 +182,9 @@ impl State {
             Change::Write { bytes, .. } => bytes.len() as u64,
             Change::Cut { .. } => 0,
         };
-        self.files.values().flat_map(|content| &content.unsynced).map(bytes).sum()
+        let uncounted = self.uncounted_file();
+        let counted = self.files.iter().filter(|(file, _)| Some(**file) != uncounted);
+        counted.flat_map(|(_, content)| &content.unsynced).map(bytes).sum()
     }
 
     /// Bytes of all files that have a name or are open.
