@@ -4,14 +4,14 @@
 //! alone, so a repeated batch changes nothing.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use tristream_cli::http::{Limits, fetch};
-use tristream_cli::when;
+use tristream_cli::{durable, when};
 use tristream_client::Credentials;
 use tristream_jobs::prefix::is_key;
 use tristream_proto::sigv4;
@@ -83,7 +83,7 @@ fn write_file(root: &Path, key: &str, body: &[u8], reserve_bytes: u64) -> io::Re
     if !is_key(key) || key.starts_with(PARTIAL) {
         return Err(io::Error::other("the key is not a path within the bucket"));
     }
-    fs::create_dir_all(root)?;
+    durable::create_dir_all(root, 0o777)?;
     let (parents, name) = key.rsplit_once('/').unwrap_or(("", key));
     let mut parents = parents.split('/').filter(|name| !name.is_empty());
     let dir = parents.try_fold(root.to_owned(), |dir, name| subdirectory(&dir, name))?;
@@ -107,10 +107,9 @@ fn write_file(root: &Path, key: &str, body: &[u8], reserve_bytes: u64) -> io::Re
             )));
         }
         let partial = partial.join(format!("{:032x}", rand::random::<u128>()));
-        let mut file = File::create_new(&partial)?;
-        let written = file.write_all(body).and_then(|()| file.sync_all());
-        let named = written.and_then(|()| fs::rename(&partial, dir.join(name)));
-        named.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+        durable::write_via(&partial, &dir.join(name), body, 0o666, |from, to| {
+            fs::rename(from, to)
+        })?;
     }
     // Also if the file exists: the worker that wrote it, or its directories, may have died before this.
     dir.ancestors()

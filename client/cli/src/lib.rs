@@ -10,6 +10,7 @@ pub mod backup;
 mod bench;
 pub mod credentials;
 mod drain;
+pub mod durable;
 pub mod endpoints;
 mod fault;
 mod group;
@@ -19,6 +20,7 @@ mod moves;
 pub mod pid_file;
 mod put;
 mod recording;
+mod recover;
 pub mod remove;
 pub mod screen;
 pub mod secrets;
@@ -74,6 +76,8 @@ pub enum Command {
     Moves(moves::Args),
     /// Copy a running cluster into a directory, or verify such a backup.
     Backup(backup::Args),
+    /// Rebuild the shards that have lost two of their three nodes for good.
+    Recover(recover::Args),
     /// Inject network and process faults, and heal them.
     Fault(fault::Args),
     /// Measure a running cluster under load.
@@ -98,6 +102,7 @@ impl Command {
                 Command::Drain(args) => drain::run(args).await,
                 Command::Moves(args) => moves::run(args).await,
                 Command::Backup(args) => Box::pin(backup::run(args)).await,
+                Command::Recover(args) => recover::run(args).await,
                 Command::Fault(args) => fault::run(args).await,
                 Command::Bench(args) => bench::run(args).await,
             }

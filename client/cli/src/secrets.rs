@@ -2,9 +2,9 @@
 //!
 //! Invariants: only the owner can read them, a reader never sees a partial file, and [`ensure`] never replaces a secret.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
@@ -12,7 +12,7 @@ use rand::TryRngCore;
 use rand::rngs::OsRng;
 use tristream_security::{SECRET_BYTES, Secret, Secrets, authority};
 
-use crate::{credentials, text_file};
+use crate::{credentials, durable, text_file};
 
 /// The name of the file with the cluster secret.
 pub const SECRET: &str = "secret";
@@ -26,10 +26,15 @@ pub const WORKER: &str = "worker";
 /// Creates the directory and a random secret unless one exists, and updates the derived files. Processes that race all
 /// return the same secret.
 pub fn ensure(dir: &Path) -> anyhow::Result<Secrets> {
+    ensure_with(dir, &random()?.into())
+}
+
+/// Like [`ensure`], with `new` instead of a random secret.
+pub fn ensure_with(dir: &Path, new: &Secrets) -> anyhow::Result<Secrets> {
     if find(dir)?.is_none() {
-        let text = Secrets::from(random()?).text();
+        let text = new.text();
         let create = || {
-            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+            durable::create_dir_all(dir, 0o700)?;
             // A mounted volume exists already, and may belong to another user. The files are private in any case.
             let _ = fs::set_permissions(dir, Permissions::from_mode(0o700));
             // Unlike a rename, a link fails if its name is taken.
@@ -80,7 +85,7 @@ fn derive(dir: &Path, secrets: &Secrets) -> anyhow::Result<()> {
     update(dir, CREDENTIALS, &credentials::profile("default", &secrets.newest().root_key()))?;
     update(dir, AUTHORITY, &pem(secrets)?)?;
     let worker = dir.join(WORKER);
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(&worker);
+    let created = durable::create_dir_all(&worker, 0o700);
     created.with_context(|| format!("cannot create {}", worker.display()))?;
     // Every node has the oldest secret during a rotation.
     let key = secrets.all().last().unwrap_or(secrets.newest()).worker_key();
@@ -107,11 +112,7 @@ fn write(
 ) -> io::Result<()> {
     // Processes in different containers can have the same process ID.
     let temporary = dir.join(format!(".{name}.{:016x}", rand::random::<u64>()));
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-    let published = written.and_then(|()| publish(&temporary, &dir.join(name)));
-    let _ = fs::remove_file(&temporary);
-    published.and_then(|()| File::open(dir)?.sync_all())
+    durable::write_via(&temporary, &dir.join(name), text.as_bytes(), 0o600, publish)
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use tristream_security::Secrets;
 
 use self::rules::Goal;
 use crate::endpoints::{Endpoints, connect, explain, root_access, root_key};
-use crate::{screen, secrets, when};
+use crate::{durable, screen, secrets, when};
 
 /// The time between two descriptions while the command waits.
 const STEP: Duration = Duration::from_millis(400);
@@ -81,7 +81,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         state = args.reach(goal, &dir, &state).await?;
         let text = "All nodes of a cluster have this secret, so it is never again sent to an unverified node.\n";
         // The directory may be read-only, if someone else has put the secret there.
-        let _ = std::fs::write(dir.join(IN_USE), text);
+        let _ = durable::write(&dir.join(IN_USE), text.as_bytes(), 0o666);
         advice = report::next_steps(goal, &state, &dir);
     }
     screen::line(match args.json {

@@ -4,8 +4,6 @@
 //! the owner can read the certificate's key.
 
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +18,7 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{ServerName, UnixTime};
 use tristream_base::net;
+use tristream_cli::durable;
 
 /// How clients on this machine may call a node.
 const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -80,14 +79,11 @@ impl Files {
     /// The files in `dir`. Generates them if one is missing, expires soon, or lacks one of the `added` names. Several
     /// processes may do this in the same directory at once.
     pub(super) fn find_or_make(dir: &Path, added: &[String]) -> anyhow::Result<Files> {
-        let lock = fs::create_dir_all(dir).and_then(|()| fs::File::open(dir));
+        let lock = durable::create_dir_all(dir, 0o777).and_then(|()| fs::File::open(dir));
         let lock = lock.with_context(|| format!("cannot create {}", dir.display()))?;
         lock.lock().with_context(|| format!("cannot lock {}", dir.display()))?;
         let list = dir.join(NAMES_FILE);
-        let saved = match fs::read_to_string(&list) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            saved => saved.with_context(|| format!("cannot read {}", list.display()))?,
-        };
+        let saved = durable::read(&list)?.unwrap_or_default();
         let mut files = Files {
             authority: dir.join("ca.pem"),
             certificate: dir.join("node.pem"),
@@ -101,10 +97,11 @@ impl Files {
         }
         if files.check(UnixTime::now()).is_err() {
             let existed = files.authority.exists();
+            // The names go first, because they are not written again once the certificate is valid.
+            let names = files.names[NAMES.len()..].iter().map(|name| format!("{name}\n"));
+            durable::write(&list, names.collect::<String>().as_bytes(), 0o644)?;
             files.make(UnixTime::now()).context("cannot generate a certificate")?;
             files.check(UnixTime::now()).context("the new certificate is invalid")?;
-            let names = files.names[NAMES.len()..].iter().map(|name| format!("{name}\n"));
-            write(&list, &names.collect::<String>(), 0o644)?;
             if existed {
                 let path = files.authority.display();
                 tracing::warn!("replaced the TLS certificate: clients must trust the new {path}");
@@ -150,26 +147,14 @@ impl Files {
         let key = KeyPair::generate()?;
         let node = node.signed_by(&key, &authority)?;
 
-        write(&self.authority, &authority.pem(), 0o644)?;
-        write(&self.certificate, &node.pem(), 0o644)?;
-        write(&self.key, &key.serialize_pem(), 0o600)
+        durable::write(&self.authority, authority.pem().as_bytes(), 0o644)?;
+        durable::write(&self.certificate, node.pem().as_bytes(), 0o644)?;
+        durable::write(&self.key, key.serialize_pem().as_bytes(), 0o600)
     }
 }
 
 fn time(now: UnixTime) -> Duration {
     Duration::from_secs(now.as_secs())
-}
-
-fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    let draft = path.with_extension("new");
-    let write = || -> io::Result<()> {
-        // One of an earlier crash may have another mode.
-        let _ = fs::remove_file(&draft);
-        let mut file = fs::File::options().write(true).create_new(true).mode(mode).open(&draft)?;
-        file.write_all(text.as_bytes())?;
-        fs::rename(&draft, path)
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]

@@ -3,12 +3,11 @@
 //! Invariant: what `node.toml` says of TLS wins. It is a file of its own because an older binary refuses a `node.toml`
 //! with keys that it does not know.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
+use tristream_cli::durable;
 use tristream_server::config::Config;
 
 pub(super) const NAME: &str = "tls.toml";
@@ -27,22 +26,15 @@ pub(super) struct TlsFile {
 impl TlsFile {
     /// Writes the file into the folder of a node.
     pub(super) fn write(&self, folder: &Path) -> anyhow::Result<()> {
-        let path = folder.join(NAME);
         let text = HEAD.to_owned() + &toml::to_string(self)?;
-        // Written under another name first, so that a crash leaves no incomplete file.
-        let draft = folder.join(format!("{NAME}.new"));
-        let written = fs::write(&draft, text).and_then(|()| fs::rename(&draft, &path));
-        written.with_context(|| format!("cannot write {}", path.display()))
+        durable::write(&folder.join(NAME), text.as_bytes(), 0o666)
     }
 }
 
 /// Adds the port to the settings of the node in `folder`, if there is a file. The node can do without that port.
 pub(super) fn add(folder: &Path, config: &mut Config) -> anyhow::Result<()> {
     let path = folder.join(NAME);
-    let text = match fs::read_to_string(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        text => text.with_context(|| format!("cannot read settings from {}", path.display()))?,
-    };
+    let Some(text) = durable::read(&path)? else { return Ok(()) };
     let file: TlsFile =
         toml::from_str(&text).with_context(|| format!("bad settings in {}", path.display()))?;
     config.tls_listen = Some(file.tls_listen);

@@ -3,14 +3,14 @@
 //! Invariant: a file is replaced atomically and durably. It holds the positions *after* the unacknowledged batch, and
 //! that batch itself, so a repeat is identical even if the log files or the configuration have changed.
 
-use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
+use tristream_cli::durable;
 
 use crate::batch::{Batch, Id};
 use crate::tail::Cursor;
@@ -26,7 +26,7 @@ pub(crate) struct Directory {
 impl Directory {
     pub(crate) async fn lock(path: PathBuf) -> anyhow::Result<Directory> {
         let context = || format!("cannot use the state directory {}", path.display());
-        DirBuilder::new().recursive(true).mode(0o700).create(&path).with_context(context)?;
+        durable::create_dir_all(&path, 0o700).with_context(context)?;
         let lock = File::create(path.join("agent.lock")).with_context(context)?;
         // An agent that was just killed may still hold the lock.
         for _ in 0..20 {
@@ -85,16 +85,9 @@ impl State {
     }
 
     pub(crate) fn save(&self, path: &Path) -> anyhow::Result<()> {
-        let write = || -> io::Result<()> {
-            let new = path.with_extension("checkpoint-new");
-            let mut file =
-                File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-            file.write_all(&serde_json::to_vec(self)?)?;
-            file.sync_data()?;
-            fs::rename(new, path)?;
-            File::open(path.parent().unwrap_or(path))?.sync_all()
-        };
-        write().with_context(|| format!("cannot write the checkpoint {}", path.display()))
+        let (draft, content) = (path.with_extension("checkpoint-new"), serde_json::to_vec(self)?);
+        durable::write_via(&draft, path, &content, 0o600, |from, to| fs::rename(from, to))
+            .with_context(|| format!("cannot write the checkpoint {}", path.display()))
     }
 }
 

@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
-use super::{Disk, File, FileLock, Open, Space, direct};
+use super::{Disk, File, FileLock, Note, Open, Space, direct};
 
 /// Most slices that Linux takes in one call (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
@@ -106,7 +106,14 @@ impl Disk for RealDisk {
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
+        let dir = Path::new(".").join(dir);
+        let missing = dir.ancestors().take_while(|dir| !dir.exists()).count();
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+        // A power loss could otherwise take a new directory away, with all that was synced in it.
+        dir.ancestors().skip(1).take(missing).try_for_each(|parent| match fs::File::open(parent) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            parent => parent?.sync_all(),
+        })
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -201,27 +208,37 @@ impl File for RealFile {
         Box::pin(blocking(move || write_parts(&file, offset, &parts)))
     }
 
-    // One switch to a blocking thread instead of two, since every ack waits for this call.
     fn write_synced(&self, offset: u64, parts: Vec<Bytes>) -> BoxFuture<'_, io::Result<()>> {
-        let file = self.0.clone();
-        Box::pin(blocking(move || {
-            write_parts(&file, offset, &parts)?;
-            file.sync_data()
-        }))
+        self.write_noted(offset, parts, false, None)
     }
 
     fn write_direct(&self, offset: u64, parts: Vec<Bytes>) -> BoxFuture<'_, io::Result<()>> {
+        self.write_noted(offset, parts, true, None)
+    }
+
+    // One switch to a blocking thread instead of three, since every ack waits for this call.
+    fn write_noted(
+        &self,
+        offset: u64,
+        parts: Vec<Bytes>,
+        is_direct: bool,
+        note: Option<Note>,
+    ) -> BoxFuture<'_, io::Result<()>> {
         // Its buffer is made here, like that of a read.
-        let Some(direct) = direct::Write::of(offset, &parts) else {
-            return self.write_synced(offset, parts);
-        };
+        let direct = is_direct.then(|| direct::Write::of(offset, &parts)).flatten();
         let file = self.0.clone();
         Box::pin(blocking(move || {
-            if !direct.run(&file, offset, &parts)? {
+            if !direct.map_or(Ok(false), |direct| direct.run(&file, offset, &parts))? {
                 write_parts(&file, offset, &parts)?;
             }
-            file.sync_data()
+            file.sync_data()?;
+            let Some(Note { file, offset, bytes }) = note else { return Ok(()) };
+            file.as_std().ok_or(io::ErrorKind::Unsupported)?.write_all_at(&bytes, offset)
         }))
+    }
+
+    fn as_std(&self) -> Option<&fs::File> {
+        Some(&self.0)
     }
 
     fn sync(&self) -> BoxFuture<'_, io::Result<()>> {

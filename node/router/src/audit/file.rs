@@ -105,6 +105,9 @@ pub(super) fn append(dir: &Path, name: &str, text: &str, file_bytes: u64) -> io:
     let mut last = [b'\n'];
     if let Some(end) = file.metadata()?.len().checked_sub(1) {
         file.read_exact_at(&mut last, end)?;
+    } else {
+        // The file is new, and its directory may be too.
+        [dir, &dir.join("..")].into_iter().try_for_each(|dir| File::open(dir)?.sync_all())?;
     }
     if last != [b'\n'] {
         file.write_all(b"\n")?;

@@ -4,15 +4,14 @@
 //! valid. A start without flags uses the files as they are.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::net::{IpAddr, TcpListener};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use tristream_base::disk::{Disk, RealDisk};
-use tristream_cli::pid_file;
+use tristream_cli::{durable, pid_file};
 use tristream_server::config::{Config, NodeAddress};
 
 use super::{arrival, settings, size};
@@ -244,8 +243,7 @@ impl SavedSettings {
         }
         write_settings(place, &self.node)?;
         let path = place.dir.join(tls_file::NAME);
-        let written = self.tls.iter().try_for_each(|text| fs::write(&path, text));
-        written.with_context(|| format!("cannot write {}", path.display()))
+        self.tls.iter().try_for_each(|text| durable::write(&path, text.as_bytes(), 0o666))
     }
 }
 
@@ -363,20 +361,15 @@ fn write_settings(place: &Place, text: &str) -> anyhow::Result<()> {
     RealDisk
         .create_dir_all(&place.dir)
         .with_context(|| format!("cannot create {}", place.dir.display()))?;
-    // Written under another name first, so that a crash leaves no incomplete settings file.
     let draft = place.dir.join(format!("{CONFIG_NAME}.new"));
-    let write = || -> io::Result<()> {
-        // The settings may contain a token.
-        let mut file =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-        if let Ok(old) = fs::metadata(&place.config) {
-            file.set_permissions(old.permissions())?;
+    // The settings may contain a token, so they are private unless the user has chosen another mode.
+    let written = durable::write_via(&draft, &place.config, text.as_bytes(), 0o600, |from, to| {
+        if let Ok(old) = fs::metadata(to) {
+            fs::set_permissions(from, old.permissions())?;
         }
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&draft, &place.config)
-    };
-    write().with_context(|| format!("cannot write {}", place.config.display()))
+        fs::rename(from, to)
+    });
+    written.with_context(|| format!("cannot write {}", place.config.display()))
 }
 
 /// The text of a new `node.toml`. A relative `data_dir` starts from the folder of the file, so that the folder can be

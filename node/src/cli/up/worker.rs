@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::{sleep, timeout};
-use tristream_cli::{screen, secrets};
+use tristream_cli::{durable, screen, secrets};
 
 use super::layout::Layout;
 use crate::cli::security::UP_SECRETS;
@@ -38,13 +38,14 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Writes `worker.toml` unless it exists.
+    /// Writes `worker.toml` if it is missing or empty. The worker reports a file that cannot be read.
     pub(super) fn prepare(layout: &Layout) -> anyhow::Result<Worker> {
         let dir = layout.dir.join("worker");
         let file = dir.join("worker.toml");
-        if !file.exists() {
-            let written = fs::create_dir_all(&dir).and_then(|()| fs::write(&file, SETTINGS));
-            written.with_context(|| format!("cannot write {}", file.display()))?;
+        if matches!(durable::read(&file), Ok(None)) {
+            durable::create_dir_all(&dir, 0o777)
+                .with_context(|| format!("cannot create {}", dir.display()))?;
+            durable::write(&file, SETTINGS.as_bytes(), 0o666)?;
         }
         let peers: Vec<_> = layout.places.iter().map(|place| place.peer.as_str()).collect();
         let key_dir = layout.dir.join(UP_SECRETS).join(secrets::WORKER);
