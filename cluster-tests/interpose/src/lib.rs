@@ -4,9 +4,10 @@
 //! run from a seed must answer them from the seed. Invariant: a thread that did not call [`replace`] gets
 //! what the kernel says. Linux only. Must not know who asks.
 //!
-//! [`heap`] counts what a process has allocated: it lies here because only this crate may say `unsafe`.
+//! [`heap`] and [`loop_mount`] are here because only this crate may use `unsafe`.
 
 pub mod heap;
+pub mod loop_mount;
 
 use std::cell::Cell;
 use std::time::Duration;

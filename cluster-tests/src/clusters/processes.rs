@@ -39,6 +39,8 @@ pub struct Options {
     pub variables: Vec<(&'static str, &'static str)>,
     /// Run each node by itself with the variables of `docker-compose.yml`, instead of `tristream up`.
     pub as_compose: bool,
+    /// Where to create the cluster's directory; by default in the temporary directory.
+    pub parent: Option<PathBuf>,
 }
 
 /// Three nodes.
@@ -63,7 +65,8 @@ impl Cluster {
             Some(path) => std::path::absolute(path)?,
             None => tokio::task::spawn_blocking(binary::tristream).await??,
         };
-        let folder = tempfile::Builder::new().prefix("tristream-").tempdir()?;
+        let parent = options.parent.unwrap_or_else(std::env::temp_dir);
+        let folder = tempfile::Builder::new().prefix("tristream-").tempdir_in(parent)?;
         let (kinesis_port, peer_port) = match options.ports {
             Some(ports) => ports,
             None => {

@@ -18,6 +18,7 @@ use crate::clients::Kind;
 use crate::clients::producers::Pace;
 use crate::clusters::admin;
 use crate::clusters::processes::{Cluster, Options, PROCESS_LIMIT, ZONES};
+use crate::runs::power_loss::Image;
 use crate::runs::scenario::{Load, Promise, Run};
 
 /// Acks between two deaths, so that there is always something to lose.
@@ -87,7 +88,17 @@ impl Report {
 
 /// Runs it all. An error means that it could not be tried, or that the nodes did not come back.
 pub async fn run(settings: &Settings, progress: &dyn Fn(&Progress)) -> anyhow::Result<Report> {
-    let options = Options { binary: settings.binary.clone(), ..Options::default() };
+    run_on(None, settings, progress).await
+}
+
+/// The same. With an image, the nodes keep their data on it, and it loses power at each death.
+pub async fn run_on(
+    image: Option<&Image>,
+    settings: &Settings,
+    progress: &dyn Fn(&Progress),
+) -> anyhow::Result<Report> {
+    let parent = image.map(Image::path);
+    let options = Options { binary: settings.binary.clone(), parent, ..Options::default() };
     let load = Load {
         stream: "kill-all",
         shards: settings.shards,
@@ -100,7 +111,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&Progress)) -> anyhow::R
     let mut deaths = Deaths::new(settings);
     let rounds = async |run: &mut Run| {
         for rounds in 1..=settings.rounds {
-            deaths.one(&mut run.cluster).await.with_context(|| format!("round {rounds}"))?;
+            deaths.one(&mut run.cluster, image).await.with_context(|| format!("round {rounds}"))?;
             let start = Some(deaths.start_last);
             progress(&Progress { rounds, acked: run.producers.acks(), start });
             run.producers.wait_acks(ACKS_MIN, ACKS_LIMIT).await.context("after a death")?;
@@ -136,8 +147,8 @@ impl Deaths {
     }
 
     /// All nodes die and come back, now and then only to die once more on the way.
-    async fn one(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
-        self.wait_and_kill(cluster).await?;
+    async fn one(&mut self, cluster: &mut Cluster, image: Option<&Image>) -> anyhow::Result<()> {
+        self.wait_and_kill(cluster, image).await?;
         if self.random.random_ratio(1, EARLY_DEATHS) {
             cluster.launch()?;
             // A process that has not written its file yet could not be found again.
@@ -145,7 +156,7 @@ impl Deaths {
                 Ok(ZONES.iter().all(|zone| cluster.is_running(zone)).then_some(()))
             })
             .await?;
-            self.wait_and_kill(cluster).await?;
+            self.wait_and_kill(cluster, image).await?;
             self.while_starting += 1;
         }
         let begun = Instant::now();
@@ -155,10 +166,17 @@ impl Deaths {
         Ok(())
     }
 
-    async fn wait_and_kill(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
+    async fn wait_and_kill(
+        &mut self,
+        cluster: &mut Cluster,
+        image: Option<&Image>,
+    ) -> anyhow::Result<()> {
         let life = self.random.random_range(self.life_ms.clone());
         tokio::time::sleep(Duration::from_millis(life)).await;
-        cluster.kill_all().await?;
+        match image {
+            Some(image) => image.cut_power(cluster).await?,
+            None => cluster.kill_all().await?,
+        }
         self.count += 1;
         Ok(())
     }

@@ -5,6 +5,7 @@
 //! | the order of a run: load, faults, recovery, reading back, judgement | `scenario.rs` |
 //! | nodes are killed, wiped, paused, cut off and slowed | `chaos.rs` |
 //! | all nodes die at once | `kill_all.rs` |
+//! | their disk loses power with them | `power_loss.rs` |
 //! | the number of shards changes under load | `soak.rs` |
 //! | many splits and merges, and what nodes keep of them | `churn.rs` |
 //! | unmodified Kinesis clients use the cluster | `client_walks.rs` |
@@ -29,6 +30,7 @@ pub mod idle_memory;
 pub mod kill_all;
 pub mod leaks;
 pub mod overload;
+pub mod power_loss;
 pub mod replace;
 pub mod scenario;
 pub mod slow_readers;

@@ -1,11 +1,13 @@
-//! `kill-all`: options, progress and report of a run of `tristream_cluster_tests::runs::kill_all`.
+//! `kill-all` and `power-loss`: options, progress and report of a run of `tristream_cluster_tests::runs::kill_all`.
 
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 
 use clap::Args;
 use tokio::time::Instant;
+use tristream_cluster_tests::command::interruptible;
 use tristream_cluster_tests::runs::kill_all::{self, Progress, Report, Settings};
+use tristream_cluster_tests::runs::power_loss::Image;
 
 /// Width of the bar in characters.
 const BAR: usize = 30;
@@ -36,7 +38,7 @@ pub(super) struct Arguments {
 }
 
 /// Runs it. Gives whether nothing is wrong.
-pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
+pub(super) fn run(arguments: &Arguments, cuts_power: bool) -> anyhow::Result<bool> {
     let settings = Settings {
         binary: arguments.binary.clone(),
         rounds: arguments.rounds,
@@ -48,8 +50,15 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let begun = Instant::now();
     let progress = |progress: &Progress| show(progress, arguments.rounds, begun);
     let runtime = tokio::runtime::Runtime::new()?;
-    let report = runtime.block_on(kill_all::run(&settings, &progress))?;
+    let report = runtime.block_on(interruptible(Box::pin(async {
+        let image = if cuts_power { Some(Image::create().await?) } else { None };
+        kill_all::run_on(image.as_ref(), &settings, &progress).await
+    })))?;
     super::print(arguments.json, &report, in_words)?;
+    if !report.is_clean() && !arguments.json {
+        let name = if cuts_power { "power-loss" } else { "kill-all" };
+        super::simulate::say(&format!("again: tristream-lab {name} --seed {}", report.seed))?;
+    }
     Ok(report.is_clean())
 }
 
@@ -86,8 +95,5 @@ fn in_words(report: &Report) -> String {
     let agree = if report.replicas_agree { "the same" } else { "NOT the same" };
     lines.push(format!("replicas: {} records, {agree} on all three", report.records));
     lines.extend(report.promises.iter().flat_map(super::promise_in_words));
-    if !report.is_clean() {
-        lines.push(format!("again: tristream-lab kill-all --seed {}", report.seed));
-    }
     lines.join("\n")
 }

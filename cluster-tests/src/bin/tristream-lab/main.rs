@@ -56,6 +56,8 @@ enum Command {
     Expiry(expiry::Arguments),
     /// Kill all three processes at once under load, again and again.
     KillAll(kill_all::Arguments),
+    /// Like kill-all, on an ext4 image that loses all unsynced writes each time. Needs root.
+    PowerLoss(kill_all::Arguments),
     /// Kill, wipe, pause, cut off and slow real processes under load, then check every promise.
     Chaos(chaos::Arguments),
     /// Measure how long shards lack a leader after partitions, stalls and starts in every order.
@@ -115,7 +117,8 @@ fn main() -> ExitCode {
         Command::ReshardSoak(arguments) => reshard_soak::run(&arguments),
         Command::ReshardChurn(arguments) => reshard_churn::run(&arguments),
         Command::Expiry(arguments) => expiry::run(&arguments),
-        Command::KillAll(arguments) => kill_all::run(&arguments),
+        Command::KillAll(arguments) => kill_all::run(&arguments, false),
+        Command::PowerLoss(arguments) => kill_all::run(&arguments, true),
         Command::Chaos(arguments) => chaos::run(&arguments),
         Command::Calm(arguments) => calm::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),
