@@ -6,8 +6,9 @@ mod targets;
 
 use std::io::IsTerminal;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::Directive;
 use tracing_subscriber::util::SubscriberInitExt;
 
 /// The variable that holds the filter, such as `debug` or `tristream_raft=trace,info`.
@@ -34,7 +35,14 @@ pub fn init(level_default: &str, allows_colors: bool) -> anyhow::Result<()> {
 }
 
 fn filter(wanted: &str, level_default: &str) -> anyhow::Result<EnvFilter> {
-    let wanted = if wanted.trim().is_empty() { level_default } else { wanted };
+    let trim = |directive: &str| Vec::from_iter(directive.split('=').map(str::trim)).join("=");
+    let directives = Vec::from_iter(wanted.split(',').map(trim).filter(|it| !it.is_empty()));
+    for directive in &directives {
+        // The error's text includes its source, which a chain of causes would print again.
+        let parsed = directive.parse::<Directive>();
+        parsed.map_err(|error| anyhow!("the directive {directive:?} is invalid: {error}"))?;
+    }
+    let wanted = if directives.is_empty() { level_default } else { &directives.join(",") };
     let consensus = tristream_raft::LOG_TARGET;
     // openraft logs an error for every group that closes; `raft` itself logs the groups that stop unexpectedly.
     let quiet = format!("{consensus}=off,{QUIET_LIBRARIES}");
@@ -44,7 +52,23 @@ fn filter(wanted: &str, level_default: &str) -> anyhow::Result<EnvFilter> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
     use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn spaces_and_empty_directives_change_nothing(
+            wanted in "( ?(((h2|tristream_node::raft) ?= ?)?(off|debug))? ?,){0,3} ?"
+        ) {
+            let plain = wanted.replace(' ', "").replace(",,", ",");
+            let text = |wanted| filter(wanted, "info").expect("valid").to_string();
+            prop_assert_eq!(text(&wanted), text(plain.trim_matches(',')));
+        }
+    }
 
     #[test]
     fn libraries_are_quiet_unless_they_are_named() {

@@ -15,8 +15,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use tokio::process::Command;
 use tristream_cluster_tests::clients::aws_cli::AwsCli;
-use tristream_cluster_tests::clusters::binary;
 use tristream_cluster_tests::clusters::processes::{Cluster, Options};
+use tristream_cluster_tests::clusters::{binary, ports};
 use tristream_cluster_tests::command;
 
 use super::commands::is_script;
@@ -100,6 +100,66 @@ async fn blocks_run() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Runs every block of the operating pages that begins with `tristream` or `curl`, with the variables of the chart. Only
+/// `recover` is left out, because it needs a broken cluster.
+#[tokio::test]
+async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::Result<()> {
+    let Ok(cli) = AwsCli::find().await.inspect_err(|why| println!("SKIPPED: {why:#}")) else {
+        return Ok(());
+    };
+    let is_chosen = |block: &Block| {
+        let text = &block.text;
+        (text.starts_with("tristream ") || text.starts_with("curl "))
+            && !text.contains("tristream recover")
+    };
+    let operating = pages().into_iter().filter(|page| page.path.starts_with("docs/operating"));
+    let mut script: String = operating.filter_map(|page| script_of(&page, is_chosen)).collect();
+
+    let kinesis = ports::free(20, None)?;
+    let (peer, tls, added) = (kinesis + 6, kinesis + 12, kinesis + 18);
+    let local = |port: u16| format!("127.0.0.1:{port}");
+    let node = |n: u16| format!("{}/{}", local(peer + n), local(kinesis + n));
+    let until_ready = format!("until curl -sf http://{}/readyz; do sleep 0.2; done", local(added));
+    for (example, own) in [
+        ("tristream up --secure --stream orders:4", String::new()),
+        ("/mnt/", String::new()),
+        ("--az az-a --data-dir /var/lib/", "--az az-a --data-dir restored-".to_owned()),
+        ("/var/lib/", String::new()),
+        ("--name az-a-2", "--name az-a-3".to_owned()),
+        ("node-a.example:5567", local(peer)),
+        ("a2.example:5567/a2.example:4567", format!("{}/{}", local(added + 1), local(added))),
+        ("a.example:5567/a.example:4567", node(0)),
+        ("b.example:5567/b.example:4567", node(1)),
+        ("c.example:5567/c.example:4567", format!("{} &\n{until_ready}", node(2))),
+        ("127.0.0.1:4568", local(kinesis + 1)),
+        ("127.0.0.1:4569", local(kinesis + 2)),
+        ("localhost:6567", local(tls)),
+    ] {
+        script = script.replace(example, &own);
+    }
+    for foreign in [".example", " /", ":456", ":556", ":656", "tristream up"] {
+        ensure!(!script.contains(foreign), "{foreign:?} needs a replacement in:\n{script}");
+    }
+
+    let flags = format!("--secure --nodes 6 --stream orders:4 --tls-port {tls}");
+    let up_arguments = flags.split(' ').map(str::to_owned).collect();
+    let options = Options { ports: Some((kinesis, peer)), up_arguments, ..Options::default() };
+    let cluster = Cluster::start(options).await?;
+    let folder = tempfile::tempdir()?;
+    symlink(cluster.data_dir(), folder.path().join("tristream-data"))?;
+    let policy = r#"{"Version": "2012-10-17", "Statement":
+        [{"Effect": "Allow", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::archive/*"}]}"#;
+    fs::write(folder.path().join("write-archive.json"), policy)?;
+    let script = format!(
+        "export TRISTREAM_ENDPOINTS={} TRISTREAM_SECURE=1 TRISTREAM_SECRETS=tristream-data/secrets \
+         TRISTREAM_SECRET_FILE=tristream-data/secrets/secret\n{script}",
+        cluster.peers().join(",")
+    );
+    let ran = run(&script, &cluster, Some(&cli), folder.path()).await;
+    ensure!(ran.with_context(|| cluster.last_words())?.contains("az-a-2 has been removed"));
+    Ok(())
+}
+
 /// Runs a script in `folder`, and gives its standard output.
 pub(super) async fn run(
     script: &str,
@@ -117,6 +177,7 @@ pub(super) async fn run(
         .args(["-c", script])
         .current_dir(folder)
         .env("PATH", std::env::join_paths(path)?)
+        .env("AWS_EC2_METADATA_DISABLED", "true")
         .env("HOME", folder);
     for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_PROFILE", "AWS_ENDPOINT_URL"] {
         shell.env_remove(name);

@@ -2,6 +2,7 @@
 //!
 //! Invariant: no secret is created for a data directory that has had one.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::builder::FalseyValueParser;
@@ -29,7 +30,8 @@ pub(super) struct SecurityFlags {
     /// Secrets directory that all nodes share. With --secure, the first node creates the secret,
     /// the root key and ca.pem there.
     #[arg(long, env = SECRETS_VARIABLE, value_name = "DIR")]
-    secrets: Option<PathBuf>,
+    // The type must be that of the flag of `node remove`, whose value clap copies here.
+    secrets: Option<OsString>,
     /// Proxy (address or CIDR block) whose X-Forwarded-For and X-Forwarded-Proto count. Repeat the
     /// flag, or separate proxies with commas. Also applies with --config.
     #[arg(long, env = "TRISTREAM_TRUSTED_PROXIES", value_name = "CIDR", value_delimiter = ',')]
@@ -52,7 +54,8 @@ impl SecurityFlags {
             .trusted_proxies
             .extend(self.trusted_proxy.iter().filter(|it| !it.is_empty()).cloned());
         if !is_from_file {
-            let shared = self.secrets.as_ref().filter(|_| self.secret_file.is_none());
+            let shared = self.secrets.as_ref().filter(|dir| !dir.is_empty()).map(Path::new);
+            let shared = shared.filter(|_| self.secret_file.is_none());
             config.secret_file =
                 shared.map(|dir| dir.join(secrets::SECRET)).or(self.secret_file.clone());
             if let Some(dir) = shared.filter(|_| config.secure) {
