@@ -24,6 +24,11 @@ impl Asked {
     /// The error of the call, which ends with `last`. Nobody is named in an error that is about the request itself.
     pub(crate) fn conclude(&self, last: Error) -> Error {
         let text = self.text();
+        // Only the leader knows that space is lacking, and the other nodes refer to it.
+        let full = self.words.iter().find(|(_, error)| matches!(error, Error::StorageFull(_)));
+        if let (Some((_, full)), Error::Unavailable(_) | Error::NotLeader { .. }) = (full, &last) {
+            return full.clone();
+        }
         match last {
             Error::Unavailable(_) if !self.is_any_reached() => Error::unreachable(&text),
             Error::Unavailable(_) | Error::NotLeader { .. } => Error::Unavailable(text),

@@ -30,6 +30,9 @@ pub struct Cluster {
     move_bytes_per_second: Option<u64>,
     /// The group of the lease tables; `null` until they are used.
     tables: Option<Group>,
+    /// Present only while groups have no majority: which nodes they lack, and the remedy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    outages: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -132,6 +135,7 @@ impl From<ClusterStatusResponse> for Cluster {
             moves: status.moves,
             move_bytes_per_second: Some(status.move_bytes_per_second).filter(|rate| *rate > 0),
             tables: status.tables.map(Group::from),
+            outages: status.outages,
         }
     }
 }

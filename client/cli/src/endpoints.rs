@@ -83,6 +83,10 @@ pub fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
              --endpoint",
             endpoints.endpoints.join(", ")
         ),
+        // These name their own remedy.
+        Error::Unavailable(why) | Error::StorageFull(why) if why.contains("lease tables") => {
+            return anyhow!(error);
+        }
         Error::Unavailable(_) => {
             "see `tristream status`: a shard needs two of its three nodes".to_owned()
         }

@@ -10,9 +10,9 @@ use anyhow::ensure;
 use serde_json::json;
 use tristream_proto::wire::{ClusterStatusResponse as Status, MoveRoute, MoveStatus};
 
-use crate::endpoints::{Endpoints, explain};
+use crate::endpoints::Endpoints;
 use crate::status::size;
-use crate::waiting::{Waiting, first_shortfall, has_grown};
+use crate::waiting::{Waiting, first_shortfall, has_grown, with_causes};
 use crate::{screen, when};
 
 /// The cluster version that introduced joins, moves and drains.
@@ -93,7 +93,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
              all nodes first"
         );
         let set = waiting.client.set_move_rate(rate).await;
-        set.map_err(|error| explain(error, &args.endpoints))?;
+        set.map_err(|error| waiting.explain(error, &args.endpoints))?;
         waiting.status.move_bytes_per_second = rate.map_or(0, NonZeroU64::get);
     }
     if args.wait {
@@ -107,7 +107,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let status = &waiting.status;
     if args.json {
         let rate = NonZeroU64::new(status.move_bytes_per_second);
-        screen::line(json!({ "moves": status.moves, "move_bytes_per_second": rate }).to_string())?;
+        let mut json = json!({ "moves": status.moves, "move_bytes_per_second": rate });
+        if !status.outages.is_empty() {
+            json["outages"] = json!(status.outages);
+        }
+        screen::line(json.to_string())?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut lines = match &status.moves {
@@ -123,7 +127,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         silent.map(|node| format!("{} does not respond, or has not joined yet", node.name())),
     );
     lines.extend(limit(status));
-    screen::line(lines.join("\n"))?;
+    screen::line(with_causes(lines.join("\n"), status))?;
     Ok(ExitCode::SUCCESS)
 }
 

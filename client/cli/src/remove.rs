@@ -11,7 +11,7 @@ use serde_json::json;
 use tristream_boxed::boxed;
 use tristream_proto::wire::ClusterStatusResponse as Status;
 
-use crate::endpoints::{Endpoints, explain};
+use crate::endpoints::Endpoints;
 use crate::waiting::Waiting;
 use crate::{moves, screen, when};
 
@@ -67,7 +67,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
          upgrade all nodes first"
     );
     let begun = waiting.client.remove_node(name, args.cancel).await;
-    begun.map_err(|error| explain(error, &args.endpoints))?;
+    begun.map_err(|error| waiting.explain(error, &args.endpoints))?;
     let (state, words) = if args.cancel {
         ("staying", "stays in the cluster".to_owned())
     } else if args.no_wait {

@@ -117,6 +117,7 @@ fn show(status: &wire::ClusterStatusResponse, faults: &Faults, colours: Colours)
     let names: BTreeMap<u64, &str> =
         status.nodes.iter().map(|node| (node.id, node.name())).collect();
     let mut lines = vec![summary(status, colours)];
+    lines.extend(status.outages.iter().map(|line| colours.bad(line)));
     lines
         .extend(Durability::from_wire(&status.durability).warning().map(|line| colours.bad(&line)));
     lines.push(String::new());
@@ -202,16 +203,16 @@ fn older_programs(status: &wire::ClusterStatusResponse) -> Option<String> {
 }
 
 /// What a node warns of, a line each.
-fn warnings(node: &wire::NodeStatus) -> impl Iterator<Item = String> {
+pub(super) fn warnings(node: &wire::NodeStatus) -> impl Iterator<Item = String> {
     node.warnings.iter().map(|text| format!("{}: {text}", node.name()))
 }
 
-/// A line about a node whose disk is nearly full, so that puts are refused.
+/// A line about a node whose disk is nearly full.
 fn nearly_full(node: &wire::NodeStatus, has_grown: bool) -> Option<String> {
     let storage = node.storage.as_ref().filter(|storage| storage.low)?;
     let effect = match has_grown {
-        true => "puts to its shards are refused until they have moved or space is freed",
-        false => "puts and new streams are refused until space is freed",
+        true => "its shards need both other zones for puts until they move or space is freed",
+        false => "puts need room in both other zones until space is freed",
     };
     Some(format!(
         "disk of {} nearly full: {} of {} free, {} reserved\n  {effect}",

@@ -5,19 +5,22 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use tokio::time::{Instant, sleep};
-use tristream_client::Client;
+use tristream_client::{Client, Error};
 use tristream_proto::status::shortfall;
 use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus};
 
 use crate::endpoints::{Endpoints, explain};
-use crate::{screen, when};
+use crate::{screen, status, when};
 
 /// The time between two statuses.
 const STEP: Duration = Duration::from_millis(400);
 /// The shortest time between two lines of progress.
 const LINE_PAUSE: Duration = Duration::from_secs(2);
+/// The warnings that explain why replicas do not move or catch up contain one of these.
+const HINDRANCES: [&str; 5] =
+    ["cannot move", "is not repaired", "completes no writes", "has stopped", "damaged log"];
 
 /// The waits of one command, which share a time limit.
 pub(super) struct Waiting {
@@ -55,6 +58,7 @@ impl Waiting {
                 Err(error) => Some(error.to_string()),
             };
             let Some(why) = why else { return Ok(()) };
+            let why = with_causes(why, &self.status);
             if let Some(limit) = self.limit.filter(|limit| self.began.elapsed() >= *limit) {
                 bail!("after {}, {why}", when::lasting(limit.as_secs()));
             }
@@ -63,6 +67,11 @@ impl Waiting {
                 (said, quiet_until) = (why, Instant::now() + LINE_PAUSE);
             }
         }
+    }
+
+    /// The error of a change. The client may stop waiting before a node names the cause, so the status supplies it.
+    pub(super) fn explain(&self, error: Error, endpoints: &Endpoints) -> anyhow::Error {
+        anyhow!(with_causes(explain(error, endpoints).to_string(), &self.status))
     }
 
     /// The current node with this name or id.
@@ -76,6 +85,13 @@ impl Waiting {
             format!("there is no node {name:?}: name one of {} by {by} or id", known.join(", "))
         })
     }
+}
+
+/// Adds a line to `text` for each failure that keeps replicas from moving or catching up.
+pub(super) fn with_causes(text: String, status: &Status) -> String {
+    let warnings = status.nodes.iter().flat_map(status::warnings);
+    let warnings = warnings.filter(|line| HINDRANCES.iter().any(|words| line.contains(words)));
+    status.outages.iter().cloned().chain(warnings).fold(text, |all, line| format!("{all}\n{line}"))
 }
 
 /// Whether the nodes are other than one in each zone, named after it.

@@ -14,6 +14,7 @@ use tristream_proto::wire;
 use tristream_proto::wire::consumer_groups_client::ConsumerGroupsClient;
 
 use super::driver::Outlets;
+use crate::asked::Asked;
 use crate::client::{Client, answer};
 use crate::error::{Error, accepted};
 use crate::retry::{Policy, Retries, Step};
@@ -29,12 +30,20 @@ pub(super) struct Session {
     retries: Retries,
     /// Since when the member has been without a session, or since that was last reported.
     failing_since: Option<Instant>,
+    /// What the nodes have said in that time.
+    asked: Asked,
 }
 
 impl Session {
     pub(super) fn new(client: Client, join: wire::GroupJoin) -> Session {
         let retries = Retries::new(Policy::Always, client.options());
-        Session { client, join, retries, failing_since: Some(Instant::now()) }
+        Session {
+            client,
+            join,
+            retries,
+            failing_since: Some(Instant::now()),
+            asked: Asked::default(),
+        }
     }
 
     /// Passes assignments to `assign` until an error is final.
@@ -45,11 +54,12 @@ impl Session {
     ) -> Error {
         let mut address = self.address_after(None);
         loop {
-            let Err(error) = self.attend(&address, &mut assign).await;
+            let Err(error) = self.attend(&address, outlets, &mut assign).await;
             tracing::debug!(%error, %address, "the session of a group member ended");
             let Step::Again(wait) = self.retries.after(&error, self.client.draw()) else {
                 return error;
             };
+            self.asked.note(self.client.connections().name(&address), &error);
             let leader = match error {
                 Error::NotLeader { leader, .. } => {
                     find(&self.client, &self.join, leader, &address).await
@@ -66,6 +76,7 @@ impl Session {
     async fn attend(
         &mut self,
         address: &str,
+        outlets: &Outlets,
         assign: &mut impl FnMut(wire::Assignment) -> Result<(), Error>,
     ) -> Result<std::convert::Infallible, Error> {
         let mut node = ConsumerGroupsClient::new(self.client.connections().route(address)?)
@@ -93,10 +104,11 @@ impl Session {
             let event =
                 event.ok_or_else(|| Error::Unavailable("the node ended the session".to_owned()))?;
             accepted(event.refusal)?;
+            outlets.report_gap(crate::Gap::reported(&event.expired_unread));
             let deadline = self.client.options().deadline;
             if let Some(assignment) = event.assignment {
                 self.join.instance = Some(assignment.instance);
-                self.failing_since = None;
+                (self.failing_since, self.asked) = (None, Asked::default());
                 self.retries = Retries::new(Policy::Always, self.client.options());
                 // Steps are quickest at the leader.
                 self.client.connections().prefer(address);
@@ -113,7 +125,7 @@ impl Session {
         let deadline = self.client.options().deadline;
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= deadline {
             self.failing_since = Some(Instant::now());
-            outlets.report(error.at_deadline(deadline));
+            outlets.report(std::mem::take(&mut self.asked).conclude(error).at_deadline(deadline));
         }
     }
 

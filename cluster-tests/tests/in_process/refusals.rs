@@ -1,13 +1,19 @@
-//! Starts that a node must refuse: each ends with one sentence that says why, and changes no file.
+//! Starts that a node must refuse: each ends with one sentence that says why, and changes no file. Also requests that a
+//! failing disk prevents, whose errors must name that disk.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
+use serde_json::json;
 use tristream_client::Options;
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::admin;
 use tristream_cluster_tests::clusters::in_process::load::put;
-use tristream_cluster_tests::clusters::in_process::{Cluster, Storage};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
+
+use crate::rot;
 
 const STREAM: &str = "orders";
 
@@ -147,4 +153,51 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 fn crc32c(bytes: &[u8]) -> u32 {
     let step = |crc: u32| (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg());
     !bytes.iter().fold(!0, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), |crc, _| step(crc)))
+}
+
+/// Waits until a page of a node contains `words`.
+async fn shows(address: &str, path: &str, words: &str) -> anyhow::Result<()> {
+    admin::wait(words, PATIENCE, async || {
+        let page = String::from_utf8(raw_http::get(address, path, PATIENCE).await?.body)?;
+        ensure!(page.contains(words), "{page}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_disks_are_named() -> anyhow::Result<()> {
+    let cluster = Cluster::start(Storage::Simulated).await?;
+    cluster.create_stream(STREAM, 1).await?;
+    let (client, healthy) = (cluster.client(&[2], Options::default())?, cluster.kinesis(2));
+    (0..2).for_each(|seat| cluster.disk(seat).hold_syncs());
+    let both = "az-a has a stalled disk and az-b has a stalled disk (check those nodes)";
+    admin::wait("a put to name the disks", PATIENCE, async || {
+        let record = json!({ "StreamName": STREAM, "PartitionKey": "k", "Data": "" });
+        let error = raw_http::kinesis(healthy, "PutRecord", &record, PATIENCE).await?.json()?;
+        ensure!(error.to_string().contains(both), "{error}");
+        Ok(Some(()))
+    })
+    .await?;
+    shows(healthy, "/admin/v1/cluster", &format!("shards of orders: {both}")).await?;
+    shows(healthy, "/admin/v1/cluster", "az-a has a stalled disk, which").await?;
+    shows(cluster.kinesis(0), "/readyz", "az-a has a stalled disk").await?;
+
+    (0..2).for_each(|seat| cluster.disk(seat).release_syncs());
+    wait_until("the warnings end", async || {
+        client.cluster_status().await.is_ok_and(|it| !format!("{it:?}").contains("stalled"))
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_without_an_intact_copy_is_named() -> anyhow::Result<()> {
+    let cluster = rot::cluster().await?;
+    (0..3).try_for_each(|seat| rot::rot(&cluster, seat, 0))?;
+    let address = cluster.kinesis(0);
+    let from = json!({ "StreamName": rot::STREAM, "ShardId": "shardId-000000000000", "ShardIteratorType": "TRIM_HORIZON" });
+    let iterator = raw_http::kinesis(address, "GetShardIterator", &from, PATIENCE).await?.json()?;
+    let error = raw_http::kinesis(address, "GetRecords", &iterator, PATIENCE).await?.json()?;
+    ensure!(error.to_string().contains("damaged"), "{:.200}", error.to_string());
+    shows(address, "/admin/v1/cluster", "damaged log entries await an intact copy").await
 }

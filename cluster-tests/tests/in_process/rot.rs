@@ -14,7 +14,7 @@ use tristream_cluster_tests::clusters::in_process::load::put;
 use tristream_cluster_tests::clusters::in_process::reading::{kinesis, read_all, read_whole};
 use tristream_cluster_tests::clusters::in_process::{Cluster, Storage, wait_until};
 
-const STREAM: &str = "orders";
+pub(super) const STREAM: &str = "orders";
 const RECORDS: usize = 24;
 /// All together are too few for a checkpoint, so a node that starts reads them again.
 const RECORD_BYTES: usize = 36 << 10;
@@ -23,7 +23,7 @@ const FILLER: &str = "filler";
 const FILLER_BYTES: usize = 104 << 10;
 const LIMIT: Duration = Duration::from_secs(30);
 
-async fn cluster() -> anyhow::Result<Cluster> {
+pub(super) async fn cluster() -> anyhow::Result<Cluster> {
     cluster_with_lease(1_000).await
 }
 
@@ -84,7 +84,7 @@ fn copies(cluster: &Cluster, seat: usize, number: usize) -> anyhow::Result<Vec<(
 }
 
 /// Flips a bit of the record on this seat's disk, wherever the log has a copy of it.
-fn rot(cluster: &Cluster, seat: usize, number: usize) -> anyhow::Result<()> {
+pub(super) fn rot(cluster: &Cluster, seat: usize, number: usize) -> anyhow::Result<()> {
     let copies = copies(cluster, seat, number)?;
     ensure!(!copies.is_empty(), "record {number} is not on the disk of seat {seat}");
     for (path, start) in copies {

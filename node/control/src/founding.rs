@@ -212,15 +212,20 @@ async fn apply(others: &Others, me: &Identity, portrait: &SelfPortrait) -> Resul
         address: portrait.address.clone().map(Into::into),
         is_forwarded: false,
     };
-    let mut why = "the metadata group has no leader, and a join needs both other nodes. If two nodes are lost, see \
-                   `tristream restore`"
+    let mut why = "the metadata group has no leader, and a join needs both other nodes. If two nodes are gone for \
+                   good, run `tristream recover`"
         .to_owned();
     for (az, channel) in others {
         let mut client = PeerClient::new(channel.open());
         match timeout(JOIN_TIMEOUT, client.join(request.clone())).await {
             Ok(Ok(response)) => match response.into_inner().refusal {
                 None => return Ok(()),
-                Some(refusal) if refusal.kind() == Kind::NotLeader => {}
+                Some(refusal) if refusal.kind() == Kind::NotLeader => {
+                    // That node may be the one that is cut off, so the others are still asked.
+                    if refusal.message.starts_with("no majority") {
+                        why = refusal.message;
+                    }
+                }
                 Some(refusal) => return Err(refusal.message),
             },
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
@@ -233,7 +238,7 @@ async fn apply(others: &Others, me: &Identity, portrait: &SelfPortrait) -> Resul
 }
 
 /// The name of the node that has responded.
-fn name_in(response: &wire::ProbeResponse) -> &str {
+pub(crate) fn name_in(response: &wire::ProbeResponse) -> &str {
     if response.name.is_empty() { &response.az } else { &response.name }
 }
 

@@ -432,6 +432,7 @@ impl Groups {
     pub async fn destroy(&self, id: GroupId) -> io::Result<()> {
         self.close(id).await;
         self.forget_metrics(id);
+        self.inner.transport.diverged.forget(id);
         self.inner.log.remove(id).await
     }
 
@@ -490,8 +491,13 @@ impl Groups {
     }
 
     /// Whether this node's disk hangs, so that it could not save a vote.
-    pub(super) fn is_stalled(&self) -> bool {
+    pub fn is_stalled(&self) -> bool {
         self.inner.log.stalled_for() >= self.inner.config.stall_max()
+    }
+
+    /// The group and index of each damaged entry that has not been repaired yet.
+    pub fn damaged(&self) -> Vec<(GroupId, u64)> {
+        self.inner.log.faulty()
     }
 
     /// What this node knows of the lives of its peers.

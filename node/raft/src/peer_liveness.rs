@@ -114,6 +114,12 @@ impl Neighbours {
         self.iter().any(|(_, peer)| !peer.has_answered(QUIET))
     }
 
+    /// Whether a peer has not vouched for its claims for a while: its disk may be stalled.
+    pub fn is_one_unfit(&self) -> bool {
+        let is_unfit = |life: &Life| life.vouched.is_some() && !is_within(life.vouched, QUIET);
+        self.iter().any(|(_, peer)| is_unfit(&peer.life.lock()))
+    }
+
     /// For how much longer a peer is drained, as it last said.
     pub fn drained_for(&self, node: NodeId) -> Duration {
         let until = self.get(node).and_then(|peer| peer.life.lock().drained_until);

@@ -12,7 +12,7 @@ use crate::{Call, Draft, store};
 /// The longest body. It also bounds the memory of a parsed request.
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// Begins the names of the tables that only the cluster itself may change.
-const RESERVED_PREFIX: &str = "tristream.";
+pub(crate) const RESERVED_PREFIX: &str = "tristream.";
 
 static NAME_PATTERN: Pattern = Pattern::new("[a-zA-Z0-9_.-]+");
 /// The name of a table or an index.

@@ -182,6 +182,15 @@ pub(crate) fn expiring_item(expiry_key: &[u8]) -> io::Result<(u64, &[u8])> {
     Ok((decode_id(id)?, item_key))
 }
 
+/// The id of the table or index to which an item, an expiry row or a row of tags belongs.
+pub(crate) fn owner(key: &[u8]) -> Option<u64> {
+    match key {
+        [TAGS | ITEMS, id @ ..] => decode_id(id).ok(),
+        [EXPIRY, ..] => Some(expiring_item(key).ok()?.0),
+        _ => None,
+    }
+}
+
 pub(crate) fn encode_id(id: u64) -> Vec<u8> {
     with_id(0, id).split_off(1)
 }

@@ -163,7 +163,7 @@ fn a_disk_that_is_nearly_full_has_a_line() {
     assert_eq!(
         shown[6],
         "disk of az-b nearly full: 812 MiB of 100.0 GiB free, 5.0 GiB reserved\n  \
-         puts and new streams are refused until space is freed"
+         puts need room in both other zones until space is freed"
     );
     let json = as_json(&status, &Faults::new());
     assert_eq!(json["nodes"][1]["storage"]["low"], true);

@@ -38,6 +38,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 const RETIRE_PAUSE: Duration = Duration::from_secs(1);
 /// After so many failures of one group in a row, which take about 8 minutes, the node stops.
 const FAILURES_MAX: u32 = 20;
+/// The subject of its warning.
+const WARNING: &str = "stopped replicas";
 
 /// The groups to open and to destroy on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -272,6 +274,10 @@ impl Reconciler {
         let now = Instant::now();
         self.restarts.retain(|group| open.contains(&group) && !plan.destroy.contains(&group));
         self.look_for_stopped(&open, now);
+        match self.restarts.warning() {
+            Some(text) => self.groups.warnings().set(WARNING, text),
+            None => self.groups.warnings().clear(WARNING),
+        }
         let reopens = self.restarts.due(now).into_iter().map(Job::Reopen);
         let new: BTreeSet<GroupId> = super::new_shards(view).map(|shard| shard.group).collect();
         let opens = plan.open.into_iter().map(|shard| {

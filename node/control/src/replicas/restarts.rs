@@ -58,6 +58,23 @@ impl Restarts {
         self.groups.get(&group).is_some_and(|restart| restart.runs_since.is_none())
     }
 
+    /// A warning for the operator while any group is down.
+    pub(super) fn warning(&self) -> Option<String> {
+        let mut down = self.groups.iter().filter(|(_, restart)| restart.runs_since.is_none());
+        let (group, restart) = down.next()?;
+        let name =
+            if group.is_shard() { format!("group {group}") } else { "the lease tables".into() };
+        let others = match down.count() {
+            0 => String::new(),
+            count => format!(", as have {count} more"),
+        };
+        Some(format!(
+            "the replica of {name} has stopped ({}){others}: the node keeps trying to reopen it; if this lasts, \
+             replace the node",
+            restart.reasons.first()?
+        ))
+    }
+
     /// The groups to open again now; those that failed least come first.
     pub(super) fn due(&self, now: Instant) -> Vec<GroupId> {
         let is_due = |group: &GroupId| self.is_down(*group) && self.retries.is_due(*group, now);

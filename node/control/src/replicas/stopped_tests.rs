@@ -36,6 +36,7 @@ async fn a_group_that_has_stopped_is_opened_again() {
     let shard = timeout(LONG, bench.leader()).await.expect("it does not lead again");
     put(&shard, "3").await;
     assert_eq!(keys(&shard).await, ["0", "1", "2", "3"]);
+    assert_eq!(bench.groups.warnings().texts(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -48,6 +49,8 @@ async fn a_group_that_cannot_be_opened_again_serves_old_records_and_leaves_the_n
     let failure = timeout(Duration::from_secs(1_200), bench.tasks.failure()).await;
     assert!(failure.is_err(), "one shard took the node with it: {failure:?}");
     assert!(bench.groups.status(SHARD).is_none(), "it runs, although it cannot apply its log");
+    let warnings = bench.groups.warnings().texts().concat();
+    assert!(warnings.contains(&format!("the replica of group {SHARD} has stopped")), "{warnings}");
     let shard = bench.shards.get(SHARD).expect("it can still be read");
     assert_eq!(keys(&shard).await, ["0"]);
 }

@@ -25,6 +25,8 @@ const TICK: Duration = Duration::from_secs(1);
 /// How often the first founder campaigns. The other nodes may not have opened the group yet.
 const CAMPAIGN_PAUSE: Duration = Duration::from_millis(100);
 const PURGE_DEADLINE: Duration = Duration::from_secs(5);
+/// The subject of its warnings.
+const WARNING: &str = "lease tables";
 
 /// Everything that the group needs.
 pub struct Tables {
@@ -65,6 +67,7 @@ impl Tables {
         let Tables { metadata, groups, open_store, clock, tasks, .. } = &self;
         let (mut views, me, mut restarts) = (metadata.watch(), groups.me(), Restarts::new());
         loop {
+            groups.warnings().clear(WARNING);
             let has_left =
                 |view: &View| !view.layout.is_empty() && groups.log_bytes(GroupId::TABLES) > 0;
             let due = views.wait_for(|view| seed(view, me).is_some() || has_left(view)).await;
@@ -97,6 +100,9 @@ impl Tables {
                     "the tables have stopped on this node: opening them again after a pause"
                 );
             }
+            if let Some(text) = restarts.warning() {
+                groups.warnings().set(WARNING, text);
+            }
             sleep_until(restarts.next(|_| false).unwrap_or_else(Instant::now)).await;
         }
     }
@@ -118,6 +124,10 @@ impl Tables {
                 tracing::debug!(%error, "cannot purge the log of the tables; retrying");
             }
             self.metrics.set_tables_bytes(replica.bytes());
+            match replica.space_warning() {
+                Some(text) => self.groups.warnings().set(WARNING, text),
+                None => self.groups.warnings().clear(WARNING),
+            }
             self.tasks.tick(TICK).await;
         }
     }

@@ -141,7 +141,10 @@ impl ConsumerGroups {
             store::run(router, steps::create_table(&key)).await?;
         }
         let term = self.inner.term.lock().clone();
-        let term = term.ok_or_else(|| Refusal::NotLeader(router.leader_of(GroupId::TABLES)))?;
+        let term = term.ok_or_else(|| match router.no_majority_in(GroupId::TABLES) {
+            Some(why) if router.led_by(GroupId::TABLES).is_none() => Error::Unavailable(why).into(),
+            _ => Refusal::NotLeader(router.leader_of(GroupId::TABLES)),
+        })?;
         // A stream has several spellings, but its incarnation is unique in the cluster.
         let view = router.confirmed_view().await?;
         let stream = view.streams.values().find(|stream| stream.incarnation == member.incarnation);
@@ -172,8 +175,8 @@ impl ConsumerGroups {
 
     fn key(&self, member: &Member) -> Result<Key, Error> {
         items::check_name("a member id", &member.id)?;
-        let (account, region) = &self.inner.home;
-        Key::new(&member.stream, member.incarnation, &member.group, (account, region))
+        let (view, (account, region)) = (self.inner.router.view(), &self.inner.home);
+        Key::new(&member.stream, member.incarnation, &member.group, view.home_or(account, region))
     }
 
     async fn follow_leadership(self) {

@@ -3,6 +3,7 @@
 //! Invariant: another attempt follows only an `AttemptError::Retry` or `RetryInDoubt`, after which a repetition does
 //! no harm. Must not know what is attempted.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -42,6 +43,26 @@ impl AttemptError {
     }
 }
 
+/// The last reason that each node gave, and whether it only referred to the leader. The node that happens to be asked
+/// last rarely knows the cause.
+#[derive(Default)]
+struct Reasons(Vec<(Route, bool, String)>);
+
+impl Reasons {
+    fn note(&mut self, route: Route, is_referral: bool, why: String) {
+        self.0.retain(|(other, ..)| *other != route);
+        self.0.push((route, is_referral, why));
+    }
+
+    fn text(self) -> String {
+        let all_refer = self.0.iter().all(|(_, is_referral, _)| *is_referral);
+        let telling = self.0.into_iter().filter(|(_, is_referral, _)| all_refer || !is_referral);
+        let distinct = BTreeSet::from_iter(telling.map(|(.., why)| why));
+        let text = distinct.into_iter().reduce(|all, why| format!("{all}; {why}"));
+        text.unwrap_or_else(|| "no replica could be asked".to_owned())
+    }
+}
+
 /// Makes attempts at the nodes that `search` names, until the time `until`. `leader` gives the leader that this node
 /// knows of; each attempt gets the time that is left.
 pub(super) async fn at_leader<'a, T>(
@@ -51,13 +72,13 @@ pub(super) async fn at_leader<'a, T>(
     entropy: &dyn Entropy,
     attempt: impl Fn(Route, Duration) -> BoxFuture<'a, Result<T, AttemptError>>,
 ) -> Result<T, Error> {
-    let mut reason = "no replica could be asked".to_owned();
+    let mut reasons = Reasons::default();
     let mut pause = PAUSE_MIN;
     search.begin(leader());
     loop {
         let left = until.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Err(Error::Unavailable(reason));
+            return Err(Error::Unavailable(reasons.text()));
         }
         let route = search.next();
         if route == Route::NoLeader {
@@ -73,12 +94,12 @@ pub(super) async fn at_leader<'a, T>(
             Err(AttemptError::Final(error)) => return Err(error),
             Err(AttemptError::Retry { leader, why }) => {
                 search.learn(leader);
-                reason = why;
+                reasons.note(route, leader.is_some(), why);
             }
             Err(AttemptError::RetryInDoubt(why)) => {
                 // The search asks no node twice in a round, so this one is asked again only after a pause.
                 search.learn(None);
-                reason = why;
+                reasons.note(route, false, why);
             }
         }
     }
@@ -200,6 +221,13 @@ mod tests {
         let two = Route::There(NodeId(2));
         assert_eq!(asked, [two, Route::Here, Route::There(NodeId(3)), two]);
         assert!(begun.elapsed() >= PAUSE_MIN / 2, "the second round waits");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_reason_of_the_leader_outlasts_the_referrals_to_it() {
+        let answers = vec![Err(AttemptError::retry("the cause")), not_leader(2), not_leader(2)];
+        let (result, _) = play(Some(NodeId(2)), answers, PAUSE_MIN / 4).await;
+        assert_eq!(result, Err(Error::Unavailable("the cause".to_owned())));
     }
 
     #[tokio::test]

@@ -8,6 +8,7 @@ mod ages;
 mod attempt;
 mod backup;
 mod barrier;
+mod causes;
 mod encryption;
 mod feed;
 mod forward;

@@ -49,7 +49,9 @@ impl Router {
             })
         };
         let (search, until) = (Search::new(self.inner.me, &replicas), Instant::now() + STEP_TIME);
-        at_leader(search, || self.leader_of(group), until, &*self.inner.entropy, attempt).await
+        let step =
+            at_leader(search, || self.leader_of(group), until, &*self.inner.entropy, attempt).await;
+        step.map_err(|error| self.explained_in(group, error, "moved"))
     }
 
     /// The same on this node, which must lead the group.

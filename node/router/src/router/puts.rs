@@ -85,8 +85,7 @@ impl Router {
                 .for_each(|outcome| *outcome = Err(gone.clone()));
         }
         self.count_failures(&outcomes);
-        let explain = |outcome: Outcome| outcome.map_err(|error| self.explained(error, "stored"));
-        outcomes.into_iter().map(explain).collect()
+        outcomes
     }
 
     /// Counts a put that ran out of time, once per reason. No shard may have seen it; a shard counts only the attempts
@@ -148,6 +147,10 @@ trait Cluster: Sync {
     fn views(&self) -> watch::Receiver<Arc<View>>;
     fn leader_of(&self, group: GroupId) -> Option<NodeId>;
     fn entropy(&self) -> &dyn Entropy;
+    /// Names the cause of a failure in a group, if it is known.
+    fn with_cause(&self, _group: GroupId, error: Error) -> Error {
+        error
+    }
     /// Makes one attempt to store `records` on `shard`, to which `stream`'s map assigns them.
     fn attempt<'a>(
         &'a self,
@@ -174,6 +177,10 @@ impl Cluster for Router {
 
     fn entropy(&self) -> &dyn Entropy {
         &*self.inner.entropy
+    }
+
+    fn with_cause(&self, group: GroupId, error: Error) -> Error {
+        self.explained_in(group, error, "stored")
     }
 
     fn attempt<'a>(
@@ -286,22 +293,22 @@ async fn put_share(
     mut share: Share,
     until: Instant,
 ) -> ShareEnd {
-    let error = match at_shard(cluster, &stream, shard, &mut share, until).await {
+    let (group, error) = match at_shard(cluster, &stream, shard, &mut share, until).await {
         Ok(PutAnswer::Stored(numbers)) => return ShareEnd::Done(share.places, Ok(numbers)),
         Ok(PutAnswer::Moved(version)) => {
             tracing::debug!(stream = %stream.name, %shard, %version, "a put is waiting for a newer shard map");
             match next_map(cluster, &stream, version, until).await {
                 Ok(newer) => return ShareEnd::Rerouted(share, newer),
-                Err(error) => error,
+                Err(error) => (GroupId::META, error),
             }
         }
-        Err(error) => error,
+        Err(error) => (stream.map.get(shard).map_or(GroupId::META, |it| it.group), error),
     };
     let error = match share.doubt {
         Some(why) => Error::Unknown(why),
         None => error,
     };
-    ShareEnd::Done(share.places, Err(error))
+    ShareEnd::Done(share.places, Err(cluster.with_cause(group, error)))
 }
 
 /// Makes attempts at the leader of one shard until there is an answer. `share` keeps a doubt about the outcome.

@@ -130,7 +130,7 @@ impl Router {
             return Ok(found);
         }
         let confirmed = self.barrier(shard.group, &shard.replicas, until).await;
-        let confirmed = confirmed.map_err(|error| self.explained(error, "read"))?;
+        let confirmed = confirmed.map_err(|error| self.explained_in(shard.group, error, "read"))?;
         let left = until.saturating_duration_since(Instant::now());
         if !replica.wait_applied(confirmed, left).await {
             let why = "this replica is lagging, and may be missing records from before the requested \

@@ -46,12 +46,17 @@ fn from_wire(position: Option<wire::ShardPosition>) -> RecordPosition {
 impl Router {
     /// Whether this node reads the shard from a replica of its own.
     pub fn has_replica(&self, shard: &Shard) -> bool {
-        shard.replicas.contains(&self.inner.me) || self.complete_replica(shard.group).is_ok()
+        let is_listed = shard.replicas.contains(&self.inner.me);
+        let is_usable = |it: shard::Handle| {
+            !it.is_left_behind() && (is_listed && !it.lacks_history() || !it.is_learner())
+        };
+        self.local_shard(shard.group).map_or(is_listed, is_usable)
     }
 
     pub(super) fn complete_replica(&self, group: GroupId) -> Result<shard::Handle, Error> {
         let missing = || Error::Unavailable(format!("group {group} has no complete replica here"));
-        self.local_shard(group).filter(|replica| !replica.is_learner()).ok_or_else(missing)
+        let is_complete = |it: &shard::Handle| !it.is_learner() && !it.is_left_behind();
+        self.local_shard(group).filter(is_complete).ok_or_else(missing)
     }
 
     /// Like [`Router::read`], at another node. `how` has the flags of the request.
@@ -145,7 +150,10 @@ impl Router {
             }
         };
         let (search, leader) = (Search::new(me, &replicas), || self.leader_of(shard.group));
-        at_leader(search, leader, Instant::now() + READ_TIME, &*self.inner.entropy, attempt).await
+        let read =
+            at_leader(search, leader, Instant::now() + READ_TIME, &*self.inner.entropy, attempt)
+                .await;
+        read.map_err(|error| self.explained_in(shard.group, error, "read"))
     }
 
     /// Serves a read that another node has forwarded.

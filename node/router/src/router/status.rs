@@ -66,8 +66,12 @@ impl Router {
                 },
                 warnings: match answer {
                     Some(answer) => answer.warnings.clone(),
-                    None if is_me => self.inner.groups.warnings().texts(),
-                    None => vec![],
+                    None if is_me => self.warnings(),
+                    None => Vec::from_iter(
+                        self.impaired()
+                            .get(&member.node)
+                            .map(|what| format!("the node {what}: see its /readyz and its log")),
+                    ),
                 },
                 durability: match answer {
                     Some(answer) => Durability::from_wire(&answer.durability).to_string(),
@@ -98,11 +102,12 @@ impl Router {
         let is_planning = self.is_planning() || answers.values().any(|answer| answer.is_planning);
         let own = self.inner.moves.lock().clone();
         let moves = own.or_else(|| answers.into_values().find_map(|answer| answer.moves));
-        wire::ClusterStatusResponse {
+        let status = wire::ClusterStatusResponse {
             moves: moves.or_else(|| self.unreported_moves()),
             move_bytes_per_second: self.view().move_bytes_per_second.unwrap_or(0),
             collected_by: members.me.0,
             is_planning,
+            outages: Vec::new(),
             cluster,
             nodes,
             groups,
@@ -110,7 +115,8 @@ impl Router {
             tables,
             cluster_version,
             durability,
-        }
+        };
+        wire::ClusterStatusResponse { outages: self.outages(&status), ..status }
     }
 
     /// The newest cluster version that each other node speaks; `None` for one that does not answer as a node of this
@@ -176,7 +182,7 @@ impl Router {
         thin_all(&mut groups, usize::MAX);
         let (version, storage) = (VERSION.to_owned(), self.storage());
         let cluster_version_max = self.inner.metadata.cluster_version_max();
-        let warnings = self.inner.groups.warnings().texts();
+        let warnings = self.warnings();
         wire::LedGroupsResponse {
             node: me,
             version,

@@ -81,9 +81,9 @@ impl Router {
         let result = at_leader(search, first, until, &*self.inner.entropy, attempt).await;
         result.map_err(|error| match error {
             Error::Unavailable(why) if in_doubt.load(Ordering::Relaxed) => {
-                self.explained(Error::Unknown(why), "changed")
+                self.explained_in(GroupId::TABLES, Error::Unknown(why), "changed")
             }
-            other => self.explained(other, "changed"),
+            other => self.explained_in(GroupId::TABLES, other, "changed"),
         })
     }
 
@@ -123,7 +123,9 @@ impl Router {
     #[boxed]
     pub async fn export_tables(&self) -> Result<Bytes, Error> {
         let replica = self.current_tables(CALL_TIME).await;
-        let rows = replica.map_err(|error| Error::Unavailable(error.to_string()))?.export().await;
+        let replica = replica.map_err(|error| Error::Unavailable(error.to_string()));
+        let rows =
+            replica.map_err(|it| self.explained_in(GroupId::TABLES, it, "read"))?.export().await;
         rows.map_err(|error| Error::Unavailable(error.to_string()))
     }
 

@@ -3,16 +3,18 @@
 //! The others are asked only while there is a sign of trouble, so a healthy cluster pays nothing. Must not know which
 //! groups suffer.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tristream_base::members::{Member, Members};
 use tristream_boxed::boxed;
-use tristream_proto::domain::{Effect, NodeId};
+use tristream_proto::domain::NodeId;
 
+use super::Router;
 use super::attempt::AttemptError;
-use super::{Error, Router};
 
 /// A node that does not answer within this time is absent.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
@@ -40,6 +42,7 @@ pub struct Absent {
 #[derive(Debug, Default)]
 pub(super) struct Outlook {
     absent: Vec<Absent>,
+    impaired: BTreeMap<NodeId, String>,
     elsewhere: Option<String>,
 }
 
@@ -64,7 +67,7 @@ impl Router {
     #[boxed]
     pub async fn look_around(&self, is_unled: bool) {
         let members = &*self.members();
-        let before = &self.absent();
+        let (before, impaired) = (&self.absent(), &Mutex::new(BTreeMap::new()));
         let own_az = members.get(members.me).map(|me| me.az.clone()).unwrap_or_default();
         let ask = members.others().map(|member| {
             let answer = self.inner.forward.probe(member.node, own_az.clone(), ANSWER_TIME);
@@ -76,6 +79,9 @@ impl Router {
                     Ok(answer) => {
                         // A node that was removed no longer gets the metadata that would tell it.
                         self.inner.roster.learn_from(&answer);
+                        if !answer.impairment.is_empty() {
+                            impaired.lock().insert(member.node, answer.impairment);
+                        }
                         return None;
                     }
                     Err(AttemptError::Retry { why, .. } | AttemptError::RetryInDoubt(why)) => why,
@@ -94,7 +100,8 @@ impl Router {
             true => self.ask_where_they_look().await,
             false => None,
         };
-        *self.inner.outlook.lock() = Outlook { absent, elsewhere };
+        *self.inner.outlook.lock() =
+            Outlook { absent, impaired: impaired.lock().clone(), elsewhere };
     }
 
     /// Whether another node answers now, as the node that it should be. No group takes part.
@@ -122,9 +129,9 @@ impl Router {
         self.inner.outlook.lock().elsewhere.clone()
     }
 
-    /// Why no group can have a majority; `None` while enough nodes answer.
-    pub fn no_majority(&self) -> Option<String> {
-        no_majority(&self.members(), &self.inner.outlook.lock().absent)
+    /// The nodes that answered `look_around` but cannot store entries, each with the end of a sentence about it.
+    pub(super) fn impaired(&self) -> BTreeMap<NodeId, String> {
+        self.inner.outlook.lock().impaired.clone()
     }
 
     async fn ask_where_they_look(&self) -> Option<String> {
@@ -145,28 +152,10 @@ impl Router {
             )
         })
     }
-
-    /// Names in an error that a missing majority causes who does not answer, and what became of the request. `done` is
-    /// what it asks for: "stored" or "changed".
-    pub(super) fn explained(&self, error: Error, done: &str) -> Error {
-        match (self.fate(error.effect(), done), error) {
-            (Some(text), Error::Unavailable(_)) => Error::Unavailable(text),
-            (Some(text), Error::Unknown(_)) => Error::Unknown(text),
-            (_, error) => error,
-        }
-    }
-
-    /// What became of a request that failed while there was no majority, and why; `None` if there is one.
-    pub fn fate(&self, effect: Effect, done: &str) -> Option<String> {
-        let why = self.no_majority()?;
-        Some(match effect {
-            Effect::None => format!("{why}: nothing was {done}, try again later"),
-            Effect::Unknown => format!("{why}: it may have been {done}, or may still be"),
-        })
-    }
 }
 
-fn no_majority(members: &Members, absent: &[Absent]) -> Option<String> {
+/// Why no group at all can have a majority.
+pub(super) fn no_majority(members: &Members, absent: &[Absent]) -> Option<String> {
     let is_absent = |member: &Member| absent.iter().any(|absent| absent.name == member.name);
     if members.has_most_zones(|member| !is_absent(member)) {
         return None;
@@ -178,7 +167,7 @@ fn no_majority(members: &Members, absent: &[Absent]) -> Option<String> {
 }
 
 /// `a`, `a and b`, `a, b and c`.
-fn listed(names: &[String]) -> String {
+pub(super) fn listed(names: &[String]) -> String {
     match names {
         [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
         names => names.concat(),

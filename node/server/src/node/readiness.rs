@@ -41,6 +41,8 @@ enum Lack {
     Version,
     /// This node's metadata lags behind the leader's.
     Metadata,
+    /// Its disk completes no write.
+    Disk,
 }
 
 /// Notices a replica that does not catch up. One that keeps up with a busy leader may never have the newest entry, so
@@ -110,11 +112,13 @@ impl Watcher {
             let view = self.metadata.view();
             let lags = lag.lasts(view.applied, self.metadata.leader_committed());
             let lack = lack(&self.groups, &view, *self.groups_open.borrow())
+                .or(self.groups.is_stalled().then_some(Lack::Disk))
                 .or(lags.then_some(Lack::Metadata))
                 .or(self.router.is_starting().then_some(Lack::Version));
             drop(view);
             let is_unled = matches!(lack, Some(Lack::Leaders { .. }));
-            if !is_unled && !self.groups.neighbours().is_one_quiet() {
+            let peers = self.groups.neighbours();
+            if !is_unled && !peers.is_one_quiet() && !peers.is_one_unfit() {
                 (looking, looked) = (None, now);
                 self.router.forget_absent();
             } else if looking.is_none() && now - looked >= LOOK_EVERY {
@@ -126,12 +130,17 @@ impl Watcher {
                 (false, Some(lack)) => Err(self.told(lack)),
                 _ => Ok(()),
             };
+            let told =
+                self.groups.divergence().map_or(told, |why| Err(format!("put=no read=no: {why}")));
             ready.send_if_modified(|old| {
                 let changed = *old != told;
                 *old = told;
                 changed
             });
-            if let Some(lasted) = news.look(self.trouble(is_unled, lags), now) {
+            // A log file on a stalled disk would block the node, which then could not report that disk.
+            if !self.groups.is_stalled()
+                && let Some(lasted) = news.look(self.trouble(is_unled, lags), now)
+            {
                 self.tell(&news.told, lasted);
             }
             tokio::select! {
@@ -152,12 +161,17 @@ impl Watcher {
             Lack::Leaders { .. } if self.router.looked_for_elsewhere().is_some() => {
                 format!("put=yes read=stale: {}", self.why(lack))
             }
-            Lack::Leaders { .. } => format!("put=no read=stale: {}", self.why(lack)),
+            Lack::Leaders { .. } | Lack::Disk => format!("put=no read=stale: {}", self.why(lack)),
         }
     }
 
     fn why(&self, lack: Lack) -> String {
-        let known = self.router.no_majority().or_else(|| self.router.looked_for_elsewhere());
+        let Watcher { router, groups, .. } = self;
+        let known = router
+            .no_majority()
+            .or_else(|| router.stalled_disk())
+            .or_else(|| router.looked_for_elsewhere())
+            .or_else(|| groups.unled().into_iter().find_map(|group| router.no_majority_in(group)));
         known.unwrap_or_else(|| match lack {
             Lack::Leaders { unled, of, founded: true } => {
                 format!("{unled} of {of} groups have no leader yet")

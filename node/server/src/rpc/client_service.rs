@@ -55,7 +55,7 @@ pub struct ClientService {
     clock: Arc<dyn Clock>,
     deadline_default: Duration,
     budget: Responses,
-    /// The cluster's own account and region.
+    /// The account and region that this node is set to.
     pub(super) home: Arc<(String, String)>,
 }
 
@@ -81,7 +81,9 @@ impl ClientService {
     }
 
     fn is_home(&self, name: &StreamName) -> bool {
-        name.scope() == Some((&self.home.0, &self.home.1))
+        name.scope().is_some_and(|scope| {
+            self.router().is_ok_and(|it| it.view().home_or(&self.home.0, &self.home.1) == scope)
+        })
     }
 
     /// The name by which the metadata knows an existing stream. The cluster's own account and region are not part of it.
@@ -178,7 +180,8 @@ impl ClientService {
             true => handle.append_some(records, left).await,
             false => handle.append(records, left).await,
         };
-        let numbers = numbers.map_err(|error| explained(&router, not_stored(&stream, &error)))?;
+        let numbers =
+            numbers.map_err(|error| explained(&router, shard, not_stored(&stream, &error)))?;
         let part = if numbers.len() < count { numbers.len() as u32 } else { 0 };
         Ok(wire::PutResponse { stored: part, ..stored(&numbers) })
     }
@@ -219,12 +222,13 @@ impl Tristream for ClientService {
             _ => Status::unavailable(refusal.message),
         })?;
         let user = grant.call().filter(|it| it.is_enforced()).and_then(|it| it.principal());
-        let is_visible = |stream: &&Arc<Stream>| {
-            let owner = stream.name.scope().map_or(&*self.home.0, |(account, _)| account);
-            user.is_none_or(|user| user.is_root() || user.account == owner)
-        };
         let router = self.router().map_err(|refusal| Status::unavailable(refusal.message))?;
         let view = router.fresh_view().await.view;
+        let is_visible = |stream: &&Arc<Stream>| {
+            let (owner, _) =
+                stream.name.scope().unwrap_or(view.home_or(&self.home.0, &self.home.1));
+            user.is_none_or(|user| user.is_root() || user.account == owner)
+        };
         let streams = view
             .streams
             .values()

@@ -180,7 +180,10 @@ impl Peer for PeerService {
         // What a caller claims to remember can stop this node, so it counts only from a node.
         let is_client = Grant::of(&request).call().is_some_and(|call| call.is_enforced());
         let request = if is_client { Default::default() } else { request.into_inner() };
-        Ok(Response::new(self.portrait.respond(request).await))
+        let response = self.portrait.respond(request).await;
+        let impairment = self.router().map_or(Some("is still starting"), |it| it.impairment());
+        let impairment = impairment.unwrap_or_default().to_owned();
+        Ok(Response::new(wire::ProbeResponse { impairment, ..response }))
     }
 
     async fn get_posture(
@@ -196,11 +199,14 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::JoinRequest>,
     ) -> Result<Response<wire::JoinResponse>, Status> {
-        let refusal = match self.running()?.admit(request.into_inner()).await {
+        let mut refusal = match self.running()?.admit(request.into_inner()).await {
             Ok(()) => None,
             Err(ProposeError::Unavailable(why)) => Some(status::refusal(Kind::Unavailable, why)),
             Err(error) => Some(status::of_propose(&error)),
         };
+        if let Some((refusal, why)) = refusal.as_mut().zip(self.running()?.no_majority()) {
+            refusal.message = format!("{why}; {}", refusal.message);
+        }
         Ok(Response::new(wire::JoinResponse { refusal }))
     }
 

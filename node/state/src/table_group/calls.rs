@@ -17,6 +17,8 @@ use super::batch;
 pub const REMEMBERED_MIN: Duration = Duration::from_secs(10);
 const REMEMBERED_MS: u64 = 60_000;
 const BYTES_MAX: usize = 32 << 20;
+/// Further memory for small responses, so that one application's large ones do not hold up the checkpoints of others.
+const RESERVE_BYTES: usize = 8 << 20;
 /// The memory that a call takes besides the body of its response.
 const CALL_BYTES: usize = 128;
 
@@ -75,9 +77,14 @@ impl Calls {
         Ok(())
     }
 
-    /// Whether no further call can be remembered at this time.
+    /// Whether only the reserve is left at this time.
     pub(super) fn is_full(&self, now_ms: u64) -> bool {
         self.after_forgetting(now_ms).1 > BYTES_MAX
+    }
+
+    /// Whether a small response can still be remembered.
+    pub(super) fn has_reserve(&self, now_ms: u64) -> bool {
+        self.after_forgetting(now_ms).1 <= BYTES_MAX + RESERVE_BYTES
     }
 
     /// How many of the oldest calls are forgotten at this time, and the bytes of the others.

@@ -13,7 +13,7 @@ use tristream_base::disk::RowStore;
 use tristream_base::planted;
 use tristream_log::EntryId;
 use tristream_raft::{self as raft, MachineError};
-use tristream_tables::{Direction, Rows};
+use tristream_tables::{Direction, Rows, Sizes};
 
 use super::batch::{Batch, Row};
 use super::blocking;
@@ -35,6 +35,7 @@ pub(super) struct Machine {
     store: Box<dyn RowStore>,
     /// The size of all keys and values.
     bytes: u64,
+    pub(super) sizes: Sizes,
     pub(super) calls: Calls,
     /// See [`Batch::version`].
     pub(super) version: u64,
@@ -47,7 +48,16 @@ pub(super) struct Machine {
 impl Machine {
     pub(super) fn new(open_store: OpenStore) -> io::Result<Machine> {
         let (store, calls) = (blocking(&*open_store)?, Calls::default());
-        Ok(Machine { open_store, store, bytes: 0, calls, version: 0, time_ms: 0, applied: None })
+        Ok(Machine {
+            open_store,
+            store,
+            bytes: 0,
+            sizes: Sizes::default(),
+            calls,
+            version: 0,
+            time_ms: 0,
+            applied: None,
+        })
     }
 
     pub(super) fn in_memory() -> io::Result<Machine> {
@@ -84,8 +94,9 @@ impl Machine {
             for Row { key, value } in &batch.rows {
                 let size = |len: Option<usize>| len.map_or(0, |len| (key.len() + len) as u64);
                 let former = self.store.set(key, value.as_deref())?;
-                self.bytes += size(value.as_ref().map(Bytes::len));
-                self.bytes = self.bytes.saturating_sub(size(former));
+                let (before, after) = (size(former), size(value.as_ref().map(Bytes::len)));
+                self.bytes = (self.bytes + after).saturating_sub(before);
+                self.sizes.change(key, before, after);
             }
             io::Result::Ok(())
         };

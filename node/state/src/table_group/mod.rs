@@ -14,6 +14,7 @@ mod batch;
 mod calls;
 mod machine;
 pub mod offline;
+mod space;
 mod writer;
 
 use std::io;
@@ -101,6 +102,12 @@ impl Handle {
     /// The size of all keys and values.
     pub fn bytes(&self) -> u64 {
         blocking(|| self.replica.group.inspect(Machine::bytes))
+    }
+
+    /// A warning that names the largest table, if this node leads the tables and they are nearly full.
+    pub fn space_warning(&self) -> Option<String> {
+        let leads = self.watch_leader().borrow().ready_here;
+        leads.then(|| self.replica.inspect(space::warning))?.ok()?
     }
 
     /// The index that a replica must have applied to show every acknowledged write. Leader only.

@@ -8,30 +8,20 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
-use tristream_aws::Exception;
 use tristream_base::planted;
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_proto::domain::Timestamp;
-use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
 use tristream_raft::ProposeError;
-use tristream_tables::{Changes, Draft, Request, Response, Rows};
+use tristream_tables::{Draft, Request, Response};
 
 use super::batch::{self, Batch, Row};
 use super::machine::Machine;
+use super::space::{LEASE_BYTES_MAX, admit, changed_bytes};
 use super::{CallId, Replica, evaluate};
 
-/// The limit on all keys and values. A checkpoint of them is one write in the log that puts share.
-const ROWS_BYTES_MAX: u64 = 32 << 20;
-/// Existing rows may grow by this much beyond the limit, so that leases are still renewed and checkpointed.
-const SPARE_BYTES: u64 = 1 << 20;
-/// The limit on the rows that one call changes, which must fit into a replication message.
-const CHANGED_BYTES_MAX: usize = GRPC_MESSAGE_BYTES_MAX / 4 * 3;
-/// The bytes that a row adds to an entry besides its key and value.
-const ROW_FRAMING_BYTES: usize = 12;
 /// A batch takes no further call once it has this many bytes or calls.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_CALLS: usize = 256;
@@ -104,10 +94,12 @@ async fn run(replica: Arc<Replica>, mut queue: mpsc::Receiver<Waiting>, tasks: T
             }
         };
         let (_, since) = last.filter(|(then, _)| *then == term).unwrap_or((term, begun));
+        // The machine counts whole milliseconds, so the remainder is left for the next batch.
+        let elapsed = Duration::from_millis((begun - since).as_millis() as u64);
         let calls = std::iter::from_fn(|| first.take().or_else(|| queue.try_recv().ok()));
         let mut replies = Vec::new();
         let batch = replica.inspect(|machine| {
-            let time = Time { now: replica.clock.now(), elapsed: begun - since, expires };
+            let time = Time { now: replica.clock.now(), elapsed, expires };
             plan(machine, calls, time, &mut replies)
         });
         // After a failure, the dropped replies report an unknown outcome, and the callers try another node.
@@ -116,7 +108,7 @@ async fn run(replica: Arc<Replica>, mut queue: mpsc::Receiver<Waiting>, tasks: T
             last = Some((term, since));
             continue;
         }
-        last = Some((term, begun));
+        last = Some((term, since + elapsed));
         let commit = commit(replica.clone(), batch, term, replies);
         if planted!(EarlyUnlock) { tasks.spawn(Kind::Helper, commit) } else { commit.await }
     }
@@ -160,6 +152,7 @@ fn plan(
 ) -> io::Result<Batch> {
     let time_ms = machine.time_ms + elapsed.as_millis() as u64;
     let is_full = machine.calls.is_full(time_ms);
+    let has_reserve = machine.calls.has_reserve(time_ms);
     let (mut draft, mut responses) = (Draft::new(machine.rows()), BTreeMap::new());
     let (mut rows_bytes, mut batch_bytes) = (machine.bytes(), 0);
     if expires {
@@ -170,12 +163,19 @@ fn plan(
             let _ = reply.send(Ok(response.clone()));
         } else if let Some(response) = responses.get(&id) {
             replies.push((reply, Response::clone(response)));
-        } else if is_full {
-            let why = "the tables cannot remember the responses to more writes".to_owned();
-            let _ = reply.send(Err(ProposeError::Unavailable(why)));
         } else {
             let (mut response, changes) = evaluate(&request, &draft, now)?;
-            match admit(&draft, rows_bytes, &changes)? {
+            if is_full && !(has_reserve && response.body.len() <= LEASE_BYTES_MAX) {
+                let why = "the tables cannot remember the responses to more writes".to_owned();
+                let _ = reply.send(Err(ProposeError::Unavailable(why)));
+                // The evaluation counts, so that refused calls cannot keep the batch open.
+                batch_bytes += response.body.len().max(BATCH_BYTES / BATCH_CALLS);
+                if batch_bytes >= BATCH_BYTES {
+                    break;
+                }
+                continue;
+            }
+            match admit(&draft, &machine.sizes, rows_bytes, &changes)? {
                 Ok(after) => {
                     (rows_bytes, batch_bytes) = (after, batch_bytes + changed_bytes(&changes));
                     draft.extend(changes);
@@ -198,62 +198,60 @@ fn plan(
     })
 }
 
-fn changed_bytes(changes: &Changes) -> usize {
-    let sizes = changes.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len));
-    sizes.sum::<usize>() + ROW_FRAMING_BYTES * changes.len()
-}
-
-/// The size of `rows`, which have `bytes`, after `changes`; or why they are refused.
-fn admit(rows: &dyn Rows, bytes: u64, changes: &Changes) -> io::Result<Result<u64, Exception>> {
-    if changed_bytes(changes) > CHANGED_BYTES_MAX {
-        return Ok(Err(Exception::validation().with_message(format!(
-            "The request would change more than {} MiB at once, and had no effect. Delete some items first.",
-            CHANGED_BYTES_MAX >> 20
-        ))));
-    }
-    let (mut after, mut added_rows) = (bytes, 0);
-    for (key, value) in changes {
-        let size = |value: &Option<Bytes>| value.as_ref().map_or(0, |it| key.len() + it.len());
-        let former = rows.get(key)?;
-        after = (after + size(value) as u64).saturating_sub(size(&former) as u64);
-        added_rows += i64::from(value.is_some()) - i64::from(former.is_some());
-    }
-    let limit = ROWS_BYTES_MAX + if added_rows > 0 { 0 } else { SPARE_BYTES };
-    if after > bytes && after > limit {
-        let refusal = Exception::new("ItemCollectionSizeLimitExceededException");
-        return Ok(Err(refusal.with_message(format!(
-            "The tables of this cluster have reached their limit of {} MiB, and the request had no effect. They \
-             are meant for the leases of consumers. Delete items or tables first.",
-            ROWS_BYTES_MAX >> 20
-        ))));
-    }
-    Ok(Ok(after))
-}
-
 #[cfg(test)]
 mod tests {
+    use tristream_base::clock::SystemClock;
+    use tristream_base::disk::SimulatedDisk;
+    use tristream_proto::domain::GroupId;
+    use tristream_raft::{Alone, Seed};
+    use tristream_tables::Call;
+
+    use super::super::{Handle, OpenStore};
     use super::*;
 
-    #[test]
-    fn full_tables_refuse_new_rows_and_let_existing_ones_change() {
-        let rows = BTreeMap::from([(Bytes::from("a"), Bytes::from("123"))]);
-        let admitted = |bytes, key: &'static str, value: Option<&'static str>| {
-            let changes = Changes::from([(key.into(), value.map(Bytes::from))]);
-            admit(&rows, bytes, &changes).unwrap().ok()
+    /// A write that fails with a small response.
+    fn request() -> Arc<Request> {
+        let body = r#"{"TableName": "missing"}"#.into();
+        let call = Call { operation: "DeleteTable".into(), body, ..Call::default() };
+        Arc::new(Request::parse(&call).unwrap())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_clock_keeps_the_fractions_of_milliseconds() {
+        let config = tristream_log::Config {
+            segment_bytes: 1 << 20,
+            ..tristream_log::Config::new("log".into())
         };
-        let (full, overfull) = (ROWS_BYTES_MAX, ROWS_BYTES_MAX + SPARE_BYTES);
-        assert_eq!(admitted(full - 2, "b", Some("1")), Some(full));
-        assert_eq!(admitted(full - 1, "b", Some("1")), None);
-        assert_eq!(admitted(full, "a", Some("1234")), Some(full + 1));
-        assert_eq!(admitted(overfull, "a", Some("1234")), None);
-        assert_eq!(admitted(overfull, "a", Some("321")), Some(overfull));
-        assert_eq!(admitted(overfull, "a", None), Some(overfull - 4));
+        let Alone { groups, tasks, .. } = Alone::start(SimulatedDisk::new(), config, 50).await;
+        let store: OpenStore = Arc::new(|| Ok(Box::new(BTreeMap::new())));
+        let (founders, clock) = ([groups.me()], Arc::new(SystemClock));
+        let tables =
+            Handle::open(&groups, Seed::Founders(&founders), store, clock, &tasks).await.unwrap();
+        groups.campaign(GroupId::TABLES);
+        tables.watch_leader().wait_for(|it| it.ready_here).await.unwrap();
+        let (mut times_ms, mut instants) = (Vec::new(), Vec::new());
+        for id in 0..=100 {
+            instants.push(Instant::now());
+            tables.write(CallId([id; 16]), request(), 1).await.unwrap();
+            times_ms.push(tables.replica.group.inspect(|machine| machine.time_ms));
+            tokio::time::advance(Duration::from_micros(900)).await;
+        }
+        let (counted, passed) = (times_ms[100] - times_ms[0], instants[100] - instants[0]);
+        assert!(counted.abs_diff(passed.as_millis() as u64) <= 1, "{counted} ms of {passed:?}");
     }
 
     #[test]
-    fn changes_that_no_replication_message_holds_are_refused() {
-        let changes = Changes::from([("a".into(), Some(vec![0; CHANGED_BYTES_MAX].into()))]);
-        let refusal = admit(&BTreeMap::new(), 0, &changes).unwrap().unwrap_err();
-        assert_eq!(refusal.name, "ValidationException");
+    fn large_responses_leave_room_to_remember_small_ones() {
+        for (mebibytes, admitted) in [(32, 1), (40, 0)] {
+            let large = Response { status: 200, body: vec![0; mebibytes << 20].into() };
+            let mut machine = Machine::in_memory().unwrap();
+            machine.calls.add(&[batch::Call::new(CallId([0; 16]), &large)], 0).unwrap();
+            let (reply, _response) = oneshot::channel();
+            let _bytes = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+            let call = Waiting { id: CallId([1; 16]), request: request(), reply, _bytes };
+            let time = Time { now: Timestamp(0), elapsed: Duration::ZERO, expires: false };
+            let batch = plan(&machine, [call].into_iter(), time, &mut Vec::new()).unwrap();
+            assert_eq!(batch.calls.len(), admitted);
+        }
     }
 }

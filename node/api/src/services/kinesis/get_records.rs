@@ -55,6 +55,10 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
             account: api.account.clone(),
         },
         router::Error::StreamNotFound(_) => gone(),
+        router::Error::Damaged(why) => {
+            tracing::info!(group = %shard.group, why, "cannot read damaged records");
+            Error::Unknown("A record is damaged on disk, and has not been repaired yet. Try again, and see `tristream status`.".to_owned())
+        }
         other => other.into(),
     })?;
     let behind = millis_behind(&page, api.clock.now());

@@ -73,14 +73,14 @@ pub(super) fn not_stored(stream: &Stream, error: &AppendError) -> wire::Refusal 
     }
 }
 
-/// Names in a refusal that a missing majority causes who does not answer.
-pub(super) fn explained(router: &Router, refusal: wire::Refusal) -> wire::Refusal {
+/// Replaces the symptom in a refusal with its cause, if that is known.
+pub(super) fn explained(router: &Router, shard: &Shard, refusal: wire::Refusal) -> wire::Refusal {
     let effect = match refusal.kind() {
         Kind::Unavailable | Kind::NotLeader => Effect::None,
         Kind::Unknown => Effect::Unknown,
         _ => return refusal,
     };
-    match router.fate(effect, "stored") {
+    match router.fate_in(shard.group, effect, "stored") {
         Some(message) => wire::Refusal { message, ..refusal },
         None => refusal,
     }

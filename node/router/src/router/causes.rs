@@ -1,0 +1,166 @@
+//! Says why a group takes no writes: which of its voters are missing, and what the operator can do.
+//!
+//! Invariant: this changes only the text of an error, never its kind. `tristream recover` is suggested only if the
+//! silent nodes alone take the majority away. Must not know how the other nodes are asked (`unreachable_peers`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tristream_base::members::Members;
+use tristream_proto::domain::{Effect, GroupId, NodeId};
+use tristream_proto::wire;
+
+use super::unreachable_peers::{listed, no_majority};
+use super::{Error, Router};
+
+const RECOVER: &str = "start them, or run `tristream recover` if they are gone for good";
+/// How many streams an outage names.
+const NAMES_MAX: usize = 5;
+
+/// The nodes that store nothing: each with its impairment, or with `None` if it is silent.
+type Missing = BTreeMap<NodeId, Option<String>>;
+
+impl Router {
+    /// Why this node cannot store entries, as the end of a sentence about it.
+    pub fn impairment(&self) -> Option<&'static str> {
+        self.inner.groups.is_stalled().then_some("has a stalled disk")
+    }
+
+    /// A sentence about this node's disk, while it completes no write.
+    pub fn stalled_disk(&self) -> Option<String> {
+        let (what, name) = (self.impairment()?, self.members().name_of(self.inner.me));
+        Some(format!(
+            "{name} {what}, which completes no writes (check the device, or stop that node)"
+        ))
+    }
+
+    /// Why the metadata group has no majority; `None` while enough nodes respond.
+    pub fn no_majority(&self) -> Option<String> {
+        self.no_majority_in(GroupId::META)
+    }
+
+    /// The same for any group.
+    pub fn no_majority_in(&self, group: GroupId) -> Option<String> {
+        let (members, absent) = (self.members(), self.absent());
+        if let Some(why) = no_majority(&members, &absent) {
+            return Some(format!("{why} ({RECOVER})"));
+        }
+        let missing =
+            self.missing(absent.iter().filter_map(|it| Some(members.named(&it.name)?.node)));
+        if missing.is_empty() {
+            return None;
+        }
+        let voters =
+            self.inner.groups.status(group).map(|it| it.members).filter(|it| !it.is_empty());
+        let voters = voters.or_else(|| self.view().replicas(group).map(<[_]>::to_vec))?;
+        let why = lack(&members, &voters, &missing)?;
+        Some(format!("no majority for {}: {why}", name(group).unwrap_or("a shard")))
+    }
+
+    /// What became of a change to the metadata that failed for a known cause, and that cause. `done` is what the request
+    /// asks for, such as "stored" or "changed".
+    pub fn fate(&self, effect: Effect, done: &str) -> Option<String> {
+        self.fate_in(GroupId::META, effect, done)
+    }
+
+    /// The same for a request to any group.
+    pub fn fate_in(&self, group: GroupId, effect: Effect, done: &str) -> Option<String> {
+        let why = self.no_majority_in(group).or_else(|| self.stalled_disk())?;
+        Some(match effect {
+            Effect::None => format!("{why}: nothing was {done}, try again later"),
+            Effect::Unknown => format!("{why}: it may have been {done}, or may still be"),
+        })
+    }
+
+    /// Replaces the symptom in an error of the metadata group with its cause, if that is known.
+    pub(super) fn explained(&self, error: Error, done: &str) -> Error {
+        self.explained_in(GroupId::META, error, done)
+    }
+
+    /// The same for any group.
+    pub(super) fn explained_in(&self, group: GroupId, mut error: Error, done: &str) -> Error {
+        let effect = error.effect();
+        if let Error::Unavailable(why) | Error::Unknown(why) = &mut error
+            && let Some(cause) = self.fate_in(group, effect, done)
+        {
+            *why = cause;
+        }
+        error
+    }
+
+    /// A sentence for each set of nodes whose absence leaves groups of `status` without a majority.
+    pub(super) fn outages(&self, status: &wire::ClusterStatusResponse) -> Vec<String> {
+        let silent = status.nodes.iter().filter(|node| !node.alive).map(|node| NodeId(node.id));
+        let (members, missing) = (self.members(), self.missing(silent));
+        let mut by_cause = BTreeMap::<String, BTreeSet<(bool, String)>>::new();
+        for group in status.running_groups().chain(&status.dormant_groups) {
+            let voters = Vec::from_iter(group.members.iter().copied().map(NodeId));
+            if let Some(why) = lack(&members, &voters, &missing) {
+                let id = GroupId(group.group);
+                let name =
+                    name(id).map_or_else(|| format!("shards of {}", group.stream), Into::into);
+                by_cause.entry(why).or_default().insert((id.is_shard(), name));
+            }
+        }
+        let sentence = |(why, all): (String, BTreeSet<(bool, String)>)| {
+            let more = all.len().saturating_sub(NAMES_MAX);
+            let mut names = Vec::from_iter(all.into_iter().take(NAMES_MAX).map(|(_, name)| name));
+            names.extend((more > 0).then(|| format!("those of {more} more")));
+            format!("no majority for {}: {why}", listed(&names))
+        };
+        by_cause.into_iter().map(sentence).collect()
+    }
+
+    /// The warnings of this node, including those about its disk.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let damaged = self.inner.groups.damaged();
+        let damage = damaged.first().map(|(group, index)| {
+            format!(
+                "damaged log entries await an intact copy ({} in all, the first is entry {index} of {}): start any \
+                 node that is down, and check this disk",
+                damaged.len(),
+                name(*group).map_or_else(|| format!("group {group}"), Into::into)
+            )
+        });
+        self.stalled_disk()
+            .into_iter()
+            .chain(damage)
+            .chain(self.inner.groups.warnings().texts())
+            .collect()
+    }
+
+    fn missing(&self, silent: impl Iterator<Item = NodeId>) -> Missing {
+        let own = self.impairment().map(|what| (self.inner.me, what.to_owned()));
+        let impaired =
+            self.impaired().into_iter().chain(own).map(|(node, what)| (node, Some(what)));
+        silent.map(|node| (node, None)).chain(impaired).collect()
+    }
+}
+
+/// The name of a group that is not a shard.
+fn name(group: GroupId) -> Option<&'static str> {
+    match group {
+        GroupId::META => Some("the metadata"),
+        GroupId::TABLES => Some("the lease tables"),
+        _ => None,
+    }
+}
+
+/// The missing voters and the remedy, if they take a group's majority away.
+fn lack(members: &Members, voters: &[NodeId], missing: &Missing) -> Option<String> {
+    // Zones are counted, because a zone has two voters while its replica moves.
+    let (mut lacking, mut lost, mut clauses) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    for voter in voters.iter().filter_map(|node| members.get(*node)) {
+        let (what, is_lost) = match missing.get(&voter.node) {
+            _ if members.is_gone(voter.node) => ("was replaced", true),
+            Some(Some(impairment)) => (impairment.as_str(), false),
+            Some(None) => ("does not respond", true),
+            None => continue,
+        };
+        lacking.insert(&voter.az);
+        lost.extend(is_lost.then_some(&voter.az));
+        clauses.push(format!("{} {what}", voter.name));
+    }
+    clauses.sort();
+    let remedy = if lost.len() > 1 { RECOVER } else { "check those nodes" };
+    (lacking.len() > 1).then(|| format!("{} ({remedy})", listed(&clauses)))
+}
