@@ -17,6 +17,7 @@ use tristream_proto::domain::{Incarnation, MapVersion, Retry, ShardId, StreamNam
 use crate::aggregate::UnpackedEvent;
 use crate::client::Client;
 use crate::error::Error;
+use crate::gap::Gap;
 use crate::map_cache::StreamDescription;
 use crate::subscription::{Event, Start, Subscription};
 use crate::walker::Walker;
@@ -37,6 +38,8 @@ pub struct Consumer {
     parked: VecDeque<Subscription>,
     /// All shards that are being read, with those that wait for their turn.
     reading: Vec<ShardId>,
+    /// The newest gap of each shard, until it is taken.
+    gaps: BTreeMap<ShardId, Gap>,
 }
 
 /// The state of a consumer that reads a whole stream.
@@ -68,7 +71,14 @@ impl Consumer {
         let parked: VecDeque<Subscription> = subscriptions.into_iter().collect();
         let reading = parked.iter().map(Subscription::shard).collect();
         let open_max = parked.front().map_or(1, Subscription::open_max);
-        Consumer { walk: None, open: FuturesUnordered::new(), open_max, parked, reading }
+        Consumer {
+            walk: None,
+            open: FuturesUnordered::new(),
+            open_max,
+            parked,
+            reading,
+            gaps: BTreeMap::new(),
+        }
     }
 
     /// Reads all shards of a stream. `start` is not a sequence number.
@@ -86,7 +96,14 @@ impl Consumer {
             errors: VecDeque::new(),
         };
         let (open, parked) = (FuturesUnordered::new(), VecDeque::new());
-        let mut consumer = Consumer { walk: Some(walk), open, open_max, parked, reading: vec![] };
+        let mut consumer = Consumer {
+            walk: Some(walk),
+            open,
+            open_max,
+            parked,
+            reading: vec![],
+            gaps: BTreeMap::new(),
+        };
         consumer.advance();
         consumer
     }
@@ -124,6 +141,11 @@ impl Consumer {
         }
     }
 
+    /// Like [`Subscription::take_gap`], for any shard. Call it after each event until it returns `None`.
+    pub fn take_gap(&mut self) -> Option<Gap> {
+        self.gaps.pop_first().map(|(_, gap)| gap)
+    }
+
     /// Starts the subscriptions that may start.
     fn advance(&mut self) {
         if let Some(walk) = &mut self.walk {
@@ -148,10 +170,11 @@ impl Consumer {
     fn took(
         &mut self,
         since: Instant,
-        subscription: Subscription,
+        mut subscription: Subscription,
         outcome: Result<Option<Event>, Error>,
     ) -> Option<Result<UnpackedEvent, Error>> {
         let (shard, range) = (subscription.shard(), subscription.range());
+        self.gaps.extend(subscription.take_gap().map(|gap| (shard, gap)));
         match outcome {
             Ok(Some(event)) => {
                 match &event.end {
@@ -246,6 +269,7 @@ impl Consumer {
         let shard = subscription.shard();
         if stream.map.get(shard).is_none() {
             tracing::debug!(%shard, %error, "the shard has expired");
+            self.gaps.insert(shard, Gap { shard, last: None });
             walk.refusals.remove(&shard);
             walk.walker.ended(shard, &[]);
             return self.leave(shard);

@@ -15,9 +15,10 @@ mod reader;
 mod session;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tristream_proto::domain::{HashKeyRange, Retry, ShardId, StoredRecord, StreamName};
@@ -26,6 +27,7 @@ use tristream_proto::wire;
 use crate::aggregate::{self, UserRecord};
 use crate::client::Client;
 use crate::error::Error;
+use crate::gap::Gap;
 use crate::subscription::Start;
 use driver::{Outlets, Standing};
 use session::Session;
@@ -34,6 +36,8 @@ use session::Session;
 const WINDOW_MAX: Duration = Duration::from_secs(3600);
 /// The longest `GroupOptions::member_name`.
 const MEMBER_NAME_CHARS_MAX: usize = 100;
+/// A member keeps this many gaps for `Member::next_gap`.
+const GAPS_MAX: usize = 256;
 
 /// The settings of a [`Member`].
 #[derive(Clone, Debug)]
@@ -98,6 +102,7 @@ pub struct Member {
     id: String,
     batches: mpsc::Receiver<Batch>,
     troubles: mpsc::Receiver<Error>,
+    gaps: Arc<Mutex<mpsc::Receiver<Gap>>>,
     standing: watch::Receiver<Standing>,
     _driver: JoinSet<()>,
 }
@@ -130,7 +135,13 @@ impl Client {
         let (batch_sender, batches) = mpsc::channel(1);
         let (trouble_sender, mut troubles) = mpsc::channel(1);
         let (standing_sender, mut standing) = watch::channel(Standing::Joining);
-        let outlets = Outlets { batches: batch_sender, troubles: trouble_sender };
+        let (gap_sender, gaps) = mpsc::channel(GAPS_MAX);
+        let outlets = Outlets {
+            batches: batch_sender,
+            troubles: trouble_sender,
+            gaps: gap_sender,
+            reported: Arc::default(),
+        };
         let session = Session::new(self.clone(), join);
         let mut driver = JoinSet::new();
         driver.spawn(Box::pin(driver::run(session, options, outlets, standing_sender)));
@@ -142,7 +153,14 @@ impl Client {
         if let Standing::Failed(error) = &*standing.borrow() {
             return Err(error.clone());
         }
-        Ok(Member { id, batches, troubles, standing, _driver: driver })
+        Ok(Member {
+            id,
+            batches,
+            troubles,
+            gaps: Arc::new(Mutex::new(gaps)),
+            standing,
+            _driver: driver,
+        })
     }
 }
 
@@ -158,6 +176,13 @@ impl Member {
             Standing::Holds(shards) => shards.clone(),
             _ => vec![],
         }
+    }
+
+    /// The next report of records that expired before the group had processed them, or `None` once the member has
+    /// stopped. The future does not borrow the member, so it can wait beside [`next`](Self::next). Dropping it loses nothing.
+    pub fn next_gap(&self) -> impl Future<Output = Option<Gap>> + use<> {
+        let gaps = self.gaps.clone();
+        async move { gaps.lock().await.recv().await }
     }
 
     /// The next batch of any of the member's shards. Each shard has one batch out at a time, so batches may be processed

@@ -18,6 +18,7 @@ use crate::aggregate::UnpackedEvent;
 use crate::asked::Asked;
 use crate::client::{Client, answer};
 use crate::error::{Error, accepted};
+use crate::gap::Gap;
 use crate::retry::{Policy, Retries, Step};
 use crate::successor::follow_moves;
 
@@ -77,6 +78,9 @@ pub struct Subscription {
     /// What the nodes said since then.
     asked: Asked,
     ended: bool,
+    /// The newest gap, and the one that `take_gap` has last returned.
+    gap: Option<Gap>,
+    taken_gap: Option<Gap>,
 }
 
 impl Subscription {
@@ -94,6 +98,8 @@ impl Subscription {
             failing_since: None,
             asked: Asked::default(),
             ended: false,
+            gap: None,
+            taken_gap: None,
         }
     }
 
@@ -144,6 +150,13 @@ impl Subscription {
         Ok(self.next().await?.map(|event| UnpackedEvent { event, range: self.range() }))
     }
 
+    /// The records that were skipped since the last call because they had expired. Call it after each event. Records
+    /// that had expired before a start at the trim horizon or at a time are not a gap.
+    pub fn take_gap(&mut self) -> Option<Gap> {
+        let taken = std::mem::replace(&mut self.taken_gap, self.gap);
+        self.gap.filter(|gap| Some(*gap) != taken)
+    }
+
     /// Closes the connection and keeps the position. The next call opens another connection.
     pub(crate) fn park(&mut self) {
         self.was_parked = true;
@@ -168,6 +181,7 @@ impl Subscription {
         match timeout(silence, stream.message()).await {
             Ok(Ok(Some(event))) => {
                 accepted(event.refusal.clone())?;
+                self.gap = Gap::reported(&event.expired_unread).or(self.gap);
                 Ok(event)
             }
             Ok(Ok(None)) => Err(Error::Unavailable("the node ended the subscription".to_owned())),

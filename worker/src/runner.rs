@@ -40,6 +40,7 @@ pub(crate) async fn run(
                 // The member would hand out the batch again at once.
                 ended.map_err(|panic| Error::Invalid(format!("the worker has a bug: {panic}")))?;
             }
+            Some(gap) = member.next_gap() => progress.note(&Trouble::new("Stream.RecordsExpired", gap)),
             batch = member.next() => match batch {
                 Ok(batch) => drop(batches.spawn(process(batch, work.clone(), progress.clone()))),
                 Err(error) if error.retry() == Retry::Never => return Err(error),

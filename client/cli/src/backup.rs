@@ -12,6 +12,7 @@ mod directory;
 mod manifest;
 mod take;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,6 +34,9 @@ const HELP: &str = "\
 The backup holds all streams with their settings, and every retained record that was acknowledged
 before it began. Run the command again to update it: only new entries are copied, and expired
 records and deleted streams are removed. An interrupted run leaves the previous backup usable.
+
+If shards, the lease tables or the metadata lack a majority, the command saves what it can as a
+partial backup beside the last complete one, names the gaps, and fails.
 
 Examples:
   tristream backup /mnt/backup
@@ -57,7 +61,7 @@ pub struct Args {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let (manifest, added_bytes) = if args.verify {
+    let ((manifest, complete), added_bytes) = if args.verify {
         (verify(&args.dir)?, None)
     } else {
         let (endpoints, access) = (&args.endpoints, args.endpoints.access()?);
@@ -71,7 +75,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         })?;
         writer.commit(&manifest)?;
         let added_bytes = manifest.bytes_beyond(previous.as_ref());
-        (manifest, Some(added_bytes))
+        ((manifest, writer.complete), Some(added_bytes))
     };
     let (dir, begun, bytes) = (args.dir.display(), when::show(manifest.begun), manifest.bytes());
     let Manifest { cluster, shards, secret_id, .. } = &manifest;
@@ -85,6 +89,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             "files": manifest.files().count(),
             "bytes": bytes,
             "added_bytes": added_bytes,
+            "complete": !manifest.is_partial(),
+            "gaps": manifest.named_gaps(),
         });
         screen::line(summary.to_string())?;
     } else {
@@ -93,8 +99,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             None => "all intact".to_owned(),
         };
         let (shards, bytes) = (shards.len(), HumanBytes(bytes));
+        let part = if manifest.is_partial() { "a PARTIAL backup of " } else { "" };
         screen::line(format!(
-            "{dir} holds cluster {cluster} as of {begun}: {shards} shards, {bytes}, {outcome}"
+            "{dir} holds {part}cluster {cluster} as of {begun}: {shards} shards, {bytes}, {outcome}"
         ))?;
     }
     if let Some(id) = secret_id {
@@ -102,14 +109,27 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             "A restore needs the cluster secret {id}, which is not in the backup. Keep a copy in another place."
         ));
     }
+    for (name, why) in manifest.named_gaps() {
+        screen::say(format!("INCOMPLETE {name}: {why}"));
+    }
+    let kept = complete.map_or("no complete backup".to_owned(), |it| {
+        format!("the complete backup of {} too", when::show(it.begun))
+    });
+    ensure!(
+        !manifest.is_partial(),
+        "the backup is partial, and {dir} holds {kept}. Back up again when `tristream status` shows a leader for \
+         every group, or use this backup with `tristream restore --partial`"
+    );
     Ok(ExitCode::SUCCESS)
 }
 
-/// Names every damaged file on standard error.
-fn verify(dir: &Path) -> anyhow::Result<Manifest> {
-    let backup = Backup::open(dir)?;
-    let (progress, mut damaged) = (Progress::new("files", backup.manifest.files().count()), 0);
-    for file in backup.manifest.files() {
+/// Names every damaged file on standard error. Returns the newest backup and, if that is partial, the complete one.
+fn verify(dir: &Path) -> anyhow::Result<(Manifest, Option<Manifest>)> {
+    let backup = Backup::open_newest(dir, true)?;
+    let files = backup.complete.iter().chain([&backup.manifest]).flat_map(Manifest::files);
+    let files: BTreeMap<_, _> = files.map(|file| (&file.name, file)).collect();
+    let (progress, mut damaged) = (Progress::new("files", files.len()), 0);
+    for file in files.into_values() {
         if let Err(error) = backup.read(file) {
             progress.bar.suspend(|| screen::say(format!("{NAME}: {error:#}")));
             damaged += 1;
@@ -122,7 +142,7 @@ fn verify(dir: &Path) -> anyhow::Result<Manifest> {
         "the backup in {} cannot be restored. If the cluster still runs, delete the files named above and back up again",
         dir.display()
     );
-    Ok(backup.manifest)
+    Ok((backup.manifest, backup.complete))
 }
 
 /// A line of progress on standard error, if that is a terminal. It disappears when this is dropped.

@@ -175,6 +175,7 @@ fn list(groups: &[GroupLag], json: bool) -> anyhow::Result<()> {
         return Ok(());
     }
     print(&show::groups(groups), Colours::of_stdout())?;
+    groups.iter().filter_map(show::gap).for_each(screen::say);
     groups.iter().filter_map(show::missing_stream).for_each(screen::say);
     Ok(())
 }
@@ -186,6 +187,7 @@ fn describe(groups: &[GroupLag], json: bool) -> anyhow::Result<()> {
     }
     for (at, group) in groups.iter().enumerate() {
         screen::line(format!("{}{}", if at == 0 { "" } else { "\n" }, show::headline(group)))?;
+        show::gap(group).iter().try_for_each(screen::line)?;
         job::lines(group, Colours::of_stdout()).iter().try_for_each(screen::line)?;
         print(&show::shards(group), Colours::of_stdout())?;
         show::missing_stream(group).into_iter().for_each(screen::say);

@@ -136,6 +136,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             Err(error) => return Err(explain(error)),
         };
         warned.event(&event);
+        while let Some(gap) = records.take_gap() {
+            screen::say(format!("tristream: {gap}"));
+        }
         if stop_at.as_ref().is_none_or(|stop_at| stop_at.wants(&event)) {
             for record in &event.records {
                 history.observed(record)?;

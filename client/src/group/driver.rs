@@ -1,6 +1,6 @@
 //! The background task of a member: starts, recalls and stops the holders of shards as the assignments say.
 //!
-//! Invariant: a lease gets one holder, at its first appearance. Only then are the bounds in an assignment certain to be
+//! Invariant: a lease is read by one holder, from its first appearance. Only then are the bounds in an assignment certain to be
 //! current, because no one else changes them in that epoch. Must not know batches.
 
 use std::collections::BTreeMap;
@@ -16,6 +16,7 @@ use super::holder::{Holder, Shared, Wish};
 use super::session::Session;
 use super::{Batch, GroupOptions};
 use crate::error::Error;
+use crate::gap::Gap;
 
 /// What a member knows of its membership.
 pub(super) enum Standing {
@@ -29,9 +30,20 @@ pub(super) enum Standing {
 pub(super) struct Outlets {
     pub(super) batches: mpsc::Sender<Batch>,
     pub(super) troubles: mpsc::Sender<Error>,
+    pub(super) gaps: mpsc::Sender<Gap>,
+    pub(super) reported: Arc<parking_lot::Mutex<BTreeMap<ShardId, Gap>>>,
 }
 
 impl Outlets {
+    /// Reports a gap once, although both the session and the shard's subscription may name it.
+    pub(super) fn report_gap(&self, gap: Option<Gap>) {
+        if let Some(gap) = gap
+            && self.reported.lock().insert(gap.shard, gap) != Some(gap)
+        {
+            let _ = self.gaps.try_send(gap);
+        }
+    }
+
     /// Reports an error that is not final, unless an earlier one is still unread.
     pub(super) fn report(&self, error: Error) {
         let _ = self.troubles.try_send(error);
@@ -100,13 +112,18 @@ impl Driver {
             shards.push(shard.id);
             let wish = if lease.is_recalled { Wish::Release } else { Wish::Hold };
             match self.leases.get(&shard.id) {
-                Some((epoch, Some(holder))) if *epoch == lease.epoch => {
+                Some((epoch, Some(holder))) if *epoch == lease.epoch && !holder.is_closed() => {
                     // Any signal interrupts the holder's read.
                     holder.send_if_modified(|it| std::mem::replace(it, wish) != wish);
                 }
-                Some((epoch, _)) if *epoch >= lease.epoch => {}
-                _ => {
+                known => {
                     let (sender, wishes) = watch::channel(wish);
+                    // A recovery can bring back a finished lease. Its holder has no sender, and so only releases it.
+                    if known.is_none_or(|(epoch, _)| *epoch < lease.epoch) {
+                        self.leases.insert(shard.id, (lease.epoch, Some(sender)));
+                    } else {
+                        drop(sender);
+                    }
                     let holder =
                         Holder::new(self.shared.clone(), assignment, lease, &shard, wishes)?;
                     let failures = self.failures.clone();
@@ -115,7 +132,6 @@ impl Driver {
                             let _ = failures.try_send(error);
                         }
                     });
-                    self.leases.insert(shard.id, (lease.epoch, Some(sender)));
                 }
             }
         }

@@ -87,8 +87,7 @@ impl Holder {
             member: shared.join.member.clone(),
             shard_index: shard.id.index(),
             epoch: lease.epoch,
-            bounds: None,
-            step: None,
+            ..Default::default()
         };
         let (shard, instance, generation) = (shard.clone(), assignment.instance, lease.generation);
         Ok(Holder { shared, shard, request, instance, generation, position, upto, wishes, reader })
@@ -232,7 +231,10 @@ impl Holder {
     /// Repeats a step until the cluster has accepted it, or has fenced the holder.
     async fn step(&mut self, step: Step) -> Result<bool, Error> {
         let bounds = Some(bounds(self.position, self.upto));
-        let request = wire::StepRequest { bounds, step: Some(step), ..self.request.clone() };
+        let expired_unread =
+            self.reader.skipped.take().map(|it| it.to_string()).unwrap_or_default();
+        let request =
+            wire::StepRequest { bounds, step: Some(step), expired_unread, ..self.request.clone() };
         let call = |route| {
             let request = request.clone();
             async move {

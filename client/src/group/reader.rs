@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until};
+use tristream_proto::domain::SequenceNumber;
 
 use super::buffer::Buffer;
 use super::holder::Shared;
@@ -25,6 +26,8 @@ const REFUSALS_MAX: u32 = 100;
 pub(super) struct Reader {
     subscription: Subscription,
     pub(super) buffer: Buffer,
+    /// The last record of a gap that the cluster has yet to be told of.
+    pub(super) skipped: Option<SequenceNumber>,
     turn: Option<OwnedSemaphorePermit>,
     /// Set by the first event of a turn.
     turn_end: Option<Instant>,
@@ -35,7 +38,7 @@ pub(super) struct Reader {
 impl Reader {
     pub(super) fn new(subscription: Subscription) -> Reader {
         let (buffer, turn, turn_end, paused_until, refusals) = Default::default();
-        Reader { subscription, buffer, turn, turn_end, paused_until, refusals }
+        Reader { subscription, buffer, skipped: None, turn, turn_end, paused_until, refusals }
     }
 
     /// Reads until the next batch is full.
@@ -68,6 +71,9 @@ impl Reader {
         match event {
             Ok(Some(event)) => {
                 self.refusals = 0;
+                let gap = self.subscription.take_gap();
+                self.skipped = gap.and_then(|gap| gap.last).or(self.skipped);
+                shared.outlets.report_gap(gap);
                 self.turn_end.get_or_insert(now + TURN);
                 if event.stale && event.records.is_empty() {
                     // No other member may read this shard, so this one must not stay with a node that is cut off.

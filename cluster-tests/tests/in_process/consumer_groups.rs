@@ -190,6 +190,7 @@ async fn a_step_is_repeatable_and_needs_the_current_epoch(cluster: &Cluster) -> 
         let wire::GroupJoin { stream, group, member, .. } = join.clone();
         let (epoch, bounds, step) = (lease.epoch, Some(from.clone()), Some(step));
         let request = wire::StepRequest {
+            expired_unread: String::new(),
             stream,
             incarnation,
             group,

@@ -2,6 +2,7 @@
 
 mod files;
 mod live;
+mod partial;
 mod survivor;
 mod tables;
 

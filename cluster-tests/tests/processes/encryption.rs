@@ -227,7 +227,12 @@ async fn encrypted_records_are_in_no_file_and_are_restored_only_with_the_secret(
             ensure!(String::from_utf8_lossy(&output.stderr).contains(why), "{output:?}");
             ensure!(!output.status.success() && !cluster.data_dir().exists());
         }
-        run(&cluster, &with(&secret)).await?;
+        let output = command::output(&mut cluster.tristream(&with(&secret)), PROCESS_LIMIT).await?;
+        let says = |text| String::from_utf8_lossy(&output.stderr).contains(text);
+        ensure!(
+            output.status.success() && says("delivered twice") && says("valid again"),
+            "{output:?}"
+        );
         cluster.use_up_arguments(&[]);
         cluster.up().await?;
         let mut expected = expected.clone();

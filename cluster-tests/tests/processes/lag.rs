@@ -1,5 +1,7 @@
 //! `tristream group` on a real cluster, with leases in the KCL's format and with a native group.
 
+mod expiry;
+
 use std::process::Stdio;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!  source --view--> plan --------------------------------> metadata::offline --.
-//!     |----rows--------------------------------------> table_group::offline ----+
+//!     |----rows---> clamp --------------------------> table_group::offline ----+
 //!     '----logs---> shard::rebuild: old shards, sealed, and their children ----+--> log
 //! ```
 
@@ -14,7 +14,7 @@ mod overlay;
 mod plan;
 mod source;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,6 +34,7 @@ use tristream_log::ages::{Aged, Ages};
 use tristream_log::{self as log, Log};
 use tristream_proto::domain::{GroupId, NodeId, SequenceNumber, Shard, StreamName, Timestamp};
 use tristream_raft::Piece;
+use tristream_router::consumer_groups::lag::clamp::{self, Ends};
 use tristream_security::Secrets;
 use tristream_state::metadata::{Stream, StreamStatus, Tables, View, offline};
 use tristream_state::shard::rebuild::{self, Copied};
@@ -56,6 +57,16 @@ pub struct Report {
     pub tables_incomplete: Option<&'static str>,
     /// The ID of the secret that the new nodes need, if the cluster is secured.
     pub secret_id: Option<String>,
+}
+
+/// A [`Report`], with all else that the command prints.
+#[derive(Debug, Serialize)]
+pub(crate) struct Outcome {
+    #[serde(flatten)]
+    pub(crate) report: Report,
+    /// The groups whose checkpoints were moved back, each as `GROUP on STREAM`.
+    pub(crate) rewound_groups: BTreeSet<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// One shard of the lost cluster.
@@ -82,11 +93,23 @@ pub async fn run(
     az: &str,
     now: Timestamp,
 ) -> anyhow::Result<Report> {
+    Ok(run_newest(source, false, secrets, dir, az, now).await?.report)
+}
+
+/// Like [`run`], but prefers a newer partial backup if `accepts_partial`.
+pub(crate) async fn run_newest(
+    source: &Path,
+    accepts_partial: bool,
+    secrets: Option<&Secrets>,
+    dir: &Path,
+    az: &str,
+    now: Timestamp,
+) -> anyhow::Result<Outcome> {
     let existing = std::path::absolute(dir)?.ancestors().find_map(|it| it.canonicalize().ok());
     let is_inside = existing.zip(source.canonicalize().ok()).is_some_and(|(a, b)| a.starts_with(b));
     ensure!(!is_inside, "{} lies within the source: choose another --data-dir", dir.display());
     let tasks = Tasks::new();
-    let opened = Source::open(source, &tasks).await?;
+    let opened = Source::open(source, accepts_partial, &tasks).await?;
     let report = write_directory(&opened, secrets, dir, az, now, &tasks).await;
     opened.close().await;
     tasks.shutdown().await;
@@ -114,9 +137,15 @@ async fn write_directory(
     az: &str,
     now: Timestamp,
     tasks: &Tasks,
-) -> anyhow::Result<Report> {
+) -> anyhow::Result<Outcome> {
     let old = source.view().await?;
     check_secret(&old, secrets)?;
+    if old.shared.is_none() {
+        tracing::warn!(
+            "the source does not record its cluster's `account`, `region` and `retention_override_seconds`: if \
+             they were set, start the new nodes with the same values"
+        );
+    }
     let (rows, tables_incomplete) =
         source.tables(&old).await.context("cannot read the lease tables")?;
     let (voters, disk) = (plan::voters(&old), Arc::new(RealDisk));
@@ -147,12 +176,13 @@ async fn write_directory(
     let shards = restore.cluster(&old, &streams, rows).await;
     let closed = restore.log.close().await.with_context(unwritable);
     let shards = shards.and_then(|shards| closed.map(|()| shards));
-    let shards = shards.inspect_err(|_| drop(std::fs::remove_dir_all(&draft)))?;
+    let (shards, rewound_groups) = shards.inspect_err(|_| drop(std::fs::remove_dir_all(&draft)))?;
     restore.ages.begin().await.context("cannot write the ages of records")?;
     disk.rename(&draft, &dir.join(LOG)).with_context(unwritable)?;
     disk.sync_dir(dir).await.with_context(unwritable)?;
     let secret_id = old.security.secret_id().map(str::to_owned);
-    Ok(Report { may_be_lost: source.may_be_lost(), shards, tables_incomplete, secret_id })
+    let report = Report { may_be_lost: source.may_be_lost(), shards, tables_incomplete, secret_id };
+    Ok(Outcome { report, rewound_groups, warnings: source.warnings(&old) })
 }
 
 /// Refuses to restore a secured cluster whose keys could not be decrypted.
@@ -191,26 +221,35 @@ impl Restore<'_> {
         old: &View,
         streams: &[&Stream],
         rows: Option<Bytes>,
-    ) -> anyhow::Result<Vec<RestoredShard>> {
+    ) -> anyhow::Result<(Vec<RestoredShard>, BTreeSet<String>)> {
         let (successors, layout) = Default::default();
         let mut view =
             View { streams: BTreeMap::new(), successors, layout, tables: None, ..old.clone() };
-        let mut shards = Vec::new();
+        let (mut shards, mut ends, mut rewound) = (Vec::new(), Ends::new(), BTreeSet::new());
         for stream in streams {
-            let restored = self.stream(stream, &mut view).await;
+            let restored = self.stream(stream, &mut view, &mut ends).await;
             shards.extend(restored.with_context(|| format!("stream {}", stream.name))?);
         }
-        if let Some(rows) = rows {
+        if let Some(mut rows) = rows {
+            if !ends.is_empty() {
+                (rows, rewound) =
+                    clamp::rows(rows, &view, &ends).context("cannot move checkpoints back")?;
+            }
             table_group::offline::from_backup(rows, self.log.group(GroupId::TABLES), self.voters)
                 .await?;
             view.tables = Some(Tables { founders: Vec::new(), replicas: self.voters.to_vec() });
         }
         offline::write(view, self.log.group(GroupId::META), self.voters).await?;
-        Ok(shards)
+        Ok((shards, rewound))
     }
 
-    /// Writes the shards of a stream, and adds it to `view`.
-    async fn stream(&self, old: &Stream, view: &mut View) -> anyhow::Result<Vec<RestoredShard>> {
+    /// Writes the shards of a stream, and adds it to `view`. Those that may end before a checkpoint are added to `short`.
+    async fn stream(
+        &self,
+        old: &Stream,
+        view: &mut View,
+        short: &mut Ends,
+    ) -> anyhow::Result<Vec<RestoredShard>> {
         let mut opened = BTreeMap::new();
         for child in old.reshards.iter().flat_map(|reshard| &reshard.children) {
             let second = rebuild::creation_second(child, self.source.pieces(child.group)).await?;
@@ -228,6 +267,9 @@ impl Restore<'_> {
                 continues_in: None,
                 incomplete: self.incomplete(shard, &copied).filter(|_| !is_new),
             };
+            if restored.incomplete.is_some() || !self.source.is_confirmed() {
+                short.insert(shard.group, copied.last_number);
+            }
             shards.insert(shard.id, restored);
             ends.insert(shard.id, copied.sealed);
         }

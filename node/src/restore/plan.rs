@@ -1,17 +1,10 @@
 //! What a restore changes in the metadata: it ends reshards, and gives every open shard a child. Pure.
-//!
-//! Invariant: a child has a later creation second than every shard of its stream, and an id far above theirs. So none
-//! of its sequence numbers existed in the lost cluster, and no consumer has a checkpoint under its id.
 
-use std::collections::BTreeMap;
-
-use anyhow::ensure;
 use tristream_base::members::NODE_IDS_MAX;
-use tristream_proto::domain::{GroupId, MapVersion, NodeId, Shard, ShardId, ShardMap, Timestamp};
-use tristream_state::metadata::{Stream, StreamStatus, View};
+use tristream_proto::domain::{NodeId, Shard, ShardMap};
+use tristream_state::metadata::{Stream, View, continuation};
 
-/// The ids of new shards begin at a multiple of this, and skip at least half as many.
-const SHARD_ID_STEP: u32 = 1_000_000;
+pub(super) use continuation::{creation_second, settle};
 
 /// The ids of the new nodes. They lie above those in the view, so that an id in a receipt or a log means one node. A
 /// cluster that has used up many of its ids begins at 1 again, which is safe because no old membership is restored.
@@ -24,27 +17,6 @@ pub(super) fn voters(view: &View) -> [NodeId; 3] {
     [first, first + 1, first + 2].map(NodeId)
 }
 
-/// The stream without work in progress. A reshard is published if one of its children was opened, which `opened` gives
-/// with its creation second, because that child may hold records. Otherwise it is dropped.
-pub(super) fn settle(stream: &Stream, opened: &BTreeMap<ShardId, u64>) -> anyhow::Result<Stream> {
-    let mut map = stream.map.clone();
-    for reshard in &stream.reshards {
-        if let Some(&creation_second) = reshard.children.iter().find_map(|it| opened.get(&it.id)) {
-            let children =
-                reshard.children.iter().map(|it| Shard { creation_second, ..it.clone() });
-            map = map.succeeded(map.version(), &reshard.parents, children.collect())?;
-        }
-    }
-    let (status, next_shard) = (StreamStatus::Active, stream.free_index());
-    Ok(Stream { map, status, next_shard, reshards: Vec::new(), goal: None, ..stream.clone() })
-}
-
-/// The creation second of the new children, given the seconds in which the restored shards were closed. The lost cluster
-/// may have created shards until `now`, and the creation second of a shard can be one ahead of the clock.
-pub(super) fn creation_second(closed: impl Iterator<Item = u64>, now: Timestamp) -> u64 {
-    closed.fold(now.seconds() + 1, u64::max) + 1
-}
-
 /// Closes the open shards of a settled stream, and gives each a child with the same range. Takes the group ids and the
 /// map version from `view`, and places all shards on `voters`.
 pub(super) fn continue_in_children(
@@ -53,21 +25,8 @@ pub(super) fn continue_in_children(
     voters: [NodeId; 3],
     view: &mut View,
 ) -> anyhow::Result<()> {
-    let first = (stream.next_shard + SHARD_ID_STEP / 2).next_multiple_of(SHARD_ID_STEP);
-    let parents: Vec<ShardId> = stream.map.open().map(|shard| shard.id).collect();
-    stream.next_shard = first + parents.len() as u32;
-    ensure!(i32::try_from(stream.next_shard).is_ok(), "the stream has used up its shard ids");
-    let child = |((id, group), parent): ((u32, u64), &Shard)| Shard {
-        id: ShardId::from(id),
-        group: GroupId(group),
-        creation_second,
-        parents: vec![parent.id],
-        ..parent.clone()
-    };
-    let children = (first..).zip(view.next_group..).zip(stream.map.open()).map(child).collect();
-    view.next_group += parents.len() as u64;
-    view.map_version += 1;
-    let map = stream.map.succeeded(MapVersion(view.map_version), &parents, children)?;
+    continuation::add_children(stream, |_| true, creation_second, view)?;
+    let map = &stream.map;
     let place = |shard: &Shard| {
         let mut replicas = voters.to_vec();
         // The first replica is the preferred leader.
@@ -80,11 +39,13 @@ pub(super) fn continue_in_children(
 
 #[cfg(test)]
 mod tests {
-    use tristream_proto::domain::{HashKey, Incarnation, StreamName};
+    use std::collections::BTreeMap;
+
+    use tristream_proto::domain::{HashKey, Incarnation, ShardId, StreamName, Timestamp};
 
     use super::*;
     use tristream_base::members::Successor;
-    use tristream_state::metadata::{self, Command, StreamMode};
+    use tristream_state::metadata::{self, Command, StreamMode, StreamStatus};
 
     /// A stream whose shards 0 and 1 are being split into 2, 3 and 4, 5.
     fn splitting() -> (View, Stream) {

@@ -41,14 +41,18 @@ pub(super) struct Directory {
 }
 
 impl Source {
-    pub(super) async fn open(dir: &Path, tasks: &Tasks) -> anyhow::Result<Source> {
+    pub(super) async fn open(
+        dir: &Path,
+        accepts_partial: bool,
+        tasks: &Tasks,
+    ) -> anyhow::Result<Source> {
         let shown = dir.display();
         let path = dir.join(IDENTITY);
         if !path.exists() {
             if let Some(inner) = data_directory_in(dir) {
                 bail!("{shown} is not a data directory: name one, such as {}", inner.display());
             }
-            return Ok(Source::Backup(Box::new(Backup::open(dir)?)));
+            return Ok(Source::Backup(Box::new(Backup::open_newest(dir, accepts_partial)?)));
         }
         let advice =
             "stop that node first, or use `tristream backup` while its cluster has a majority";
@@ -89,7 +93,10 @@ impl Source {
         view: &View,
     ) -> anyhow::Result<(Option<Bytes>, Option<&'static str>)> {
         let (directory, placed) = match (self, &view.tables) {
-            (Source::Backup(backup), _) => return Ok((backup.tables()?, None)),
+            (Source::Backup(backup), _) => {
+                let why = "the backup is partial, so checkpoints, deliveries and mappings may be old or missing";
+                return Ok((backup.tables()?, backup.gap(GroupId::TABLES).map(|_| why)));
+            }
             (Source::Directory(_), None) => return Ok((None, None)),
             (Source::Directory(directory), Some(placed)) => (directory, placed),
         };
@@ -123,16 +130,55 @@ impl Source {
     }
 
     /// Why the source may lack any part of this shard, if it knows of a reason.
-    pub(super) fn doubt(&self, shard: &Shard) -> Option<&'static str> {
+    pub(super) fn doubt(&self, shard: &Shard) -> Option<&str> {
         match self {
             Source::Backup(backup) => (backup.is_gone(shard.group))
-                .then_some("it expired or was deleted while the backup ran"),
+                .then_some("it expired or was deleted while the backup ran").or(backup.gap(shard.group)),
             Source::Directory(directory) => {
                 (directory.identity.node()).filter(|node| !shard.replicas.contains(node)).map(
                     |_| "this node held no complete replica of it, so another directory may hold more",
                 )
             }
         }
+    }
+
+    /// Whether a quorum confirmed the metadata after the tables were copied. A shard without a known gap then has every
+    /// record that a checkpoint names.
+    pub(super) fn is_confirmed(&self) -> bool {
+        matches!(self, Source::Backup(backup) if backup.gap(GroupId::META).is_none())
+    }
+
+    /// What the operator must know beside the gaps of shards and tables, in sentences.
+    pub(super) fn warnings(&self, view: &View) -> Vec<String> {
+        let (mut warnings, mut time) =
+            (Vec::new(), "this node's last contact with its cluster".to_owned());
+        if let Source::Backup(backup) = self {
+            time = match backup.gap(GroupId::META).or(backup.gap(GroupId::TABLES)) {
+                Some(_) => "the last change that this backup holds".to_owned(),
+                None => backup.begun(),
+            };
+            warnings.extend(backup.gap(GroupId::META).map(|why| {
+                format!(
+                    "The metadata is INCOMPLETE, so whole streams and shards may be missing: {why}."
+                )
+            }));
+            warnings.extend(backup.has_newer_partial().then(|| {
+                "This is the last complete backup. The directory also holds a newer partial one, which --partial \
+                 restores.".to_owned()
+            }));
+        }
+        warnings.push(format!(
+            "Deliveries, mappings and consumers continue from their checkpoints as of {time}. Records that were \
+             buffered or unread then may be delivered twice, also under new object names and batch ids."
+        ));
+        warnings.extend(view.security.secret_id().map(|_| format!(
+            "Access keys, users and permissions that were revoked after {time} are valid again. Revoke them again \
+             before clients can reach the cluster."
+        )));
+        warnings.push(
+            "Streams, deliveries and mappings that were deleted or disabled since then are active again.".to_owned(),
+        );
+        warnings
     }
 
     /// What a restore from this source can lose, in a sentence.

@@ -150,6 +150,9 @@ impl<'a> Remote<'a> {
             None => self.client.subscribe(&self.stream.name, shard, start).await?,
         };
         let event = subscription.next().await?;
+        if let Some(gap) = subscription.take_gap() {
+            notice(gap.to_string());
+        }
         self.subscription = Some(subscription);
         event.ok_or_else(|| Error::Protocol(format!("{shard} was read beyond its end")))
     }

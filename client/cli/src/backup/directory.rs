@@ -2,12 +2,12 @@
 //!
 //! Invariants: a manifest appears only after all of its files are durable, and files disappear only after a manifest
 //! without them is durable, so the newest manifest is complete whenever a run is interrupted. Nothing is read without
-//! checking its checksum. Files with foreign names are never removed. Must not know where the content comes from.
+//! checking its checksum. Files with foreign names are never removed. Only a complete backup replaces a complete one.
+//! Must not know where the content comes from.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -17,17 +17,19 @@ use tristream_proto::domain::GroupId;
 use tristream_proto::wire;
 
 use super::manifest::{self, CHECKPOINT, DataFile, Manifest, ShardLog};
+use crate::durable::{self, DRAFT};
 use crate::when;
 
 const LOCK: &str = "backup.lock";
-/// The suffix of a file that is being written.
-const DRAFT: &str = ".tmp";
 
-/// A complete backup. No run changes its directory while this exists.
+/// A backup. No run changes its directory while this exists.
 #[derive(Debug)]
 pub struct Backup {
     dir: PathBuf,
     pub(super) manifest: Manifest,
+    /// The complete backup that precedes this one, if this one is partial.
+    pub(super) complete: Option<Manifest>,
+    has_partial: bool,
     _lock: Option<File>,
 }
 
@@ -41,18 +43,42 @@ pub enum Part {
 }
 
 impl Backup {
-    /// Reads the newest manifest in `dir`, and changes nothing there.
+    /// Reads the newest complete manifest in `dir`, and changes nothing there.
     pub fn open(dir: &Path) -> anyhow::Result<Backup> {
+        Backup::open_newest(dir, false)
+    }
+
+    /// Like [`Backup::open`], but prefers a newer partial backup if `accepts_partial`.
+    pub fn open_newest(dir: &Path, accepts_partial: bool) -> anyhow::Result<Backup> {
         let lock = lock_for_reading(&dir.join(LOCK), "wait until `tristream backup` has finished")?;
         let names = list(dir)?;
-        let Some(manifest) = newest_manifest(dir, &names)? else {
+        let mut complete = newest_manifest(dir, &names)?;
+        let partial = manifest::partial_name(next_run(complete.as_ref()));
+        let has_partial = names.contains(&partial);
+        let partial = (has_partial && accepts_partial).then(|| read_manifest(dir, &partial));
+        let Some(manifest) = partial.transpose()?.or_else(|| complete.take()) else {
+            ensure!(
+                !has_partial,
+                "{} holds only a partial backup: add --partial to restore it with its gaps",
+                dir.display()
+            );
             ensure!(names.iter().any(|name| is_ours(name)), "{} holds no backup", dir.display());
             bail!(
                 "the backup is unfinished: {} is missing, and no later manifest exists. Run `tristream backup` again",
                 dir.join(manifest::manifest_name(1)).display()
             );
         };
-        Ok(Backup { dir: dir.to_owned(), manifest, _lock: lock })
+        Ok(Backup { dir: dir.to_owned(), manifest, complete, has_partial, _lock: lock })
+    }
+
+    /// Whether the directory holds a partial backup that is newer than this one.
+    pub fn has_newer_partial(&self) -> bool {
+        self.has_partial && !self.manifest.is_partial()
+    }
+
+    /// Why a partial backup may lack acknowledged writes of this group.
+    pub fn gap(&self, group: GroupId) -> Option<&str> {
+        self.manifest.gaps.get(&group).map(String::as_str)
     }
 
     /// The name of the cluster.
@@ -131,6 +157,8 @@ fn not_locked(error: TryLockError, path: &Path, advice: &str) -> anyhow::Error {
 /// A directory that one run has locked.
 pub(super) struct Writer {
     pub(super) dir: PathBuf,
+    /// The last complete backup before this run.
+    pub(super) complete: Option<Manifest>,
     _lock: File,
 }
 
@@ -138,7 +166,7 @@ impl Writer {
     /// Creates or locks the directory, and removes what an interrupted run has left. Returns the previous backup.
     pub(super) fn open(dir: &Path) -> anyhow::Result<(Writer, Option<Manifest>)> {
         let (shown, path) = (dir.display(), dir.join(LOCK));
-        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        let created = durable::create_dir_all(dir, 0o700);
         created.with_context(|| format!("cannot create {shown}"))?;
         let names = list(dir)?;
         let is_empty = names.iter().all(|name| name.starts_with('.') || name == "lost+found");
@@ -150,8 +178,11 @@ impl Writer {
         let lock = lock.with_context(|| format!("cannot open {}", path.display()))?;
         let advice = "wait until the other backup or restore has finished";
         lock.try_lock().map_err(|error| not_locked(error, &path, advice))?;
-        let previous = newest_manifest(dir, &list(dir)?)?;
-        let writer = Writer { dir: dir.to_owned(), _lock: lock };
+        let complete = newest_manifest(dir, &list(dir)?)?;
+        let partial = manifest::partial_name(next_run(complete.as_ref()));
+        let partial = dir.join(&partial).exists().then(|| read_manifest(dir, &partial));
+        let previous = partial.transpose()?.or_else(|| complete.clone());
+        let writer = Writer { dir: dir.to_owned(), complete, _lock: lock };
         writer.remove_all_but(previous.as_ref())?;
         Ok((writer, previous))
     }
@@ -187,12 +218,15 @@ impl Writer {
     fn remove_all_but(&self, manifest: Option<&Manifest>) -> anyhow::Result<()> {
         // The name of the manifest must be durable first, also if an interrupted run wrote it.
         self.sync()?;
-        let files = manifest.into_iter().flat_map(Manifest::files).map(|file| file.name.clone());
-        let kept: BTreeSet<String> = files.chain(manifest.map(Manifest::name)).collect();
+        let complete = self.complete.iter().filter(|_| manifest.is_some_and(Manifest::is_partial));
+        let mut kept = BTreeSet::new();
+        for manifest in complete.chain(manifest) {
+            kept.extend(manifest.files().map(|file| file.name.clone()).chain([manifest.name()]));
+        }
         let mut names = list(&self.dir)?;
         names.retain(|name| is_ours(name) && name != LOCK && !kept.contains(name));
         // Older manifests go first, so that none names a missing file.
-        names.sort_by_key(|name| manifest::run_of(name).is_none());
+        names.sort_by_key(|name| !manifest::is_manifest(name));
         for path in names.iter().map(|name| self.dir.join(name)) {
             fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
         }
@@ -207,19 +241,12 @@ impl Writer {
 
 /// The file gets its name only when its content is durable.
 fn write(dir: &Path, name: &str, content: &[u8]) -> anyhow::Result<()> {
-    let (draft, path) = (dir.join(format!("{name}{DRAFT}")), dir.join(name));
-    let write = || {
-        let mut file = File::create(&draft)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&draft, &path)
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
+    durable::write(&dir.join(name), content, 0o666)
 }
 
 fn is_ours(name: &str) -> bool {
     let name = name.strip_suffix(DRAFT).unwrap_or(name);
-    name == LOCK || manifest::run_of(name).is_some() || manifest::is_data_file(name)
+    name == LOCK || manifest::is_manifest(name) || manifest::is_data_file(name)
 }
 
 fn list(dir: &Path) -> anyhow::Result<Vec<String>> {
@@ -229,13 +256,20 @@ fn list(dir: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 fn newest_manifest(dir: &Path, names: &[String]) -> anyhow::Result<Option<Manifest>> {
-    let Some(run) = names.iter().filter_map(|name| manifest::run_of(name)).max() else {
-        return Ok(None);
-    };
-    let path = dir.join(manifest::manifest_name(run));
+    let run = names.iter().filter_map(|name| manifest::run_of(name)).max();
+    run.map(|run| read_manifest(dir, &manifest::manifest_name(run))).transpose()
+}
+
+/// The number of the backup that follows a complete one.
+pub(super) fn next_run(complete: Option<&Manifest>) -> u64 {
+    complete.map_or(0, |complete| complete.run) + 1
+}
+
+fn read_manifest(dir: &Path, name: &str) -> anyhow::Result<Manifest> {
+    let path = dir.join(name);
     let content = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let manifest = Manifest::decode(&content).map_err(|why| anyhow!("{} {why}", path.display()))?;
     let written_as = manifest.name();
-    ensure!(manifest.run == run, "{} was renamed: name it {written_as} again", path.display());
-    Ok(Some(manifest))
+    ensure!(written_as == name, "{} was renamed: name it {written_as} again", path.display());
+    Ok(manifest)
 }

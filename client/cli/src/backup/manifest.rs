@@ -11,17 +11,20 @@ use tristream_proto::domain::{GroupId, Timestamp};
 
 /// Rises when a backup gains something that an older binary must not ignore, such as another kind of group.
 pub(super) const FORMAT: u32 = 2;
+/// The format of a partial backup, which older binaries would take for a complete one.
+pub(super) const FORMAT_PARTIAL: u32 = 3;
+const PARTIAL_PREFIX: &str = "partial-";
 const MANIFEST_PREFIX: &str = "manifest-";
 /// The extension of a file that holds a checkpoint.
 pub(super) const CHECKPOINT: &str = "checkpoint";
 /// The extension of a file that holds consecutive entries.
 pub(super) const ENTRIES: &str = "entries";
 
-/// Everything that one complete backup consists of.
+/// Everything that one backup consists of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Manifest {
     pub(super) format: u32,
-    /// Counts the completed runs in the directory, from 1.
+    /// Counts the complete backups in the directory, from 1. A partial one has the number of the next complete one.
     pub(super) run: u64,
     pub(super) cluster: String,
     pub(super) begun: Timestamp,
@@ -32,6 +35,9 @@ pub(super) struct Manifest {
     /// The rows of the lease tables, if the cluster has any. Format 1 lacks them.
     pub(super) tables: Option<DataFile>,
     pub(super) shards: BTreeMap<GroupId, ShardLog>,
+    /// The groups that may lack acknowledged writes, each with the reason. A backup that has any is partial.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) gaps: BTreeMap<GroupId, String>,
 }
 
 /// The copy of one shard's log.
@@ -95,7 +101,21 @@ impl ShardLog {
 
 impl Manifest {
     pub(super) fn name(&self) -> String {
-        manifest_name(self.run)
+        if self.is_partial() { partial_name(self.run) } else { manifest_name(self.run) }
+    }
+
+    pub(super) fn is_partial(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
+    /// The reason of each gap, by the name of its group.
+    pub(super) fn named_gaps(&self) -> BTreeMap<&str, &str> {
+        let name = |group: &GroupId| match self.shards.get(group) {
+            Some(log) => log.name.as_str(),
+            None if group.is_meta() => "metadata",
+            None => "lease tables",
+        };
+        self.gaps.iter().map(|(group, why)| (name(group), why.as_str())).collect()
     }
 
     pub(super) fn files(&self) -> impl Iterator<Item = &DataFile> {
@@ -133,9 +153,9 @@ impl Manifest {
         }
         let invalid = |error| format!("is damaged: {error}");
         let Head { format } = serde_json::from_slice(json).map_err(invalid)?;
-        if !(1..=FORMAT).contains(&format) {
+        if !(1..=FORMAT_PARTIAL).contains(&format) {
             return Err(format!(
-                "has format {format}, but this version supports only formats up to {FORMAT}: use the version that wrote it"
+                "has format {format}, but this version supports only formats up to {FORMAT_PARTIAL}: use the version that wrote it"
             ));
         }
         let manifest: Manifest = serde_json::from_slice(json).map_err(invalid)?;
@@ -154,7 +174,16 @@ pub(super) fn manifest_name(run: u64) -> String {
     format!("{MANIFEST_PREFIX}{run:06}")
 }
 
-/// The run whose manifest has this name.
+pub(super) fn partial_name(run: u64) -> String {
+    format!("{PARTIAL_PREFIX}{}", manifest_name(run))
+}
+
+/// Whether a complete or a partial manifest has this name.
+pub(super) fn is_manifest(name: &str) -> bool {
+    run_of(name.strip_prefix(PARTIAL_PREFIX).unwrap_or(name)).is_some()
+}
+
+/// The run whose complete manifest has this name.
 pub(super) fn run_of(name: &str) -> Option<u64> {
     let run = name.strip_prefix(MANIFEST_PREFIX)?.parse().ok()?;
     (manifest_name(run) == name).then_some(run)
@@ -188,6 +217,7 @@ mod tests {
             let (begun, metadata) = (Timestamp(begun), file(0, CHECKPOINT));
             Manifest {
                 secret_id: None,
+                gaps: BTreeMap::from_iter((run % 2 == 0).then(|| (GroupId::META, cluster.clone()))),
                 format: FORMAT,
                 run,
                 cluster,
@@ -207,7 +237,8 @@ mod tests {
             manifest in manifests(), at: Index, bit in 0..8u8,
         ) {
             let mut content = manifest.encode().unwrap().into_bytes();
-            prop_assert_eq!(run_of(&manifest.name()), Some(manifest.run));
+            prop_assert_eq!(run_of(&manifest.name()), Some(manifest.run).filter(|_| !manifest.is_partial()));
+            prop_assert!(is_manifest(&manifest.name()));
             prop_assert_eq!(Manifest::decode(&content), Ok(manifest));
             let at = at.index(content.len());
             prop_assert!(Manifest::decode(&content[..at]).is_err());
@@ -227,8 +258,8 @@ mod tests {
         let refusal = |manifest: &Manifest| {
             Manifest::decode(manifest.encode().unwrap().as_bytes()).unwrap_err()
         };
-        let mut manifest = Manifest { format: 3, metadata: file(0, ENTRIES), ..Default::default() };
-        assert!(refusal(&manifest).contains("has format 3"));
+        let mut manifest = Manifest { format: 4, metadata: file(0, ENTRIES), ..Default::default() };
+        assert!(refusal(&manifest).contains("has format 4"));
         manifest.format = FORMAT;
         for name in ["../1-2-3.entries", "/1-2-3.entries", "1-2-3.entries/x", "notes.entries"] {
             manifest.metadata.name = name.to_owned();

@@ -1,16 +1,18 @@
 //! Copies what a backup directory lacks from a running cluster: the lease tables first, then the metadata, and then each of
-//! its shards. So no consumer's checkpoint refers to a shard or a record that the backup lacks.
+//! its shards. So no consumer's checkpoint refers to a shard or a record that a complete backup lacks. A group that no
+//! quorum confirms is copied from its best replica, and makes the backup partial.
 //!
 //! Invariant: committed entries are equal on all replicas, so after any failure the copy continues at another node. That
 //! includes a purge that overtakes it, after which the node sends a newer checkpoint. Memory is bounded by one file for
 //! each shard that is being copied. Must not know how files are stored.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::error::Error as _;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use bytes::Bytes;
+use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use prost::Message;
@@ -22,8 +24,10 @@ use tristream_proto::domain::{GroupId, Timestamp};
 use tristream_proto::wire;
 
 use super::Progress;
-use super::directory::Writer;
-use super::manifest::{CHECKPOINT, ENTRIES, FORMAT, LastEntry, Manifest, ShardLog};
+use super::directory::{Writer, next_run};
+use super::manifest::{
+    CHECKPOINT, DataFile, ENTRIES, FORMAT, FORMAT_PARTIAL, LastEntry, Manifest, ShardLog,
+};
 
 const SHARDS_AT_ONCE: usize = 8;
 /// A file of entries ends with the response that brings it to this size.
@@ -39,6 +43,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long the first call is retried, and how long later ones are while nothing is copied.
 const BEGIN_PATIENCE: Duration = Duration::from_secs(5);
 const COPY_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a call is retried if the nodes reach no majority of its group.
+const MAJORITY_PATIENCE: Duration = Duration::from_secs(5);
 
 type Client = wire::backup_client::BackupClient<NodeChannel>;
 
@@ -46,6 +52,14 @@ type Client = wire::backup_client::BackupClient<NodeChannel>;
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Denied(pub(super) String);
+
+/// Every node failed, for these reasons.
+#[derive(Debug, thiserror::Error)]
+#[error("{why}")]
+struct Unavailable {
+    why: String,
+    lacks_majority: bool,
+}
 
 /// Returns the manifest of the new backup, all of whose files are written.
 pub(super) async fn run(
@@ -56,7 +70,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<Manifest> {
     let nodes = Nodes { access, ..Nodes::default() };
     nodes.add(endpoints)?;
-    let first = nodes.begin().await?;
+    let first = nodes.metadata().await?;
     let cluster = first.cluster.clone();
     if let Some(previous) = previous.filter(|previous| previous.cluster != cluster) {
         bail!(
@@ -68,28 +82,30 @@ pub(super) async fn run(
     // The node that the user named may lack a shard, or fail.
     nodes.add(&first.peers)?;
     let begun = Timestamp(first.begun_ms);
-    let (tables, wire::BackupBeginResponse { metadata, shards, secret_id, .. }) = match first
-        .has_tables
-    {
-        false => (None, first),
-        true => {
-            let rows = nodes.tables(&cluster).await.context("cannot back up the lease tables")?;
-            let file = writer.add(GroupId::TABLES, 0, CHECKPOINT, rows).await?;
-            let again = nodes.begin().await?;
-            ensure!(again.cluster == cluster, "the endpoints belong to different clusters");
-            (Some(file), again)
-        }
-    };
+    let (tables, wire::BackupBeginResponse { metadata, shards, secret_id, .. }) =
+        match first.has_tables {
+            false => (None, first),
+            true => {
+                let file = nodes
+                    .tables(&cluster, writer, previous)
+                    .await
+                    .context("cannot back up the lease tables")?;
+                let again = nodes.metadata().await?;
+                ensure!(again.cluster == cluster, "the endpoints belong to different clusters");
+                (file, again)
+            }
+        };
     let metadata = writer.add(GroupId::META, 0, CHECKPOINT, metadata).await?;
     let progress = Progress::new("shards", shards.len());
     let run = Run { cluster: &cluster, nodes, writer, progress };
     let copies = futures::stream::iter(shards).map(|shard| run.copy(shard, previous));
     let shards = copies.buffer_unordered(SHARDS_AT_ONCE).try_collect().await?;
-    let run = previous.map_or(0, |previous| previous.run) + 1;
+    let gaps = run.nodes.gaps.into_inner();
     let secret_id = Some(secret_id).filter(|id| !id.is_empty());
     Ok(Manifest {
-        format: FORMAT,
-        run,
+        format: if gaps.is_empty() { FORMAT } else { FORMAT_PARTIAL },
+        run: next_run(writer.complete.as_ref()),
+        gaps,
         cluster: cluster.clone(),
         begun,
         secret_id,
@@ -122,11 +138,12 @@ impl Run<'_> {
         let mut end = u64::MAX;
         let copied = loop {
             let known = self.nodes.count();
-            let attempt = async |node| self.attempt(node, group, &mut log, &mut end).await;
+            let attempt = async |node| self.attempt(node, group, &mut log, &mut end, false).await;
             let copied =
                 self.nodes.retry(COPY_PATIENCE, || self.progress.bar.position(), attempt).await;
             // The shard may have moved to nodes that joined after the backup began.
-            if copied.is_err()
+            if let Err(error) = &copied
+                && let Some(Unavailable { lacks_majority: false, .. }) = error.downcast_ref()
                 && let Ok(again) = self.nodes.begin().await
             {
                 self.nodes.add(&again.peers)?;
@@ -135,9 +152,50 @@ impl Run<'_> {
                 break copied;
             }
         };
-        copied.with_context(|| format!("cannot back up {}", log.name))?;
+        if let Err(error) = copied {
+            let salvaged = self.salvage(group, &mut log, error).await;
+            salvaged.with_context(|| format!("cannot back up {}", log.name))?;
+        }
         self.progress.finish_one();
         Ok((group, log))
+    }
+
+    /// Notes the gap of a shard whose copy failed with `error`, and extends `log` from the replica that has most.
+    async fn salvage(
+        &self,
+        group: GroupId,
+        log: &mut ShardLog,
+        error: anyhow::Error,
+    ) -> anyhow::Result<()> {
+        let Unavailable { why, .. } = error.downcast()?;
+        let request = self.cut_request(group, log, true);
+        let cut =
+            async |mut node: Client| Ok((node.cut(request.clone()).await?.get_ref().end, node));
+        let mut is_copied = false;
+        if let Some((mut end, node)) = self.nodes.best(cut).await {
+            match self.attempt(node, group, log, &mut end, true).await {
+                Ok(()) => is_copied = true,
+                Err(error) => _ = error.downcast::<Status>()?,
+            }
+        }
+        self.nodes.note_gap(group, &why, is_copied, log.end() > 0);
+        Ok(())
+    }
+
+    fn cut_request(
+        &self,
+        group: GroupId,
+        log: &ShardLog,
+        is_unconfirmed: bool,
+    ) -> wire::BackupCutRequest {
+        let last = log.last.map(|LastEntry { term, node, index, stamp_ms }| wire::LogEntry {
+            id: Some(wire::LogId { term, node, index }),
+            stamp_ms,
+            ..Default::default()
+        });
+        let checkpoint_end = log.checkpoint.as_ref().map_or(0, |file| file.end);
+        let cluster = self.cluster.to_owned();
+        wire::BackupCutRequest { cluster, group: group.0, checkpoint_end, last, is_unconfirmed }
     }
 
     /// Extends `log` up to `end`, which the first attempt sets. Later cuts do not raise it, or a backup that is slower
@@ -148,16 +206,9 @@ impl Run<'_> {
         group: GroupId,
         log: &mut ShardLog,
         end: &mut u64,
+        is_unconfirmed: bool,
     ) -> anyhow::Result<()> {
-        let last = log.last.map(|LastEntry { term, node, index, stamp_ms }| wire::LogEntry {
-            id: Some(wire::LogId { term, node, index }),
-            stamp_ms,
-            ..Default::default()
-        });
-        let checkpoint_end = log.checkpoint.as_ref().map_or(0, |file| file.end);
-        let cluster = self.cluster.to_owned();
-        let request = wire::BackupCutRequest { cluster, group: group.0, checkpoint_end, last };
-        let cut = node.cut(request).await?.into_inner();
+        let cut = node.cut(self.cut_request(group, log, is_unconfirmed)).await?.into_inner();
         if cut.is_gone {
             *log = ShardLog { name: log.name.clone(), is_gone: true, ..ShardLog::default() };
             return Ok(());
@@ -216,6 +267,12 @@ struct Nodes {
     all: Mutex<Vec<(String, Client)>>,
     current: AtomicUsize,
     access: Option<Access>,
+    /// Once a call has used up its patience, later ones do not wait for the same outage again.
+    has_given_up: AtomicBool,
+    /// When the connection to each node last timed out.
+    timeouts: Mutex<BTreeMap<usize, Instant>>,
+    /// See [`Manifest::gaps`].
+    gaps: Mutex<BTreeMap<GroupId, String>>,
 }
 
 impl Nodes {
@@ -245,23 +302,97 @@ impl Nodes {
     }
 
     async fn begin(&self) -> anyhow::Result<wire::BackupBeginResponse> {
-        let begin = async |mut node: Client| Ok(node.begin(wire::BackupBeginRequest {}).await?);
-        let begun = self.retry(BEGIN_PATIENCE, || 0, begin).await;
-        let advice = "cannot begin the backup (check --endpoint and `tristream status`)";
-        Ok(begun.context(advice)?.into_inner())
+        let begin =
+            async |mut node: Client| Ok(node.begin(wire::BackupBeginRequest::default()).await?);
+        Ok(self.retry(BEGIN_PATIENCE, || 0, begin).await?.into_inner())
     }
 
-    async fn tables(&self, cluster: &str) -> anyhow::Result<Bytes> {
-        let copy = async |mut node: Client| {
-            let tables = node.tables(wire::BackupTablesRequest {}).await?.into_inner();
-            let foreign = Status::unavailable(format!("it belongs to cluster {}", tables.cluster));
-            if tables.cluster == cluster { Ok(tables.rows) } else { Err(foreign.into()) }
+    /// The confirmed metadata, or else the newest that a node has.
+    async fn metadata(&self) -> anyhow::Result<wire::BackupBeginResponse> {
+        let advice = "cannot begin the backup (check --endpoint and `tristream status`)";
+        let own = async |mut node: Client| {
+            let begun = node.begin(wire::BackupBeginRequest { is_unconfirmed: true }).await?;
+            Ok((begun.get_ref().applied, begun.into_inner()))
         };
-        self.retry(COPY_PATIENCE, || 0, copy).await
+        self.gaps.lock().remove(&GroupId::META);
+        loop {
+            let failure: Unavailable = match self.begin().await {
+                Ok(begun) => return Ok(begun),
+                Err(error) => error.downcast().context(advice)?,
+            };
+            let Some((_, begun)) = self.best(&own).await else {
+                return Err(failure).context(advice);
+            };
+            // The nodes that the user named may be cut off from a majority.
+            let known = self.count();
+            self.add(&begun.peers)?;
+            if self.count() == known {
+                self.note_gap(GroupId::META, "no majority responds", true, false);
+                return Ok(begun);
+            }
+        }
+    }
+
+    /// The confirmed tables, or else the newest that a node has, or else those of the previous backup.
+    async fn tables(
+        &self,
+        cluster: &str,
+        writer: &Writer,
+        previous: Option<&Manifest>,
+    ) -> anyhow::Result<Option<DataFile>> {
+        let copy = async |mut node: Client, is_unconfirmed| {
+            let tables =
+                node.tables(wire::BackupTablesRequest { is_unconfirmed }).await?.into_inner();
+            let foreign = Status::unavailable(format!("it belongs to cluster {}", tables.cluster));
+            if tables.cluster == cluster {
+                Ok((tables.applied, tables.rows))
+            } else {
+                Err(foreign.into())
+            }
+        };
+        let (_, rows) =
+            match self.retry(COPY_PATIENCE, || 0, async |node| copy(node, false).await).await {
+                Ok(copied) => copied,
+                Err(error) => {
+                    let Unavailable { why, .. } = error.downcast()?;
+                    let best = self.best(async |node| copy(node, true).await).await;
+                    let older =
+                        previous.and_then(|it| it.tables.clone()).filter(|it| writer.has(it));
+                    self.note_gap(GroupId::TABLES, &why, best.is_some(), older.is_some());
+                    let Some(best) = best else { return Ok(older) };
+                    best
+                }
+            };
+        writer.add(GroupId::TABLES, 0, CHECKPOINT, rows).await.map(Some)
+    }
+
+    fn note_gap(&self, group: GroupId, why: &str, is_copied: bool, has_older: bool) {
+        let saved = match (is_copied, has_older) {
+            (true, _) => "copied from one replica, which may lack acknowledged writes",
+            (false, true) => "only an earlier state is saved",
+            (false, false) => "nothing is saved",
+        };
+        self.gaps.lock().insert(group, format!("{saved} ({why})"));
+    }
+
+    /// Asks all nodes at once, and returns the response with the highest rank.
+    async fn best<T>(
+        &self,
+        ask: impl AsyncFn(Client) -> anyhow::Result<(u64, T)>,
+    ) -> Option<(u64, T)> {
+        let nodes = self.all.lock().clone().into_iter().enumerate();
+        let asked = nodes.filter(|(at, _)| !self.skips(*at)).map(|(_, (_, node))| ask(node));
+        join_all(asked).await.into_iter().flatten().max_by_key(|(rank, _)| *rank)
+    }
+
+    /// Whether a node is left out, because each of many shards would wait for its connection to time out.
+    fn skips(&self, at: usize) -> bool {
+        self.has_given_up.load(Ordering::Relaxed)
+            && self.timeouts.lock().get(&at).is_some_and(|it| it.elapsed() < CALL_TIME)
     }
 
     /// Repeats `attempt` at one node after the other while it fails with a `Status`. Gives up once every node has
-    /// failed and `copied` has not changed for `patience`.
+    /// failed and `copied` has not changed for `patience`, and sooner if the group lacks a majority.
     async fn retry<T>(
         &self,
         patience: Duration,
@@ -270,22 +401,31 @@ impl Nodes {
     ) -> anyhow::Result<T> {
         let (mut reasons, mut seen, mut since) = (BTreeMap::new(), copied(), Instant::now());
         let first = self.current.load(Ordering::Relaxed);
-        let mut at = first;
+        let (mut at, begun, mut no_majority) = (first, since, None);
         loop {
             let node = self.all.lock().get(at).cloned();
             let (address, client) = node.context("no --endpoint is given")?;
-            let status: Status = match attempt(client).await {
+            let asked = Instant::now();
+            let outcome = match self.skips(at) {
+                true => Err(Status::unavailable("it does not respond").into()),
+                false => attempt(client).await,
+            };
+            let status: Status = match outcome {
                 Ok(value) => {
                     self.current.store(at, Ordering::Relaxed);
                     return Ok(value);
                 }
                 Err(error) => error.downcast()?,
             };
+            if status.source().is_some() && asked.elapsed() >= CONNECT_TIME {
+                self.timeouts.lock().insert(at, Instant::now());
+            }
             let reason = match status.code() {
                 Code::FailedPrecondition => bail!("{}", status.message()),
                 Code::Unauthenticated | Code::PermissionDenied => {
                     bail!(Denied(status.message().to_owned()))
                 }
+                Code::Aborted => no_majority.insert(status.message().to_owned()).as_str(),
                 Code::Unimplemented => "its version cannot be backed up, so upgrade it",
                 _ => status.message(),
             };
@@ -293,14 +433,23 @@ impl Nodes {
             if std::mem::replace(&mut seen, copied()) != seen {
                 since = Instant::now();
             }
-            if reasons.len() == self.count() && since.elapsed() > patience {
-                bail!("{}", Vec::from_iter(reasons.into_values()).join("; "));
-            }
             at = (at + 1) % self.count();
-            // Most nodes of a large cluster do not hold a given shard, so only a whole round earns a pause.
-            if at == first {
-                sleep(RETRY_PAUSE).await;
+            // Most nodes of a large cluster do not hold a given shard, so only a whole round counts.
+            if at != first {
+                continue;
             }
+            let (why, has_given_up) =
+                (no_majority.take(), self.has_given_up.load(Ordering::Relaxed));
+            let is_over = match why {
+                Some(_) => has_given_up || begun.elapsed() > MAJORITY_PATIENCE,
+                None => since.elapsed() > if has_given_up { patience / 10 } else { patience },
+            };
+            if is_over {
+                self.has_given_up.store(true, Ordering::Relaxed);
+                let all = || Vec::from_iter(reasons.into_values()).join("; ");
+                bail!(Unavailable { lacks_majority: why.is_some(), why: why.unwrap_or_else(all) });
+            }
+            sleep(RETRY_PAUSE).await;
         }
     }
 }

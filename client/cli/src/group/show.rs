@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 use tristream_client::wire::{GroupLag, ShardLag};
-use tristream_proto::domain::ShardId;
+use tristream_proto::domain::{SequenceNumber, ShardId, Timestamp};
 
 use crate::screen::harmless;
 use crate::table::Align::{Left, Right};
@@ -61,10 +61,21 @@ pub(super) fn shards(group: &GroupLag) -> Table {
             shard.state.clone(),
             harmless(present(&shard.owner).unwrap_or("-")),
             checkpoint,
-            lag(shard.lag_ms),
+            lag(shard.lag_ms) + present(&shard.expired_unread).map_or("", |_| " (gap)"),
         ]);
     }
     table
+}
+
+/// The warning about records that expired before the group had processed them.
+pub(super) fn gap(group: &GroupLag) -> Option<String> {
+    let last: SequenceNumber = group.expired_unread.parse().ok()?;
+    Some(format!(
+        "WARNING: {} has missed records that expired unread, the last of which arrived in {} at {}",
+        harmless(&group.name),
+        last.shard,
+        when::show(Timestamp(last.record_second * 1_000)),
+    ))
 }
 
 /// Why the group has no stream, and what to do about it.
@@ -88,6 +99,10 @@ pub(crate) fn summary_json(group: &GroupLag) -> Value {
         "lag_ms": group.lag_ms,
         "retention_ms": present(&group.stream).map(|_| group.retention_ms),
     });
+    if let Some(last) = present(&group.expired_unread) {
+        json["expired_unread"] = last.into();
+        json["expired_unread_ms"] = group.expired_unread_ms.into();
+    }
     if let Some(job) = &group.job {
         json["job"] = json!(job);
     }
@@ -103,6 +118,7 @@ pub(super) fn full_json(group: &GroupLag) -> Value {
             "checkpoint": present(&shard.checkpoint),
             "sub_sequence_number": shard.sub_sequence_number,
             "lag_ms": shard.lag_ms,
+            "expired_unread": present(&shard.expired_unread),
         })
     };
     let mut json = summary_json(group);
@@ -154,6 +170,7 @@ mod tests {
             sub_sequence_number: 7,
             state: "owned".to_owned(),
             lag_ms: Some(180_000),
+            ..ShardLag::default()
         };
         let waiting = ShardLag { shard_index: 13, state: "waiting".into(), ..ShardLag::default() };
         let group = GroupLag {

@@ -49,6 +49,10 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
                 }
                 continue;
             }
+            Some(gap) = member.next_gap() => {
+                screen::say(format!("tristream: {gap}"));
+                continue;
+            }
             batch = member.next() => batch,
         };
         let batch = match batch {

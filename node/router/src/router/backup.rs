@@ -5,11 +5,12 @@
 //! stored.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tristream_boxed::boxed;
-use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::domain::{GroupId, NodeId, Timestamp};
 use tristream_proto::wire;
 use tristream_state::metadata::{Stream, StreamStatus, View, offline};
 use tristream_state::shard;
@@ -33,9 +34,62 @@ impl Router {
     /// The metadata for a backup, and the shards to copy.
     #[boxed]
     pub async fn begin_backup(&self) -> Result<wire::BackupBeginResponse, Error> {
-        let (begun, members) = (self.now(), self.members());
-        let view = self.confirmed_view().await?;
-        let mut shards = Vec::new();
+        self.describe_for_backup(self.now(), self.confirmed_view().await?)
+    }
+
+    /// The same from this node's replica of the metadata, which may lack acknowledged changes.
+    pub fn begin_partial_backup(&self) -> Result<wire::BackupBeginResponse, Error> {
+        self.describe_for_backup(self.now(), self.view())
+    }
+
+    /// The lease tables. If `is_unconfirmed`, they come from this node's replica and may lack acknowledged writes.
+    #[boxed]
+    pub async fn tables_for_backup(
+        &self,
+        is_unconfirmed: bool,
+    ) -> Result<wire::BackupTablesResponse, Error> {
+        let rows = if is_unconfirmed {
+            let missing =
+                || Error::Unavailable("the tables have no complete replica here".to_owned());
+            let replica = self.local_tables().filter(|it| !it.is_learner()).ok_or_else(missing)?;
+            replica.export().await.map_err(unreadable)?
+        } else {
+            self.export_tables().await?
+        };
+        let (cluster, applied) =
+            (self.members().cluster.clone(), self.applied_here(GroupId::TABLES));
+        Ok(wire::BackupTablesResponse { cluster, rows, applied })
+    }
+
+    /// Why a backup need not wait for the read barrier of a shard or of the tables.
+    pub fn obstacle_to_backup(&self, group: GroupId) -> Option<String> {
+        if self.led_by(group).is_some() || self.local_shard(group).is_some_and(|it| it.is_retired())
+        {
+            return None;
+        }
+        let (view, members) = (self.view(), self.members());
+        let replicas = view.replicas(group)?;
+        let is_silent = |node: &&NodeId| {
+            **node != members.me && !self.inner.groups.neighbours().responds(**node)
+        };
+        let name =
+            |node: &NodeId| members.get(*node).map_or(format!("node {node}"), |it| it.name.clone());
+        let mut silent: Vec<String> = replicas.iter().filter(is_silent).map(name).collect();
+        silent.sort();
+        (silent.len() * 2 > replicas.len())
+            .then(|| format!("no majority, because {} do not respond", silent.join(" and ")))
+    }
+
+    fn applied_here(&self, group: GroupId) -> u64 {
+        self.inner.groups.status(group).and_then(|status| status.applied).unwrap_or(0)
+    }
+
+    fn describe_for_backup(
+        &self,
+        begun: Timestamp,
+        view: Arc<View>,
+    ) -> Result<wire::BackupBeginResponse, Error> {
+        let (members, mut shards) = (self.members(), Vec::new());
         for stream in serving(&view) {
             shards.extend(stream.map.shards().iter().map(|shard| wire::BackupShard {
                 group: shard.group.0,
@@ -44,6 +98,7 @@ impl Router {
         }
         Ok(wire::BackupBeginResponse {
             cluster: members.cluster.clone(),
+            applied: self.applied_here(GroupId::META),
             begun_ms: begun.0,
             has_tables: view.tables.is_some(),
             secret_id: view.security.secret_id().unwrap_or_default().to_owned(),
@@ -64,12 +119,16 @@ impl Router {
     ) -> Result<wire::BackupCutResponse, Error> {
         self.check_cluster(&request.cluster)?;
         let group = GroupId(request.group);
+        let is_served =
+            |view: &View| serving(view).flat_map(|it| it.map.shards()).any(|it| it.group == group);
         let replica = match self.complete_replica(group) {
             Ok(replica) => replica,
+            Err(missing) if request.is_unconfirmed || is_served(&self.view()) => {
+                return Err(missing);
+            }
             Err(missing) => {
                 let view = self.confirmed_view().await?;
-                let mut shards = serving(&view).flat_map(|stream| stream.map.shards());
-                return match shards.any(|shard| shard.group == group) {
+                return match is_served(&view) {
                     true => Err(missing),
                     false => Ok(wire::BackupCutResponse { is_gone: true, ..Default::default() }),
                 };
@@ -78,8 +137,13 @@ impl Router {
         let view = self.view();
         let replicas = view.replicas(group).unwrap_or(&replica.shard().replicas).iter();
         let replicas: Vec<NodeId> = replicas.map(|node| view.in_place_of(*node)).collect();
-        let barrier = self.barrier(group, &replicas, Instant::now() + CUT_TIME).await?;
-        if !replica.wait_applied(barrier, CUT_TIME).await {
+        let barrier = match request.is_unconfirmed {
+            true => replica.retained().applied.unwrap_or(0),
+            false => self.barrier(group, &replicas, Instant::now() + CUT_TIME).await?,
+        };
+        let copied = request.last.as_ref().and_then(|last| last.id).map_or(0, |id| id.index);
+        let is_behind = request.is_unconfirmed && barrier < copied;
+        if is_behind || !replica.wait_applied(barrier, CUT_TIME).await {
             return Err(Error::Unavailable("this replica is lagging".to_owned()));
         }
         if let Some(last) = &request.last {

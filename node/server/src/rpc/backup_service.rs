@@ -2,6 +2,7 @@
 
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
+use tristream_proto::domain::GroupId;
 use tristream_proto::wire;
 use tristream_proto::wire::backup_server::Backup;
 use tristream_router::router::{self, Router};
@@ -13,6 +14,13 @@ impl BackupService {
     fn router(&self) -> Result<Router, Status> {
         let router = self.0.borrow().clone();
         router.ok_or_else(|| Status::unavailable("this node is not serving requests yet"))
+    }
+
+    /// The router, unless the call needs a majority that the group lacks.
+    fn router_for(&self, group: GroupId, is_unconfirmed: bool) -> Result<Router, Status> {
+        let router = self.router()?;
+        let obstacle = router.obstacle_to_backup(group).filter(|_| !is_unconfirmed);
+        obstacle.map_or(Ok(router), |why| Err(Status::aborted(why)))
     }
 }
 
@@ -28,19 +36,23 @@ fn respond<T>(result: Result<T, router::Error>) -> Result<Response<T>, Status> {
 impl Backup for BackupService {
     async fn begin(
         &self,
-        _: Request<wire::BackupBeginRequest>,
+        request: Request<wire::BackupBeginRequest>,
     ) -> Result<Response<wire::BackupBeginResponse>, Status> {
-        respond(self.router()?.begin_backup().await)
+        respond(match request.get_ref().is_unconfirmed {
+            true => self.router()?.begin_partial_backup(),
+            false => self.router()?.begin_backup().await,
+        })
     }
 
     async fn tables(
         &self,
-        _: Request<wire::BackupTablesRequest>,
+        request: Request<wire::BackupTablesRequest>,
     ) -> Result<Response<wire::BackupTablesResponse>, Status> {
-        let router = self.router()?;
-        let cluster = router.members().cluster.clone();
+        let is_unconfirmed = request.get_ref().is_unconfirmed;
         respond(
-            router.export_tables().await.map(|rows| wire::BackupTablesResponse { cluster, rows }),
+            self.router_for(GroupId::TABLES, is_unconfirmed)?
+                .tables_for_backup(is_unconfirmed)
+                .await,
         )
     }
 
@@ -48,7 +60,9 @@ impl Backup for BackupService {
         &self,
         request: Request<wire::BackupCutRequest>,
     ) -> Result<Response<wire::BackupCutResponse>, Status> {
-        respond(self.router()?.cut_for_backup(request.into_inner()).await)
+        let request = request.into_inner();
+        let router = self.router_for(GroupId(request.group), request.is_unconfirmed)?;
+        respond(router.cut_for_backup(request).await)
     }
 
     async fn read(

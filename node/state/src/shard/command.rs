@@ -10,6 +10,7 @@
 //!                            parents u8, per parent: shard u32 | end u64
 //! 4 Trim     upto u64: the last entry whose records have expired
 //! 5 Fence    epoch u32 | since u32 (keys.rs)
+//! 6 Expire   as 4, then the last record that expires: counter u64 | second u64. Since cluster version 8.
 //! ```
 //!
 //! Invariant: an unknown tag is an error, never skipped. Must not know Raft or the state of a shard.
@@ -18,7 +19,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tristream_proto::domain::limits::{
     BATCH_OVERHEAD_BYTES_MAX, BATCH_RECORDS_MAX, ENTRY_BYTES_MAX,
 };
-use tristream_proto::domain::{Batch, CallRun, ShardId, Timestamp};
+use tristream_proto::domain::{Batch, CallRun, SequenceNumber, ShardId, Timestamp};
 use tristream_security::DataKey;
 
 use super::keys::Cipher;
@@ -29,6 +30,7 @@ const TAG_SEAL: u8 = 2;
 const TAG_INHERIT: u8 = 3;
 const TAG_TRIM: u8 = 4;
 const TAG_FENCE: u8 = 5;
+const TAG_EXPIRE: u8 = 6;
 /// The tag and a batch's header, the length of its calls, and what encryption adds.
 const OVERHEAD_BYTES: usize = 1 + 13 + 4 + Batch::ENVELOPE_BYTES + Batch::TAG_BYTES;
 const _: () = assert!(OVERHEAD_BYTES <= BATCH_OVERHEAD_BYTES_MAX);
@@ -61,6 +63,8 @@ pub(super) enum Outline {
     Trim {
         /// The last entry whose records have expired.
         upto: u64,
+        /// The counter and the second of the last of these records, if the leader has named it.
+        last: Option<(u64, u64)>,
     },
     /// Makes later leaders wait for a data key.
     Fence {
@@ -100,6 +104,12 @@ pub(super) fn trim(upto: u64) -> Bytes {
     command.put_u8(TAG_TRIM);
     command.put_u64_le(upto);
     command.freeze()
+}
+
+/// Like [`trim`], and names the last record that expires.
+pub(super) fn expire(upto: u64, last: SequenceNumber) -> Bytes {
+    let fields = [upto, last.counter, last.record_second].map(u64::to_le_bytes);
+    [&[TAG_EXPIRE][..], fields.as_flattened()].concat().into()
 }
 
 /// The command that fences the shard.
@@ -175,9 +185,15 @@ pub(super) fn outline(command: &[u8]) -> Result<Outline, CommandError> {
         Some((&TAG_SEAL, rest)) => Err(CommandError(format!("a seal of {} bytes", rest.len()))),
         Some((&TAG_INHERIT, _)) => Ok(Outline::Inherit),
         Some((&TAG_TRIM, mut upto)) if upto.len() == 8 => {
-            Ok(Outline::Trim { upto: upto.get_u64_le() })
+            Ok(Outline::Trim { upto: upto.get_u64_le(), last: None })
         }
-        Some((&TAG_TRIM, rest)) => Err(CommandError(format!("a trim of {} bytes", rest.len()))),
+        Some((&TAG_EXPIRE, mut rest)) if rest.len() == 24 => {
+            let upto = rest.get_u64_le();
+            Ok(Outline::Trim { upto, last: Some((rest.get_u64_le(), rest.get_u64_le())) })
+        }
+        Some((&(TAG_TRIM | TAG_EXPIRE), rest)) => {
+            Err(CommandError(format!("a trim of {} bytes", rest.len())))
+        }
         Some((&TAG_FENCE, mut rest)) if rest.len() == 8 => {
             Ok(Outline::Fence { epoch: rest.get_u32_le(), since: rest.get_u32_le() })
         }
@@ -289,7 +305,11 @@ mod tests {
     #[test]
     fn a_trim_round_trips() {
         let command = trim(1 << 40);
-        assert_eq!(outline(&command), Ok(Outline::Trim { upto: 1 << 40 }));
+        assert_eq!(outline(&command), Ok(Outline::Trim { upto: 1 << 40, last: None }));
+        let named =
+            expire(7, SequenceNumber { counter: 8, ..SequenceNumber::start_of(0.into(), 9) });
+        assert_eq!(outline(&named), Ok(Outline::Trim { upto: 7, last: Some((8, 9)) }));
+        assert!((0..named.len()).all(|cut| outline(&named[..cut]).is_err()));
         assert!(outline(&command[..8]).is_err());
         assert!(outline(&[&command[..], &[0]].concat()).is_err());
     }

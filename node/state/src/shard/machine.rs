@@ -117,6 +117,8 @@ pub(super) struct ShardMachine {
     sealed: Option<Sealed>,
     /// The trim point: the last entry whose records have expired.
     trimmed: Option<u64>,
+    /// The counter and the second of the last expired record that a trim has named.
+    expired: Option<(u64, u64)>,
     window: DedupeWindow,
     key_use: KeyUse,
 }
@@ -136,6 +138,7 @@ impl ShardMachine {
             parents: shard.parents.iter().map(|&parent| (parent, 0)).collect(),
             sealed: None,
             trimmed: None,
+            expired: None,
             window: DedupeWindow::default(),
             key_use: KeyUse::default(),
         }
@@ -180,6 +183,19 @@ impl ShardMachine {
     /// The trim point: the last entry whose records have expired.
     pub(super) fn trimmed(&self) -> Option<u64> {
         self.trimmed
+    }
+
+    /// The newest record that is known to have expired. The trim point does not tell, since many entries hold no records.
+    pub(super) fn last_expired(&self) -> Option<SequenceNumber> {
+        let last = self.last_sequence_number()?;
+        if last.position().index <= self.trimmed? {
+            return Some(last);
+        }
+        self.expired.map(|(counter, record_second)| SequenceNumber {
+            counter,
+            record_second,
+            ..last
+        })
     }
 
     pub(super) fn key_use(&self) -> &KeyUse {
@@ -367,7 +383,10 @@ impl Machine for ShardMachine {
             }
             (Outline::Seal { .. }, None) => Outcome::NoEffect(Closed::Waiting),
             (Outline::Inherit, _) => Outcome::Inherited(self.inherit(at, command)?),
-            (Outline::Trim { upto }, Some(_)) => self.trim(at, upto),
+            (Outline::Trim { upto, last }, Some(_)) => {
+                self.expired = self.expired.max(last);
+                self.trim(at, upto)
+            }
             (Outline::Trim { .. }, None) => Outcome::NoEffect(Closed::Waiting),
             (Outline::Fence { epoch, since }, _) => {
                 self.key_use.raise(at.index, epoch, since);

@@ -169,6 +169,28 @@ pub(super) async fn arrival_from(
     Ok(first_append(log, extent, index, end).await?.map(|(_, arrival)| arrival))
 }
 
+/// The last record up to the entry `upto` that was not trimmed. It decodes no records.
+pub(super) async fn last_upto(
+    log: &impl Entries,
+    extent: &Extent,
+    upto: u64,
+) -> Result<Option<SequenceNumber>, ReadError> {
+    for index in (extent.kept_from..extent.end().min(upto.saturating_add(1))).rev() {
+        let entry = &read_from(log, index, 1).await?[0];
+        if extent.stored(entry)?.is_some()
+            && let Ok(Outline::Append { arrival, count }) = command::outline(&entry.payload)
+        {
+            let counter = RecordPosition { index, position: count - 1 }.counter();
+            return Ok(Some(SequenceNumber {
+                counter,
+                record_second: arrival.seconds(),
+                ..extent.first
+            }));
+        }
+    }
+    Ok(None)
+}
+
 /// Index and arrival of the first append in `from..end`.
 async fn first_append(
     log: &impl Entries,

@@ -1,7 +1,5 @@
 //! What happens to a shard while it is being copied, shown with a scripted node.
 
-use std::sync::atomic::AtomicBool;
-
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response};

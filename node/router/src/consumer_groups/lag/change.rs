@@ -15,6 +15,7 @@ use tristream_state::metadata::Stream;
 use tristream_tables::Call;
 
 use super::find::prefer;
+use super::gaps::{self, Sights};
 use super::kcl::{self, Table};
 use super::plan::{self, Place, Plan};
 use super::progress::{Checkpoint, Group, Lease, Source};
@@ -86,12 +87,15 @@ impl Lag {
             )));
         }
         self.write(calls).await?;
+        if shard.is_none() && !matches!(to, Destination::At(_) | Destination::After(_)) {
+            gaps::forget(&self.parts.router, gaps::keys(group).collect()).await?;
+        }
         let mut moved = group.clone();
         for (shard, target) in &moves {
             let checkpoint = Checkpoint::of_target(shard, *target);
             moved.leases.insert(shard.id, Lease { checkpoint, ..Lease::default() });
         }
-        let mut lag = self.measure(&moved, Instant::now() + MEASURE_TIME).await;
+        let mut lag = self.measure(&moved, &mut Sights::new(), Instant::now() + MEASURE_TIME).await;
         let indexes: BTreeSet<u32> = moves.iter().map(|(shard, _)| shard.id.index()).collect();
         lag.shards.retain(|shard| indexes.contains(&shard.shard_index));
         Ok(lag)
@@ -115,6 +119,7 @@ impl Lag {
                 group.name
             )));
         }
+        gaps::forget(&self.parts.router, groups.iter().flat_map(gaps::keys).collect()).await?;
         let mut calls = Vec::new();
         for Group { source, leases, .. } in &groups {
             match source {

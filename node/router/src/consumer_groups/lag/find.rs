@@ -63,7 +63,7 @@ impl<'a> Filter<'a> {
 impl Lag {
     /// The groups that an operator means: at least one, and those of the cluster's own account and region if there are any.
     pub(super) async fn select(&self, selector: &GroupSelector) -> Result<Vec<Group>, Error> {
-        let filter = Filter::of(selector, self.home())?;
+        let filter = Filter::of(selector, self.home(&self.parts.router.view()))?;
         self.parts.router.fresh_view().await;
         let mut groups = self.find(&filter).await?;
         prefer(&mut groups, |group| group.name == selector.name);
@@ -100,7 +100,8 @@ impl Lag {
         if self.parts.router.view().tables.is_none() {
             return Ok(Vec::new());
         }
-        let (account, region) = self.home();
+        let view = self.parts.router.view();
+        let (account, region) = self.home(&view);
         let (account, region, operation) = (account.into(), region.into(), "ListAllTables".into());
         let call = Call { account, region, operation, body: "{}".into(), is_internal: true };
         let all = self.call(call, None).await?.unwrap_or_default();
@@ -194,7 +195,7 @@ impl Lag {
             let source = Source::Kcl { table: table.clone(), stream_id };
             let name = self.scoped(table, &table.name);
             let mut group = Group { name, source, streams: Vec::new(), leases };
-            group.streams = candidates(&group, &view, filter, self.home());
+            group.streams = candidates(&group, &view, filter, self.home(&view));
             if is_wanted || !group.streams.is_empty() {
                 groups.push(group);
             }
@@ -233,7 +234,7 @@ impl Lag {
     }
 
     fn scoped(&self, Table { account, region, .. }: &Table, name: &str) -> String {
-        match (account.as_str(), region.as_str()) == self.home() {
+        match (account.as_str(), region.as_str()) == self.home(&self.parts.router.view()) {
             true => name.to_owned(),
             false => format!("{account}/{region}/{name}"),
         }
@@ -279,6 +280,6 @@ pub(super) fn prefer<T>(all: &mut Vec<T>, is_preferred: impl Fn(&T) -> bool) {
     }
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }

@@ -12,6 +12,7 @@ use tristream_proto::domain::{GroupId, RecordPosition, Shard, ShardId, Timestamp
 use tristream_proto::wire::{GroupLag, ShardLag};
 
 use super::Lag;
+use super::gaps::{self, Sight, Sights};
 use super::progress::{Checkpoint, Group, Lease, State};
 use crate::router::Replica;
 
@@ -44,12 +45,19 @@ impl Arrivals {
 }
 
 impl Lag {
-    /// The group with every shard of its stream, or with its leases if the stream is not known.
-    pub(super) async fn measure<'a>(&self, group: &'a Group, until: Instant) -> GroupLag {
+    /// The group with every shard of its stream, or with its leases if the stream is not known. `seen` holds what
+    /// the previous measurement saw, if anything, and receives what this one sees.
+    pub(super) async fn measure<'a>(
+        &self,
+        group: &'a Group,
+        seen: &mut Sights,
+        until: Instant,
+    ) -> GroupLag {
         let mut lag = GroupLag::default();
         if let Some(stream) = group.stream() {
             lag.stream = stream.name.to_string();
-            lag.retention_ms = stream.kept(self.parts.day).as_millis() as u64;
+            lag.retention_ms =
+                stream.kept(self.parts.router.view().day_or(self.parts.day)).as_millis() as u64;
             let states = group.states(&stream.map).into_values();
             let shards: Vec<&Shard> = stream.map.shards().iter().collect();
             let replicas =
@@ -69,6 +77,23 @@ impl Lag {
             };
             let rows: Vec<_> = shards.iter().copied().zip(states).map(measure).collect();
             lag.shards = stream::iter(rows).buffered(READS_MAX).collect().await;
+            let before = std::mem::take(seen);
+            for (shard, row) in
+                shards.iter().zip(&mut lag.shards).filter(|it| it.1.state != "finished")
+            {
+                let checkpoint = group.leases.get(&shard.id).map(|it| &it.checkpoint);
+                let sight =
+                    replicas.get(&shard.group).map(|it| Sight::new(checkpoint, &it.summary));
+                if let Some(sight) = sight.or_else(|| before.get(&shard.id).cloned()) {
+                    row.expired_unread =
+                        sight.missed(None).map(|it| it.to_string()).unwrap_or_default();
+                    seen.insert(shard.id, sight);
+                }
+            }
+            if let Some(last) = gaps::missed(group, &before, seen) {
+                (lag.expired_unread, lag.expired_unread_ms) =
+                    (last.to_string(), self.parts.clock.now().0);
+            }
         } else {
             let names = group.streams.iter().map(|stream| stream.name.to_string());
             lag.candidates = names.take(CANDIDATES_MAX).collect();
@@ -153,5 +178,6 @@ fn row(id: ShardId, lease: Option<&Lease>, state: State, lag_ms: Option<u64>) ->
         sub_sequence_number: lease.map_or(0, |lease| lease.sub_sequence_number),
         state: state.to_owned(),
         lag_ms,
+        expired_unread: String::new(),
     }
 }

@@ -37,15 +37,16 @@ pub(super) struct Gauges {
 
 pub(super) async fn run(lag: Arc<Lag>, gauges: Gauges, tasks: Tasks) {
     let router = &lag.parts.router;
-    let mut due = Instant::now();
+    let (mut due, mut memory) = (Instant::now(), std::collections::BTreeMap::new());
     loop {
         tasks.tick(TICK).await;
         let begun = Instant::now();
         if router.led_by(GroupId::TABLES) != Some(router.members().me) {
             gauges.set(Vec::new());
+            memory.clear();
             due = begun;
         } else if begun >= due {
-            let groups = lag.survey(MEASURE_TIME, without_shards).await;
+            let groups = lag.survey(MEASURE_TIME, Some(&mut memory), without_shards).await;
             let groups = groups.inspect_err(|error| tracing::debug!(%error, "cannot measure lag"));
             gauges.jobs.lock().1 = lag.parts.clock.now().0;
             gauges.set(groups.unwrap_or_default());
@@ -86,6 +87,11 @@ impl Collector for Gauges {
         let help =
             "Age of the oldest record after the checkpoints of a KCL application or native group";
         gauge("consumer_lag", Unit::Seconds, help, |it| it.lag_ms.unwrap_or(0) as f64 / 1e3)?;
+        let help =
+            "When records were last found to have expired before the group processed them, or 0";
+        gauge("consumer_expired_unread_timestamp", Unit::Seconds, help, |it| {
+            it.expired_unread_ms as f64 / 1e3
+        })?;
         let help = "Consumer lag divided by the retention period of the stream";
         gauge("consumer_lag_retention", Unit::Other("ratio".to_owned()), help, share)
     }

@@ -1,7 +1,7 @@
 //! The lag of consumer groups, and an operator's changes to them, for KCL applications and native groups alike.
 //!
-//! Invariants: measuring writes nothing, wakes no dormant shard, and reads one log entry at a time until a deadline.
-//! Must not know how the results are shown.
+//! Invariants: measuring writes only the notes of `gaps`, wakes no dormant shard, and reads one log entry at a time until a
+//! deadline. Must not know how the results are shown.
 //!
 //! ```text
 //!  tables --> find --> Group (progress) --> measure --> list, describe, overview, metrics
@@ -10,7 +10,9 @@
 //! ```
 
 mod change;
+pub mod clamp;
 mod find;
+mod gaps;
 mod job_metrics;
 mod kcl;
 mod measure;
@@ -21,6 +23,7 @@ mod progress;
 mod tests;
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +43,7 @@ use super::jobs::Jobs;
 use crate::router::{Error, Router};
 
 pub use change::Destination;
+use gaps::Sights;
 
 /// Requests that read, and requests that change, at a time. The others wait.
 const REQUESTS_MAX: usize = 4;
@@ -113,7 +117,7 @@ impl Lag {
         if only_jobs && self.jobs().list().await?.is_empty() {
             return Ok(Vec::new());
         }
-        self.survey(MEASURE_TIME, without_shards).await
+        self.survey(MEASURE_TIME, None, without_shards).await
     }
 
     /// The selected groups with their shards. There is at least one.
@@ -121,9 +125,11 @@ impl Lag {
     pub async fn describe(&self, selector: &GroupSelector) -> Result<Vec<GroupLag>, Error> {
         let _turn = self.reads.acquire().await;
         let (groups, mut jobs) = (self.select(selector).await?, self.jobs().list().await?);
+        let notes = gaps::load(&self.parts.router).await?;
         let (mut measured, until) = (Vec::new(), Instant::now() + MEASURE_TIME);
         for group in &groups {
-            measured.push(self.with_job(self.measure(group, until).await, &mut jobs));
+            let lag = self.measure(group, &mut Sights::new(), until).await;
+            measured.push(self.with_job(gaps::with_note(lag, group, &notes), &mut jobs));
         }
         Ok(measured)
     }
@@ -154,7 +160,7 @@ impl Lag {
             group.shards.sort_by_key(|shard| shard.shard_index);
             (group, count)
         };
-        let mut groups = self.survey(MEASURE_TIME / 2, cut).await?;
+        let mut groups = self.survey(MEASURE_TIME / 2, None, cut).await?;
         let group_count = groups.len();
         // Jobs come first, because one that fails may have no lag.
         let rank = |group: &GroupLag| share(group) + f64::from(u8::from(group.job.is_some()));
@@ -165,13 +171,42 @@ impl Lag {
         Ok(Overview { expires, group_count, groups })
     }
 
-    /// Measures all groups, reading shards for up to `time`, and keeps what `keep` makes of each.
-    async fn survey<T>(&self, time: Duration, keep: fn(GroupLag) -> T) -> Result<Vec<T>, Error> {
+    /// Measures all groups, reading shards for up to `time`, and keeps what `keep` makes of each. With the `memory` of its
+    /// previous call, it also keeps the notes of gaps up to date.
+    async fn survey<T>(
+        &self,
+        time: Duration,
+        mut memory: Option<&mut BTreeMap<String, Sights>>,
+        keep: fn(GroupLag) -> T,
+    ) -> Result<Vec<T>, Error> {
+        let router = &self.parts.router;
+        // The notes are read first, so that the note of a new group is not taken for that of a deleted one.
+        let notes = gaps::load(router).await?;
         let groups = self.find(&find::Filter::default()).await?;
         let mut jobs = self.jobs().list().await?;
         let (mut measured, until) = (Vec::new(), Instant::now() + time);
         for group in &groups {
-            measured.push(keep(self.with_job(self.measure(group, until).await, &mut jobs)));
+            let key = gaps::keys(group).next().unwrap_or_default();
+            let mut seen = memory.as_ref().and_then(|it| it.get(&key)).cloned().unwrap_or_default();
+            let lag = gaps::with_note(self.measure(group, &mut seen, until).await, group, &notes);
+            if let Some(memory) = memory.as_mut().filter(|_| group.stream().is_some()) {
+                let is_noted = match lag.expired_unread.parse() {
+                    Ok(last) if notes.get(&key).is_none_or(|it| it.0 != last) => {
+                        gaps::note(router, &key, last, false).await
+                    }
+                    _ => true,
+                };
+                memory.extend(is_noted.then_some((key, seen)));
+            }
+            measured.push(keep(self.with_job(lag, &mut jobs)));
+        }
+        if let Some(memory) = memory {
+            let keys: BTreeSet<String> = groups.iter().flat_map(gaps::keys).collect();
+            memory.retain(|key, _| keys.contains(key));
+            // The next survey tries again.
+            let _ =
+                gaps::forget(router, notes.into_keys().filter(|it| !keys.contains(it)).collect())
+                    .await;
         }
         // These jobs have no group, for example because their stream was deleted.
         measured.extend(jobs.iter().map(|job| {
@@ -201,8 +236,8 @@ impl Lag {
         scope.unwrap_or_default() + &job.group()
     }
 
-    fn home(&self) -> (&str, &str) {
-        (&self.parts.home.0, &self.parts.home.1)
+    fn home<'a>(&'a self, view: &'a tristream_state::metadata::View) -> (&'a str, &'a str) {
+        view.home_or(&self.parts.home.0, &self.parts.home.1)
     }
 }
 

@@ -259,3 +259,28 @@ proptest! {
         }
     }
 }
+
+/// The writes that clamp these leases if shard 2 has lost all its records.
+fn clamped(leases: &[(u32, &str)]) -> Vec<Value> {
+    let item = |(index, checkpoint): &(u32, &str)| {
+        let key = ShardId::from(*index).to_string();
+        json!({ "leaseKey": { "S": key }, "checkpoint": { "S": checkpoint } })
+    };
+    let stream = Stream { next_shard: 1_000_000, ..stream("orders", CREATED) };
+    let view =
+        View { streams: [(stream.name.clone(), Arc::new(stream))].into(), ..View::default() };
+    let (items, ends) = (Vec::from_iter(leases.iter().map(item)), [(GroupId(3), None)].into());
+    let calls = super::clamp::table((HOME.0, HOME.1, "billing"), &items, &view, &ends).calls;
+    let bodies = calls.iter().map(|call| serde_json::from_slice::<Value>(&call.body).unwrap());
+    bodies.flat_map(|body| body["TransactItems"].as_array().unwrap().clone()).collect()
+}
+
+#[test]
+fn a_clamp_reopens_a_finished_shard_only_if_its_children_were_lost() {
+    assert!(clamped(&[(1, &number(1)), (2, "SHARD_END")]).is_empty());
+    let writes = clamped(&[(1, &number(1)), (2, "SHARD_END"), (4, &number(4))]);
+    let [lost, parent] = &writes[..] else { panic!("{writes:?}") };
+    assert_eq!(lost["Delete"]["Key"]["leaseKey"]["S"], "shardId-000000000004");
+    assert_eq!(parent["Update"]["Key"]["leaseKey"]["S"], "shardId-000000000002");
+    assert_eq!(parent["Update"]["ExpressionAttributeValues"][":checkpoint"]["S"], "TRIM_HORIZON");
+}

@@ -6,6 +6,7 @@
 #[cfg(test)]
 mod reopened_tests;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -88,7 +89,7 @@ impl ClientService {
             }
             None => router.feed(stream, shard.clone(), position, PORTION_BYTES),
         };
-        let pusher = Pusher { shard, handle, clock };
+        let pusher = Pusher { shard, handle, router: Some(router.clone()), clock };
         tokio::select! {
             biased;
             refusal = revocation => Err(refusal),
@@ -140,6 +141,8 @@ struct Pusher {
     shard: Shard,
     /// `None` if another node has the replica that is read.
     handle: Option<shard::Handle>,
+    /// Reaches that other replica.
+    router: Option<Router>,
     clock: Arc<dyn Clock>,
 }
 
@@ -167,20 +170,46 @@ impl Pusher {
                             (is_behind, is_stale) =
                                 (handle.has_records_from(position), !handle.is_led());
                         }
-                        let heartbeat = self.event(vec![], is_behind.into(), position, is_stale);
+                        let mut heartbeat =
+                            self.event(vec![], is_behind.into(), position, is_stale);
+                        // A feed gives no portion if all the records that it had left have expired.
+                        if let Some(handle) = &self.handle {
+                            let kept = RecordPosition { index: handle.kept_from(), position: 0 };
+                            heartbeat.expired_unread = self.last_expired_in(position..kept).await;
+                        }
                         if events.offer(heartbeat).is_err() {
                             return Ok(());
                         }
                     }
                 }
             };
+            let first = portion.page.records.first().map(|it| it.sequence_number.position());
+            let expired_unread =
+                self.last_expired_in(position..first.unwrap_or(portion.page.next)).await;
             (position, is_behind, is_stale) =
                 (portion.page.next, !portion.page.at_tip, portion.is_stale);
             let is_last = !portion.children.is_empty();
-            if events.send(self.tell(portion)).await.is_err() || is_last {
+            let event = wire::SubscribeEvent { expired_unread, ..self.tell(portion) };
+            if events.send(event).await.is_err() || is_last {
                 return Ok(());
             }
         }
+    }
+
+    /// The number of the last expired record if it is among the `skipped` positions, or else nothing. A subscriber that
+    /// begins at the trim horizon has missed nothing.
+    async fn last_expired_in(&self, skipped: Range<RecordPosition>) -> String {
+        let last = match (&self.handle, &self.router) {
+            _ if skipped.is_empty() || skipped.start == RecordPosition::default() => None,
+            (Some(handle), _) => handle.last_expired(),
+            (None, Some(router)) => {
+                router.replica_of(&self.shard).await.ok().and_then(|it| it.summary.last_expired())
+            }
+            (None, None) => None,
+        };
+        last.filter(|it| skipped.contains(&it.position()))
+            .map(|it| it.to_string())
+            .unwrap_or_default()
     }
 
     fn tell(&self, portion: Portion) -> wire::SubscribeEvent {

@@ -22,6 +22,7 @@ impl Handle {
             last_sequence_number:
                 (machine.last_sequence_number()).map_or_else(String::new, |last| last.to_string()),
             kept_from,
+            last_expired: machine.last_expired().map_or_else(String::new, |last| last.to_string()),
             is_sealed: machine.sealed().is_some(),
             fence: machine.key_use().fence,
             encrypted_from: machine.key_use().encrypted_from,
@@ -46,6 +47,11 @@ impl Summary {
     /// The number of the newest record; `None` before the first.
     pub fn last_sequence_number(&self) -> Option<SequenceNumber> {
         self.0.last_sequence_number.parse().ok()
+    }
+
+    /// See [`Handle::last_expired`].
+    pub fn last_expired(&self) -> Option<SequenceNumber> {
+        self.0.last_expired.parse().ok()
     }
 
     /// Whether a read from `from` would find a record.

@@ -9,12 +9,16 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tristream_boxed::boxed;
-use tristream_proto::domain::Timestamp;
+use tristream_proto::domain::{SequenceNumber, Timestamp};
 
 use super::Handle;
-use crate::shard::machine::Outcome;
+use crate::metadata::cluster_version;
+use crate::shard::machine::{Outcome, ShardMachine};
 use crate::shard::reader::Extent;
 use crate::shard::{AppendError, ReadError, command, reader};
+
+/// How long a trim looks for the last record that it removes. A damaged entry must not keep records from expiring.
+const LOOK_TIME: Duration = Duration::from_secs(1);
 
 /// What a replica keeps of its shard, according to the entries that it has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +68,22 @@ impl Handle {
     /// repeated. Leader only.
     #[boxed]
     pub async fn trim(&self, upto: u64, deadline: Duration) -> Result<u64, AppendError> {
+        self.expire(upto, cluster_version::FIRST, deadline).await
+    }
+
+    /// The newest record that is known to have expired.
+    pub fn last_expired(&self) -> Option<SequenceNumber> {
+        self.inner.group.inspect(ShardMachine::last_expired)
+    }
+
+    /// Like [`Handle::trim`]. If the cluster's `version` allows, the shard remembers the last record that expires.
+    #[boxed]
+    pub async fn expire(
+        &self,
+        upto: u64,
+        version: u32,
+        deadline: Duration,
+    ) -> Result<u64, AppendError> {
         self.inner.appender.check_leads()?;
         let leadership = self.leadership();
         if !leadership.ready_here {
@@ -74,7 +94,16 @@ impl Handle {
         // The entries after the last record have none, so they can be trimmed, too.
         let upto = retained.applied.filter(|_| is_last).unwrap_or(upto);
         let trim = async {
-            let command = command::trim(upto);
+            let last = match self.last_sequence_number() {
+                _ if version < cluster_version::AGREEMENT => None,
+                Some(last) if last.position().index <= upto => Some(last),
+                _ => {
+                    let extent = self.extent();
+                    let look = reader::last_upto(&self.inner.group, &extent, upto);
+                    timeout(LOOK_TIME, look).await.ok().and_then(Result::ok).flatten()
+                }
+            };
+            let command = last.map_or_else(|| command::trim(upto), |it| command::expire(upto, it));
             let proposal = self.inner.group.propose(command, Some(leadership.term)).await?;
             let (_, reply) = proposal.await?;
             match reply.outcome {

@@ -11,11 +11,13 @@
 //!    rows (dedupe_window.rs), to the end
 //! 3: as 2, but after the parents: is trimmed u8 | trimmed u64
 //! 4: as 3, but before the rows: fence u32 | encrypted from u64 | epochs u32, per epoch: epoch u32 | last entry u64
+//! 5: as 4, but before the rows: counter, second u64 of the last expired record
 //! ```
 //!
 //! Fields that do not apply are zeros. Older formats can be read: 1 is that of a shard without parents, open and with
 //! an empty dedupe window; 2 that of a shard that is not trimmed. Only shards of streams with data keys write
-//! format 4, so that older nodes can read all others. Must not know when a checkpoint is made.
+//! format 4, and only those that have applied an Expire command write format 5, so that older nodes can read all others.
+//! Must not know when a checkpoint is made.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use tristream_log::EntryId;
@@ -29,12 +31,18 @@ const FORMAT_PLAIN: u8 = 1;
 const FORMAT_WHOLE: u8 = 2;
 const FORMAT: u8 = 3;
 const FORMAT_WITH_KEYS: u8 = 4;
+const FORMAT_WITH_EXPIRED: u8 = 5;
 
 pub(super) fn encode(machine: &ShardMachine) -> Bytes {
     let rows = machine.window.encode();
     let mut out = BytesMut::with_capacity(256 + rows.len());
-    let keys = Some(&machine.key_use).filter(|keys| **keys != KeyUse::default());
-    out.put_u8(if keys.is_some() { FORMAT_WITH_KEYS } else { FORMAT });
+    let keys = Some(&machine.key_use)
+        .filter(|keys| **keys != KeyUse::default() || machine.expired.is_some());
+    out.put_u8(match (machine.expired, keys) {
+        (Some(_), _) => FORMAT_WITH_EXPIRED,
+        (None, Some(_)) => FORMAT_WITH_KEYS,
+        (None, None) => FORMAT,
+    });
     out.put_u64_le(machine.records);
     out.put_u64_le(machine.bytes);
     out.put_u64_le(machine.last_arrival.0);
@@ -71,6 +79,10 @@ pub(super) fn encode(machine: &ShardMachine) -> Bytes {
             out.put_u64_le(*last);
         }
     }
+    if let Some((counter, second)) = machine.expired {
+        out.put_u64_le(counter);
+        out.put_u64_le(second);
+    }
     out.put_slice(&rows);
     out.freeze()
 }
@@ -80,7 +92,7 @@ pub(super) fn decode(machine: &ShardMachine, from: Bytes) -> Result<ShardMachine
     let (length, format) = (from.len(), from.first().copied());
     let bad = |why: &dyn std::fmt::Display| {
         format!(
-            "not a shard checkpoint of format 1 to {FORMAT_WITH_KEYS}: {length} bytes, format {format:?}: \
+            "not a shard checkpoint of format 1 to {FORMAT_WITH_EXPIRED}: {length} bytes, format {format:?}: \
              {why}"
         )
     };
@@ -93,6 +105,9 @@ pub(super) fn decode(machine: &ShardMachine, from: Bytes) -> Result<ShardMachine
         Some(FORMAT) => trimmed(machine, &mut rest).map(|state| (state, Some(rest.split_off(0)))),
         Some(FORMAT_WITH_KEYS) => {
             with_keys(machine, &mut rest).map(|state| (state, Some(rest.split_off(0))))
+        }
+        Some(FORMAT_WITH_EXPIRED) => {
+            with_expired(machine, &mut rest).map(|state| (state, Some(rest.split_off(0))))
         }
         _ => return Err(bad(&"unknown format")),
     };
@@ -122,6 +137,7 @@ fn counters(machine: &ShardMachine, from: &mut Bytes) -> Result<ShardMachine, Tr
         newest: None,
         sealed: None,
         trimmed: None,
+        expired: None,
         window: DedupeWindow::default(),
         key_use: KeyUse::default(),
         ..machine.clone()
@@ -174,4 +190,9 @@ fn with_keys(machine: &ShardMachine, from: &mut Bytes) -> Result<ShardMachine, T
         state.key_use.used.insert(from.try_get_u32_le()?, from.try_get_u64_le()?);
     }
     Ok(state)
+}
+
+fn with_expired(machine: &ShardMachine, from: &mut Bytes) -> Result<ShardMachine, TryGetError> {
+    let state = with_keys(machine, from)?;
+    Ok(ShardMachine { expired: Some((from.try_get_u64_le()?, from.try_get_u64_le()?)), ..state })
 }

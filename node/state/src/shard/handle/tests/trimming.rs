@@ -239,3 +239,25 @@ async fn readers_that_meet_a_purge_go_on_at_the_horizon() {
     }
     assert!(bench.first_entry() > 100, "{}", bench.first_entry());
 }
+
+#[tokio::test]
+async fn the_last_expired_record_is_remembered_only_once_all_nodes_know_the_format() {
+    let bench = bench(SimulatedDisk::new()).await;
+    let handle = bench.open(3, &shard()).await;
+    let mut lasts = vec![];
+    for call in 0..3 {
+        lasts.push(put(&handle, sent(call, &[0, 1, 2])).await[2]);
+        // This adds an entry without records.
+        handle.trim(0, LONG).await.expect("leads");
+    }
+    for (last, version, format) in [(lasts[0], 7, 3), (lasts[1], 8, 5), (lasts[2], 8, 5)] {
+        handle.expire(last.position().index + 1, version, LONG).await.expect("leads");
+        let checkpoint = state(&handle).checkpoint().expect("encoded");
+        assert_eq!(checkpoint[0], format);
+        let mut restored = ShardMachine::new(&shard());
+        restored.restore(checkpoint).expect("decoded");
+        assert_eq!(restored.last_expired(), (version == 8).then_some(last));
+    }
+    put(&handle, sent(3, &[0])).await;
+    assert_eq!(handle.summary().last_expired(), Some(lasts[2]));
+}
