@@ -4,6 +4,8 @@
 
 mod conversion;
 mod doors;
+mod inheritance;
+mod jobs;
 mod policies;
 mod requests;
 mod secret;

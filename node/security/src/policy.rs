@@ -6,10 +6,12 @@
 //!  condition  the Condition element
 //!  pattern    wildcards in strings and ARNs
 //!  evaluate   combines statements into a decision, and explains it
+//!  deleted    ends the grants to a user or role that is deleted
 //!  templates  ready-made policies
 //! ```
 
 mod condition;
+mod deleted;
 mod evaluate;
 mod json;
 mod pattern;
@@ -23,7 +25,8 @@ use std::net::IpAddr;
 
 use tristream_proto::domain::Timestamp;
 
-pub use evaluate::{decide, explain};
+pub use deleted::without_grants_to;
+pub use evaluate::{decide, explain, inherited_denial};
 use statement::Statement;
 pub use templates::{administrator, consumer, observer, producer};
 
@@ -56,6 +59,11 @@ impl Policy {
     /// Parses a stored policy. One that cannot be parsed explicitly denies every request.
     pub fn parse_or_deny(text: &str, kind: Kind) -> Policy {
         Policy { statements: statement::parse_policy(text, kind).map_err(Error) }
+    }
+
+    /// Whether its decision on `action` can depend on the tags of the resource.
+    pub fn tests_resource_tags(&self, action: &str) -> bool {
+        self.statements.iter().flatten().any(|it| it.tests_resource_tags(action))
     }
 }
 

@@ -40,6 +40,36 @@ pub fn permissions(call: &Call) -> Result<Vec<Permission>, Response> {
     Ok(found)
 }
 
+/// The tags that a call sets, and the keys of those that it sets or removes. Its operation refuses malformed ones.
+pub fn request_tags(call: &Call) -> (BTreeMap<String, String>, Vec<String>) {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Added {
+        tags: Vec<Tag>,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Tag {
+        key: String,
+        value: String,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Removed {
+        tag_keys: Vec<String>,
+    }
+    match call.operation.as_str() {
+        "CreateTable" | "TagResource" => {
+            let tags = body::<Added>(call).into_iter().flat_map(|it| it.tags);
+            tags.map(|Tag { key, value }| ((key.clone(), value), key)).unzip()
+        }
+        "UntagResource" => {
+            (BTreeMap::new(), body::<Removed>(call).map(|it| it.tag_keys).unwrap_or_default())
+        }
+        _ => Default::default(),
+    }
+}
+
 fn on_tables(call: &Call) -> Result<Vec<Permission>> {
     let operation = call.operation.as_str();
     if !is_served(operation) || matches!(operation, "ListTables" | "DescribeLimits") {

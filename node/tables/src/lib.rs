@@ -7,7 +7,7 @@
 //!  request     the names of the operations, and the promise that an error changes nothing
 //!  operations  what each operation checks, reads and writes       input | capacity | response
 //!  expression  syntax trees, from expressions and from legacy parameters
-//!  store       keeps indexes and expiry rows in step with the items
+//!  store       keeps indexes and expiry rows in step with the items  space
 //!  schema      the key of an item in a table or an index
 //!  layout      the stored format
 //!  value       attribute values and their JSON                    number
@@ -26,14 +26,16 @@ mod request;
 mod response;
 mod rows;
 mod schema;
+mod space;
 mod store;
 mod value;
 
 #[cfg(test)]
 mod tests;
 
-pub use access::{Permission, permissions};
+pub use access::{Permission, permissions, request_tags};
 pub use request::{Call, OPERATIONS, Request};
 pub use response::Response;
 pub use rows::{Changes, Direction, Draft, Row, Rows, Scan};
+pub use space::{Sizes, Usage};
 pub use store::expire;

@@ -14,14 +14,18 @@ use super::*;
 const GUEST: &str = "111111111111";
 
 #[track_caller]
-fn assert_fails(result: Result<Value, String>, with: &str) {
+pub(super) fn assert_fails(result: Result<Value, String>, with: &str) {
     assert!(
         result.as_ref().is_err_and(|error| error.contains(with)),
         "{result:?} does not fail with {with}"
     );
 }
 
-async fn share(cluster: &Cluster, owner: Signer<'_>, statement: Value) -> Result<Value, String> {
+pub(super) async fn share(
+    cluster: &Cluster,
+    owner: Signer<'_>,
+    statement: Value,
+) -> Result<Value, String> {
     let policy = json!({"Version": "2012-10-17", "Statement": statement}).to_string();
     kinesis(
         cluster,

@@ -14,7 +14,8 @@ use tristream_aws::{Exception, Members, Model, Protocol, echo, query};
 use tristream_router::access::{Call, Need, Resource};
 
 use super::{
-    Caller, Context, Done, Handler, NO_OPERATION, Operation, Permission, Request, Service, kinesis,
+    Caller, Context, Done, Handler, NO_OPERATION, Operation, Permission, Request, Service, jobs,
+    kinesis,
 };
 
 /// Stands for the service of a form until its body is read, and afterwards if no service claims it.
@@ -131,9 +132,10 @@ impl<'a> Destination<'a> {
         if let (Permission::OnResource(action, _, arn), Ok(input)) = (operation.permission, &input)
         {
             let arn = resource.insert(arn(request.caller.of_call(&call), input));
-            call.permit(&[Need::new(action, Resource::Other(arn.clone()))]).await?;
+            request.context.permit(&call, &[jobs::need(action, arn.clone(), input)]).await?;
         }
         let response = async { self.run(operation, request, &call, input?).await }.await;
+        let resource = resource.filter(|arn| arn != "*");
         let parameters = || resource.map(|arn| serde_json::json!({"resourceArn": arn})).into();
         call.finish(parameters, response.as_ref().err().map(|it| it.name));
         response

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use serde_json::Value as Json;
 use tristream_aws::{Exception, Members, Value, partition};
-use tristream_jobs::{Invalid, Job, Kind, Plan};
-use tristream_proto::domain::{CallId, DIRECT_PUT_PREFIX, Incarnation, StreamName};
-use tristream_router::access::{Need, Resource};
+use tristream_jobs::{Fields, Invalid, Job, Kind, Plan};
+use tristream_proto::domain::{CallId, Incarnation, StreamName};
+use tristream_router::access::{Call, Need, Resource};
 use tristream_router::consumer_groups::jobs::Jobs;
 use tristream_router::router;
 use tristream_state::metadata::{Stream, StreamStatus};
@@ -54,6 +54,20 @@ macro_rules! run {
 }
 pub(super) use run;
 
+impl Context<'_> {
+    /// Refuses a call unless the policies allow its needs, given the tags of their jobs or tables.
+    pub(super) async fn permit(&self, call: &Call, needs: &[Need]) -> Result<(), Exception> {
+        if !call.is_checked() {
+            return Ok(());
+        }
+        call.permit_tagged(self.jobs().as_deref().map(Jobs::router), needs).await
+    }
+
+    fn jobs(&self) -> Option<Arc<Jobs>> {
+        Some(self.lag?.borrow().as_ref()?.jobs().clone())
+    }
+}
+
 impl<'a> JobCall<'a> {
     pub(super) fn new(
         context: &'a Context<'a>,
@@ -61,9 +75,9 @@ impl<'a> JobCall<'a> {
         input: &Members,
     ) -> Result<JobCall<'a>, Exception> {
         let (api, input) = (context.cluster()?, members_to_json(input));
-        let jobs = context.lag.and_then(|lag| Some(lag.borrow().as_ref()?.jobs().clone()));
-        let jobs =
-            jobs.ok_or_else(|| Exception::unavailable().with_message("The node is starting."))?;
+        let jobs = context
+            .jobs()
+            .ok_or_else(|| Exception::unavailable().with_message("The node is starting."))?;
         let id = call_id(api, caller, Incarnation(0), input.to_string().as_bytes());
         Ok(JobCall { jobs, api, caller, input, id })
     }
@@ -100,16 +114,17 @@ impl<'a> JobCall<'a> {
         let consumer = consumer.split(':').next().filter(|name| !name.is_empty());
         let stream = stream.filter(|stream| {
             stream.status != StreamStatus::Deleting
-                && !name.starts_with(DIRECT_PUT_PREFIX)
+                && !stream.is_of_delivery()
                 && consumer.is_none_or(|name| stream.settings.consumer(name).is_some())
         });
         let missing = || format!("{named:.300} does not exist in the caller's account and region.");
         stream.cloned().ok_or_else(|| Failure::Invalid(missing()))
     }
 
-    /// Checks a configuration, the caller's right to pass its roles, and its names.
+    /// Checks a configuration, the caller's rights to its stream and its roles, and its names.
     pub(super) async fn check(&self, job: &Job) -> Result<Plan, Failure> {
         let plan = job.plan()?;
+        self.check_source(job).await?;
         if let (Plan::Delivery(delivery), Some(call)) = (&plan, self.caller.call) {
             let roles = delivery.source.iter().map(|(_, role)| role).chain([&delivery.role]);
             let arn = |role| Resource::Other(job.arn_of("iam", &format!("role/{role}")));
@@ -121,6 +136,18 @@ impl<'a> JobCall<'a> {
             self.jobs.check_names(&plan.names()).await?;
         }
         Ok(plan)
+    }
+
+    /// Refuses a caller to whom a policy denies the stream that a job reads.
+    async fn check_source(&self, job: &Job) -> Result<(), Exception> {
+        let Some(call) = self.caller.call.filter(|_| !job.is_direct_put()) else { return Ok(()) };
+        call.permit_reader_of(&job.stream).await
+    }
+
+    /// Deletes a job and its checkpoints.
+    pub(super) async fn delete(&self, job: &Job) -> Result<(), Failure> {
+        self.check_source(job).await?;
+        Ok(self.jobs.delete(job).await?)
     }
 
     /// Stores a job in place of `old`.
@@ -150,7 +177,12 @@ impl<'a> JobCall<'a> {
         let Some(tristream_jobs::mapping::OnFailure::Stream(arn)) = &mapping.on_failure else {
             return Ok(());
         };
-        if self.stream(arn).await?.name == self.stream(&mapping.source).await?.name {
+        let destination = self.stream(arn).await?;
+        if let Some(call) = self.caller.call {
+            call.permit_unless_denied(Need::of_stream("kinesis:PutRecords", &destination.name))
+                .await?;
+        }
+        if destination.name == self.stream(&mapping.source).await?.name {
             return Err(Failure::Invalid("The failure destination must not be the source.".into()));
         }
         Ok(())
@@ -168,6 +200,37 @@ impl<'a> JobCall<'a> {
         add_tags(&mut job, add)?;
         self.put(&mut job, Some(old)).await.map(|()| Json::Null)
     }
+}
+
+/// An action on a job, with the tags that its input sets or removes. The operation refuses malformed ones.
+pub(super) fn need(action: &'static str, arn: String, input: &Members) -> Need {
+    let mut need = Need::new(action, Resource::Other(arn));
+    let set = |read: fn(&Fields<'_>) -> Result<Vec<_>, Invalid>| {
+        read(&Fields::new(&members_to_json(input))).into_iter().flatten().collect()
+    };
+    let removed =
+        |name| serde_json::from_value(members_to_json(input)[name].take()).unwrap_or_default();
+    match action {
+        "firehose:CreateDeliveryStream" | "firehose:TagDeliveryStream" => {
+            need.tags = set(listed_tags)
+        }
+        "lambda:CreateEventSourceMapping" | "lambda:TagResource" => {
+            need.tags = set(|fields| fields.at("Tags").texts())
+        }
+        "firehose:UntagDeliveryStream" => need.tag_keys = removed("TagKeys"),
+        "lambda:UntagResource" => need.tag_keys = removed("tagKeys"),
+        _ => {}
+    }
+    need.tag_keys.extend(need.tags.keys().cloned());
+    need
+}
+
+/// The member `Tags` as Firehose has it, which is a list.
+pub(super) fn listed_tags(fields: &Fields<'_>) -> Result<Vec<(String, String)>, Invalid> {
+    let tag = |tag: &Fields<'_>| {
+        Ok((tag.at("Key").required()?.to_owned(), tag.at("Value").text()?.unwrap_or("").to_owned()))
+    };
+    fields.at("Tags").items(TAGS_MAX)?.iter().map(tag).collect()
 }
 
 pub(super) fn add_tags(job: &mut Job, tags: Vec<(String, String)>) -> Result<(), Failure> {

@@ -10,7 +10,7 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::StreamName;
 use tristream_proto::wire;
 use tristream_proto::wire::change_access_request::Change as Asked;
-use tristream_router::access::{Need, Part, Remote, Resource};
+use tristream_router::access::{Need, Part, Remote, Resource, stored_tags};
 use tristream_router::router::Error;
 use tristream_security::Secrets;
 use tristream_security::directory::{Change, Key};
@@ -35,8 +35,8 @@ impl Securing {
             secret_id: view.security.secret_id().unwrap_or_default().to_owned(),
             nodes,
             broken_policies: broken_policies(&view),
-            account: self.guard.parts.account.clone(),
-            region: self.guard.parts.region.clone(),
+            account: self.guard.home(&view).0.to_owned(),
+            region: self.guard.home(&view).1.to_owned(),
             cluster_version: view.cluster_version,
         }
     }
@@ -72,8 +72,11 @@ impl Securing {
             (wire::ChangeAccessResponse::default(), self.guard.parts.clock.now());
         let change = match asked {
             Asked::CreateUser(wire::NewUser { name, account }) => {
-                let account =
-                    if account.is_empty() { self.guard.parts.account.clone() } else { account };
+                let account = if account.is_empty() {
+                    self.guard.home(&self.router.view()).0.to_owned()
+                } else {
+                    account
+                };
                 Change::CreateUser { name, account, now }
             }
             Asked::CreateKey(user) => {
@@ -137,7 +140,8 @@ impl Securing {
         let policies = directory.policies.iter();
         let policies = policies
             .map(|(name, it)| wire::NamedPolicy { name: name.clone(), document: it.text.clone() });
-        let (account, region) = (self.guard.parts.account.clone(), self.guard.parts.region.clone());
+        let (account, region) =
+            (self.guard.home(&view).0.to_owned(), self.guard.home(&view).1.to_owned());
         Ok(wire::ListAccessResponse {
             refusal: None,
             users,
@@ -175,11 +179,13 @@ impl Securing {
                 ))
             })?,
         };
-        let explained = self.guard.explain(
+        let tags = stored_tags(&self.router, &resource).await?;
+        let explained = self.guard.explain_tagged(
             &view,
             &user,
             Remote { ip, is_over_tls },
             &Need::new(action, resource),
+            &tags,
         );
         let (is_allowed, resource, explanation) = explained.ok_or_else(no_user)?;
         Ok(wire::CheckAccessResponse { refusal: None, is_allowed, resource, explanation })
@@ -187,7 +193,8 @@ impl Securing {
 
     /// What an ARN names, or the name of a stream in `account`.
     fn resource(&self, text: &str, account: &str) -> Option<Resource> {
-        let home = (&*self.guard.parts.account, &*self.guard.parts.region);
+        let view = self.router.view();
+        let home = self.guard.home(&view);
         let (scope, path) = match text.splitn(6, ':').collect::<Vec<_>>()[..] {
             ["arn", _, "kinesis", region, account, rest] => {
                 ((account, region), rest.strip_prefix("stream/")?)

@@ -11,6 +11,7 @@ use tristream_aws::signature::{Signature, unknown_key};
 use tristream_aws::{Exception, partition, request};
 use tristream_proto::sigv4::{self, SigningKey};
 use tristream_security::directory::{Key, ROLE_PREFIX};
+use tristream_security::policy::Policy;
 use tristream_security::token::{Purpose, Token};
 use tristream_security::{Secret, Secrets};
 use tristream_state::metadata::View;
@@ -61,12 +62,23 @@ impl Principal {
     pub fn is_root(&self) -> bool {
         self.holder == Holder::Root
     }
+
+    /// Its identity policies, with their names.
+    pub(super) fn policies<'a>(&self, view: &'a View) -> Vec<(&'a str, &'a Policy)> {
+        let Holder::User(name) = &self.holder else { return Vec::new() };
+        let directory = &view.security.directory;
+        directory.users.get(name).map(|user| directory.policies_of(user)).unwrap_or_default()
+    }
 }
 
 impl Guard {
     /// The ARN of a user, or without one that of the account's root.
     pub fn principal_arn(&self, account: &str, user: Option<&str>) -> String {
-        let partition = partition::of(&self.parts.region);
+        self.arn_in(&self.view(), account, user)
+    }
+
+    fn arn_in(&self, view: &View, account: &str, user: Option<&str>) -> String {
+        let partition = partition::of(self.home(view).1);
         match user {
             Some(role) if role.starts_with(ROLE_PREFIX) => {
                 format!("arn:{partition}:iam::{account}:{role}")
@@ -139,6 +151,18 @@ impl Guard {
 
     /// Whether a principal still has the key with which it was verified. A stand-in has none to lose.
     pub(super) fn still_holds(&self, principal: &Principal, view: &View) -> bool {
+        // A role is used with the key of another principal, which outlasts the role.
+        if let Holder::User(name) = &principal.holder
+            && name.starts_with(ROLE_PREFIX)
+            && view
+                .security
+                .directory
+                .users
+                .get(name)
+                .is_none_or(|it| it.account != principal.account)
+        {
+            return false;
+        }
         let id = &principal.access_key;
         id.is_empty()
             || view.security.directory.keys.contains_key(id)
@@ -150,15 +174,15 @@ impl Guard {
         let directory = &view.security.directory;
         let (holder, account, user) = match directory.keys.get(id) {
             Some(key) => {
-                let account = &directory.users.get(&key.user)?.account;
+                let account = directory.users.get(&key.user)?.account.as_str();
                 (Holder::User(key.user.clone()), account, Some(key.user.as_str()))
             }
-            None => (derived(id, secrets)?.0, &self.parts.account, None),
+            None => (derived(id, secrets)?.0, self.home(view).0, None),
         };
-        let (access_key, arn) = (id.to_owned(), self.principal_arn(account, user));
+        let (access_key, arn) = (id.to_owned(), self.arn_in(view, account, user));
         Some(Principal {
             access_key,
-            account: account.clone(),
+            account: account.to_owned(),
             arn,
             holder,
             only_observes: false,

@@ -12,18 +12,24 @@ use tristream_aws::Exception;
 use tristream_aws::request::Credential;
 use tristream_aws::signature::unknown_key;
 use tristream_base::trust::Stage;
-use tristream_proto::domain::Timestamp;
+use tristream_boxed::boxed;
+use tristream_proto::domain::{StreamName, Timestamp};
 use tristream_proto::sigv4;
 use tristream_security::directory::ROLE_PREFIX;
 use tristream_security::token::{Purpose, Token};
 
 use super::authenticate::{Holder, Principal, Proof, unconfirmed};
-use super::need::Denial;
-use super::{Class, Guard, Need, Remote};
+use super::need::{Denial, READ, Terms};
+use super::{Class, Guard, Need, Remote, stored_tags};
 use crate::audit::{Event, Identity, Refusal};
+use crate::router::{Error, Router};
 
 /// A longer access key ID is not audited, because it may be a secret in the wrong place.
 const AUDITED_KEY_BYTES_MAX: usize = 32;
+/// The most resources of one call whose tags are read. No valid call names more.
+const TAGGED_MAX: usize = 100;
+/// The beginnings of the codes of a job's errors whose messages never come from a record, a function or a destination.
+const OWN_ERRORS: [&str; 3] = ["Role.", "Stream.", "Worker."];
 
 /// A request whose sender is not known yet.
 #[derive(Clone, Copy)]
@@ -57,6 +63,7 @@ pub struct Call {
     class: Class,
     /// Left out where nothing can be audited, which keeps puts on an open cluster cheap.
     trail: Option<Box<Trail>>,
+    terms: Terms,
 }
 
 /// What only the audit log needs.
@@ -137,7 +144,17 @@ impl Guard {
             })
         });
         let remote = remote.client(&parts.headers, &self.parts.trusted_proxies);
-        Call { guard: self.clone(), stage, principal: None, remote, service, name, class, trail }
+        Call {
+            guard: self.clone(),
+            stage,
+            principal: None,
+            remote,
+            service,
+            name,
+            class,
+            trail,
+            terms: Terms::default(),
+        }
     }
 }
 
@@ -183,6 +200,69 @@ impl Call {
             (None, true) => Err(self.refuse("This call requires a key.")),
             (None, false) => Ok(()),
         }
+    }
+
+    /// Like [`Call::permit`], for resources that may have [`stored_tags`]. `router` is absent while the node starts.
+    #[boxed]
+    pub async fn permit_tagged(
+        &self,
+        router: Option<&Router>,
+        needs: &[Need],
+    ) -> Result<(), Exception> {
+        self.permit(&[]).await?;
+        let undecided: Vec<_> =
+            needs.iter().filter(|need| !self.allows_with_any_tags(need)).collect();
+        for need in undecided.iter().copied().take(TAGGED_MAX) {
+            let tags = match router {
+                Some(router) => stored_tags(router, &need.resource).await,
+                None => Err(Error::Unavailable("the node is starting".to_owned())),
+            };
+            match tags {
+                Ok(tags) => {
+                    let call =
+                        Call { terms: Terms { tags, needs_no_allow: false }, ..self.clone() };
+                    call.permit(std::slice::from_ref(need)).await?;
+                }
+                Err(error) if self.is_enforced() => {
+                    return Err(Exception::unavailable().with_message(format!(
+                        "The tags of the resource cannot be read ({error}), so this attempt had no effect. Try again."
+                    )));
+                }
+                Err(_) => {}
+            }
+        }
+        if undecided.len() > TAGGED_MAX && self.is_enforced() {
+            return Err(self.refuse(&format!("A call can name at most {TAGGED_MAX} resources.")));
+        }
+        Ok(())
+    }
+
+    /// Refuses a change to a group or a job of `stream` if a policy explicitly denies the caller its records.
+    pub async fn permit_reader_of(&self, stream: &StreamName) -> Result<(), Exception> {
+        self.permit_unless_denied(Need::of_stream(READ, stream)).await
+    }
+
+    /// Refuses the call only if a policy explicitly denies `need`.
+    #[boxed]
+    pub async fn permit_unless_denied(&self, need: Need) -> Result<(), Exception> {
+        let terms = Terms { needs_no_allow: true, ..Terms::default() };
+        Call { terms, ..self.clone() }.permit(&[need]).await
+    }
+
+    /// Replaces the message of a job's error, which may quote a record, unless the caller may read the job's `stream`.
+    pub fn redact(&self, stream: &str, code: &str, message: &mut String) {
+        let reader = self.principal.as_ref().zip(stream.parse().ok());
+        let may_read = reader.is_some_and(|(principal, stream)| {
+            self.first_denial(principal, &[Need::of_stream(READ, &stream)]).is_none()
+        });
+        if self.is_enforced() && !may_read && !OWN_ERRORS.iter().any(|it| code.starts_with(it)) {
+            *message = format!("the message may quote a record, so it requires {READ} on {stream}");
+        }
+    }
+
+    /// Whether the caller is a worker that acts with a role, or need not prove that.
+    pub fn may_run_jobs(&self) -> bool {
+        !self.is_enforced() || self.principal.as_ref().is_some_and(|it| it.runs_jobs)
     }
 
     /// Where policies are not enforced: whether the owner of a resource admits this call from another `account`.
@@ -247,6 +327,15 @@ impl Call {
         }
     }
 
+    /// Whether the need is met by policies that do not test the tags of its resource, which then need not be read.
+    fn allows_with_any_tags(&self, need: &Need) -> bool {
+        let Some(principal) = &self.principal else { return true };
+        let view = self.guard.view();
+        let policies = principal.policies(&view);
+        !policies.iter().any(|(_, policy)| policy.tests_resource_tags(&need.action))
+            && self.guard.decide(&view, (principal, self.remote), need).is_ok()
+    }
+
     async fn demand(&self, principal: &Principal, needs: &[Need]) -> Result<(), Exception> {
         if self.first_denial(principal, needs).is_none() {
             return Ok(());
@@ -266,7 +355,8 @@ impl Call {
         needs: &'a [Need],
     ) -> Option<(&'a Need, Denial)> {
         let view = self.guard.view();
-        let decide = |need| self.guard.decide(&view, (principal, self.remote), need);
+        let decide =
+            |need| self.guard.decide_on(&view, (principal, self.remote), need, &self.terms);
         needs.iter().find_map(|need| Some((need, decide(need).err()?)))
     }
 
@@ -315,7 +405,9 @@ impl Call {
             service: self.service,
             name: self.name,
             class: self.class,
-            region: text(region.as_ref().unwrap_or(&self.guard.parts.region).as_bytes()),
+            region: text(
+                region.as_deref().unwrap_or(self.guard.home(&self.guard.view()).1).as_bytes(),
+            ),
             source_ip: self.remote.ip,
             is_over_tls: self.remote.is_over_tls,
             user_agent: user_agent.map(|agent| text(agent.as_bytes())).unwrap_or_default(),

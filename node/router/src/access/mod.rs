@@ -36,6 +36,7 @@ use tristream_state::metadata::View;
 use crate::audit::Audit;
 
 pub use crate::audit::Class;
+pub use crate::consumer_groups::jobs::tags::stored_tags;
 pub use authenticate::{Principal, Proof};
 pub use call::{Attempt, Call};
 pub use need::{ADMIN, FAULTS, Need, OBSERVE, Part, Resource, WORK};
@@ -60,9 +61,9 @@ pub struct Parts {
     pub audit: Audit,
     /// Wall-clock time.
     pub clock: Arc<dyn Clock>,
-    /// The cluster's own account.
+    /// The account that this node is set to. [`Guard::home`] gives the one in force.
     pub account: String,
-    /// The cluster's own region.
+    /// The region that this node is set to.
     pub region: String,
     /// The proxies whose forwarding headers count.
     pub trusted_proxies: Vec<IpNet>,
@@ -115,6 +116,11 @@ impl Guard {
     /// The node's view, which is empty until it has joined its cluster.
     pub fn view(&self) -> Arc<View> {
         self.metadata.get().map(|metadata| metadata.views.borrow().clone()).unwrap_or_default()
+    }
+
+    /// The cluster's own account and region.
+    pub fn home<'a>(&'a self, view: &'a View) -> (&'a str, &'a str) {
+        view.home_or(&self.parts.account, &self.parts.region)
     }
 
     /// A secret that all nodes have, also during a rotation.

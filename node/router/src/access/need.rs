@@ -24,6 +24,9 @@ pub const FAULTS: &str = "tristream:Faults";
 /// Running deliveries and mappings.
 pub const WORK: &str = "tristream:Work";
 
+/// Reading the records of a stream.
+pub(super) const READ: &str = "kinesis:GetRecords";
+
 /// The actions that a resource policy can grant to another account.
 const SHARED: [&str; 10] = [
     "kinesis:DescribeStream",
@@ -45,7 +48,7 @@ pub enum Resource {
     Account,
     /// The cluster, which belongs to its own account: `*`.
     Cluster,
-    /// Something with this ARN that has no tags and no policy.
+    /// Something with this ARN that has no policy, and whose tags are not in the metadata.
     Other(String),
     /// The stream that has or would have this name in the metadata, or a part of it.
     Stream(StreamName, Part),
@@ -107,6 +110,15 @@ impl Need {
     }
 }
 
+/// What a decision depends on, apart from the caller, the need and the metadata.
+#[derive(Clone, Default)]
+pub(super) struct Terms {
+    /// The tags of a [`Resource::Other`].
+    pub(super) tags: BTreeMap<String, String>,
+    /// Whether only an explicit Deny refuses the call.
+    pub(super) needs_no_allow: bool,
+}
+
 /// Why a need is not met.
 pub(super) struct Denial {
     pub(super) message: String,
@@ -128,8 +140,19 @@ impl Guard {
     pub(super) fn decide(
         &self,
         view: &View,
+        caller: (&Principal, Remote),
+        need: &Need,
+    ) -> Result<(), Denial> {
+        self.decide_on(view, caller, need, &Terms::default())
+    }
+
+    /// Decides a need on these terms.
+    pub(super) fn decide_on(
+        &self,
+        view: &View,
         (principal, remote): (&Principal, Remote),
         need: &Need,
+        terms: &Terms,
     ) -> Result<(), Denial> {
         let action = &*need.action;
         let fixed = match &principal.holder {
@@ -137,7 +160,7 @@ impl Guard {
             Holder::Root => return Ok(()),
             Holder::Node => Some(action == OBSERVE || action == FAULTS),
             Holder::Worker => Some(action == WORK || action == ASSUME),
-            Holder::User(_) if self.is_part_of_job(principal, need) => Some(true),
+            Holder::User(_) if self.is_part_of_job(view, principal, need) => Some(true),
             Holder::User(_) => None,
         };
         if need.is_oversized() {
@@ -145,15 +168,55 @@ impl Guard {
                 "The request has a name or a tag that is too long, or too many tags.".to_owned();
             return Err(Denial { message, resource: "*".to_owned() });
         }
-        self.evaluate(view, (principal, remote), need, &|request, identity, resource| {
-            let decision = match fixed {
-                Some(true) => Decision::Allow,
-                Some(false) => Decision::ImplicitDeny(Kind::Identity),
-                None => policy::decide(request, identity, resource),
-            };
-            let denial = |message| Denial { message, resource: request.resource.to_owned() };
-            decision.message(request).map(denial).map_or(Ok(()), Err)
-        })
+        self.evaluate(
+            view,
+            (principal, remote),
+            (need, &terms.tags),
+            &|request, identity, resource| {
+                let decision = match fixed {
+                    Some(true) => Decision::Allow,
+                    Some(false) => Decision::ImplicitDeny(Kind::Identity),
+                    None => match policy::decide(request, identity, resource) {
+                        Decision::ImplicitDeny(_) if terms.needs_no_allow => Decision::Allow,
+                        decision => decision,
+                    },
+                };
+                let denial = |message| Denial { message, resource: request.resource.to_owned() };
+                let inherited =
+                    || fixed.is_none().then(|| self.inherited(view, need, request, identity))?;
+                decision.message(request).or_else(inherited).map(denial).map_or(Ok(()), Err)
+            },
+        )
+    }
+
+    /// The message of the explicit Deny on a stream that covers a request for one of its consumers or groups.
+    fn inherited(
+        &self,
+        view: &View,
+        need: &Need,
+        request: &Request<'_>,
+        identity: &[(&str, &Policy)],
+    ) -> Option<String> {
+        let Resource::Stream(name, part @ (Part::Consumer(_) | Part::Group(_))) = &need.resource
+        else {
+            return None;
+        };
+        let whole = Resource::Stream(name.clone(), Part::Whole);
+        let stream = self.describe(view, request.principal_account, &whole);
+        let policy = stream.policy.map(|text| self.parsed(text));
+        let resource_tags = stream.tags.unwrap_or(request.resource_tags);
+        let on_stream = Request { resource: &stream.arn, resource_tags, ..*request };
+        if let Some(denial) =
+            policy::inherited_denial(&on_stream, request.resource, identity, policy.as_deref())
+        {
+            return denial.message(&on_stream);
+        }
+        // A policy that was written for AWS denies `kinesis:*`, which does not match the action of a group.
+        let read = Request { action: READ, ..on_stream };
+        match (part, policy::decide(&read, identity, policy.as_deref())) {
+            (Part::Group(_), denial @ Decision::ExplicitDeny(_)) => denial.message(&read),
+            _ => None,
+        }
     }
 
     /// Whether a user may do something, the ARN that was checked, and why. `None` if there is no such user.
@@ -164,9 +227,25 @@ impl Guard {
         remote: Remote,
         need: &Need,
     ) -> Option<(bool, String, Vec<String>)> {
+        self.explain_tagged(view, user, remote, need, &BTreeMap::new())
+    }
+
+    /// Like [`Guard::explain`], with the [`stored_tags`](super::stored_tags) of the resource.
+    pub fn explain_tagged(
+        &self,
+        view: &View,
+        user: &str,
+        remote: Remote,
+        need: &Need,
+        tags: &BTreeMap<String, String>,
+    ) -> Option<(bool, String, Vec<String>)> {
         let principal =
             self.stand_in(&view.security.directory.users.get(user)?.account, Some(user));
-        Some(self.evaluate(view, (&principal, remote), need, &|request, identity, resource| {
+        Some(self.evaluate(view, (&principal, remote), (need, tags), &|request, identity, resource| {
+            if let Some(why) = self.inherited(view, need, request, identity) {
+                let verdict = "The request is denied explicitly, because a Deny on a stream covers its consumers and groups.";
+                return (false, request.resource.to_owned(), vec![verdict.to_owned(), why + "."]);
+            }
             let is_allowed = policy::decide(request, identity, resource) == Decision::Allow;
             (is_allowed, request.resource.to_owned(), policy::explain(request, identity, resource))
         }))
@@ -188,20 +267,14 @@ impl Guard {
         &self,
         view: &View,
         (principal, remote): (&Principal, Remote),
-        need: &Need,
+        (need, tags): (&Need, &BTreeMap<String, String>),
         evaluate: Evaluate<'_, T>,
     ) -> T {
-        let directory = &view.security.directory;
-        let user = match &principal.holder {
-            Holder::User(name) => directory.users.get(name),
-            Holder::Root | Holder::Node | Holder::Worker => None,
-        };
-        let identity = user.map(|user| directory.policies_of(user)).unwrap_or_default();
+        let identity = principal.policies(view);
         let resource = self.describe(view, &principal.account, &need.resource);
         let may_grant = resource.owner == principal.account
             || SHARED.iter().any(|it| it.eq_ignore_ascii_case(&need.action));
         let policy = resource.policy.filter(|_| may_grant).map(|text| self.parsed(text));
-        let no_tags = BTreeMap::new();
         let request = Request {
             principal_arn: &principal.arn,
             principal_account: &principal.account,
@@ -211,7 +284,7 @@ impl Guard {
             source_ip: remote.ip,
             is_over_tls: remote.is_over_tls,
             now: self.parts.clock.now(),
-            resource_tags: resource.tags.unwrap_or(&no_tags),
+            resource_tags: resource.tags.unwrap_or(tags),
             request_tags: &need.tags,
             tag_keys: &need.tag_keys,
         };
@@ -223,7 +296,7 @@ impl Guard {
             |arn: &'a str, owner| Described { arn: arn.into(), owner, tags: None, policy: None };
         let (name, part) = match of {
             Resource::Account => return bare("*", account),
-            Resource::Cluster => return bare("*", &self.parts.account),
+            Resource::Cluster => return bare("*", self.home(view).0),
             Resource::Other(arn) => {
                 // The ARN of a bucket names no account.
                 return bare(
@@ -233,7 +306,7 @@ impl Guard {
             }
             Resource::Stream(name, part) => (name, part),
         };
-        let (owner, region) = name.scope().unwrap_or((&self.parts.account, &self.parts.region));
+        let (owner, region) = name.scope().unwrap_or(self.home(view));
         let partition = partition::of(region);
         let arn = format!("arn:{partition}:kinesis:{region}:{owner}:stream/{}", name.plain());
         let stream = view.streams.get(name);

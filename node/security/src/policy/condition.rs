@@ -109,18 +109,16 @@ impl Condition {
         Ok(Condition { label, key, quantifier, is_negated, if_exists, operands })
     }
 
+    pub(super) fn is_on_resource_tags(&self) -> bool {
+        matches!(self.key, Key::ResourceTag(_))
+    }
+
     /// Whether the request satisfies the condition of a statement that denies or allows.
     pub(super) fn holds(&self, request: &Request<'_>, denies: bool) -> bool {
         let tagged = |tags: &BTreeMap<String, String>, name: &Pattern| {
             let tags = tags.iter().filter(|(key, _)| name.matches_ignoring_case(key));
             self.test(tags.map(|(_, value)| Value::Text(value)), denies)
         };
-        // The node does not supply the tags of tables, so a condition on them fails closed.
-        let is_on_tags =
-            matches!(self.key, Key::ResourceTag(_) | Key::RequestTag(_) | Key::TagKeys);
-        if is_on_tags && request.action.starts_with("dynamodb:") {
-            return denies;
-        }
         let value = match &self.key {
             Key::SourceIp => request.source_ip.map(|it| Value::Address(it.to_canonical())),
             Key::SecureTransport => Some(Value::Bool(request.is_over_tls)),

@@ -15,6 +15,27 @@ pub fn decide(
     evaluate(request, identity, resource, |_, _| {})
 }
 
+/// The explicit Deny that the consumer or group with the ARN `part` inherits from its stream. `request` has the ARN and
+/// the tags of the stream, and `resource` is the stream's policy, which may name either ARN.
+pub fn inherited_denial(
+    request: &Request<'_>,
+    part: &str,
+    identity: &[(&str, &Policy)],
+    resource: Option<&Policy>,
+) -> Option<Decision> {
+    let denies = |policy: &Policy, resource| {
+        let Ok(statements) = &policy.statements else { return true };
+        let request = Request { resource, ..*request };
+        let mut denials = statements.iter().filter(|it| it.denies && !it.exempts(part));
+        denials.any(|it| matches!(it.compare(&request), Match::Applies | Match::AppliesToAccount))
+    };
+    if identity.iter().any(|(_, policy)| denies(policy, request.resource)) {
+        return Some(Decision::ExplicitDeny(Kind::Identity));
+    }
+    let is_denied = resource.is_some_and(|it| denies(it, request.resource) || denies(it, part));
+    is_denied.then_some(Decision::ExplicitDeny(Kind::Resource))
+}
+
 /// Explains [`decide`] to a person, a sentence each. The first sentence states the decision.
 pub fn explain(
     request: &Request<'_>,

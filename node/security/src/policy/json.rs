@@ -58,6 +58,36 @@ impl Json {
         self.items(name)?.iter().map(parse).collect()
     }
 
+    /// The items of a list, or any other value by itself.
+    pub(super) fn items_mut(&mut self) -> &mut [Json] {
+        match self {
+            Json::List(items) => items,
+            single => std::slice::from_mut(single),
+        }
+    }
+
+    /// The first member of this name, if this is an object.
+    pub(super) fn member_mut(&mut self, name: &str) -> Option<&mut Json> {
+        let Json::Object(members) = self else { return None };
+        members.iter_mut().find(|(key, _)| key == name).map(|(_, value)| value)
+    }
+
+    /// The value as compact JSON, with its members in their original order.
+    pub(super) fn text(&self) -> String {
+        let quoted = |text: &str| serde_json::Value::from(text).to_string();
+        let member = |(key, value): &(String, Json)| format!("{}:{}", quoted(key), value.text());
+        match self {
+            Json::String(text) => quoted(text),
+            Json::Scalar(text) => text.clone(),
+            Json::List(all) => {
+                format!("[{}]", Vec::from_iter(all.iter().map(Json::text)).join(","))
+            }
+            Json::Object(all) => {
+                format!("{{{}}}", Vec::from_iter(all.iter().map(member)).join(","))
+            }
+        }
+    }
+
     /// Whether any string value contains `part`.
     pub(super) fn contains(&self, part: &str) -> bool {
         match self {

@@ -141,6 +141,18 @@ impl Statement {
         Err(cause.to_owned())
     }
 
+    pub(super) fn tests_resource_tags(&self, action: &str) -> bool {
+        self.conditions.iter().any(Condition::is_on_resource_tags)
+            && self.actions.covers(|it| it.matches_ignoring_case(action))
+    }
+
+    /// Whether its NotResource names `arn`.
+    pub(super) fn exempts(&self, arn: &str) -> bool {
+        self.resources
+            .as_ref()
+            .is_some_and(|all| all.is_negated && !all.covers(|it| it.matches(arn)))
+    }
+
     pub(super) fn compare(&self, request: &Request<'_>) -> Match<'_> {
         if !self.actions.covers(|it| it.matches_ignoring_case(request.action)) {
             return Match::OtherAction;

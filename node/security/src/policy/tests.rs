@@ -236,3 +236,51 @@ fn the_name_of_an_application_stays_text() {
         assert!(!permits(&text, "tristream:UseGroup", &format!("{STREAM}/group/app")), "{name}");
     }
 }
+
+#[test]
+fn a_part_inherits_a_deny_unless_the_statement_exempts_it() {
+    let part = &format!("{STREAM}/consumer/app:1");
+    let tagged = |value| json!({"Condition": {"StringEquals": {"aws:ResourceTag/env": value}}});
+    for (mut deny, expected) in [
+        (json!({"Resource": STREAM}), [true, true]),
+        (json!({"Resource": part}), [false, true]),
+        (json!({"Resource": format!("{STREAM}2")}), [false, false]),
+        (json!({"Resource": null, "NotResource": part}), [false, false]),
+        (json!({"Action": "kinesis:DeleteStream"}), [false, false]),
+        (tagged("Prod"), [true, true]),
+        (tagged("Test"), [false, false]),
+    ] {
+        deny["Effect"] = "Deny".into();
+        let own = policy(Identity, &[json!({}), deny.clone()]);
+        deny["Principal"] = json!({"AWS": ACCOUNT});
+        let attached = policy(Resource, &[deny.clone()]);
+        let found = [
+            inherited_denial(&request(ANN), part, &[("p", &own)], None),
+            inherited_denial(&request(ANN), part, &[], Some(&attached)),
+        ];
+        assert_eq!(found.map(|it| it.is_some()), expected, "{deny}");
+    }
+}
+
+#[test]
+fn a_deleted_user_loses_its_grants_and_exemptions_but_no_deny() {
+    let without = |text: &str| without_grants_to(text, ACCOUNT, ("user", "ann"));
+    let namesakes = [ANN.replace("user", "role"), BOB.replace("bob", "ann"), format!("{ANN}e")];
+    let text = |ann: &str| {
+        document(&[
+            json!({"Sid": "\"é\n", "Principal": {"AWS": [BOB, ann.replace(":aws:", ":aws-cn:")]}}),
+            json!({"Principal": {"AWS": namesakes}, "Condition": {"Bool": {"aws:SecureTransport": true}}}),
+            json!({"Effect": "Deny", "NotPrincipal": {"AWS": ann}}),
+            json!({"Effect": "Deny", "Principal": {"AWS": ANN}}),
+        ])
+    };
+    let (before, after) = (text(ANN), text(&ANN.replace("ann", "deleted/ann")));
+    for spelling in [before.replace("ann", r"\u0061nn"), format!("\u{feff} {before}"), before] {
+        assert_eq!(without(&spelling).as_ref(), Some(&after));
+    }
+    assert!(Policy::parse(&after, Resource).is_ok());
+    assert_eq!(
+        [after.as_str(), "ann", r#"{"Statement": ["ann"]}"#].map(without),
+        [None, None, None]
+    );
+}

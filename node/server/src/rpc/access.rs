@@ -66,6 +66,7 @@ const METHODS: &[(&str, Rule, Class)] = &[
     ("Operator/Drain", Action(ADMIN), Change),
     ("Operator/SetMoveRate", Action(ADMIN), Change),
     ("Operator/RemoveNode", Action(ADMIN), Change),
+    ("Recovery/Recover", Action(ADMIN), Change),
     ("Backup/Begin", Action(ADMIN), Read),
     ("Backup/Tables", Action(ADMIN), Read),
     ("Backup/Cut", Action(ADMIN), Data),
@@ -99,12 +100,7 @@ impl Grant {
     /// Refuses the call unless it is allowed what it needs.
     pub(super) async fn permit(&self, need: impl FnOnce() -> Need) -> Result<(), wire::Refusal> {
         let Some(call) = self.call().filter(|call| call.is_checked()) else { return Ok(()) };
-        let permitted = Box::pin(call.permit(&[need()])).await;
-        permitted.map_err(|error| {
-            let kind =
-                if error.status.is_server_error() { Kind::Unavailable } else { Kind::Denied };
-            status::refusal(kind, error.text().unwrap_or_default())
-        })
+        Box::pin(call.permit(&[need()])).await.map_err(|error| denial(&error))
     }
 
     /// Resolves when a call that goes on has lost its key or this permission.
@@ -218,6 +214,12 @@ async fn admit(
         call.finish(|| Value::Null, None);
     }
     Ok((call, body))
+}
+
+/// The refusal of a call that was admitted, but lacks a permission.
+pub(super) fn denial(error: &Exception) -> wire::Refusal {
+    let kind = if error.status.is_server_error() { Kind::Unavailable } else { Kind::Denied };
+    status::refusal(kind, error.text().unwrap_or_default())
 }
 
 /// The status of a call that was not admitted.

@@ -13,7 +13,7 @@ use tristream_proto::wire::{self, GroupAdminResponse, GroupLag};
 use tristream_router::consumer_groups::lag::{Destination, Lag};
 use tristream_router::router::Error;
 
-use super::access::Grant;
+use super::access::{Grant, denial};
 use super::status;
 
 type Reply = Result<Response<GroupAdminResponse>, Status>;
@@ -26,50 +26,78 @@ impl GroupAdminService {
         let lag = self.0.borrow().clone();
         lag.ok_or_else(|| Error::Unavailable("this node is not serving requests yet".to_owned()))
     }
+
+    /// Makes a change, unless the caller is denied the group's stream or the group belongs to a job. A job allows only
+    /// a change that `is_skip`, because an operator must be able to get past a record that blocks it.
+    async fn change(
+        &self,
+        grant: &Grant,
+        selector: &wire::GroupSelector,
+        is_skip: bool,
+        change: impl Future<Output = Result<GroupAdminResponse, Error>>,
+    ) -> Reply {
+        let checked = async {
+            for GroupLag { name, stream, job, .. } in self.lag()?.describe(selector).await? {
+                if let (Some(call), Ok(stream)) = (grant.call(), stream.parse())
+                    && let Err(denied) = call.permit_reader_of(&stream).await
+                {
+                    return Ok(GroupAdminResponse {
+                        refusal: Some(denial(&denied)),
+                        ..GroupAdminResponse::default()
+                    });
+                }
+                if let Some(wire::JobStatus { kind, .. }) = job.filter(|_| !is_skip) {
+                    return Err(Error::Invalid(format!(
+                        "the group {name} belongs to a {kind}, so only workers may use it: delete the {kind} \
+                         instead, or skip a record that blocks it with `group seek --to after:NUMBER`"
+                    )));
+                }
+            }
+            change.await
+        };
+        let response = respond(grant, checked.await);
+        let parameters = json!({"group": selector.name, "streamName": selector.stream});
+        grant.finish(parameters, response.get_ref().refusal.as_ref());
+        Ok(response)
+    }
 }
 
 #[tonic::async_trait]
 impl GroupAdmin for GroupAdminService {
     async fn list_group_lags(&self, request: Request<wire::ListGroupLagsRequest>) -> Reply {
         let only_jobs = request.get_ref().only_jobs;
-        Ok(respond(async { self.lag()?.list(only_jobs).await.map(of_groups) }.await))
+        Ok(respond(
+            &Grant::of(&request),
+            async { self.lag()?.list(only_jobs).await.map(of_groups) }.await,
+        ))
     }
 
     async fn describe_group_lag(&self, request: Request<wire::GroupSelector>) -> Reply {
-        Ok(respond(async { self.lag()?.describe(request.get_ref()).await.map(of_groups) }.await))
+        Ok(respond(
+            &Grant::of(&request),
+            async { self.lag()?.describe(request.get_ref()).await.map(of_groups) }.await,
+        ))
     }
 
     async fn seek_group(&self, request: Request<wire::SeekGroupRequest>) -> Reply {
-        let audit = auditor(&request, request.get_ref().group.as_ref());
+        let grant = Grant::of(&request);
         let wire::SeekGroupRequest { group, shard_index, to } = request.into_inner();
-        let seek = async {
-            let (group, shard) = (group.unwrap_or_default(), shard_index.map(ShardId::from));
-            Ok(of_groups(vec![self.lag()?.seek(&group, shard, destination(to)?).await?]))
-        };
-        Ok(audit(respond(seek.await)))
+        let (group, shard) = (group.unwrap_or_default(), shard_index.map(ShardId::from));
+        let is_skip = matches!(to, Some(To::AfterSequenceNumber(_)));
+        let seek =
+            async { Ok(of_groups(vec![self.lag()?.seek(&group, shard, destination(to)?).await?])) };
+        self.change(&grant, &group, is_skip, seek).await
     }
 
     async fn delete_group(&self, request: Request<wire::DeleteGroupRequest>) -> Reply {
-        let audit = auditor(&request, request.get_ref().group.as_ref());
+        let grant = Grant::of(&request);
         let wire::DeleteGroupRequest { group, force } = request.into_inner();
+        let group = group.unwrap_or_default();
         let delete = async {
-            let deleted_tables = self.lag()?.delete(&group.unwrap_or_default(), force).await?;
+            let deleted_tables = self.lag()?.delete(&group, force).await?;
             Ok(GroupAdminResponse { deleted_tables, ..GroupAdminResponse::default() })
         };
-        Ok(audit(respond(delete.await)))
-    }
-}
-
-/// Audits the response to a change of a group.
-fn auditor<T>(
-    request: &Request<T>,
-    group: Option<&wire::GroupSelector>,
-) -> impl FnOnce(Response<GroupAdminResponse>) -> Response<GroupAdminResponse> + use<T> {
-    let parameters = group.map(|it| json!({"group": it.name, "streamName": it.stream}));
-    let grant = Grant::of(request);
-    move |response| {
-        grant.finish(parameters.unwrap_or_default(), response.get_ref().refusal.as_ref());
-        response
+        self.change(&grant, &group, false, delete).await
     }
 }
 
@@ -90,7 +118,16 @@ fn of_groups(groups: Vec<GroupLag>) -> GroupAdminResponse {
     GroupAdminResponse { groups, ..GroupAdminResponse::default() }
 }
 
-fn respond(result: Result<GroupAdminResponse, Error>) -> Response<GroupAdminResponse> {
+fn respond(
+    grant: &Grant,
+    mut result: Result<GroupAdminResponse, Error>,
+) -> Response<GroupAdminResponse> {
+    for group in result.iter_mut().flat_map(|response| &mut response.groups) {
+        let error = group.job.as_mut().and_then(|job| job.report.as_mut()?.last_error.as_mut());
+        if let Some((call, error)) = grant.call().zip(error) {
+            call.redact(&group.stream, &error.code, &mut error.message);
+        }
+    }
     Response::new(result.unwrap_or_else(|error| {
         // The client adds the kind to the message.
         let refusal = match error {

@@ -10,9 +10,11 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use tristream_base::tasks::{Kind, Tasks};
-use tristream_proto::domain::{Incarnation, ReadFrom, SequenceNumber, ShardId, Timestamp};
+use tristream_proto::domain::{
+    Incarnation, ReadFrom, SequenceNumber, ShardId, Timestamp, is_job_group,
+};
 use tristream_proto::wire::{self, consumer_groups_server, group_join, step_request};
-use tristream_router::access::{Need, Part, Resource};
+use tristream_router::access::{Call, Need, Part, Resource};
 use tristream_router::consumer_groups::{
     Assignment, Bounds, ConsumerGroups, Held, Member, Refusal, SILENCE_MAX, Step,
 };
@@ -48,7 +50,8 @@ impl GroupService {
         };
         let session = async {
             let join = first.join.unwrap_or_default();
-            let refusal = match permit(&grant, &join.stream, join.incarnation, &join.group).await {
+            let (stream, member) = ((&*join.stream, join.incarnation), Some(&*join.member));
+            let refusal = match permit(&grant, self.groups(), stream, &join.group, member).await {
                 Err(refusal) => refusal,
                 Ok(need) => tokio::select! {
                     biased;
@@ -61,7 +64,7 @@ impl GroupService {
                     refusal = grant.revocation(need) => refusal,
                 },
             };
-            let event = wire::MemberEvent { assignment: None, refusal: Some(refusal) };
+            let event = wire::MemberEvent { refusal: Some(refusal), ..Default::default() };
             let _ = events.send(Ok(event)).await;
         };
         tokio::select! {
@@ -75,10 +78,20 @@ impl GroupService {
     async fn push(&self, join: wire::GroupJoin, events: &Events) -> Result<Infallible, Refusal> {
         let start = start(&join)?;
         let member = member(&join.stream, join.incarnation, join.group, join.member)?;
-        let mut session = self.groups()?.join(member, join.instance, start).await?;
+        let groups = self.groups()?;
+        let mut session = groups.join(member.clone(), join.instance, start).await?;
+        let mut gap = Box::pin(groups.untold_gap(&member));
         loop {
-            let assignment = Some(assignment(session.next().await?));
-            let _ = events.send(Ok(wire::MemberEvent { assignment, refusal: None })).await;
+            let mut event = wire::MemberEvent::default();
+            tokio::select! {
+                biased;
+                next = session.next() => event.assignment = Some(assignment(next?)),
+                last = &mut gap => {
+                    event.expired_unread = last.to_string();
+                    gap.set(groups.untold_gap(&member));
+                }
+            }
+            let _ = events.send(Ok(event)).await;
         }
     }
 
@@ -93,7 +106,12 @@ impl GroupService {
             None => return Err(invalid("the request names no step")),
         };
         let member = member(&request.stream, request.incarnation, request.group, request.member)?;
-        self.groups()?.step(&member, ShardId::from(request.shard_index), request.epoch, step).await
+        let (groups, shard) = (self.groups()?, ShardId::from(request.shard_index));
+        let is_accepted = groups.step(&member, shard, request.epoch, step).await?;
+        if is_accepted && let Ok(last) = request.expired_unread.parse() {
+            groups.note_gap(&member, last).await;
+        }
+        Ok(is_accepted)
     }
 }
 
@@ -116,7 +134,8 @@ impl consumer_groups_server::ConsumerGroups for GroupService {
         request: Request<wire::StepRequest>,
     ) -> Result<Response<wire::StepResponse>, Status> {
         let (grant, step) = (Grant::of(&request), request.into_inner());
-        if let Err(refusal) = permit(&grant, &step.stream, step.incarnation, &step.group).await {
+        let (stream, member) = ((&*step.stream, step.incarnation), Some(&*step.member));
+        if let Err(refusal) = permit(&grant, self.groups(), stream, &step.group, member).await {
             return Ok(Response::new(wire::StepResponse {
                 is_fenced: false,
                 refusal: Some(refusal),
@@ -132,11 +151,13 @@ impl consumer_groups_server::ConsumerGroups for GroupService {
 }
 
 /// Refuses a caller that may not use a group. The incarnation decides which stream that is, whatever name comes with it.
+/// The owner of a cursor is no `member`.
 pub(super) async fn permit(
     grant: &Grant,
-    stream: &str,
-    incarnation: u64,
+    groups: Result<ConsumerGroups, Error>,
+    (stream, incarnation): (&str, u64),
     group: &str,
+    member: Option<&str>,
 ) -> Result<Need, wire::Refusal> {
     let mut name = stream.parse().map_err(|error| refusal_of(&invalid(error)))?;
     let mut is_known = true;
@@ -151,7 +172,28 @@ pub(super) async fn permit(
         Resource::Stream(name.clone(), Part::Group(group.to_owned())),
     );
     grant.permit(|| need.clone()).await?;
-    if is_known { Ok(need) } else { Err(status::stream_not_found(&name)) }
+    if !is_known {
+        return Err(status::stream_not_found(&name));
+    }
+    let is_worker =
+        || member.is_some_and(is_worker_id) && grant.call().is_none_or(Call::may_run_jobs);
+    let has_job = async { groups?.has_job(Incarnation(incarnation), group).await };
+    if is_job_group(group) && !is_worker() && has_job.await.map_err(|it| refusal_of(&it))? {
+        let why = format!(
+            "the group {group} belongs to a delivery or a mapping, so only workers may use it: choose another name"
+        );
+        if let Some(call) = grant.call().filter(|call| call.is_enforced()) {
+            call.refuse(&why);
+        }
+        return Err(refusal_of(&invalid(why)));
+    }
+    Ok(need)
+}
+
+/// Whether a member's id is `worker-PID-RANDOM`. Workers of every release have such ids, and on an open cluster nothing
+/// else distinguishes them.
+fn is_worker_id(id: &str) -> bool {
+    matches!(id.split('-').collect::<Vec<_>>()[..], ["worker", pid, _] if pid.parse::<u32>().is_ok())
 }
 
 /// The client names the kind of an error itself, so the message must not.

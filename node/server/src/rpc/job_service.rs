@@ -65,7 +65,8 @@ impl JobService {
     }
 
     async fn owner(&self, grant: &Grant, join: wire::GroupJoin) -> Result<Member, Refusal> {
-        permit(grant, &join.stream, join.incarnation, &join.group).await?;
+        let groups = Ok(self.jobs()?.groups().clone());
+        permit(grant, groups, (&join.stream, join.incarnation), &join.group, None).await?;
         member(&join.stream, join.incarnation, join.group, join.member)
             .map_err(|it| refusal_of(&it))
     }

@@ -147,7 +147,7 @@ impl Site {
             .await
             .map_err(|it| refused(&it))?;
         let lag = self.lag.borrow().clone();
-        Ok(self.work(|console| questions::answer(console, lag, question, query)).await)
+        Ok(self.work(|console| questions::answer(console, lag, &call, question, query)).await)
     }
 
     fn refusal(&self, head: Head<'_>, is_fault: bool) -> Option<(StatusCode, String)> {

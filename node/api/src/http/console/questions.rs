@@ -1,15 +1,16 @@
 //! `GET /console/api/QUESTION?..`: from the query to the console's types.
 //!
-//! Invariant: nothing here changes anything. Must not know who asks.
+//! Invariant: nothing here changes anything.
 
 use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
 
 use http::StatusCode;
+use serde_json::Value;
 use tristream_console::{Console, Error, Search};
 use tristream_proto::domain::{ShardId, Timestamp};
-use tristream_router::access::Need;
+use tristream_router::access::{Call, Need};
 use tristream_router::consumer_groups::lag::Lag;
 use tristream_router::router;
 
@@ -26,6 +27,7 @@ pub(super) fn need(question: &str, query: &str) -> Option<Need> {
 pub(super) async fn answer(
     console: &Arc<Console>,
     lag: Option<Arc<Lag>>,
+    call: &Call,
     question: &str,
     query: &str,
 ) -> Result<Answer, Error> {
@@ -46,10 +48,22 @@ pub(super) async fn answer(
             let lag =
                 lag.ok_or_else(|| router::Error::Unavailable("the node is starting".into()))?;
             let selected: String = query.optional("selected")?.unwrap_or_default();
-            told(ok, &Box::pin(lag.overview(&selected)).await?)
+            let mut overview = Box::pin(lag.overview(&selected)).await?;
+            redact(call, &mut overview["selected"]);
+            overview["groups"].as_array_mut().into_iter().flatten().for_each(|it| redact(call, it));
+            told(ok, &overview)
         }
         _ => super::not_found(),
     })
+}
+
+/// Hides the error of a group's job from a caller who may not read its records.
+fn redact(call: &Call, group: &mut Value) {
+    let text = |path| group.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let (stream, code) = (text("/stream"), text("/job/report/last_error/code"));
+    if let Some(Value::String(message)) = group.pointer_mut("/job/report/last_error/message") {
+        call.redact(&stream, &code, message);
+    }
 }
 
 struct Query<'a>(&'a str);

@@ -7,7 +7,7 @@ use serde_json::json;
 use tristream_aws::{Exception, Model, Protocol};
 use tristream_router::access::{Class, Need, Resource};
 use tristream_router::router;
-use tristream_tables::{Call, OPERATIONS, Permission, Response, permissions};
+use tristream_tables::{Call, OPERATIONS, Permission, Response, permissions, request_tags};
 
 use super::{Context, Done, Handler, NO_OPERATION, Request, Service};
 
@@ -49,13 +49,15 @@ async fn admit_and_call(request: Request<'_>, name: &'static str) -> Result<Resp
         match permissions(&call) {
             Ok(permissions) => {
                 arn = permissions.first().and_then(|(_, arn)| arn.clone());
-                let need = |(action, arn): Permission| {
-                    Need::new(
-                        format!("dynamodb:{action}"),
-                        arn.map_or(Resource::Account, Resource::Other),
-                    )
+                let (tags, tag_keys) = request_tags(&call);
+                let need = |(action, arn): Permission| Need {
+                    action: format!("dynamodb:{action}").into(),
+                    resource: arn.map_or(Resource::Account, Resource::Other),
+                    tags: tags.clone(),
+                    tag_keys: tag_keys.clone(),
                 };
-                admitted.permit(&permissions.into_iter().map(need).collect::<Vec<_>>()).await?;
+                let needs: Vec<_> = permissions.into_iter().map(need).collect();
+                request.context.permit(&admitted, &needs).await?;
             }
             Err(malformed) if admitted.is_enforced() => return Ok(malformed),
             Err(_) => {}

@@ -69,7 +69,7 @@ pub(super) async fn update(call: &JobCall<'_>) -> Output {
 
 pub(super) async fn delete(call: &JobCall<'_>) -> Output {
     let job = named(call).await?;
-    call.jobs.delete(&job).await?;
+    call.delete(&job).await?;
     let mut description = describe(call, &job);
     description["State"] = "Deleting".into();
     Ok(description)
@@ -111,8 +111,13 @@ fn describe(call: &JobCall<'_>, job: &Job) -> Value {
         "FunctionResponseTypes": [],
     });
     description::update(&mut description, without(given, &["FunctionName", "Enabled"]));
-    let result = match (&report.blocking, &report.last_error) {
-        (Some(_), Some(error)) => format!("PROBLEM: {}", error.message),
+    let result = match (&report.blocking, report.last_error) {
+        (Some(_), Some(mut error)) => {
+            if let Some(call) = call.caller.call {
+                call.redact(job.stream.as_str(), &error.code, &mut error.message);
+            }
+            format!("PROBLEM: {}", error.message)
+        }
         _ if report.delivered > 0 => "OK".to_owned(),
         _ => "No records processed".to_owned(),
     };

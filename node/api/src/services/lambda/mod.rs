@@ -21,9 +21,13 @@ const ALL: &str = "/2015-03-31/event-source-mappings";
 const ONE: &str = "/2015-03-31/event-source-mappings/{UUID}";
 const TAGS: &str = "/2017-03-31/tags/{Resource}";
 
+/// A new mapping has no ARN yet, but the permission depends on the tags in the input.
+const CREATE: Permission =
+    Permission::OnResource("lambda:CreateEventSourceMapping", Change, |_, _| "*".to_owned());
+
 #[rustfmt::skip]
 const OPERATIONS: &[Operation] = &[
-    Operation::new("CreateEventSourceMapping", Permission::OnAccount("lambda:CreateEventSourceMapping", Change), run!(mappings::create, exception)).at(Route::new("POST", ALL, StatusCode::ACCEPTED)),
+    Operation::new("CreateEventSourceMapping", CREATE, run!(mappings::create, exception)).at(Route::new("POST", ALL, StatusCode::ACCEPTED)),
     Operation::new("ListEventSourceMappings", Permission::OnAccount("lambda:ListEventSourceMappings", Read), run!(mappings::list, exception)).at(Route::new("GET", ALL, StatusCode::OK)),
     Operation::new("GetEventSourceMapping", on("lambda:GetEventSourceMapping", Read), run!(mappings::get, exception)).at(Route::new("GET", ONE, StatusCode::OK)),
     Operation::new("UpdateEventSourceMapping", on("lambda:UpdateEventSourceMapping", Change), run!(mappings::update, exception)).at(Route::new("PUT", ONE, StatusCode::ACCEPTED)),

@@ -3,6 +3,7 @@
 //! The table belongs to an account that no caller can have. Invariant: the node runs no command and contacts no
 //! destination. Must not know the APIs through which jobs are defined.
 
+pub(crate) mod tags;
 mod workers;
 
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tristream_boxed::boxed;
 use tristream_jobs::catalog::{Catalog, Name};
 use tristream_jobs::{Invalid, Job};
-use tristream_proto::domain::{ReadFrom, Timestamp};
+use tristream_proto::domain::{Incarnation, ReadFrom, StreamName, Timestamp};
 use tristream_proto::wire::{JobReport, JobStatus};
 use tristream_tables::Call;
 
@@ -58,13 +59,7 @@ impl Jobs {
     /// All jobs, by ARN. One that this version cannot read is left out.
     #[boxed]
     pub async fn list(&self) -> Result<Vec<Job>, Error> {
-        let mut jobs = Vec::new();
-        let add = |item: &Value| {
-            jobs.extend(parsed(item));
-            Some(())
-        };
-        let scan = json!({"TableName": TABLE, "ConsistentRead": true});
-        store::read(self.router(), (SCOPE, SCOPE), "Scan", scan, add).await?;
+        let mut jobs = list(self.router()).await?;
         jobs.sort_by(|one, other| one.arn.cmp(&other.arn));
         self.workers.lock().keep_only(&jobs);
         Ok(jobs)
@@ -73,12 +68,7 @@ impl Jobs {
     /// The job that has this ARN.
     #[boxed]
     pub async fn get(&self, arn: &str) -> Result<Option<Job>, Error> {
-        if self.router().confirmed_view().await?.tables.is_none() {
-            return Ok(None);
-        }
-        let get = json!({"Key": {"arn": text(arn)}, "ConsistentRead": true});
-        let found = store::run(self.router(), call("GetItem", get)).await?;
-        Ok(found.and_then(|found| parsed(&found["Item"])))
+        get(self.router(), arn).await
     }
 
     /// Stores a job in place of `old`. Returns `false` if another call has interfered.
@@ -101,6 +91,15 @@ impl Jobs {
                 "BillingMode": "PAY_PER_REQUEST",
             });
             store::run(self.router(), call("CreateTable", table)).await?;
+        }
+        // A new job must not inherit the members or the checkpoints of a group that has its name.
+        let is_new = old.is_none()
+            && !all.iter().any(|it| it.stream == job.stream && it.group() == job.group());
+        if let Some(key) = self.key(job).filter(|_| is_new)
+            && !store::write(self.router(), key.delete(&store::load(self.router(), &key).await?))
+                .await?
+        {
+            return Ok(false);
         }
         let item = json!({"arn": text(&job.arn), "writer": text(&job.call), "job": text(new)});
         let mut put = json!({"Item": item, "ConditionExpression": "attribute_not_exists(arn)"});
@@ -158,8 +157,45 @@ impl Jobs {
     fn key(&self, job: &Job) -> Option<Key> {
         let (view, (account, region)) = (self.router().view(), &self.groups.inner.home);
         let stream = view.streams.get(&job.stream)?;
-        Key::new(&stream.name, stream.incarnation, &job.group(), (account, region)).ok()
+        Key::new(&stream.name, stream.incarnation, &job.group(), view.home_or(account, region)).ok()
     }
+}
+
+impl ConsumerGroups {
+    /// Whether a job keeps its checkpoints in this group of the stream that has this incarnation.
+    #[boxed]
+    pub async fn has_job(&self, incarnation: Incarnation, group: &str) -> Result<bool, Error> {
+        let view = self.inner.router.confirmed_view().await?;
+        let reads =
+            |job: &Job| view.stream(&job.stream).is_some_and(|it| it.incarnation == incarnation);
+        Ok(list(&self.inner.router).await?.iter().any(|job| job.group() == group && reads(job)))
+    }
+}
+
+async fn list(router: &Router) -> Result<Vec<Job>, Error> {
+    let mut jobs = Vec::new();
+    let add = |item: &Value| {
+        jobs.extend(parsed(item));
+        Some(())
+    };
+    let scan = json!({"TableName": TABLE, "ConsistentRead": true});
+    store::read(router, (SCOPE, SCOPE), "Scan", scan, add).await?;
+    Ok(jobs)
+}
+
+async fn get(router: &Router, arn: &str) -> Result<Option<Job>, Error> {
+    if router.confirmed_view().await?.tables.is_none() {
+        return Ok(None);
+    }
+    let get = json!({"Key": {"arn": text(arn)}, "ConsistentRead": true});
+    let found = store::run(router, call("GetItem", get)).await?;
+    Ok(found.and_then(|found| parsed(&found["Item"])))
+}
+
+/// The names of the streams of all DirectPut deliveries.
+#[boxed]
+pub(crate) async fn direct_put_streams(router: &Router) -> Result<Vec<StreamName>, Error> {
+    Ok(list(router).await?.into_iter().filter(Job::is_direct_put).map(|job| job.stream).collect())
 }
 
 fn call(operation: &str, mut body: Value) -> Call {

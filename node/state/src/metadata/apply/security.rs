@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use tristream_security::Lineage;
-use tristream_security::directory::Change;
+use tristream_security::directory::{Change, ROLE_PREFIX};
+use tristream_security::policy::without_grants_to;
 
 use super::{Applied, invalid};
-use crate::metadata::{Security, View};
+use crate::metadata::{Security, View, cluster_version};
 
 pub(super) fn adopt_secret(view: &View, replaces: Option<&str>, lineage: &Lineage) -> Applied {
     if view.security.secret_id() != replaces {
@@ -24,7 +25,31 @@ pub(super) fn change_access(view: &View, change: &Change) -> Applied {
     check_has_secret(view)?;
     let Security { lineage, is_enforced, directory } = &*view.security;
     let directory = directory.apply(change).map_err(invalid)?;
-    with(view, Security { lineage: lineage.clone(), is_enforced: *is_enforced, directory })
+    let mut after =
+        with(view, Security { lineage: lineage.clone(), is_enforced: *is_enforced, directory })?;
+    if let (Some(after), Change::DeleteUser { name }) = (&mut after, change)
+        && let Some(user) = view.security.directory.users.get(name)
+        && view.cluster_version >= cluster_version::AGREEMENT
+    {
+        end_grants(after, &user.account, name);
+    }
+    Ok(after)
+}
+
+/// Ends what the policies of streams and consumers grant to a user or role.
+fn end_grants(view: &mut View, account: &str, name: &str) {
+    let principal = name.strip_prefix(ROLE_PREFIX).map_or(("user", name), |role| ("role", role));
+    let ended = |policy: &Option<String>| without_grants_to(policy.as_ref()?, account, principal);
+    for stream in view.streams.values_mut() {
+        if let Some(text) = ended(&stream.settings.policy) {
+            Arc::make_mut(stream).settings.policy = Some(text);
+        }
+        for at in 0..stream.settings.consumers.len() {
+            if let Some(text) = ended(&stream.settings.consumers[at].policy) {
+                Arc::make_mut(stream).settings.consumers[at].policy = Some(text);
+            }
+        }
+    }
 }
 
 fn check_has_secret(view: &View) -> Applied {
