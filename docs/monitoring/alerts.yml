@@ -75,6 +75,12 @@ groups:
         annotations:
           summary: "A node is missing records that it had acknowledged"
           description: "Stop the node that `tristream status` names. Its vote can undo acknowledged records."
+      - alert: TristreamHistoriesDiffer
+        expr: tristream_diverged_groups > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} holds committed records that its leaders lack"
+          description: "It may have their only copy. Do not empty its data directory."
       - alert: TristreamReplicaFallsBehind
         expr: sum by (job, node) (delta(tristream_replica_lag_entries[5m])) > 100
         for: 10m
@@ -96,14 +102,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full"
-          description: "Puts are refused. Enlarge the disk, shorten retention or delete a stream."
+          description: "The node stores no new records, so they have two copies. Puts are refused if a second zone is full or down. Enlarge the disk, shorten retention or delete a stream."
       - alert: TristreamDiskFillsUp
         expr: tristream_disk_free_bytes < 2 * tristream_disk_reserve_bytes
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} is approaching its reserve"
-          description: "Puts will soon be refused."
+          description: "The node will soon stop storing new records."
       - alert: TristreamDiskRots
         # The second line covers damage that a node finds at its start, before Prometheus has seen the counter at 0.
         expr: |

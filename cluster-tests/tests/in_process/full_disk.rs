@@ -1,5 +1,5 @@
-//! A node whose disk has less free space than its reserve refuses puts and serves everything else; a node without a
-//! reserve stops when its disk is full.
+//! A node whose disk has less free space than its reserve stores no records and serves everything else, and two such
+//! nodes refuse puts. A node without a reserve stops when its disk is full.
 
 use std::time::Duration;
 
@@ -8,8 +8,9 @@ use bytes::Bytes;
 use serde_json::json;
 use tokio::time::timeout;
 use tristream_client::domain::{NodeId, StreamName};
-use tristream_client::{Client, Error, Options};
+use tristream_client::{Client, Error, Options, Start};
 use tristream_cluster_tests::clients::leases;
+use tristream_cluster_tests::clusters::admin;
 use tristream_cluster_tests::clusters::in_process::load::{Fate, Load, put};
 use tristream_cluster_tests::clusters::in_process::reading::{judge, kinesis, read_whole};
 use tristream_cluster_tests::clusters::in_process::{Cluster, Storage, wait_until};
@@ -35,13 +36,27 @@ fn is_full<T>(outcome: &Result<T, Error>) -> bool {
     matches!(outcome, Err(Error::StorageFull(_)))
 }
 
+fn set_capacity(cluster: &Cluster, seats: &[usize], bytes: u64) {
+    seats.iter().for_each(|seat| cluster.disk(*seat).set_capacity(bytes));
+}
+
+async fn metric(cluster: &Cluster, seat: usize, name: &str) -> f64 {
+    admin::metric(cluster.kinesis(seat), name).await.expect("the node has the metric")
+}
+
+async fn make_low(cluster: &Cluster, seat: usize, capacity: u64) -> anyhow::Result<()> {
+    cluster.disk(seat).set_capacity(capacity);
+    let is_low = async || metric(cluster, seat, "tristream_disk_low").await > 0.0;
+    wait_until("the disk is low", is_low).await
+}
+
 async fn probe(client: &Client) -> Result<(), Error> {
     put(client, PROBED, "k", Bytes::from_static(b"probe")).await.map(drop)
 }
 
-/// Every node refuses puts on its native port and on its HTTP port, and the cluster's status names the node whose disk
-/// is low.
-async fn puts_are_refused(cluster: &Cluster, client: &Client, low: usize) -> anyhow::Result<()> {
+/// Every node refuses puts on its native port and on its HTTP port, and the cluster's status names the nodes whose disks
+/// are low.
+async fn puts_are_refused(cluster: &Cluster, client: &Client, low: &[usize]) -> anyhow::Result<()> {
     wait_until("puts are refused", async || is_full(&probe(client).await)).await?;
     let body = json!({ "StreamName": PROBED, "PartitionKey": "k", "Data": "eA==" });
     for seat in 0..3 {
@@ -62,7 +77,7 @@ async fn puts_are_refused(cluster: &Cluster, client: &Client, low: usize) -> any
             node.storage.as_ref().is_some_and(|disk| disk.low)
         };
         let lows: Vec<bool> = status.nodes.iter().map(is_low).collect();
-        (0..3).all(|seat| lows.get(seat) == Some(&(seat == low)))
+        (0..3).all(|seat| lows.get(seat) == Some(&low.contains(&seat)))
     })
     .await
 }
@@ -133,8 +148,9 @@ async fn below_the_reserve_puts_and_new_streams_are_refused_and_nothing_else() -
     let leader = cluster.leader(&[0, 1, 2], PROBED).await?;
     let follower = (leader + 1) % 3;
 
-    cluster.disk(follower).set_capacity(RESERVE_BYTES - 1);
-    puts_are_refused(&cluster, &client, follower).await.context("a follower's disk is low")?;
+    let followers = [follower, (leader + 2) % 3];
+    set_capacity(&cluster, &followers, RESERVE_BYTES - 1);
+    puts_are_refused(&cluster, &client, &followers).await.context("both followers are low")?;
     new_streams_are_refused(&client).await?;
     let patient = cluster.client(&[0, 1, 2], Options::default())?;
     a_shard_is_split(&cluster, &patient).await?;
@@ -146,13 +162,14 @@ async fn below_the_reserve_puts_and_new_streams_are_refused_and_nothing_else() -
         ensure!(read.records.len() >= 50, "{} records can be read", read.records.len());
     }
     somebody_is_elected(&mut cluster, leader).await?;
-    cluster.disk(follower).set_capacity(ROOM_BYTES);
+    set_capacity(&cluster, &followers, ROOM_BYTES);
     load.wait_acked(50).await.context("there is room again")?;
 
     wait_until("the probed shard is led", async || probe(&client).await.is_ok()).await?;
     let leader = cluster.leader(&[0, 1, 2], PROBED).await?;
-    cluster.disk(leader).set_capacity(RESERVE_BYTES - 1);
-    puts_are_refused(&cluster, &client, leader).await.context("a leader's disk is low")?;
+    let low = [leader, (leader + 1) % 3];
+    set_capacity(&cluster, &low, RESERVE_BYTES - 1);
+    puts_are_refused(&cluster, &client, &low).await.context("a leader's disk is low")?;
     cluster.disk(leader).set_capacity(ROOM_BYTES);
     load.wait_acked(50).await.context("there is room again")?;
 
@@ -196,5 +213,92 @@ async fn a_disk_that_fills_to_the_end_stops_its_node_and_loses_nothing() -> anyh
         judge(&attempts, &read_whole(cluster.kinesis(seat), STREAM).await?)
             .with_context(|| format!("as node {seat} reads"))?;
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_full_node_hands_over_stores_no_records_serves_reads_and_catches_up()
+-> anyhow::Result<()> {
+    let mut cluster = Cluster::start_with(Storage::Simulated, |config| {
+        (config.log.reserve_bytes, config.raft.rebalance_after_ms) = (Some(RESERVE_BYTES), 500);
+    })
+    .await?;
+    cluster.create_stream(PROBED, 1).await?;
+    let client = cluster.client(&[0, 1, 2], Options::default())?;
+    let full = cluster.leader(&[0, 1, 2], PROBED).await?;
+    let mut subscription = client.subscribe(&PROBED.parse()?, 0.into(), Start::TrimHorizon).await?;
+    probe(&client).await?;
+    while subscription.next().await?.context("the shard is open")?.records.is_empty() {}
+
+    make_low(&cluster, full, RESERVE_BYTES / 4).await?;
+    let leader = async || cluster.leader(&[0, 1, 2], PROBED).await.unwrap_or(full);
+    wait_until("another node leads", async || leader().await != full).await?;
+    for _ in 0..10 {
+        put(&client, PROBED, "k", vec![b'x'; 100_000].into()).await?;
+    }
+    let mut pushed = 0;
+    while pushed < 10 {
+        let event = timeout(LIMIT, subscription.next()).await??;
+        pushed += event.context("the shard is open")?.records.len();
+    }
+    cluster.create_stream(STREAM, 3).await?;
+    let load = Load::start_at(cluster.kinesis(full), STREAM, "w", 4);
+    load.wait_acked(30).await?;
+    let attempts = load.finish().await?;
+    judge(&attempts, &read_whole(cluster.kinesis(full), STREAM).await?)?;
+    ensure!(leader().await != full, "the leadership has returned");
+    let stored = metric(&cluster, full, "tristream_log_bytes").await;
+    ensure!(stored < 1e6, "the full node stores {stored} bytes");
+
+    let other = 3 - full - leader().await;
+    cluster.crash(full).await?;
+    cluster.run(full).await?;
+    cluster.wait_ready(&[full]).await?;
+    ensure!(read_whole(cluster.kinesis(full), PROBED).await?.records.len() == 11);
+
+    cluster.crash(other).await?;
+    let hasty = cluster.client(&[0, 1, 2], hasty())?;
+    wait_until("puts are refused", async || is_full(&probe(&hasty).await)).await?;
+    cluster.disk(full).set_capacity(ROOM_BYTES);
+    wait_until("the node has caught up", async || probe(&client).await.is_ok()).await?;
+    judge(&attempts, &read_whole(cluster.kinesis(full), STREAM).await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_full_node_stops_puts_while_a_node_may_be_unable_to_decline() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(Storage::Simulated, |config| {
+        (config.log.reserve_bytes, config.cluster_version_max) = (Some(RESERVE_BYTES), 7);
+    })
+    .await?;
+    cluster.create_stream(PROBED, 1).await?;
+    let client = cluster.client(&[0, 1, 2], hasty())?;
+    let follower = (cluster.leader(&[0, 1, 2], PROBED).await? + 1) % 3;
+    cluster.disk(follower).set_capacity(RESERVE_BYTES - 1);
+    puts_are_refused(&cluster, &client, &[follower]).await?;
+    new_streams_are_refused(&client).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_expire_on_a_full_node_that_no_trim_reaches() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(Storage::Simulated, |config| {
+        (config.log.reserve_bytes, config.log.segment_bytes) = (Some(RESERVE_BYTES), 8 << 20);
+        config.retention_override_seconds = Some(6);
+    })
+    .await?;
+    cluster.create_stream(PROBED, 1).await?;
+    let client = cluster.client(&[0, 1, 2], Options::default())?;
+    let full = (cluster.leader(&[0, 1, 2], PROBED).await? + 1) % 3;
+    for _ in 0..4 {
+        put(&client, PROBED, "k", vec![b'x'; 500_000].into()).await?;
+    }
+    let stored = async || metric(&cluster, full, "tristream_log_bytes").await;
+    wait_until("the node has the records", async || stored().await > 2e6).await?;
+    // The leader sends no snapshot before the last record that the node has is expired too.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    probe(&client).await?;
+    make_low(&cluster, full, RESERVE_BYTES - 1).await?;
+    probe(&client).await?;
+    wait_until("their space is free", async || stored().await < 1e6).await?;
+    ensure!(metric(&cluster, full, "tristream_disk_low").await > 0.0);
     Ok(())
 }

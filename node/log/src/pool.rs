@@ -21,6 +21,7 @@
 //! 28  u32      crc32c of bytes 0..28
 //! ```
 
+mod low_disk;
 mod pace;
 #[cfg(test)]
 mod tests;
@@ -35,7 +36,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tristream_base::disk::{Disk, File, Open};
+use tristream_base::disk::{Disk, File, Open, Storage};
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::{Kind, Tasks};
 
@@ -91,6 +92,9 @@ struct State {
     /// Whether a file was taken before. A log that never fills its first segment needs no second
     /// file.
     took: bool,
+    /// The newest measurement of the disk.
+    storage: Option<Storage>,
+    has_ballast: bool,
 }
 
 impl Pool {
@@ -112,7 +116,9 @@ impl Pool {
         let ended = CancellationToken::new();
         let work = fill_when_wanted(Arc::clone(&shared), ended.clone());
         tasks.spawn(Kind::LogMaintenance, work);
-        Ok(Pool { shared, _ends: ended.drop_guard() })
+        let pool = Pool { shared, _ends: ended.drop_guard() };
+        pool.make_room_to_start();
+        Ok(pool)
     }
 
     /// A file for a segment of about `bytes`: a ready one if there is one and it is long enough,
@@ -158,7 +164,7 @@ impl Pool {
     pub(super) async fn give(&self, path: &Path, mut file: Arc<dyn File>) -> io::Result<()> {
         let shared = &self.shared;
         let unused = Arc::get_mut(&mut file).is_some();
-        let coming = match unused && shared.fits(&*file)? {
+        let coming = match unused && self.low().is_none() && shared.fits(&*file)? {
             true => Coming::reserve(shared, READY_MAX),
             false => None,
         };
@@ -234,7 +240,9 @@ impl Shared {
     /// Whether the disk has room for a file of zeros.
     fn has_room(&self) -> io::Result<bool> {
         let space = self.disk.space(&self.dir)?;
-        Ok(space.free_bytes >= self.segment_bytes + space.total_bytes / SPARE_PART)
+        let reserve = self.state.lock().storage.map_or(0, |storage| storage.reserve_bytes);
+        let spared = reserve.max(space.total_bytes / SPARE_PART);
+        Ok(space.free_bytes >= spared.saturating_add(self.segment_bytes))
     }
 
     /// Sets the length of an unused file, and writes its mark.

@@ -4,9 +4,11 @@ mod basics;
 mod checkpoints;
 mod crashes;
 mod faults;
+mod full_disk;
 mod given_up;
 mod model;
 mod rot;
+mod shortened;
 mod space;
 mod stamps;
 mod trouble;
@@ -23,6 +25,7 @@ pub(super) struct Bench {
     pub(super) simulated: Option<SimulatedDisk>,
     pub(super) config: Config,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) watermark: Option<Watermark>,
     tasks: Tasks,
     log: Option<Log>,
     _folder: Option<tempfile::TempDir>,
@@ -57,7 +60,7 @@ impl Bench {
             ..Config::new(dir)
         };
         let (metrics, tasks) = (Arc::new(Metrics::new()), Tasks::new());
-        Bench { disk, simulated, config, metrics, tasks, log: None, _folder: folder }
+        Bench { disk, simulated, config, metrics, watermark: None, tasks, log: None, _folder: folder }
     }
 
     /// Opens the log, which must not be open.
@@ -66,7 +69,7 @@ impl Bench {
         self.tasks = Tasks::new();
         let (config, disk) = (self.config.clone(), Arc::clone(&self.disk));
         let (tasks, metrics) = (self.tasks.clone(), Arc::clone(&self.metrics));
-        let log = Log::open(config, disk, Arc::new(OsEntropy), tasks, metrics).await?;
+        let log = Log::open_with(config, self.watermark.clone(), disk, Arc::new(OsEntropy), tasks, metrics).await?;
         self.log = Some(log.clone());
         Ok(log)
     }

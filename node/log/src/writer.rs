@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use tristream_base::disk::{Disk, File};
+use tristream_base::disk::{Disk, File, Note};
 use tristream_base::planted;
 
 use super::frame::Frame;
@@ -22,17 +22,14 @@ use super::segment::{self, HEADER_BYTES, Header};
 
 /// A file that grows does so in steps of this size. At one block of 4 KiB a sync, one sync in 64
 /// grows it; the zeros add an eighth to blocks of 1 MiB.
-const GROWS_BY: u64 = 256 << 10;
+pub(super) const GROWS_BY: u64 = 256 << 10;
 
 /// How a block is written.
-#[derive(Clone, Copy)]
 pub(super) enum Way {
     /// It is durable after a later sync of the file.
     Unsynced,
-    /// It is durable at once.
-    Synced,
-    /// The same, and it need not stay in the page cache.
-    Direct,
+    /// It is durable at once, and then `note` is written. If `is_direct`, it need not stay in the page cache.
+    Synced { is_direct: bool, note: Option<Note> },
 }
 
 /// Where the next block of a segment goes.
@@ -93,8 +90,9 @@ impl Writer {
         self.filled = self.filled.max(self.len + bytes as u64);
         let written = match way {
             Way::Unsynced => self.file.write_at(self.len, parts).await,
-            Way::Synced => self.file.write_synced(self.len, parts).await,
-            Way::Direct => self.file.write_direct(self.len, parts).await,
+            Way::Synced { is_direct, note } => {
+                self.file.write_noted(self.len, parts, is_direct, note).await
+            }
         };
         written.or_else(|error| planted!(IgnoredFsyncError).then_some(()).ok_or(error))?;
         self.len += len;
@@ -137,7 +135,7 @@ mod tests {
             let zeros = writer.zeros_behind(4096, UPTO);
             let parts = vec![vec![1; 4096].into(), vec![0; zeros as usize].into()];
             let before = writer.file.len().unwrap();
-            writer.write(parts, 4096, 0, Way::Synced).await.unwrap();
+            writer.write(parts, 4096, 0, Way::Unsynced).await.unwrap();
             if writer.file.len().unwrap() != before {
                 grew.push(writer.file.len().unwrap());
             }

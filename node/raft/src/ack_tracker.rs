@@ -167,6 +167,11 @@ impl Copies {
         self.partners.write().insert(group, partners);
     }
 
+    /// Whether a peer that `counts` accepts makes a quorum of the group together with this node.
+    pub(super) fn has_partner(&self, group: GroupId, counts: impl Fn(NodeId) -> bool) -> bool {
+        self.partners.read().get(&group).is_some_and(|peers| peers.iter().copied().any(counts))
+    }
+
     /// Forgets the voters of closed groups.
     pub(super) fn retain(&self, is_open: impl Fn(GroupId) -> bool) {
         self.partners.write().retain(|group, _| is_open(*group));

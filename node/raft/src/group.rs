@@ -28,7 +28,6 @@ use tristream_proto::wire::GroupCheckpoint;
 use super::ack_tracker::Copies;
 use super::dormancy::{By, Dormancy, Retired};
 use super::leader_status::Heard;
-use super::membership::is_voter;
 use super::network::Transport;
 use super::readers::{Reader, Readers};
 use super::repairing_log::{READER_TIMEOUT, RepairingLog};
@@ -272,11 +271,6 @@ impl<M: Machine> Group<M> {
         self.inner.news.want(self.inner.id);
     }
 
-    /// Why the group takes no more records, if the disk of a voter is nearly full.
-    pub fn no_room(&self) -> Option<String> {
-        self.inner.room.refusal(|node| is_voter(&self.inner.raft, node))
-    }
-
     /// Runs `look` on the machine's current state. `look` must be quick: it blocks the group.
     pub fn inspect<T>(&self, look: impl FnOnce(&M) -> T) -> T {
         look(&self.shared.machine.lock())
@@ -332,7 +326,7 @@ impl<M: Machine> Group<M> {
     /// The group has stopped, or gave no answer within `deadline`. Trying again is safe.
     pub async fn purge_trimmed(&self, deadline: Duration) -> io::Result<Option<u64>> {
         let Inner { raft, log, shared, .. } = &*self.inner;
-        let purgeable = shared.machine.lock().purgeable();
+        let purgeable = shared.purgeable();
         let Some(upto) = super::snapshot::choose(log, purgeable).map(|id| id.index) else {
             return Ok(None);
         };
@@ -393,7 +387,7 @@ impl Inner {
 
     /// A checkpoint that covers `index`, for a replica that cannot go on without one.
     pub(super) async fn checkpoint_that_covers(&self, index: u64) -> io::Result<GroupCheckpoint> {
-        let purgeable = || self.shared.machine.lock().purgeable();
+        let purgeable = || self.shared.purgeable();
         let found = checkpoint_recovery::serve(&self.log, purgeable(), index).await?;
         let applied = *self.shared.applied.borrow();
         // An idle group, and the metadata group, may take no checkpoint of their own for a long time.

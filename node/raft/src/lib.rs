@@ -28,9 +28,10 @@
 //! | replication: sending, receiving | `network`, `peer_stream`; `inbound`, `peer` |
 //! | snapshots, purges | `snapshot`, `state_machine`; on the wire: `network/checkpoints`, `pieces` |
 //! | a peer that lacks what it had acked | `lost_memory` |
+//! | a leader that lacks what was committed | `divergence` |
 //! | whether a group has a leader, as far as this node knows | `leader_status` |
 //! | who has an entry since when: receipts, lower durability | `ack_tracker` |
-//! | backup, restore | `export`, `rebuild` |
+//! | backup, restore, recovery | `export`, `rebuild`, `salvage` |
 //! | damaged entries | `repair`, `repairing_log`, `checkpoint_recovery` |
 
 mod ack_tracker;
@@ -40,9 +41,11 @@ mod config;
 mod confirmation;
 mod convert;
 mod discard;
+mod divergence;
 mod dormancy;
 mod export;
 mod founding;
+mod full_disk;
 mod group;
 mod groups;
 mod heartbeats;
@@ -65,6 +68,7 @@ mod renewal;
 mod repair;
 mod repairing_log;
 mod runtime;
+pub mod salvage;
 mod snapshot;
 mod state_machine;
 mod takeover;

@@ -21,6 +21,7 @@ use tristream_proto::domain::NodeId;
 use tristream_proto::wire::GroupCheckpoint;
 
 use super::convert::{self, Appended};
+use super::divergence::REFUSAL;
 use super::dormancy::By;
 use super::group::Inner;
 use super::leader_status::Standing;
@@ -119,6 +120,9 @@ impl Peer for Inner {
     ) -> BoxFuture<'_, Result<Appended, String>> {
         use openraft::raft::AppendEntriesResponse as Answer;
         Box::pin(async move {
+            if !self.transport.diverged.admits(&self.log, &request) {
+                return Err(REFUSAL.to_owned());
+            }
             let previous = request.prev_log_id;
             let committed = request.leader_commit.map_or(0, |id| id.index());
             self.leader_committed.fetch_max(committed, atomic::Ordering::Relaxed);
@@ -146,7 +150,7 @@ impl Peer for Inner {
             true => self.paced(requests),
             false => requests,
         };
-        let readers = self.readers.clone();
+        let (requests, readers) = (self.until_declined(requests), self.readers.clone());
         let is_for_readers = self.is_for_readers;
         let requests = requests.inspect(move |request| {
             let is_urgent = |entry: &&RaftEntry| {
@@ -155,6 +159,10 @@ impl Peer for Inner {
             if let Some(entry) = request.entries.iter().rfind(is_urgent) {
                 readers.urge(entry.log_id.index());
             }
+        });
+        let (transport, log) = (self.transport.clone(), self.log.clone());
+        let requests = requests.take_while(move |request| {
+            std::future::ready(transport.diverged.admits(&log, request))
         });
         let requests = requests.take_until(self.ending.clone().cancelled_owned()).boxed();
         let (answers, heard) = (self.raft.stream_append(requests), self.heard.clone());
@@ -238,6 +246,13 @@ impl Peer for Inner {
         snapshot: SnapshotOf,
     ) -> BoxFuture<'_, Result<RaftVote, String>> {
         Box::pin(async move {
+            if !self.transport.diverged.admits_ids(
+                &self.log,
+                &vote,
+                snapshot.meta.last_log_id.iter(),
+            ) {
+                return Err(REFUSAL.to_owned());
+            }
             let last = snapshot.meta.last_log_id.as_ref().map(|id| id.index());
             let answer = self.raft.install_full_snapshot(vote, snapshot).await;
             let answer = answer.map_err(|e| e.to_string())?;

@@ -70,7 +70,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
-        let purgeable = self.shared.machine.lock().purgeable();
+        let purgeable = self.shared.purgeable();
         let missing = || convert::bad("the log was purged and has no checkpoint to start from");
         read(&self.log, purgeable).await?.ok_or_else(missing)
     }

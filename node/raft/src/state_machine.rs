@@ -7,7 +7,7 @@
 use std::any::Any;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -70,6 +70,10 @@ pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     pub(super) applied: watch::Sender<Option<u64>>,
     /// The leader that made the newest applied entry: (term, node). A new leader is ready once this is itself.
     pub(super) applied_leader: watch::Sender<Option<(u64, u64)>>,
+    /// Set from the moment that this replica declines records until it has caught up (`full_disk`).
+    pub(super) has_declined: AtomicBool,
+    /// Another replica has applied a trim of the entries before this one.
+    pub(super) kept_elsewhere_from: AtomicU64,
     /// Set when nobody waits for further entries to be applied.
     is_abandoned: AtomicBool,
     /// Cancelled when the `StateMachine` is gone. Until then it may write checkpoints.
@@ -83,9 +87,19 @@ impl<M> Shared<M> {
             machine: Mutex::new(machine),
             applied: watch::channel(None).0,
             applied_leader: watch::channel(None).0,
+            has_declined: AtomicBool::new(false),
+            kept_elsewhere_from: AtomicU64::new(0),
             is_abandoned: AtomicBool::new(false),
             ended: CancellationToken::new(),
         })
+    }
+}
+
+impl Shared {
+    /// See `Machine::purgeable`. Includes the trims that this replica has only heard of.
+    pub(super) fn purgeable(&self) -> Option<u64> {
+        let elsewhere = self.kept_elsewhere_from.load(Ordering::Relaxed).checked_sub(1);
+        self.machine.lock().purgeable().max(elsewhere)
     }
 }
 
@@ -285,7 +299,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
-        let purgeable = self.shared.machine.lock().purgeable();
+        let purgeable = self.shared.purgeable();
         let is_possible = snapshot::choose(&self.log, purgeable).is_some();
         (force || is_possible).then(|| self.builder())
     }
@@ -316,7 +330,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf>> {
-        let purgeable = self.shared.machine.lock().purgeable();
+        let purgeable = self.shared.purgeable();
         snapshot::read(&self.log, purgeable).await
     }
 }

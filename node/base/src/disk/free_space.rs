@@ -1,8 +1,8 @@
-//! Free disk space: refuses puts while the disk of this node, or of a peer, is nearly full.
+//! Free disk space: whether the disk of this node, or of a peer, is nearly full.
 //!
-//! Owns the answer to "may a leader take this put". Invariants: leaders ask before they propose
-//! records, and never for anything that must go on (votes, seals, trims, deletes, metadata); what a
-//! silent peer said expires. Must not know groups, or how peers talk.
+//! Invariants: replicas ask before they store records, and never for anything that must go on
+//! (votes, seals, trims, deletes, metadata); what a silent peer said expires. Must not know groups,
+//! or how peers talk.
 
 mod reserve;
 
@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tristream_proto::domain::NodeId;
 
@@ -36,7 +37,7 @@ pub struct Storage {
     pub total_bytes: u64,
     /// Bytes that are kept free.
     pub reserve_bytes: u64,
-    /// Whether puts are refused.
+    /// Whether the disk is nearly full.
     pub is_low: bool,
 }
 
@@ -49,6 +50,7 @@ pub struct FreeSpace {
 #[derive(Default)]
 struct Inner {
     is_low: AtomicBool,
+    measured_low: Notify,
     /// The newest measurement; `None` before the first.
     storage: Mutex<Option<Storage>>,
     /// Peers whose disks are low, and when they last said so.
@@ -99,13 +101,16 @@ impl FreeSpace {
     fn seen(&self, storage: Storage) {
         let was_low = self.inner.is_low.swap(storage.is_low, Ordering::Relaxed);
         *self.inner.storage.lock() = Some(storage);
+        if storage.is_low {
+            self.inner.measured_low.notify_waiters();
+        }
         let Storage { free_bytes, reserve_bytes, .. } = storage;
         match (was_low, storage.is_low) {
             (false, true) => {
                 tracing::warn!(
                     free_bytes,
                     reserve_bytes,
-                    "the disk is nearly full: puts are refused"
+                    "the disk is nearly full: this node stores no new records"
                 );
             }
             (true, false) => tracing::info!(free_bytes, "the disk has space for puts again"),
@@ -116,6 +121,11 @@ impl FreeSpace {
     /// Whether this node's disk is low. This node tells its peers.
     pub fn is_low(&self) -> bool {
         self.inner.is_low.load(Ordering::Relaxed)
+    }
+
+    /// Waits for the next measurement that finds this node's disk low.
+    pub async fn measured_low(&self) {
+        self.inner.measured_low.notified().await;
     }
 
     /// The newest measurement of this node's disk.
@@ -129,7 +139,7 @@ impl FreeSpace {
         if !is_low {
             low.remove(&peer);
         } else if low.insert(peer, Instant::now()).is_none() {
-            tracing::warn!(%peer, "a peer's disk is nearly full: puts are refused");
+            tracing::warn!(%peer, "a peer's disk is nearly full");
         }
     }
 
@@ -138,8 +148,7 @@ impl FreeSpace {
         self.inner.low_peers.lock().get(&peer).is_some_and(|said| said.elapsed() < WORD_LASTS)
     }
 
-    /// Why puts are refused to a group that has a replica here and on the peers that `has_replica` accepts; `None`
-    /// while they are accepted. One low disk is enough.
+    /// Names a low disk, if this node or one of the peers that `has_replica` accepts has one.
     pub fn refusal(&self, has_replica: impl Fn(NodeId) -> bool) -> Option<String> {
         if self.is_low() {
             let of = self.storage().map(|storage| {

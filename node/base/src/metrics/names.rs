@@ -154,6 +154,11 @@ impl Metrics {
             "Nodes that are missing entries they had acknowledged to this node; stop these nodes",
             self.lost_memories.clone(),
         );
+        r.register(
+            "diverged_groups",
+            "Groups whose leader lacks entries that this node knows to be committed",
+            self.diverged_groups.clone(),
+        );
         r.register("queue_depth", "Bytes or entries waiting in a queue", self.queue_depth.clone());
         r.register(
             "on_demand_steps",
@@ -179,12 +184,12 @@ impl Metrics {
         );
         r.register(
             "disk_reserve_bytes",
-            "Free bytes below which puts are refused",
+            "Free bytes below which this node stores no new records",
             self.disk_reserve.clone(),
         );
         r.register(
             "disk_low",
-            "1 while this node refuses puts because its disk is nearly full",
+            "1 while this node stores no new records because its disk is nearly full",
             self.disk_low.clone(),
         );
     }

@@ -168,10 +168,11 @@ async fn run(
             true => sleep(TICK).await,
             false => tasks.tick(pause_between_passes(TICK, groups.count())).await,
         }
-        let misplaced = misplaced(me, &metadata.view(), |group| {
+        let mut misplaced = misplaced(me, &metadata.view(), |group| {
             let leads = groups.leadership(group)?.borrow().leader == Some(me);
             leads.then(|| groups.status(group))?
         });
+        misplaced.retain(|led| !groups.room().is_low_at(led.preferred));
         let Some((group, to)) = balance.look(&misplaced, Instant::now()) else { continue };
         let transfer = |group| timeout(TRANSFER_DEADLINE, groups.transfer_leadership(group, to));
         match transfer(group).await {

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  pick        chooses which segments to drop and which to rewrite; runs the loop
+//!  pressure    chooses further segments while the disk is nearly full
 //!  rewrite     copies what is live in some segments into one new file, group by group
 //!  copy_list   lists the live entries and marks of those segments
 //!  copy        reads and writes them, a portion at a time
@@ -14,6 +15,7 @@
 mod copy;
 mod copy_list;
 pub(super) mod pick;
+mod pressure;
 pub(super) mod relocate;
 mod rewrite;
 

@@ -18,7 +18,8 @@ use tokio::sync::oneshot;
 use tristream_base::tasks::Kind;
 use tristream_proto::domain::GroupId;
 
-use super::{relocate, rewrite};
+use super::rewrite::rewrite_now;
+use super::{pressure, relocate, rewrite};
 use crate::frame::{Frame, What};
 use crate::group::{Dying, keep};
 use crate::segment::footer::Trailer;
@@ -34,7 +35,7 @@ const ENTRY_BYTES_LONG: u64 = 256 << 10;
 const SOURCES_MAX: usize = 8;
 
 /// Segments are dropped once they hold this many bytes together.
-const DROPPED_BYTES_MIN: u64 = 8 * ALIGN_BYTES;
+pub(super) const DROPPED_BYTES_MIN: u64 = 8 * ALIGN_BYTES;
 
 /// Compacts whenever entries may have become useless, until the node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -60,19 +61,25 @@ pub(crate) enum Step {
 
 async fn compact(shared: &Arc<Shared>) -> io::Result<()> {
     // Each segment at most once, so that a pass ends however much is written meanwhile.
-    let mut done = BTreeSet::new();
+    let (mut done, mut pressed) = (BTreeSet::new(), BTreeSet::new());
+    let end = shared.state.lock().next_segment;
     loop {
+        shared.pool.adapt().await;
         let step = plan(&shared.state.lock(), &done, &shared.config);
         match step {
             Some(Step::Drop(segments)) => {
                 done.extend(segments.iter().copied());
                 drop_segments(shared, segments).await?;
             }
-            Some(Step::Rewrite(segments)) => {
+            Some(Step::Rewrite(segments)) if shared.pool.low().is_none() => {
                 done.extend(segments.iter().copied());
                 rewrite(shared, &segments).await?;
             }
-            None => break,
+            Some(Step::Rewrite(_)) | None => {
+                let Some(sequence) = pressure::next(shared, &pressed, end) else { break };
+                pressed.insert(sequence);
+                rewrite_now(shared, &[sequence]).await?;
+            }
         }
     }
     let mut state = shared.state.lock();
@@ -159,12 +166,12 @@ fn is_sparse(known: &Segment, marks: u64) -> bool {
 }
 
 /// Bytes of its blocks.
-fn used_bytes(known: &Segment) -> u64 {
+pub(super) fn used_bytes(known: &Segment) -> u64 {
     known.len - HEADER_BYTES
 }
 
 /// Bytes of its blocks after rewriting.
-fn compact_bytes(known: &Segment, marks: u64) -> u64 {
+pub(super) fn compact_bytes(known: &Segment, marks: u64) -> u64 {
     (known.live_bytes + marks + ALIGN_BYTES).next_multiple_of(ALIGN_BYTES)
 }
 

@@ -38,12 +38,14 @@ use crate::segment::directory::Directory;
 use crate::segment::footer::{self, Trailer};
 use crate::segment::{self, Header};
 use crate::state::{Done, Segment, State, Write};
-use crate::writer::write_footer;
+use crate::writer::{GROWS_BY, write_footer};
 use crate::{Faulty, Shared};
 
-/// The copy leaves free space for so many segments: the one that is being written, and the next. A
-/// full disk would stop votes, too.
+/// A copy that frees little leaves free space for so many segments: the one that is being written,
+/// and the next. A full disk would stop votes, too.
 const SEGMENTS_SPARED: u64 = 2;
+/// A copy that is needed to free space leaves at most one part in so many of a segment.
+const SPARED_PART: u64 = 16;
 
 /// Rewrites these adjacent segments, given oldest first, unless the disk is too full for a copy.
 ///
@@ -61,6 +63,11 @@ pub(crate) async fn rewrite(shared: &Arc<Shared>, sources: &[u64]) -> io::Result
         }
         Err(error) => return trouble(shared, sources, &error),
     }
+    rewrite_now(shared, sources).await
+}
+
+/// Like [`rewrite`], for a caller that has found room for the copy.
+pub(super) async fn rewrite_now(shared: &Arc<Shared>, sources: &[u64]) -> io::Result<()> {
     let shadows = match pick::needed_shadows(shared, sources, &BTreeSet::new()).await {
         Ok(shadows) => shadows,
         Err(error) => return trouble(shared, sources, &error),
@@ -104,14 +111,31 @@ pub(crate) async fn rewrite(shared: &Arc<Shared>, sources: &[u64]) -> io::Result
     Ok(())
 }
 
+/// Whether the copy fits. The pool's spare files give way to one that frees more than it copies.
 fn has_room(shared: &Shared, sources: &[u64]) -> io::Result<bool> {
-    let live: u64 = {
+    let (mut kept, mut used) = (0, 0);
+    {
         let state = shared.state.lock();
-        let known = sources.iter().filter_map(|sequence| state.segments.get(sequence));
-        known.map(|known| known.live_bytes).sum()
-    };
-    let spared = SEGMENTS_SPARED * shared.config.segment_bytes;
-    Ok(shared.disk.space(&shared.config.dir)?.free_bytes >= live + spared)
+        let marks = state.mark_bytes();
+        for known in sources.iter().filter_map(|sequence| state.segments.get(sequence)) {
+            kept += pick::compact_bytes(known, *marks.get(&known.header.sequence).unwrap_or(&0));
+            used += pick::used_bytes(known);
+        }
+    }
+    let has = |bytes| shared.disk.space(&shared.config.dir).map(|it| it.free_bytes >= bytes);
+    if kept * 2 >= used {
+        return has(kept + SEGMENTS_SPARED * shared.config.segment_bytes);
+    }
+    if !has(bytes_needed(shared, kept))? {
+        shared.pool.shed();
+    }
+    has(bytes_needed(shared, kept))
+}
+
+/// The least free space for a copy of `kept` bytes, with its footer and the writes that go on meanwhile.
+pub(super) fn bytes_needed(shared: &Shared, kept: u64) -> u64 {
+    let spared = (kept + 2 * GROWS_BY).min(shared.config.segment_bytes / SPARED_PART);
+    kept + 4 * segment::ALIGN_BYTES + spared
 }
 
 /// Waits until everything queued so far is durable, by an empty write behind it.

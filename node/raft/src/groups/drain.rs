@@ -1,4 +1,5 @@
-//! Draining: this node transfers its leaderships and accepts none, so that it can be stopped without a pause.
+//! Draining: this node transfers its leaderships and accepts none, so that it can be stopped without a pause. A node
+//! with a nearly full disk does the same for the shards that can do without it (`full_disk`).
 //!
 //! Invariant: a drained node still votes, and stands for election when no other replica does. A drain ends by itself,
 //! with its time or with the process. Must not know why the node is drained.
@@ -8,11 +9,15 @@ use std::time::Duration;
 use futures::StreamExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tristream_proto::domain::GroupId;
 
 use super::{Groups, YIELDS_AT_ONCE};
 
 /// The pause between two passes over the groups of a drained node.
 const PAUSE: Duration = Duration::from_millis(250);
+/// The pause between two looks at the disk, and how many of them pass between two reports of the same state to the log.
+const DISK_PAUSE: Duration = Duration::from_millis(200);
+const LOOKS_PER_REPORT: u64 = 5;
 
 impl Groups {
     /// Drains this node for so long from now. Zero ends a drain.
@@ -29,14 +34,42 @@ impl Groups {
 
 /// Runs until the node has closed its groups.
 pub(super) async fn run(
-    mut drains: watch::Receiver<Option<Instant>>,
+    drains: watch::Receiver<Option<Instant>>,
     groups: impl Fn() -> Option<Groups>,
 ) {
+    futures::future::join(drain(drains, &groups), relieve_disk(&groups)).await;
+}
+
+async fn relieve_disk(groups: impl Fn() -> Option<Groups>) {
+    let mut was_low = false;
+    for look in 0_u64.. {
+        let Some(groups) = groups() else { return };
+        if let Some(storage) = groups.room().storage()
+            && (storage.is_low != was_low || look.is_multiple_of(LOOKS_PER_REPORT))
+        {
+            was_low = storage.is_low;
+            groups.inner.log.set_storage(storage);
+        }
+        if was_low {
+            let mut led = groups.transport().claims.groups();
+            led.retain(|id| groups.is_excused(*id));
+            yield_all(&groups, led).await;
+        }
+        let tick = groups.tasks().tick(DISK_PAUSE);
+        drop(groups);
+        tick.await;
+    }
+}
+
+async fn yield_all(groups: &Groups, led: Vec<GroupId>) {
+    let transfer = |id| groups.yield_leadership(id, groups.log(id).state().committed);
+    futures::stream::iter(led).for_each_concurrent(YIELDS_AT_ONCE, transfer).await;
+}
+
+async fn drain(mut drains: watch::Receiver<Option<Instant>>, groups: impl Fn() -> Option<Groups>) {
     while drains.changed().await.is_ok() {
         while let Some(groups) = groups().filter(|groups| !groups.drained_for().is_zero()) {
-            let led = futures::stream::iter(groups.transport().claims.groups());
-            let transfer = |id| groups.yield_leadership(id, groups.log(id).state().committed);
-            led.for_each_concurrent(YIELDS_AT_ONCE, transfer).await;
+            yield_all(&groups, groups.transport().claims.groups()).await;
             sleep(PAUSE).await;
         }
     }

@@ -22,10 +22,19 @@ use crate::types::Types;
 const IDLE: Duration = Duration::from_millis(100);
 /// The pause before a group tries again to reach a member that this node has not learned of yet.
 const UNKNOWN_PAUSE: Duration = Duration::from_millis(200);
+/// The pause before a group considers again to send records to a nearly full peer, and the most pauses between two
+/// attempts while it needs that peer.
+const FULL_PAUSE: Duration = Duration::from_millis(500);
+const FULL_PAUSES_MAX: u32 = 64;
 
-/// When a request of one group to one peer last failed, until the peer has caught up.
+/// The retries of one group at one peer.
 #[derive(Default)]
-pub(super) struct Retry(Mutex<Option<Instant>>);
+pub(super) struct Retry {
+    /// When a request last failed, until the peer has caught up.
+    failed: Mutex<Option<Instant>>,
+    /// For how many pauses the peer has been nearly full and needed.
+    full_pauses: Mutex<u32>,
+}
 
 /// The requests of one `stream_append`. Until one has entries, each is sent as a heartbeat; from then on all go through
 /// one session.
@@ -57,7 +66,10 @@ impl<'s, S> Feed<'s, S> {
 
     fn set_failed(&self, at: Option<Instant>) {
         if let Some(retry) = &self.to.retry {
-            *retry.0.lock() = at;
+            *retry.failed.lock() = at;
+            if at.is_none() {
+                *retry.full_pauses.lock() = 0;
+            }
         }
     }
 }
@@ -80,9 +92,27 @@ impl<S> Drop for Feed<'_, S> {
     }
 }
 
+/// After a failure: whether to skip this attempt, because the peer would decline the records that it reads and sends.
+/// The attempt fails instead of waiting, so that openraft can purge the log and send a snapshot.
+async fn skips_full_peer(to: &Connection) -> bool {
+    let Connection { transport, retry: Some(retry), group, to } = to else { return false };
+    let is_full = || transport.may_decline() && transport.room.is_low_at(*to);
+    if !group.is_shard() || retry.failed.lock().is_none() || !is_full() {
+        return false;
+    }
+    sleep(FULL_PAUSE).await;
+    let mut pauses = retry.full_pauses.lock();
+    if !is_full() || transport.does_without_full(*group) {
+        *pauses = 0;
+        return is_full();
+    }
+    *pauses += 1;
+    !pauses.is_power_of_two() && !pauses.is_multiple_of(FULL_PAUSES_MAX)
+}
+
 /// After a failure: waits until the group may try again, and for its place among those that catch up.
 async fn place_after_failure(to: &Connection) -> Option<SemaphorePermit<'_>> {
-    let failed = (*to.retry.as_ref()?.0.lock())?;
+    let failed = (*to.retry.as_ref()?.failed.lock())?;
     let (arrears, peer) = (&to.link().ok()?.arrears, to.transport.neighbours.get(to.to)?);
     arrears.pause(failed, peer).await;
     arrears.place().await
@@ -105,6 +135,9 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Feed<'_, S> {
     /// The next answer; `None` once the input has ended and every request is answered.
     pub(super) async fn next(&mut self) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
         if self.state == State::New {
+            if skips_full_peer(self.to).await {
+                return Some(Err(unreachable("the peer's disk is nearly full")));
+            }
             self.place = place_after_failure(self.to).await;
         }
         let answer = self.exchange().await?;

@@ -3,6 +3,7 @@
 //! Invariant: a pulse never waits behind the messages of groups. Must not know openraft.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tonic::transport::Channel;
@@ -17,6 +18,7 @@ use tristream_proto::wire;
 
 use super::retry_backlog::Arrears;
 use crate::ack_tracker::Copies;
+use crate::divergence::Diverged;
 use crate::intake::Intake;
 use crate::lost_memory::Acks;
 use crate::peer_liveness::Neighbours;
@@ -26,16 +28,20 @@ use crate::pulse::Claims;
 /// The connections to all peers, shared by all groups of the node.
 pub(crate) struct Transport {
     pub(super) cluster: String,
-    pub(super) me: NodeId,
+    pub(crate) me: NodeId,
     pub(super) peers: PerPeer<Link>,
     /// For how long a follower without readers may remain unaware of a commit.
     pub(super) commit_delay: Duration,
     pub(crate) roster: Roster,
     pub(crate) witness: Witness,
     pub(crate) intake: Intake,
+    pub(crate) diverged: Diverged,
     pub(crate) neighbours: Neighbours,
     pub(crate) claims: Claims,
     pub(crate) copies: Arc<Copies>,
+    pub(crate) room: FreeSpace,
+    /// See [`crate::Groups::allow_declining`].
+    pub(crate) may_decline: AtomicBool,
 }
 
 /// The connections to one peer: `bulk` carries large messages, so that small ones on `control` need not wait.
@@ -101,12 +107,15 @@ impl Transport {
             me,
             peers: PerPeer::new(&roster, link),
             commit_delay,
+            diverged: Diverged::default(),
             neighbours: Neighbours::new(&roster, missed_after),
             roster,
             witness,
             intake: Intake::default(),
             claims: Claims::new(incarnation),
             copies,
+            room: room.clone(),
+            may_decline: AtomicBool::new(false),
         }
     }
 

@@ -143,6 +143,10 @@ impl Feed {
             changed = self.views.changed() => changed.is_ok(),
             // The group was destroyed, or has stopped and is opened again.
             () = self.handle.closed() => false,
+            () = self.handle.left_behind() => {
+                let why = "this node's disk is nearly full; subscribe again to read another replica";
+                return Err(Error::Unavailable(why.to_owned()));
+            }
         };
         if is_open {
             return Ok(());

@@ -107,13 +107,14 @@ impl Router {
         shards: &[&Shard],
         kept: Option<Duration>,
     ) -> BTreeMap<GroupId, Summary> {
-        let here =
-            shards.iter().filter_map(|it| Some((it.group, self.summary_here(it.group, kept)?)));
+        let here = shards.iter().filter(|it| self.complete_replica(it.group).is_ok());
+        let here = here.filter_map(|it| Some((it.group, self.summary_here(it.group, kept)?)));
         let mut found: BTreeMap<GroupId, Summary> = here.collect();
         let candidates = |shard: &&Shard| {
             let (mut nodes, leader) = (self.other_replicas(shard), self.leader_of(shard.group));
             nodes.retain(|node| self.inner.groups.neighbours().responds(*node));
-            nodes.sort_by_key(|node| Some(*node) == leader);
+            let room = self.inner.groups.room();
+            nodes.sort_by_key(|node| (Some(*node) == leader, !room.is_low_at(*node)));
             (shard.group, nodes)
         };
         let missing = shards.iter().filter(|shard| !found.contains_key(&shard.group));

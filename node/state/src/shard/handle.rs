@@ -31,6 +31,7 @@ use super::{
 
 mod encryption;
 mod export;
+mod full_disk;
 pub(super) mod pages;
 mod retirement;
 mod summary;
@@ -362,6 +363,11 @@ impl Handle {
     /// Whether this replica is still being moved here, and may lack any part of the shard.
     pub fn is_learner(&self) -> bool {
         self.inner.group.is_learner()
+    }
+
+    /// See [`tristream_raft::Group::lacks_history`].
+    pub fn lacks_history(&self) -> bool {
+        self.inner.group.lacks_history()
     }
 
     /// The state of the shard's Raft group, as this node sees it.

@@ -48,7 +48,7 @@ export function troubles() {
   const each = (which, words) => heard.filter(which).map(words);
   const deaf = heard.flatMap((zone) => each((other) => other.index > zone.index && (isDeaf(zone, other) || isDeaf(other, zone)), (other) => [zone, other]));
   return [
-    ...each(({ health }) => health?.is_disk_low, ({ name }) => [`The disk of ${name} is nearly full;`, zones.length > 3 ? 'puts to its shards are refused.' : 'puts are refused.']),
+    ...each(({ health }) => health?.is_disk_low, ({ name }) => [`The disk of ${name} is nearly full;`, 'puts to its shards need room in both other zones.']),
     ...silent.map((zone) => [`${zone.name} has not responded for ${lasting(zone.silent_ms)};`, without(zone)]),
     ...zones.filter(({ moves }) => moves).map(ofMoves),
     ...deaf.map(([one, other]) => [`${one.name} and ${other.name} cannot reach each other;`, 'the groups that they lead have two copies.']),

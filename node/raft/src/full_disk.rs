@@ -1,0 +1,151 @@
+//! What a shard does while the disks of some of its voters are nearly full.
+//!
+//! Such a voter is *excused* while the others that respond and have room are a quorum. It then declines record entries
+//! and gives up its leadership, and puts go on without it. Without that quorum the leader refuses puts, and the voter
+//! stores the remaining records in its reserve, because the trims that free its space follow them in the log.
+//!
+//! Invariant: to Raft, a declined entry is a lost message, so a mistake here costs time, never a record. Must not know
+//! what a record is.
+
+use std::sync::atomic::Ordering;
+
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use openraft::EntryPayload;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::raft::AppendEntriesRequest;
+use tristream_proto::domain::{GroupId, NodeId};
+
+use super::group::{Group, Inner};
+use super::membership::is_voter;
+use super::network::Transport;
+use super::quorum::Voters;
+use super::types::{RaftEntry, Types};
+use super::{Groups, Machine, convert};
+
+/// Records leave one part in so many of the reserve free, for the copies that compaction makes.
+const KEPT_PART: u64 = 2;
+/// The same for records that are not committed yet. They are few, and the whole group waits for them.
+const KEPT_PART_UNCOMMITTED: u64 = 16;
+
+type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
+
+impl Groups {
+    /// Sets whether every node can decline records. Until then one nearly full voter stops a shard's puts, because an
+    /// older release would store them until its disk is full.
+    pub fn allow_declining(&self, may: bool) {
+        self.transport().may_decline.store(may, Ordering::Relaxed);
+    }
+
+    /// See [`Groups::allow_declining`].
+    pub fn may_decline(&self) -> bool {
+        self.transport().may_decline()
+    }
+
+    /// Whether this node should not lead a group because of its disk.
+    pub(super) fn is_excused(&self, id: GroupId) -> bool {
+        let open = self.peer(id).filter(|group| id.is_shard() && !group.is_retired());
+        open.is_some_and(|group| self.transport().is_excused(&group.voters()))
+    }
+}
+
+impl Transport {
+    pub(super) fn may_decline(&self) -> bool {
+        self.may_decline.load(Ordering::Relaxed)
+    }
+
+    fn has_room(&self, node: NodeId) -> bool {
+        match node == self.me {
+            true => !self.room.is_low(),
+            false => self.neighbours.responds(node) && !self.room.is_low_at(node),
+        }
+    }
+
+    fn is_excused(&self, voters: &Voters) -> bool {
+        self.room.is_low() && self.may_decline() && voters.is_quorum(|node| self.has_room(node))
+    }
+
+    /// Whether a group that this node leads commits without its nearly full replicas.
+    pub(super) fn does_without_full(&self, group: GroupId) -> bool {
+        self.has_room(self.me) && self.copies.has_partner(group, |node| self.has_room(node))
+    }
+
+    /// Whether one `part` of this node's reserve is free.
+    fn keeps(&self, part: u64) -> bool {
+        self.room.storage().is_none_or(|disk| disk.free_bytes >= disk.reserve_bytes / part)
+    }
+}
+
+impl<M: Machine> Group<M> {
+    /// Why the group takes no more records, if too few of its voters have room for them.
+    pub fn no_room(&self) -> Option<String> {
+        let Inner { room, raft, transport, .. } = &*self.inner;
+        let why = room.refusal(|node| is_voter(raft, node))?;
+        if !transport.may_decline() {
+            return Some(why);
+        }
+        if !self.inner.voters().is_quorum(|node| transport.has_room(node)) {
+            return Some(format!(
+                "{why}, and a second replica is nearly full or does not respond; free disk space and retry"
+            ));
+        }
+        // A nearly full leader goes on for the moment that the transfer takes.
+        (!transport.keeps(KEPT_PART)).then(|| format!("{why}; retry when another node leads"))
+    }
+
+    /// Whether readers should ask another replica, because this one declines records or has not caught up since.
+    pub fn is_left_behind(&self) -> bool {
+        let Inner { room, transport, shared, me, .. } = &*self.inner;
+        let has_declined = shared.has_declined.load(Ordering::Relaxed);
+        if !has_declined && !room.is_low() || self.inner.is_retired() {
+            return false;
+        }
+        let (voters, leader) = (self.inner.voters(), self.inner.leadership.borrow().leader);
+        let has_source = || voters.ids().into_iter().any(|it| transport.neighbours.responds(it));
+        leader != Some(*me) && (transport.is_excused(&voters) || has_declined && has_source())
+    }
+
+    /// Resolves soon after this replica has begun to decline records.
+    pub async fn left_behind(&self) {
+        while !self.is_left_behind() {
+            self.inner.room.measured_low().await;
+        }
+    }
+
+    /// Lets this replica purge up to `index`, to which another one has applied a trim.
+    pub fn trimmed_elsewhere(&self, index: u64) {
+        self.inner.shared.kept_elsewhere_from.fetch_max(index + 1, Ordering::Relaxed);
+    }
+}
+
+impl Inner {
+    /// Ends `requests` before the first one whose records this replica declines.
+    pub(super) fn until_declined(&self, requests: Requests) -> Requests {
+        let (transport, shared) = (self.transport.clone(), self.shared.clone());
+        let (server, is_for_readers) = (self.raft.server_metrics(), self.is_for_readers);
+        let log = self.log.clone();
+        // A new leader finds the end of this log by sending entries that it may have already.
+        let has_new_records = move |entry: &RaftEntry| {
+            matches!(&entry.payload, EntryPayload::Normal(it) if is_for_readers(&it.0))
+                && log.id(entry.log_id.index()) != Some(convert::entry_id(&entry.log_id))
+        };
+        let takes = move |request: &AppendEntriesRequest<Types>| {
+            let last = request.entries.last().map(|entry| entry.log_id);
+            let is_low = transport.room.is_low() && transport.may_decline();
+            if is_low && request.entries.iter().any(&has_new_records) {
+                let voters = Voters::of(server.borrow_watched().membership_config.membership());
+                let is_committed = last <= request.leader_commit;
+                let part = if is_committed { KEPT_PART } else { KEPT_PART_UNCOMMITTED };
+                if transport.is_excused(&voters) || !transport.keeps(part) {
+                    shared.has_declined.store(true, Ordering::Relaxed);
+                    return false;
+                }
+            }
+            if last >= request.leader_commit {
+                shared.has_declined.store(false, Ordering::Relaxed);
+            }
+            true
+        };
+        requests.take_while(move |request| std::future::ready(takes(request))).boxed()
+    }
+}
