@@ -65,7 +65,7 @@ def test_boto3_uses_the_operations_of_firehose(c):
     api.stop_delivery_stream_encryption(**name)
     hidden = "tristream.firehose.managed"
     assert hidden not in c.kinesis.list_streams()["StreamNames"]
-    assert "reserved" in refusal(c.kinesis.create_stream, StreamName=f"{hidden}2")
+    assert "ResourceInUse" in refusal(c.kinesis.create_stream, StreamName=hidden)
     theft = {"DeliveryStreamName": "theft", **c.source(hidden), **to_s3("managed")}
     assert "does not exist" in refusal(api.create_delivery_stream, **theft)
     api.delete_delivery_stream(**name)

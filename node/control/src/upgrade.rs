@@ -1,7 +1,10 @@
-//! Raises the cluster version when every node speaks a newer one, on the node that leads the metadata group.
+//! Raises the cluster version when every node speaks a newer one, on the node that leads the metadata group. That node
+//! also stores the settings that all nodes share, and marks the streams of deliveries that an older version created.
 //!
-//! Invariant: it proposes a version only after every node of the cluster has answered that it speaks this version. Must
-//! not know what a version brings.
+//! Invariant: it proposes a version or settings only after every node of the cluster has responded. Must not know what
+//! the settings mean.
+
+mod agreement;
 
 use std::time::Duration;
 
@@ -10,8 +13,10 @@ use tristream_base::planted;
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_boxed::boxed;
 use tristream_router::router::Router;
-use tristream_state::metadata::cluster_version::{self, FIRST};
+use tristream_state::metadata::cluster_version::{self, AGREEMENT, FIRST};
 use tristream_state::metadata::{self, View};
+
+pub use agreement::Agreement;
 
 /// Pause between two rounds of questions, while some node is away or runs an older program. It doubles from the first
 /// to the second: the last node of a new cluster joins only a moment after the others.
@@ -19,14 +24,13 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Starts the loop, which ends once the cluster has the newest version that this node speaks, and opens the node to clients
-/// as soon as it may.
+/// Starts the loop, and opens the node to clients as soon as it may. [`Agreement::start`] also shares the settings.
 pub fn start(router: Router, metadata: metadata::Handle, tasks: &Tasks) {
     match awaits_first_rise(&metadata) {
         true => tasks.spawn(Kind::Helper, open_to_clients(router.clone(), metadata.clone())),
         false => router.finish_starting(),
     }
-    tasks.spawn(Kind::Helper, run(router, metadata));
+    tasks.spawn(Kind::Helper, run(router, metadata, None));
 }
 
 /// A cluster is founded with the first version, in which a stream would belong to every account and region. One that has
@@ -64,40 +68,60 @@ async fn await_version(router: &Router, metadata: &metadata::Handle) {
     }
 }
 
-async fn run(router: Router, metadata: metadata::Handle) {
+async fn run(router: Router, metadata: metadata::Handle, agreement: Option<Agreement>) {
     let (mut views, mut leader) = (metadata.watch(), metadata.watch_leader());
-    let (newest, mut pause) = (metadata.cluster_version_max(), PAUSE_MIN);
+    let mut pause = PAUSE_MIN;
     loop {
-        let current = views.borrow_and_update().cluster_version;
-        if current >= newest {
-            return;
+        let (view, leads) =
+            (views.borrow_and_update().clone(), leader.borrow_and_update().ready_here);
+        let asks = leads
+            && (view.cluster_version < metadata.cluster_version_max()
+                || agreement.as_ref().is_some_and(|it| it.is_pending(&view)));
+        let marks = leads
+            && view.cluster_version >= AGREEMENT
+            && view.streams.values().any(|stream| stream.awaits_mark());
+        drop(view);
+        if asks {
+            raise(&router, &metadata, agreement.as_ref()).await;
+        } else if let Some(agreement) = &agreement {
+            agreement.end_dispute();
         }
-        if !leader.borrow_and_update().ready_here {
-            let changed = tokio::select! {
-                changed = views.changed() => changed,
-                changed = leader.changed() => changed,
-            };
-            if changed.is_err() {
-                return;
-            }
-            continue;
+        if marks && let Err(error) = router.mark_streams(PROPOSE_DEADLINE).await {
+            tracing::debug!(%error, "cannot mark the streams of deliveries; retrying");
         }
-        let mut spoken = router.cluster_versions_max().await;
-        if planted!(VersionRaisedEarly) {
-            spoken.clear();
+        tokio::select! {
+            biased;
+            () = sleep(pause), if asks || marks => pause = (2 * pause).min(PAUSE_MAX),
+            Ok(()) = views.changed() => {}
+            Ok(()) = leader.changed() => {}
+            else => return,
         }
-        spoken.push(Some(newest));
-        if let Some(to) = cluster_version::next(current, &spoken) {
-            match metadata.raise_cluster_version(to, PROPOSE_DEADLINE).await {
-                Ok(_) => tracing::info!(
-                    from = current,
-                    to,
-                    "all nodes support a newer cluster version: raising it"
-                ),
-                Err(error) => tracing::info!(to, %error, "cannot raise the cluster version yet"),
-            }
+    }
+}
+
+/// Asks all nodes once, and proposes the version and the settings that their responses allow.
+async fn raise(router: &Router, metadata: &metadata::Handle, agreement: Option<&Agreement>) {
+    let others = router.versions_and_settings().await;
+    let mut spoken = Vec::from_iter(others.iter().map(|(_, version, _)| *version));
+    if planted!(VersionRaisedEarly) {
+        spoken.clear();
+    }
+    spoken.push(Some(metadata.cluster_version_max()));
+    let from = metadata.view().cluster_version;
+    let to = cluster_version::next(from, &spoken).unwrap_or(from);
+    let others = others.into_iter().map(|(name, _, settings)| Some((name, settings?)));
+    let agreement = agreement.filter(|_| to >= AGREEMENT);
+    let proposed =
+        match agreement.and_then(|it| it.choose(metadata, others.collect::<Option<_>>()?)) {
+            Some(settings) => metadata.agree(to, settings, PROPOSE_DEADLINE).await,
+            None if to > from => metadata.raise_cluster_version(to, PROPOSE_DEADLINE).await,
+            None => return,
+        };
+    match proposed {
+        Ok(_) if to == from => {}
+        Ok(_) => tracing::info!(from, to, "all nodes support a newer cluster version: raising it"),
+        Err(error) => {
+            tracing::info!(to, %error, "cannot store the cluster version or the settings yet")
         }
-        sleep(pause).await;
-        pause = (2 * pause).min(PAUSE_MAX);
     }
 }

@@ -13,7 +13,7 @@ use tristream_base::memory::LIMIT_BYTES_MIN;
 use tristream_base::quotas::{Figures, Quotas};
 use tristream_proto::domain::{Durability, StreamName};
 use tristream_router::access::parse_networks;
-use tristream_state::metadata::cluster_version;
+use tristream_state::metadata::{SharedSettings, cluster_version};
 
 /// Settings of one node. Only `az`, `data_dir` and `nodes` are required.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,10 +72,10 @@ pub struct Config {
     /// these host names in `Host`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_origins: Vec<String>,
-    /// AWS account id in answers and ARNs: 12 digits.
+    /// AWS account id in answers and ARNs: 12 digits. With the default, the node adopts the cluster's.
     #[serde(default = "account_default")]
     pub account: String,
-    /// AWS region in ARNs.
+    /// AWS region in ARNs. With the default, the node adopts the cluster's.
     #[serde(default = "region_default")]
     pub region: String,
     /// Timeouts of Raft.
@@ -262,11 +262,11 @@ impl Default for Log {
 }
 
 fn account_default() -> String {
-    "000000000000".to_owned()
+    SharedSettings::default().account
 }
 
 fn region_default() -> String {
-    "us-east-1".to_owned()
+    SharedSettings::default().region
 }
 
 fn iterator_seconds_default() -> u64 {
@@ -384,6 +384,11 @@ impl Config {
             "settings have no address for the node {name} in {az}: add --advertise, or an entry in `nodes`"
         );
         Ok(())
+    }
+
+    /// This node's own values of the settings that the cluster stores.
+    pub(crate) fn shared(&self) -> SharedSettings {
+        SharedSettings::new(&self.account, &self.region, self.retention_override_seconds)
     }
 
     /// This node's name.

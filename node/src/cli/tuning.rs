@@ -14,8 +14,8 @@ use tristream_server::config::Config;
 /// The flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 pub(super) struct Tuning {
-    /// 12-digit account ID for callers whose access key is not an account ID. By default
-    /// 000000000000.
+    /// 12-digit account ID for callers whose access key is not an account ID. By default the one that the
+    /// cluster has stored, or 000000000000 in a new cluster.
     #[arg(long, env = "TRISTREAM_ACCOUNT", value_name = "ID", value_parser = account)]
     pub(super) account: Option<String>,
     /// Allow web pages from this origin (https://app.example) or host name (app.example) to use the

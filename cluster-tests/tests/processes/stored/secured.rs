@@ -113,6 +113,9 @@ async fn compare(
 
     command::stdout(&mut cluster.tristream("put orders new --key new"), LIMIT).await?;
     ensure!(sorted_records(cluster).await?.len() == records.len() + 1);
+    let listed = secured::sdk(cluster, ZONES[0])?.list_streams().send().await?;
+    let is_shown = listed.stream_names().iter().any(|name| name == "tristream.firehose.archive");
+    ensure!(!is_shown, "the stream of the delivery has become an ordinary one");
     Ok(())
 }
 

@@ -12,6 +12,7 @@ use tristream_base::witness::Witness;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{Durability, NodeId};
 use tristream_proto::wire;
+use tristream_state::metadata::SharedSettings;
 
 /// The identity that this node shows to peers; the peer service has a clone.
 #[derive(Clone)]
@@ -19,6 +20,7 @@ pub struct SelfPortrait {
     identity: Arc<RwLock<Identity>>,
     pub(super) cluster_version_max: u32,
     durability: Durability,
+    settings: Vec<u8>,
     witness: Witness,
     is_rejoining: bool,
     /// `None` if the node is named after its zone.
@@ -32,6 +34,7 @@ impl SelfPortrait {
             identity: Arc::new(RwLock::new(identity)),
             cluster_version_max,
             durability: Durability::default(),
+            settings: Vec::new(),
             witness: Witness::default(),
             is_rejoining: false,
             address: None,
@@ -52,6 +55,11 @@ impl SelfPortrait {
     /// Also shows the name of a node that is not named after its zone.
     pub fn at(self, address: Option<Address>) -> SelfPortrait {
         SelfPortrait { address, ..self }
+    }
+
+    /// Also shows this node's own values of the settings that the cluster stores.
+    pub fn set_to(self, settings: &SharedSettings) -> SelfPortrait {
+        SelfPortrait { settings: settings.to_json(), ..self }
     }
 
     /// The current identity.
@@ -92,8 +100,10 @@ impl SelfPortrait {
             node: identity.node().unwrap_or_default().0,
             successors: identity.successors.iter().map(Into::into).collect(),
             is_opening: !self.witness.is_open(),
+            shared_settings: self.settings.clone().into(),
             remembered: None,
             is_duplicate: false,
+            impairment: String::new(),
             holds_data: holds_data && founding.is_none(),
             is_restored: founding.is_some_and(|f| f.is_restored),
             name: self.address.as_ref().map(|it| it.name.clone()).unwrap_or_default(),

@@ -23,6 +23,7 @@ pub(super) async fn run(metadata: &metadata::Handle, router: &Router, day: Optio
     loop {
         let mut failed = None;
         let (view, mut summaries) = (metadata.view(), BTreeMap::new());
+        let day = view.day_or(day);
         for stream in view.streams.values().filter(|stream| is_served(stream)) {
             let closed: Vec<&Shard> =
                 stream.map.shards().iter().filter(|it| !it.is_open()).collect();

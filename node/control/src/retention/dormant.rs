@@ -54,7 +54,8 @@ impl Dormant {
 
     /// The newest entry of the shard's expired records, if it has any.
     fn expired(&self, stream: &Stream, shard: &shard::Handle) -> Option<u64> {
-        let held = self.router.ages().held(shard.shard().group, stream.kept(self.day));
+        let kept = stream.kept(self.router.view().day_or(self.day));
+        let held = self.router.ages().held(shard.shard().group, kept);
         due::trim(&shard.retained(), held).filter(|_| stream.status != StreamStatus::Deleting)
     }
 
@@ -66,7 +67,8 @@ impl Dormant {
         let shard = timeout(STEP_DEADLINE, self.led_here(group)).await.ok()??;
         let fresh = self.router.fresh_view().await;
         let stream = fresh.view.streams.get(&name).filter(|_| fresh.is_confirmed)?;
-        let upto = shard.trim(self.expired(stream, &shard)?, STEP_DEADLINE).await.ok()?;
+        let upto = self.expired(stream, &shard)?;
+        let upto = shard.expire(upto, fresh.view.cluster_version, STEP_DEADLINE).await.ok()?;
         self.metrics.observe_trim();
         Some(upto)
     }

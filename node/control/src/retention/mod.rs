@@ -16,6 +16,7 @@
 
 mod dormant;
 mod due;
+mod left_behind;
 mod seed;
 
 use std::collections::BTreeMap;
@@ -71,6 +72,7 @@ pub fn start(mut parts: Parts, tasks: &Tasks) {
         Kind::Helper,
         dormant::Dormant { router, metrics, day: parts.day }.run(tasks.clone()),
     );
+    tasks.spawn(Kind::Helper, left_behind::run(parts.router.clone(), tasks.clone()));
     let seeds = Seeds::new(std::mem::take(&mut parts.without_ages));
     let (memory, saved) = (BTreeMap::new(), Instant::now());
     let retention = Retention { parts, memory, seeds, saved, fails_to_save: false };
@@ -198,7 +200,7 @@ impl Retention {
             due = self.expired();
         }
         let trim = |(group, handle, upto): (GroupId, shard::Handle, u64)| async move {
-            match handle.trim(upto, STEP_DEADLINE).await {
+            match handle.expire(upto, router.view().cluster_version, STEP_DEADLINE).await {
                 Ok(upto) => {
                     metrics.observe_trim();
                     tracing::debug!(%group, upto, "trimmed");
@@ -279,7 +281,7 @@ impl Retention {
 fn kept(view: &View, day: Option<Duration>) -> impl Iterator<Item = (GroupId, Duration)> {
     let alive = view.streams.values().filter(|stream| stream.status != StreamStatus::Deleting);
     let of_stream = move |stream: &Arc<Stream>| {
-        let kept = stream.kept(day);
+        let kept = stream.kept(view.day_or(day));
         stream.all_shards().map(|shard| (shard.group, kept)).collect::<Vec<_>>()
     };
     alive.flat_map(of_stream)

@@ -6,7 +6,7 @@
 use http::request::Parts;
 use tristream_aws::Exception;
 use tristream_boxed::boxed;
-use tristream_proto::domain::{DIRECT_PUT_PREFIX, is_job_group};
+use tristream_proto::domain::is_job_group;
 use tristream_proto::sigv4::ROLE_HEADER;
 use tristream_security::directory::ROLE_PREFIX;
 use tristream_state::metadata::View;
@@ -62,15 +62,17 @@ impl Guard {
     }
 
     /// Whether a worker needs this for its own purposes, so that the role's policies, as written for AWS, do not allow it.
-    pub(super) fn is_part_of_job(&self, principal: &Principal, need: &Need) -> bool {
+    pub(super) fn is_part_of_job(&self, view: &View, principal: &Principal, need: &Need) -> bool {
         let Resource::Stream(stream, part) = &need.resource else { return false };
-        let owner = stream.scope().map_or(&*self.parts.account, |(owner, _)| owner);
+        let (owner, _) = stream.scope().unwrap_or(self.home(view));
         principal.runs_jobs
             && owner == principal.account
             && match (&*need.action, part) {
                 ("tristream:UseGroup", Part::Group(group)) => is_job_group(group),
                 ("kinesis:ListShards", _) => true,
-                ("kinesis:GetRecords", _) => stream.plain().starts_with(DIRECT_PUT_PREFIX),
+                ("kinesis:GetRecords", _) => {
+                    view.streams.get(stream).is_some_and(|it| it.is_of_delivery())
+                }
                 _ => false,
             }
     }

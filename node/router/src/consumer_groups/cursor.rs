@@ -96,7 +96,7 @@ impl ConsumerGroups {
         let stream = view.streams.values().find(|stream| stream.incarnation == member.incarnation);
         let stream = stream.ok_or(Error::StreamNotFound(member.stream))?;
         let (account, region) = &self.inner.home;
-        Key::new(&stream.name, stream.incarnation, &member.group, (account, region))
+        Key::new(&stream.name, stream.incarnation, &member.group, view.home_or(account, region))
     }
 }
 

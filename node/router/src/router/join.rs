@@ -12,7 +12,7 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 use tristream_raft::ProposeError;
-use tristream_state::metadata::{Command, Outcome, cluster_version};
+use tristream_state::metadata::{Command, Outcome, SharedSettings, cluster_version};
 
 use super::Router;
 use super::status::spoken;
@@ -98,6 +98,23 @@ impl Router {
         self.inner.roster.learn(&view.successors, &view.layout.removed);
     }
 
+    /// The name of each other node. If it responds, also the newest cluster version that it speaks, and its own values
+    /// of the settings that the cluster stores.
+    #[boxed]
+    pub async fn versions_and_settings(
+        &self,
+    ) -> Vec<(String, Option<u32>, Option<SharedSettings>)> {
+        let row = |(member, found): (Member, Option<wire::ProbeResponse>)| {
+            let version = found.as_ref().map(|it| spoken(it.cluster_version_max));
+            (
+                member.name,
+                version,
+                found.and_then(|it| SharedSettings::from_json(&it.shared_settings)),
+            )
+        };
+        self.probe_others().await.into_iter().map(row).collect()
+    }
+
     /// Says why the applicant cannot become `new`, if it cannot.
     async fn check_applicant(&self, members: &Members, new: &Successor) -> Result<(), String> {
         let (groups, member) = (&self.inner.groups, members.member_for(new));
@@ -134,14 +151,20 @@ impl Router {
         if let Some(absent) = partners.into_iter().flatten().find(is_absent) {
             return Err(format!(
                 "{name} shares shards with {}, which does not respond, so they would lose their majority: start one \
-                 of the two with its own directory",
+                 of the two with its own directory, or run `tristream recover` if both are gone for good",
                 members.name_of(absent)
             ));
         }
-        if self.inner.forward.nonce_at(&member, PROBE_TIME).await.as_ref() != Some(&new.nonce) {
+        let found = self.inner.forward.probe_at(&member, PROBE_TIME).await;
+        let Some(found) = found.filter(|found| found.nonce == new.nonce) else {
             return Err(format!(
                 "the other nodes look for {name} at {peer}, which does not lead to this node"
             ));
+        };
+        if let Some((stored, own)) =
+            view.shared.as_ref().zip(SharedSettings::from_json(&found.shared_settings))
+        {
+            stored.check_applicant(&own)?;
         }
         let voters = groups.status(GroupId::META).map(|status| status.members).unwrap_or_default();
         let is_pending = |node: &NodeId| {

@@ -20,6 +20,7 @@ use tristream_state::metadata::{
 use super::attempt::{AttemptError, at_leader};
 use super::route::{Route, Search};
 use super::{Error, NewStream, Router};
+use crate::consumer_groups::jobs;
 
 /// How long a read of the metadata waits for a confirmed view. After that the local view must do.
 const FRESH_TIME: Duration = Duration::from_millis(500);
@@ -59,6 +60,10 @@ impl Fresh {
         }
         Ok(found)
     }
+}
+
+fn has_marks(view: &View) -> bool {
+    view.cluster_version >= metadata::cluster_version::AGREEMENT
 }
 
 impl Router {
@@ -147,22 +152,72 @@ impl Router {
 
     /// Creates a stream (status CREATING) and waits until this node's view has it.
     #[boxed]
-    pub async fn create_stream(&self, stream: NewStream, deadline: Duration) -> Result<(), Error> {
+    pub async fn create_stream(
+        &self,
+        mut stream: NewStream,
+        deadline: Duration,
+    ) -> Result<(), Error> {
         if stream.name.plain().starts_with(DIRECT_PUT_PREFIX) {
-            return Err(Error::Invalid(format!(
-                "names that begin with {DIRECT_PUT_PREFIX} are reserved"
-            )));
+            if !has_marks(&*self.confirmed_view().await?) {
+                return Err(Error::Invalid(format!(
+                    "names that begin with {DIRECT_PUT_PREFIX} are reserved until all nodes are upgraded"
+                )));
+            }
+            // A delivery whose stream was deleted would read the new one.
+            if jobs::direct_put_streams(self).await?.contains(&stream.name) {
+                return judge(Outcome::AlreadyExists, stream.name);
+            }
+            stream.settings.is_of_delivery = Some(false);
         }
-        self.create_own_stream(stream, deadline).await
+        self.create(stream, deadline).await
     }
 
-    /// The same, also for the hidden stream of a delivery.
+    /// The same, except that a name with the prefix of deliveries gives the hidden stream of a delivery.
     #[boxed]
     pub async fn create_own_stream(
         &self,
-        stream: NewStream,
+        mut stream: NewStream,
         deadline: Duration,
     ) -> Result<(), Error> {
+        if stream.name.plain().starts_with(DIRECT_PUT_PREFIX) && has_marks(&self.view()) {
+            stream.settings.is_of_delivery = Some(true);
+        }
+        self.create(stream, deadline).await
+    }
+
+    /// Marks each stream of an older version that is named like a delivery's, by whether that delivery exists.
+    #[boxed]
+    pub async fn mark_streams(&self, deadline: Duration) -> Result<(), Error> {
+        let (view, owned) = (self.confirmed_view().await?, jobs::direct_put_streams(self).await?);
+        for stream in view.streams.values().filter(|stream| stream.awaits_mark()) {
+            self.mark_stream(stream, owned.contains(&stream.name), deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Records whether a stream belongs to a delivery, if the cluster version allows that.
+    #[boxed]
+    pub async fn mark_stream(
+        &self,
+        stream: &Stream,
+        is_of_delivery: bool,
+        deadline: Duration,
+    ) -> Result<(), Error> {
+        let (name, incarnation) = (stream.name.clone(), stream.incarnation);
+        if stream.settings.is_of_delivery == Some(is_of_delivery)
+            || !has_marks(&*self.confirmed_view().await?)
+        {
+            return Ok(());
+        }
+        self.change(
+            Command::MarkStream { name, incarnation, is_of_delivery },
+            stream.name.clone(),
+            deadline,
+        )
+        .await
+    }
+
+    async fn create(&self, stream: NewStream, deadline: Duration) -> Result<(), Error> {
         let NewStream { name, shard_count, mode, record_bytes_max, tags, settings } = stream;
         // The version may have risen since the caller asked for the settings.
         if self.is_starting() || settings.regional != self.settings_at_first().regional {
@@ -355,14 +410,16 @@ impl Router {
         self.inner.metadata.propose(command, deadline).await
     }
 
-    /// Refuses to create a stream while all disks of a zone are nearly full. The metadata leader knows the state of all
+    /// Refuses to create a stream while all disks of two zones are nearly full. The metadata leader knows the state of all
     /// disks, any other node at least that of its own.
     pub fn check_room(&self, command: &Command) -> Result<(), Error> {
         let (room, members) = (self.inner.groups.room(), self.members());
         let is_low = |node| if node == members.me { room.is_low() } else { room.is_low_at(node) };
         let is_full =
             |zone: &str| members.members.iter().all(|it| it.az != zone || is_low(it.node));
-        let lacks_room = members.zones().into_iter().any(is_full);
+        let full_zones = members.zones().into_iter().filter(|zone| is_full(zone)).count();
+        let tolerated = if self.inner.groups.may_decline() { members.zones().len() / 2 } else { 0 };
+        let lacks_room = full_zones > tolerated;
         match (command, room.refusal(|_| true).filter(|_| lacks_room)) {
             (Command::CreateStream { .. }, Some(why)) => Err(Error::StorageFull(why)),
             _ => Ok(()),

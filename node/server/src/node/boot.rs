@@ -65,6 +65,7 @@ pub(super) struct Boot {
     pub(super) keeper: Arc<Keeper>,
     pub(super) guard: Arc<Guard>,
     pub(super) rpc: rpc::Slots,
+    pub(super) recovery: rpc::RecoveryService,
     pub(super) api: watch::Sender<Option<Arc<Api>>>,
     pub(super) ready: watch::Sender<Result<(), String>>,
     pub(super) floors: Arc<OnceLock<Floors>>,
@@ -108,6 +109,7 @@ fn remove_old_tables(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
 impl Boot {
     /// Starts the floors one after the other, then watches readiness until the node stops.
     pub(super) async fn run(self) -> anyhow::Result<()> {
+        let is_new = self.portrait.identity().founding.is_none();
         let (peers, log) = self.enter().await?;
         let members = peers.roster().now();
         let in_log = log.groups();
@@ -152,6 +154,9 @@ impl Boot {
             false => Seed::Founders(&founders),
         };
         let metadata = metadata::Handle::open_from(&groups, seed, newest).await?;
+        if let Some(stored) = &metadata.view().shared {
+            stored.check_member(&self.config.shared()).map_err(anyhow::Error::msg)?;
+        }
         if let Some(floors) = self.floors.get() {
             let _ = floors.view.set((members.me, metadata.watch()));
         }
@@ -251,7 +256,6 @@ impl Boot {
         }
         steps::watch(self.world.clock.clone(), self.metrics.clone(), &self.tasks);
         self.tasks.spawn(Kind::Helper, router.clone().keep_encrypted());
-        upgrade::start(router.clone(), metadata.clone(), &self.tasks);
         retention::start(
             retention::Parts {
                 router: router.clone(),
@@ -278,12 +282,32 @@ impl Boot {
             consumer_bytes_per_second: (self.config.quotas.figures())
                 .map(|figures| figures.consumer_bytes_per_second),
         };
-        self.api.send_replace(Some(Arc::new(api)));
+        self.serve(api, is_new, &router, &metadata);
         let groups_open = placement.groups_open;
         readiness::Watcher { groups, metadata, groups_open, router }
             .run(&self.ready, &self.tasks)
             .await;
         Ok(())
+    }
+
+    /// Opens the API, with the cluster's account and region in place of the node's. `is_new` tells whether the node has
+    /// entered its cluster at this start.
+    fn serve(&self, api: Api, is_new: bool, router: &Router, metadata: &metadata::Handle) {
+        let (slot, members) = (self.api.clone(), router.members());
+        let adopt = move |shared: &metadata::SharedSettings| {
+            let (account, region) = (shared.account.clone(), shared.region.clone());
+            slot.send_replace(Some(Arc::new(Api { account, region, ..api.clone() })));
+        };
+        let has_joined = is_new && members.is_successor(members.me);
+        let founding = self.portrait.identity().founding.filter(|_| is_new && !has_joined);
+        let is_restored = founding.is_some_and(|it| it.is_restored);
+        upgrade::Agreement::new(
+            self.config.shared(),
+            has_joined,
+            is_restored,
+            self.metrics.clone(),
+        )
+        .start(router.clone(), metadata.clone(), adopt, &self.tasks);
     }
 
     fn start_lag(&self, router: Router, day: Option<Duration>) {

@@ -70,7 +70,7 @@ pub(super) fn apply(
         if let Some((_, harm)) = FIXED.iter().find(|(fixed, _)| *fixed == key) {
             let old = old.map_or(format!("no {key}"), |value| format!("{key} = {value}"));
             bail!(
-                "the cluster was created with {old}, and if {flag} changed that, {harm}: \
+                "the saved settings have {old}, and if {flag} changed that, {harm}: \
                  omit the flag, edit the files of all nodes, or choose another --data-dir"
             );
         }

@@ -17,6 +17,7 @@ use super::change::Change;
 use super::cluster_version;
 use super::placement::{Health, Order};
 use super::settings::Settings;
+use super::shared_settings::SharedSettings;
 use super::view::{Goal, StreamMode};
 
 /// A change of the metadata.
@@ -181,6 +182,23 @@ pub enum Command {
         /// The new version, which every node speaks.
         to: u32,
     },
+    /// Stores the settings that all nodes use. It also raises the cluster version, so that a new cluster never serves
+    /// without them.
+    Agree {
+        /// A version that every node speaks.
+        version: u32,
+        /// The values.
+        settings: SharedSettings,
+    },
+    /// Records whether a stream of an older version belongs to a delivery. One that does stays so.
+    MarkStream {
+        /// The stream.
+        name: StreamName,
+        /// Which of that name.
+        incarnation: Incarnation,
+        /// See [`Settings::is_of_delivery`].
+        is_of_delivery: bool,
+    },
     /// Admits a node in place of a lost one. From here on, every replica of the lost node is to be moved to it.
     AdmitNode {
         /// The new node. A nonce that was admitted before keeps its id.
@@ -259,6 +277,11 @@ impl Command {
     /// The first cluster version whose nodes know the command.
     pub fn since(&self) -> u32 {
         match self {
+            Command::Agree { version, .. } => cluster_version::AGREEMENT.max(*version),
+            Command::MarkStream { .. }
+            | Command::CreateStream {
+                settings: Settings { is_of_delivery: Some(_), .. }, ..
+            } => cluster_version::AGREEMENT,
             Command::CreateStream { name, settings, .. }
                 if name.scope().is_some() || !settings.is_default() =>
             {

@@ -22,6 +22,7 @@ use super::command::{Command, Outcome};
 use super::placement::Layout;
 use super::security::Security;
 use super::settings::Commitment;
+use super::shared_settings::SharedSettings;
 use super::view::{Stream, Tables, View};
 
 /// State of the metadata group on this node.
@@ -59,6 +60,8 @@ struct Checkpoint {
     security: Arc<Security>,
     #[serde(default, skip_serializing_if = "Layout::is_empty")]
     layout: Arc<Layout>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    shared: Option<Arc<SharedSettings>>,
     streams: Vec<Arc<Stream>>,
 }
 
@@ -165,6 +168,7 @@ impl raft::Machine for Machine {
             tables: view.tables.clone(),
             security: view.security.clone(),
             layout: view.layout.clone(),
+            shared: view.shared.clone(),
             streams: view.streams.values().cloned().collect(),
         };
         let bytes = serde_json::to_vec(&checkpoint).map_err(|it| MachineError(it.to_string()))?;
@@ -200,6 +204,7 @@ impl raft::Machine for Machine {
             tables: from.tables,
             security: from.security,
             layout: from.layout,
+            shared: from.shared,
         }));
         Ok(())
     }

@@ -11,6 +11,7 @@ mod apply;
 mod change;
 pub mod cluster_version;
 mod command;
+pub mod continuation;
 mod data_keys;
 mod machine;
 pub mod offline;
@@ -20,6 +21,7 @@ mod rebuild_tests;
 pub mod rescale_plan;
 mod security;
 mod settings;
+mod shared_settings;
 mod size;
 #[cfg(test)]
 mod testing;
@@ -50,6 +52,7 @@ pub use placement::{Health, Layout, Move, Node, Order, Reason};
 pub use rescale_plan as plan;
 pub use security::Security;
 pub use settings::{Commitment, Consumer, Distribution, Settings, ShardMetric};
+pub use shared_settings::SharedSettings;
 pub use size::is_full;
 pub use view::{Goal, Reshard, Stream, StreamMode, StreamStatus, Tables, View};
 
@@ -150,6 +153,17 @@ impl Handle {
         deadline: Duration,
     ) -> Result<(u64, Outcome), ProposeError> {
         self.propose_known(&Command::RaiseClusterVersion { to }, deadline).await
+    }
+
+    /// Like [`Handle::raise_cluster_version`], and stores the settings that all nodes use.
+    #[boxed]
+    pub async fn agree(
+        &self,
+        version: u32,
+        settings: SharedSettings,
+        deadline: Duration,
+    ) -> Result<(u64, Outcome), ProposeError> {
+        self.propose_known(&Command::Agree { version, settings }, deadline).await
     }
 
     async fn propose_known(

@@ -34,6 +34,9 @@ pub struct Settings {
     pub warm_mib_per_second: Option<u32>,
     /// The registered consumers, by name.
     pub consumers: Vec<Consumer>,
+    /// Whether the stream holds the records of a DirectPut delivery. If this is absent, its name decides.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_of_delivery: Option<bool>,
 }
 
 /// Who decides the shard of a record.

@@ -127,6 +127,8 @@ fn may_grow(command: &Command) -> bool {
         | Command::CreateTables { .. }
         | Command::AdoptSecret { .. }
         | Command::Enforce
+        | Command::Agree { .. }
+        | Command::MarkStream { .. }
         // The directory has limits of its own.
         | Command::ChangeAccess { .. }
         | Command::RaiseClusterVersion { .. } => false,

@@ -10,13 +10,15 @@ use serde::{Deserialize, Serialize};
 use tristream_base::members::{Successor, succession};
 use tristream_proto::domain::limits::{ACCOUNT_SHARDS_MAX, RETENTION_HOURS_DEFAULT};
 use tristream_proto::domain::{
-    HashKey, Incarnation, MapVersion, NodeId, Shard, ShardId, ShardMap, StreamName, Timestamp,
+    DIRECT_PUT_PREFIX, HashKey, Incarnation, MapVersion, NodeId, Shard, ShardId, ShardMap,
+    StreamName, Timestamp,
 };
 
 use super::cluster_version;
 use super::placement::Layout;
 use super::security::Security;
 use super::settings::{Commitment, Settings};
+use super::shared_settings::SharedSettings;
 
 /// Everything the metadata group knows, as of one applied entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +47,8 @@ pub struct View {
     pub tables: Option<Tables>,
     /// The secret, the stage and the users.
     pub security: Arc<Security>,
+    /// The settings that all nodes use. Until they are stored, each node uses its own.
+    pub shared: Option<Arc<SharedSettings>>,
 }
 
 /// Where the group of the lease tables is.
@@ -72,11 +76,24 @@ impl Default for View {
             move_bytes_per_second: None,
             tables: None,
             security: Arc::default(),
+            shared: None,
         }
     }
 }
 
 impl View {
+    /// The cluster's own account and region, or the node's until they are stored.
+    pub fn home_or<'a>(&'a self, account: &'a str, region: &'a str) -> (&'a str, &'a str) {
+        self.shared.as_ref().map_or((account, region), |it| (&it.account, &it.region))
+    }
+
+    /// The cluster's `day` for [`Stream::kept`], or the node's until it is stored.
+    pub fn day_or(&self, own: Option<Duration>) -> Option<Duration> {
+        self.shared
+            .as_ref()
+            .map_or(own, |it| it.retention_override_seconds.map(Duration::from_secs))
+    }
+
     /// The stream that a caller of an account and region means by its name. Streams of older programs, which told neither
     /// apart, are found from all of them.
     pub fn stream(&self, name: &StreamName) -> Option<&Arc<Stream>> {
@@ -215,6 +232,16 @@ impl Stream {
     /// For how long its records are kept. Tests replace the 24 hours of a `day`, and so all periods in proportion.
     pub fn kept(&self, day: Option<Duration>) -> Duration {
         day.unwrap_or(DAY).saturating_mul(self.retention_hours) / RETENTION_HOURS_DEFAULT
+    }
+
+    /// Whether it holds the records of a DirectPut delivery.
+    pub fn is_of_delivery(&self) -> bool {
+        self.settings.is_of_delivery.unwrap_or_else(|| self.awaits_mark())
+    }
+
+    /// Whether only its name suggests that it belongs to a delivery.
+    pub fn awaits_mark(&self) -> bool {
+        self.settings.is_of_delivery.is_none() && self.name.plain().starts_with(DIRECT_PUT_PREFIX)
     }
 
     /// Version of the shard map.

@@ -5,7 +5,7 @@ use tristream_aws::Exception;
 use tristream_jobs::{Fields, Invalid, Job, Kind, description};
 
 use super::{arn, direct_put, not_found};
-use crate::services::jobs::{Failure, JobCall, Output, add_tags};
+use crate::services::jobs::{Failure, JobCall, Output, add_tags, listed_tags};
 
 const TYPES: [&str; 4] = ["DirectPut", "KinesisStreamAsSource", "MSKAsSource", "DatabaseAsSource"];
 
@@ -44,17 +44,22 @@ pub(super) async fn create(call: &JobCall<'_>) -> Output {
     let (is_direct, key) = (source.is_null(), direct_put::key(&encryption)?);
     let kind = Kind::Delivery { source, destination, configuration, encryption };
     let mut job = call.new_job(arn, name, stream, kind);
-    add_tags(&mut job, tags(&fields)?)?;
+    add_tags(&mut job, listed_tags(&fields)?)?;
     call.check(&job).await?;
-    if is_direct {
-        direct_put::create_stream(call, &job.stream, key).await?;
-    }
+    let own = match is_direct {
+        true => Some(direct_put::create_stream(call, &job.stream, key).await?),
+        false => None,
+    };
     if let Err(failure) = call.put(&mut job, None).await {
         // Puts must not be accepted without a delivery.
         if is_direct && matches!(&failure, Failure::Other(it) if it.status.is_client_error()) {
             direct_put::delete_stream(call, &job.stream).await?;
         }
         return Err(failure);
+    }
+    if let Some(stream) = own {
+        // If the cluster version rose during this call, the stream was taken for an ordinary one.
+        call.jobs.router().mark_stream(&stream, true, direct_put::DEADLINE).await?;
     }
     call.jobs.begin(&job, job.start()).await;
     Ok(output)
@@ -63,7 +68,7 @@ pub(super) async fn create(call: &JobCall<'_>) -> Output {
 pub(super) async fn delete(call: &JobCall<'_>) -> Output {
     let (name, job) = (name(call)?, call.jobs.get(&arn(call.caller, name(call)?)).await?);
     if let Some(job) = &job {
-        call.jobs.delete(job).await?;
+        call.delete(job).await?;
     }
     // A call that was interrupted may have left the stream without its delivery.
     direct_put::delete_stream(call, &direct_put::stream_name(call.api, call.caller, name)?).await?;
@@ -145,7 +150,7 @@ pub(super) async fn list_tags(call: &JobCall<'_>) -> Output {
 }
 
 pub(super) async fn tag(call: &JobCall<'_>) -> Output {
-    call.tag(&named(call).await?, tags(&Fields::new(&call.input))?, &[]).await
+    call.tag(&named(call).await?, listed_tags(&Fields::new(&call.input))?, &[]).await
 }
 
 pub(super) async fn untag(call: &JobCall<'_>) -> Output {
@@ -170,11 +175,4 @@ fn name<'a>(call: &'a JobCall<'_>) -> Result<&'a str, Invalid> {
 
 fn kind(job: &Job) -> &'static str {
     if job.is_direct_put() { "DirectPut" } else { "KinesisStreamAsSource" }
-}
-
-fn tags(fields: &Fields<'_>) -> Result<Vec<(String, String)>, Invalid> {
-    let tag = |tag: &Fields<'_>| {
-        Ok((tag.at("Key").required()?.to_owned(), tag.at("Value").text()?.unwrap_or("").to_owned()))
-    };
-    fields.at("Tags").items(50)?.iter().map(tag).collect()
 }

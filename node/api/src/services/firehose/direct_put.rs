@@ -27,7 +27,7 @@ const RECORD_BYTES_MAX: usize = 1_024_000;
 const BATCH_RECORDS_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// How long a change of the stream may take.
-const DEADLINE: Duration = Duration::from_secs(10);
+pub(super) const DEADLINE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn put(context: &Context<'_>, caller: Caller<'_>, mut input: Members) -> Outcome {
@@ -59,7 +59,7 @@ async fn store(
     let (api, name) = (context.cluster()?, input.peek("DeliveryStreamName").unwrap_or_default());
     let data = data(records)?;
     let stream = api.streams.stream(&stream_name(api, caller, name)?).await?;
-    let Some(stream) = stream.filter(|stream| stream.status != StreamStatus::Deleting) else {
+    let Some(stream) = stream.filter(|stream| is_own(stream)) else {
         let jobs = JobCall::new(context, caller, &Members::new())?.jobs;
         let job = jobs.get(&arn(caller, name)).await?.filter(|job| !job.is_direct_put());
         return Err(job.map_or_else(|| not_found(caller, name), |_| has_source()));
@@ -147,15 +147,23 @@ pub(super) async fn create_stream(
     call: &JobCall<'_>,
     name: &StreamName,
     key: Option<String>,
-) -> Result<(), Failure> {
+) -> Result<Arc<Stream>, Failure> {
     let (router, until) = (call.jobs.router(), Instant::now() + DEADLINE);
     while Instant::now() < until {
-        match router.confirmed_view().await?.streams.get(name) {
+        match router.confirmed_view().await?.stream(name) {
+            Some(stream) if stream.status == StreamStatus::Deleting => sleep(PAUSE).await,
+            Some(stream) if !stream.is_of_delivery() || stream.name != *name => {
+                return Err(Failure::Exists(format!(
+                    "The delivery would keep its records in the stream {}, but that name is taken. Nothing was \
+                     changed. Choose another name for the delivery.",
+                    name.plain()
+                )));
+            }
             Some(stream) if stream.status == StreamStatus::Active => {
                 if key.is_some() || stream.settings.encryption_key.is_some() {
                     router.change_stream(stream, Change::Encryption { key }, DEADLINE).await?;
                 }
-                return Ok(());
+                return Ok(stream.clone());
             }
             Some(_) => sleep(PAUSE).await,
             None => {
@@ -179,10 +187,15 @@ pub(super) async fn create_stream(
 pub(super) async fn delete_stream(call: &JobCall<'_>, name: &StreamName) -> Result<(), Failure> {
     let router = call.jobs.router();
     let stream: Option<Arc<Stream>> = router.confirmed_view().await?.streams.get(name).cloned();
-    match stream.filter(|stream| stream.status != StreamStatus::Deleting) {
+    match stream.filter(|stream| is_own(stream)) {
         Some(stream) => Ok(router.delete_stream(&stream, DEADLINE).await?),
         None => Ok(()),
     }
+}
+
+/// Whether a delivery may put to this stream and delete it. An ordinary stream can have the same name.
+fn is_own(stream: &Stream) -> bool {
+    stream.is_of_delivery() && stream.status != StreamStatus::Deleting
 }
 
 pub(super) fn stream_name(

@@ -1,6 +1,5 @@
 //! ListStreams: the streams of the account by name, in every status, page by page.
 
-use tristream_proto::domain::DIRECT_PUT_PREFIX;
 use tristream_proto::domain::limits::LIST_STREAMS_DEFAULT;
 
 use super::validate::{Checks, NAME, NEXT_TOKEN};
@@ -32,7 +31,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         limit.map_or(LIST_STREAMS_DEFAULT, |limit| (limit as usize).min(LIST_STREAMS_DEFAULT));
     let view = api.streams.fresh_view().await.view;
     let mut rest = api.own_streams(&view);
-    rest.retain(|stream| !stream.name.as_str().starts_with(DIRECT_PUT_PREFIX));
+    rest.retain(|stream| !stream.is_of_delivery());
     rest.retain(|stream| after.as_deref().is_none_or(|after| stream.name.as_str() > after));
     rest.sort_by(|one, other| one.name.as_str().cmp(other.name.as_str()));
     let mut rest = rest.into_iter();

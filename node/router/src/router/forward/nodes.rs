@@ -12,15 +12,15 @@ use super::{AttemptError, Forward, bounded, peer_client, refused, refused_repeat
 use crate::router::Error;
 
 impl Forward {
-    /// The nonce of whichever directory is served at the address of `member`.
-    pub(in crate::router) async fn nonce_at(
+    /// Probes whichever node is at the address of `member`.
+    pub(in crate::router) async fn probe_at(
         &self,
         member: &Member,
         left: Duration,
-    ) -> Option<String> {
+    ) -> Option<wire::ProbeResponse> {
         let mut client = peer_client(self.peers.at_address_of(member).ok()?);
         let asked = client.probe(bounded(wire::ProbeRequest::default(), left));
-        Some(repeatable(&member.name, asked, left).await.ok()?.nonce)
+        repeatable(&member.name, asked, left).await.ok()
     }
 
     pub(in crate::router) async fn join(

@@ -102,6 +102,17 @@ fn carry_out(view: &View, command: &Command) -> Applied {
             let raised = || View { cluster_version: *to, ..view.clone() };
             Ok((*to > view.cluster_version).then(raised))
         }
+        Command::Agree { version, settings } => {
+            let cluster_version = view.cluster_version.max(*version);
+            let after =
+                View { cluster_version, shared: Some(Arc::new(settings.clone())), ..view.clone() };
+            Ok((after != *view).then_some(after))
+        }
+        Command::MarkStream { name, incarnation, is_of_delivery } => {
+            let mut stream = known(view, name, *incarnation)?.clone();
+            let before = stream.settings.is_of_delivery.replace(*is_of_delivery);
+            Ok((before < Some(*is_of_delivery)).then(|| with(view.clone(), stream)))
+        }
         Command::AdmitNode { successor } => nodes::admit(view, successor),
         Command::AddNode { new, zones } => nodes::add(view, new, zones),
         Command::SetHealth { nodes } => Ok(nodes::set_health(view, nodes)),

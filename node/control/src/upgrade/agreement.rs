@@ -1,0 +1,154 @@
+//! A node's part in sharing settings: as the leader it chooses the cluster's values, and it adopts the stored ones.
+//!
+//! Invariants: a node that is new in its cluster serves no client before it has the stored values or knows that there
+//! are none. A node whose own values contradict them stops. Must not know the rules (`metadata::SharedSettings`).
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use tokio::time::sleep;
+use tristream_base::metrics::Metrics;
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_router::router::Router;
+use tristream_state::metadata::cluster_version::AGREEMENT;
+use tristream_state::metadata::{self, SharedSettings, View};
+
+use super::{PAUSE_MIN, await_version, awaits_first_rise, run};
+
+/// The subjects of warnings.
+const DISPUTED: &str = "settings of the cluster";
+const OVERRULED: &str = "settings of the node";
+
+/// What one node brings to the agreement.
+#[derive(Clone)]
+pub struct Agreement {
+    own: SharedSettings,
+    has_joined: bool,
+    is_restored: bool,
+    metrics: Arc<Metrics>,
+}
+
+impl Agreement {
+    /// A node that is set to `own`. The flags tell whether it has joined, or founded a restored cluster, at this start.
+    pub fn new(
+        own: SharedSettings,
+        has_joined: bool,
+        is_restored: bool,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        Agreement { own, has_joined, is_restored, metrics }
+    }
+
+    /// Like [`super::start`]. `adopt` gets the values in force before the node serves, and whenever they change.
+    pub fn start(
+        self,
+        router: Router,
+        metadata: metadata::Handle,
+        adopt: impl Fn(&SharedSettings) + Send + 'static,
+        tasks: &Tasks,
+    ) {
+        tasks.spawn(Kind::Helper, run(router.clone(), metadata.clone(), Some(self.clone())));
+        let failing = tasks.clone();
+        tasks.spawn(Kind::Helper, async move {
+            if let Err(contradiction) = self.follow(&router, &metadata, adopt).await {
+                failing.failed(Kind::Boot, contradiction);
+            }
+        });
+    }
+
+    async fn follow(
+        &self,
+        router: &Router,
+        metadata: &metadata::Handle,
+        adopt: impl Fn(&SharedSettings),
+    ) -> Result<(), String> {
+        let (mut views, mut adopted, mut may_serve) = (metadata.watch(), None, false);
+        let mut caught_up = self.catch_up(router, metadata).boxed();
+        loop {
+            let stored = views.borrow_and_update().shared.clone();
+            let in_force = stored.as_deref().unwrap_or(&self.own);
+            if adopted.as_ref() != Some(in_force) {
+                in_force.check_member(&self.own)?;
+                self.report(in_force);
+                adopt(adopted.insert(in_force.clone()));
+            }
+            may_serve |= stored.is_some();
+            if may_serve {
+                router.finish_starting();
+                caught_up = std::future::pending().boxed();
+            }
+            tokio::select! {
+                biased;
+                () = &mut caught_up, if !may_serve => may_serve = true,
+                Ok(()) = views.changed() => {}
+                else => return Ok(()),
+            }
+        }
+    }
+
+    /// Waits until the node may serve even if its view has no settings.
+    async fn catch_up(&self, router: &Router, metadata: &metadata::Handle) {
+        await_version(router, metadata).await;
+        let has_older_node = || async {
+            let others = router.cluster_versions_max().await.into_iter().flatten();
+            others.chain([metadata.cluster_version_max()]).any(|version| version < AGREEMENT)
+        };
+        while self.has_joined && !router.fresh_view().await.is_confirmed
+            || self.is_restored && !has_older_node().await
+        {
+            sleep(PAUSE_MIN * 4).await;
+        }
+    }
+
+    fn report(&self, in_force: &SharedSettings) {
+        let (own, warnings) = (&self.own, self.metrics.warnings());
+        if own != in_force {
+            tracing::info!("this node adopts the cluster's settings: {in_force}");
+        }
+        match self.asks_to_change(in_force) {
+            true => warnings.set(OVERRULED, format!(
+                "this node is set to {own}, but uses the cluster's {in_force}: give all nodes the same settings"
+            )),
+            false => warnings.clear(OVERRULED),
+        }
+    }
+
+    fn asks_to_change(&self, stored: &SharedSettings) -> bool {
+        stored.changed_by(std::slice::from_ref(&self.own)) != *stored
+    }
+
+    /// Whether this node, as the leader, has a reason to ask the others for their values.
+    pub(super) fn is_pending(&self, view: &View) -> bool {
+        view.cluster_version >= AGREEMENT
+            && view.shared.as_ref().is_none_or(|it| self.asks_to_change(it))
+    }
+
+    /// The values to store, if any, given the names and values of all other nodes.
+    pub(super) fn choose(
+        &self,
+        metadata: &metadata::Handle,
+        others: Vec<(String, SharedSettings)>,
+    ) -> Option<SharedSettings> {
+        let all = Vec::from_iter(others.iter().map(|(_, it)| it).chain([&self.own]).cloned());
+        if let Some(stored) = metadata.view().shared.as_deref() {
+            return Some(stored.changed_by(&all)).filter(|next| next != stored);
+        }
+        let first = SharedSettings::first(&all, !self.is_restored && !awaits_first_rise(metadata));
+        self.end_dispute();
+        if first.is_none() {
+            let others =
+                String::from_iter(others.iter().map(|(name, it)| format!(", {name} has {it}")));
+            self.metrics.warnings().set(DISPUTED, format!(
+                "the nodes disagree on who owns the streams (this node has {}{others}), so each uses its own \
+                 values: correct `account` and `region` where they are wrong, and restart those nodes",
+                self.own
+            ));
+        }
+        first
+    }
+
+    /// Withdraws the leader's warning that the nodes disagree.
+    pub(super) fn end_dispute(&self) {
+        self.metrics.warnings().clear(DISPUTED);
+    }
+}
