@@ -12,6 +12,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "v1/groups.proto",
         "v1/security.proto",
         "v1/jobs.proto",
+        "v1/recovery.proto",
     ];
     for file in files {
         println!("cargo:rerun-if-changed={file}");
@@ -21,7 +22,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // These are shown as JSON with the names of their fields.
     let shown = ["RecordReceipt", "Ack", "ZoneCopy", "MoveStatus", "GroupLag", "ShardLag"];
     let nested = ["MoveRoute", "JobStatus", "JobReport", "JobError", "BlockingRecord"];
-    for message in shown.into_iter().chain(nested) {
+    for message in shown.into_iter().chain(nested).chain(["RecoverResponse", "RecoveredShard"]) {
         let path = format!(".tristream.v1.{message}");
         builder = builder.message_attribute(path, "#[derive(serde::Serialize)]");
     }

@@ -1,13 +1,16 @@
-//! Calls by which an operator maintains the cluster: drains, removals, and the rate at which replicas are moved.
+//! Calls by which an operator maintains the cluster: drains, removals, recoveries, and the rate at which replicas are moved.
 //!
 //! Each may be repeated. A node of release 0.4.0 supports none of them, which gives `Error::Protocol`.
 
+use std::error::Error as _;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use tonic::Code;
 use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 use tristream_proto::wire::operator_client::OperatorClient;
+use tristream_proto::wire::recovery_client::RecoveryClient;
 
 use super::{Client, answer};
 use crate::error::{Error, accepted};
@@ -49,6 +52,31 @@ impl Client {
             accepted(answer(OperatorClient::new(route).remove_node(request).await)?.refusal)
         })
         .await
+    }
+
+    /// Shows what a recovery from the loss of the named nodes would do, and begins it if `is_confirmed`. Without names,
+    /// the response says what the node's recovery waits for. It makes one attempt, at the first known node, which can take
+    /// as long as the start of a node.
+    pub async fn recover(
+        &self,
+        lost: &[String],
+        is_confirmed: bool,
+    ) -> Result<wire::RecoverResponse, Error> {
+        let request = wire::RecoverRequest { lost: lost.to_vec(), is_confirmed };
+        let address = self.connections().addresses().into_iter().next().unwrap_or_default();
+        let (route, time) = (self.connections().route(&address)?, self.options().deadline);
+        let mut client = RecoveryClient::new(route).max_decoding_message_size(usize::MAX);
+        let response = tokio::time::timeout(time, client.recover(request)).await;
+        match response.map_err(|_| Error::from_silence(time))? {
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                Err(Error::Invalid(status.message().to_owned()))
+            }
+            // Without a source, the status is the node's own response.
+            Err(status) if status.code() == Code::Unavailable && status.source().is_none() => {
+                Err(Error::Unavailable(status.message().to_owned()))
+            }
+            response => answer(response),
+        }
     }
 
     /// Limits the rate at which a node receives the replicas that are moved to it. The limit is at least 1 MiB per

@@ -147,6 +147,7 @@ pub struct Metrics {
     reshard_pause_seconds: Histogram,
     replica_lag: Family<Replica, Gauge>,
     lost_memories: Gauge,
+    diverged_groups: Gauge,
     queue_depth: Family<Queue, Gauge>,
     on_demand_steps: Family<DemandStep, Counter>,
     hot_keys: Gauge,
@@ -234,6 +235,7 @@ impl Metrics {
             reshard_pause_seconds: latency(),
             replica_lag: Family::default(),
             lost_memories: Gauge::default(),
+            diverged_groups: Gauge::default(),
             queue_depth: Family::default(),
             on_demand_steps: Family::default(),
             hot_keys: Gauge::default(),
@@ -387,6 +389,11 @@ impl Metrics {
     /// Other nodes that lack what they had acknowledged to this one.
     pub fn set_lost_memories(&self, nodes: usize) {
         self.lost_memories.set(nodes as i64);
+    }
+
+    /// Groups whose leader lacks entries that this node knows to be committed.
+    pub fn set_diverged_groups(&self, groups: usize) {
+        self.diverged_groups.set(groups as i64);
     }
 
     /// A group was closed: removes its labels.

@@ -106,6 +106,8 @@ mod table {
             "The cluster version rises although other nodes speak only an older one.",
         OldFolderVotes "stale-directory-that-votes"
             "A node runs on an older copy of its data directory although its peers remember more.",
+        ShortenedLogVotes "shortened-log-that-votes"
+            "A node takes a log that has lost its end for one with a torn tail.",
         AddresseeUnchecked "addressee-unchecked"
             "A successor responds to the Raft messages that are meant for the node it replaced.",
         PromotedEarly "learner-promoted-early"

@@ -5,6 +5,7 @@
 //! | [`founding`] | Founds or joins a cluster. |
 //! | [`replicas`] | Opens and closes the groups of this node, and balances their leaders. |
 //! | [`moves`] | Moves replicas between nodes. |
+//! | [`recovery`] | Rebuilds groups that have lost their majority. |
 //! | [`reshard`] | Splits and merges shards, and scales on-demand streams. |
 //! | [`retention`] | Expires records. |
 //! | [`durability`], [`upgrade`], [`securing`] | Agree on the durability level, the cluster version and the secret. |
@@ -14,6 +15,7 @@
 pub mod durability;
 pub mod founding;
 pub mod moves;
+pub mod recovery;
 pub mod replicas;
 pub mod reshard;
 pub mod retention;

@@ -153,7 +153,10 @@ impl Committer {
         let mut block = active.encode(batch, batch - 1, frames);
         let zeros = active.zeros_behind(block.len, self.shared.config.segment_bytes);
         block.parts.extend(pool::zeros(zeros));
-        let way = if self.shared.config.direct_writes { Way::Direct } else { Way::Synced };
+        // Recovery does not keep the empty block of a close.
+        let marker = self.shared.marker.as_ref().filter(|_| !frames.is_empty());
+        let note = marker.map(|marker| marker.note(batch));
+        let way = Way::Synced { is_direct: self.shared.config.direct_writes, note };
         active.write(block.parts, block.len, block.crc, way).await?;
         self.shared.metrics.observe_fsync(block.len as usize, began.elapsed());
         self.shared.metrics.observe_zero_fill(zeros);
@@ -216,7 +219,7 @@ impl Committer {
 
     /// Ends the segment and begins the next one, so that compaction can free the space of this one.
     async fn begin_next(&mut self) -> io::Result<()> {
-        if self.active.is_some() {
+        if self.active.as_ref().is_none_or(|active| active.len > HEADER_BYTES) {
             self.seal();
             self.active = Some(self.begin_segment(0).await?);
         }
@@ -268,6 +271,9 @@ impl Committer {
         }
         if self.active.is_some() {
             self.write(&[]).await?;
+        }
+        if let Some(marker) = &self.shared.marker {
+            marker.sync().await;
         }
         Ok(())
     }

@@ -53,6 +53,7 @@ mod state;
 mod term_index;
 #[cfg(test)]
 mod tests;
+mod watermark;
 mod write;
 mod writer;
 
@@ -74,6 +75,7 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId};
 
 pub use frame::PAYLOAD_BYTES_MAX;
+pub use watermark::{Shortened, Watermark};
 
 use committer::Committer;
 use files::Files;
@@ -218,6 +220,7 @@ struct Shared {
     log: u64,
     files: Files,
     pool: Pool,
+    marker: Option<watermark::Marker>,
     state: Mutex<State>,
     /// Free bytes of the committer's queue.
     room: Arc<Semaphore>,
@@ -278,14 +281,32 @@ impl Log {
         tasks: Tasks,
         metrics: Arc<Metrics>,
     ) -> io::Result<Log> {
+        Log::open_with(config, None, disk, entropy, tasks, metrics).await
+    }
+
+    /// Like [`Log::open`]. With a `watermark`, it also refuses a log that was [`Shortened`].
+    #[boxed]
+    pub async fn open_with(
+        config: Config,
+        watermark: Option<Watermark>,
+        disk: Arc<dyn Disk>,
+        entropy: Arc<dyn Entropy>,
+        tasks: Tasks,
+        metrics: Arc<Metrics>,
+    ) -> io::Result<Log> {
         let began = tokio::time::Instant::now();
         recovery::names::finish_renames(&config.dir, &*disk)?;
-        let survey = recovery::survey(&config.dir, &disk).await?;
+        let survey = recovery::survey(&config.dir, &disk, watermark.as_ref()).await?;
         let segment_bytes = config.segment_bytes;
         let pool_metrics = Arc::clone(&metrics);
         let (pool_disk, dir) = (Arc::clone(&disk), config.dir.clone());
         let pool = Pool::open(pool_disk, dir, segment_bytes, &tasks, pool_metrics).await?;
         let recovered = survey.recover(&config.dir, &disk, &*entropy, &pool, &metrics).await?;
+        let mark = watermark::Mark { log: recovered.log, block: recovered.next_batch - 1 };
+        let marker = match watermark {
+            Some(watermark) => Some(watermark.open(&*disk, mark).await?),
+            None => None,
+        };
         metrics.set_log_open(began.elapsed());
         let room_bytes = config.queue_bytes.clamp(1, (u32::MAX >> 4) as usize);
         let shared = Arc::new(Shared {
@@ -299,6 +320,7 @@ impl Log {
             log: recovered.log,
             files: recovered.files,
             pool,
+            marker,
             state: Mutex::new(recovered.state),
             room: Arc::new(Semaphore::new(room_bytes)),
             room_bytes,
@@ -313,6 +335,7 @@ impl Log {
         tasks.spawn(Kind::LogMaintenance, sealer::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, compaction::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, scrub::run(Arc::clone(&shared)));
+        tasks.spawn(Kind::LogMaintenance, watermark::run(Arc::clone(&shared)));
         shared.sealer.notify_one();
         shared.compaction.notify_one();
         Ok(Log { shared })

@@ -11,7 +11,7 @@
 //! - A damaged payload whose head is intact makes that entry faulty. Any damage that may hide more
 //!   makes the log refuse to open, and changes nothing.
 //! - A block counts as proven, that is durable, by a later block that was written after its sync,
-//!   by the header of a later segment, or because it was synced before its file got its name. After
+//!   by the header of a later segment, by the watermark, or because it was synced before its file got its name. After
 //!   a kill or a failed sync, an unproven block may exist in the page cache alone, where a second
 //!   sync would answer `Ok` without writing it. So recovery writes unproven blocks again, into a
 //!   new segment, and syncs that before it reports anything of them.
@@ -40,6 +40,7 @@ use super::pool::Pool;
 use super::scan::Block;
 use super::segment::{self, HEADER_BYTES, Header, footer};
 use super::state::{Segment, Stage, State};
+use super::watermark::{Mark, Shortened, Watermark};
 use super::writer::{self, Way, Writer};
 use replay::Replay;
 
@@ -64,6 +65,8 @@ pub(super) struct Survey {
     unproven: Vec<Block>,
     /// The newest batch that is proven durable.
     proven: u64,
+    /// The newest batch that the watermark names.
+    marked: u64,
     torn: bool,
 }
 
@@ -78,12 +81,23 @@ pub(super) struct Recovered {
 }
 
 /// Reads the log in `dir`, and checks that nothing is missing.
-pub(super) async fn survey(dir: &Path, disk: &Arc<dyn Disk>) -> io::Result<Survey> {
+pub(super) async fn survey(
+    dir: &Path,
+    disk: &Arc<dyn Disk>,
+    watermark: Option<&Watermark>,
+) -> io::Result<Survey> {
     disk.create_dir_all(dir)?;
     let names = disk.list(dir)?;
     let files = Files::new(Arc::clone(disk), dir.to_owned());
     let (all, used_again) = found::headers(&files, &names).await?;
     let log = found::same_log(&all)?;
+    let mark = match watermark {
+        Some(watermark) => watermark.read(&**disk).await?,
+        None => None,
+    };
+    if let Some(Mark { block, .. }) = mark.filter(|mark| Some(mark.log) != log) {
+        Shortened::check(block, 0)?;
+    }
     let last_sequence = all.last().map_or(0, |header| header.sequence);
     let (mut found, replaced) = found::split_replaced(all);
     let mut survey = Survey {
@@ -98,6 +112,7 @@ pub(super) async fn survey(dir: &Path, disk: &Arc<dyn Disk>) -> io::Result<Surve
         unfinished: names.into_iter().filter(|name| name.ends_with(".seg.tmp")).collect(),
         unproven: Vec::new(),
         proven: 0,
+        marked: mark.map_or(0, |mark| mark.block),
         torn: false,
     };
     // Each round drops a segment, or finds a newer list of dropped batches.
@@ -114,6 +129,7 @@ pub(super) async fn survey(dir: &Path, disk: &Arc<dyn Disk>) -> io::Result<Surve
         survey.dropped_batches = again.dropped_batches;
         survey.forget();
     }
+    Shortened::check(survey.marked, survey.proven)?;
     Ok(survey)
 }
 
@@ -210,7 +226,7 @@ impl Survey {
                 trailer.last_batch
             )));
         }
-        let tail = tail::read(file, header, &mut self.replay).await?;
+        let tail = tail::read(file, header, self.marked, &mut self.replay).await?;
         (self.unproven, self.torn) = (tail.unproven, tail.torn);
         self.proven = self.proven.max(tail.extent.upto);
         Ok(tail.extent)
@@ -234,6 +250,8 @@ impl Survey {
             }
             disk.sync_dir(dir).await?;
         }
+        // Before anything is written, because an unfinished copy may have filled the disk.
+        self.unfinished.iter().try_for_each(|name| disk.remove(&dir.join(name)))?;
         let log = self.log.unwrap_or_else(|| entropy.u64());
         let (mut next_segment, mut next_batch) = (self.last_sequence + 1, self.proven + 1);
         let mut active = None;
@@ -256,7 +274,7 @@ impl Survey {
             file.sync().await?;
         }
         let replaced = self.replaced.iter().map(|sequence| segment::name(*sequence));
-        for name in self.unfinished.iter().cloned().chain(replaced) {
+        for name in replaced {
             disk.remove(&dir.join(name))?;
         }
         disk.sync_dir(dir).await?;

@@ -60,7 +60,16 @@ impl Bench {
             ..Config::new(dir)
         };
         let (metrics, tasks) = (Arc::new(Metrics::new()), Tasks::new());
-        Bench { disk, simulated, config, metrics, watermark: None, tasks, log: None, _folder: folder }
+        Bench {
+            disk,
+            simulated,
+            config,
+            metrics,
+            watermark: None,
+            tasks,
+            log: None,
+            _folder: folder,
+        }
     }
 
     /// Opens the log, which must not be open.
@@ -69,7 +78,15 @@ impl Bench {
         self.tasks = Tasks::new();
         let (config, disk) = (self.config.clone(), Arc::clone(&self.disk));
         let (tasks, metrics) = (self.tasks.clone(), Arc::clone(&self.metrics));
-        let log = Log::open_with(config, self.watermark.clone(), disk, Arc::new(OsEntropy), tasks, metrics).await?;
+        let log = Log::open_with(
+            config,
+            self.watermark.clone(),
+            disk,
+            Arc::new(OsEntropy),
+            tasks,
+            metrics,
+        )
+        .await?;
         self.log = Some(log.clone());
         Ok(log)
     }

@@ -35,6 +35,9 @@ impl Groups {
         if state.last == state.purged {
             return Ok(());
         }
+        if self.transport().diverged.contains(id) {
+            return Err(io::Error::other(super::divergence::REFUSAL));
+        }
         // A replica without a vote has acknowledged nothing.
         if let Some(vote) = &state.vote {
             let floor = state.last.max(convert::decode_floor(vote)?);

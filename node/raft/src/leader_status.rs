@@ -134,7 +134,9 @@ impl Inner {
             Some(leader) if is_within(self.message(leader), timeout) => {
                 Standing::Follows { claimed_by: None }
             }
-            _ if self.is_learner() || self.needs_no_leader() => Standing::Idle,
+            _ if (self.is_learner() || self.needs_no_leader()) && !self.awaits_log() => {
+                Standing::Idle
+            }
             former => {
                 let is_electing =
                     self.is_retired() || former.is_none() && (term == 0 || term != self.opened_in);

@@ -213,7 +213,12 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
-        self.log.truncate_after(last.map(|id| id.index())).await
+        let last = last.map(|id| id.index());
+        // `divergence` refuses such a leader, but cannot know the commits that are still on their way to the log.
+        if last < self.log.state().committed.map(|id| id.index) {
+            return Err(convert::bad(super::divergence::REFUSAL));
+        }
+        self.log.truncate_after(last).await
     }
 
     async fn purge(&mut self, id: RaftLogId) -> io::Result<()> {

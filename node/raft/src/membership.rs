@@ -145,6 +145,11 @@ impl<M: Machine> Group<M> {
     pub fn is_learner(&self) -> bool {
         self.inner.is_learner()
     }
+
+    /// Whether this replica lacks the group's history although it may vote: a recovery has named it, or its own differs.
+    pub fn lacks_history(&self) -> bool {
+        self.inner.awaits_log() || self.inner.transport.diverged.contains(self.inner.id)
+    }
 }
 
 impl Inner {
@@ -250,10 +255,16 @@ impl Inner {
     }
 
     /// A replica that has been promoted may not know it yet. It grants votes all the same. One that returns finds itself
-    /// as a voter in old memberships.
+    /// as a voter in old memberships. One whose history differs counts too, so that it serves no reads.
     pub(super) fn is_learner(&self) -> bool {
         (self.is_incoming || self.id.is_meta()) && !is_voter(&self.raft, self.me)
             || discard::is_below(&self.log, self.floor)
+            || self.transport.diverged.contains(self.id)
+    }
+
+    /// Whether a recovery has made this replica a voter before it has the log. No move wakes the group for it.
+    pub(super) fn awaits_log(&self) -> bool {
+        !self.is_incoming && discard::is_below(&self.log, self.floor)
     }
 }
 

@@ -9,7 +9,7 @@ use openraft::Membership;
 use tristream_proto::domain::NodeId;
 
 /// The voter sets of a group. There is none while a replica has no entries.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Voters(Vec<BTreeSet<NodeId>>);
 
 impl Voters {

@@ -159,7 +159,7 @@ impl<M: Machine> Rebuild<M> {
     }
 }
 
-fn blank(id: EntryId) -> Entry {
+pub(super) fn blank(id: EntryId) -> Entry {
     Entry { id, kind: EntryKind::Blank, stamp_ms: 0, payload: Bytes::new() }
 }
 

@@ -147,6 +147,7 @@ impl Node {
         if let Some(copier) = copier {
             tasks.spawn(Kind::Helper, copier.run(slots.router.subscribe(), world.entropy.clone()));
         }
+        let recovery = services.recovery.clone();
         rpc::serve(peer_door, services, &others, faults.clone(), &tasks);
         let net = clients_net.clone();
         tasks.spawn(
@@ -188,6 +189,7 @@ impl Node {
             keeper,
             guard,
             rpc: slots,
+            recovery,
             api: api_tx,
             ready: ready_tx,
             floors: floors.clone(),

@@ -166,9 +166,18 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     tracing::info!(%az, name, "node is stopping");
     node.shutdown().await;
     match failure {
+        Some(reason) if reason.contains(tristream_control::recovery::RESTART) => Err(restart()),
         Some(reason) => bail!("node {name} had to stop: {reason}"),
         None => Ok(ExitCode::SUCCESS),
     }
+}
+
+/// Replaces this process by the same command, so that no supervisor is needed. A rejoin is over by now.
+fn restart() -> anyhow::Error {
+    use std::os::unix::process::CommandExt;
+    let mut words = std::env::args_os().filter(|word| word != "--rejoin");
+    let mut command = std::process::Command::new(words.next().unwrap_or_default());
+    anyhow!("the node cannot restart itself ({}): start it again", command.args(words).exec())
 }
 
 /// This node's part of what the system allows.

@@ -1,8 +1,5 @@
 //! `tristream restore`: writes the data directory from which a new cluster begins, and reports what may be lost.
 
-use std::fs::{DirBuilder, File};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -12,7 +9,7 @@ use tristream_cli::{screen, secrets};
 use tristream_security::Secrets;
 
 use super::security::UP_SECRETS;
-use crate::restore::{self, RestoredShard};
+use crate::restore::{self, Outcome, RestoredShard};
 
 /// The zones of `tristream up`. The first one gets the restored directory.
 const UP_ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
@@ -24,6 +21,9 @@ that node and two nodes with empty directories, and they found a new cluster wit
 
 All records keep their sequence numbers. Every open shard is closed and continues in a new child, so
 that no sequence number is used twice. A secured cluster can be restored only with its secret.
+
+Records that were buffered at the backup may be delivered twice, and access keys that were revoked
+since then are valid again.
 
 Examples:
   tristream restore /mnt/backup && tristream up
@@ -48,6 +48,9 @@ pub(super) struct Args {
     /// The secret of a secured cluster: its file, or the directory that holds the file `secret`.
     #[arg(long, env = "TRISTREAM_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    /// Restore the newest backup in SOURCE even if it is partial, instead of the last complete one.
+    #[arg(long)]
+    partial: bool,
     /// Print the report as JSON.
     #[arg(long)]
     json: bool,
@@ -77,12 +80,15 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
     };
     let now = SystemClock.now();
-    let report = Box::pin(restore::run(&args.source, secrets.as_ref(), &dir, az, now)).await?;
+    let restoring =
+        restore::run_newest(&args.source, args.partial, secrets.as_ref(), &dir, az, now);
+    let outcome = Box::pin(restoring).await?;
+    let Outcome { report, rewound_groups, warnings } = &outcome;
     if let (Some(_), Some(secrets), Some(dir)) = (&report.secret_id, &secrets, &up_secrets) {
-        install(secrets, dir)?;
+        secrets::ensure_with(dir, secrets)?;
     }
     if args.json {
-        screen::line(serde_json::to_string(&report).context("cannot encode the report")?)?;
+        screen::line(serde_json::to_string(&outcome).context("cannot encode the report")?)?;
         return Ok(ExitCode::SUCCESS);
     }
     report.shards.iter().try_for_each(|shard| screen::line(describe(shard)))?;
@@ -94,7 +100,13 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(why) = report.tables_incomplete {
         screen::say(format!("WARNING: the lease tables are INCOMPLETE: {why}."));
     }
-    if let Some(id) = report.secret_id.filter(|_| up_secrets.is_none()) {
+    for group in rewound_groups {
+        screen::say(format!(
+            "WARNING: {group} had checkpoints beyond the restored records. They were moved back."
+        ));
+    }
+    warnings.iter().for_each(|warning| screen::say(format!("WARNING: {warning}")));
+    if let Some(id) = report.secret_id.as_ref().filter(|_| up_secrets.is_none()) {
         screen::say(format!("The cluster is secured: all three nodes need the secret {id}."));
     }
     screen::say(format!("The data begins a new cluster. {next}."));
@@ -103,20 +115,6 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 fn read_secrets(path: &Path) -> anyhow::Result<Secrets> {
     secrets::read(&if path.is_dir() { path.join(secrets::SECRET) } else { path.to_owned() })
-}
-
-/// Gives `tristream up` its secrets directory, unless that has a secret already.
-fn install(secrets: &Secrets, dir: &Path) -> anyhow::Result<()> {
-    let file = dir.join(secrets::SECRET);
-    let write = || {
-        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&file)?;
-        file.write_all(secrets.text().as_bytes()).and_then(|()| file.sync_all())
-    };
-    if !file.exists() {
-        write().with_context(|| format!("cannot write {}", file.display()))?;
-    }
-    secrets::ensure(dir).map(drop)
 }
 
 fn describe(restored: &RestoredShard) -> String {

@@ -231,6 +231,16 @@ async fn a_node_that_starts_from_a_stale_data_directory() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_lacks_committed_records() -> anyhow::Result<()> {
+    let (mut cluster, mut prometheus) = start(Storage::Real, |_| {}).await?;
+    crate::shortened_log::diverge(&mut cluster).await?;
+    if has_promtool() {
+        prometheus.wait(&[Fires("TristreamHistoriesDiffer", &instance(0))]).await?;
+    }
+    crate::shortened_log::keeps_its_records(&mut cluster).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_node_that_stops_before_it_has_its_replicas() -> anyhow::Result<()> {
     if !has_promtool() {
         return Ok(());

@@ -81,6 +81,20 @@ pub struct Space {
     pub total_bytes: u64,
 }
 
+/// A few bytes for another file: see [`File::write_noted`].
+pub struct Note {
+    file: Arc<dyn File>,
+    offset: u64,
+    bytes: Bytes,
+}
+
+impl Note {
+    /// These `bytes` at `offset` of `file`.
+    pub fn new(file: Arc<dyn File>, offset: u64, bytes: Bytes) -> Note {
+        Note { file, offset, bytes }
+    }
+}
+
 /// An open file. Offsets in bytes from its beginning.
 pub trait File: Send + Sync + 'static {
     /// Length in bytes.
@@ -115,6 +129,27 @@ pub trait File: Send + Sync + 'static {
     /// `write_synced` of bytes that need not stay in the page cache.
     fn write_direct(&self, offset: u64, parts: Vec<Bytes>) -> BoxFuture<'_, io::Result<()>> {
         self.write_synced(offset, parts)
+    }
+    /// `write_direct` or `write_synced`, and then an unsynced write of `note`, which is for a file of the same disk.
+    fn write_noted(
+        &self,
+        offset: u64,
+        parts: Vec<Bytes>,
+        is_direct: bool,
+        note: Option<Note>,
+    ) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            match is_direct {
+                true => self.write_direct(offset, parts).await?,
+                false => self.write_synced(offset, parts).await?,
+            }
+            let Some(Note { file, offset, bytes }) = note else { return Ok(()) };
+            file.write_at(offset, vec![bytes]).await
+        })
+    }
+    /// The operating system's file, if this is one.
+    fn as_std(&self) -> Option<&std::fs::File> {
+        None
     }
     /// Cuts or extends (with zeros) the file.
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>>;

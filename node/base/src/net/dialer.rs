@@ -114,13 +114,12 @@ impl Dialer {
         let connect = || self.connect(address);
         let Some(addressee) = &self.addressee else { return connect().await };
         let (stream, second) = futures::try_join!(connect(), connect())?;
-        let found = match timeout(PROBE_TIMEOUT, probe(second, endpoint, addressee.request()))
-            .await?
-        {
-            Ok(found) => found,
-            Err(status) if status.source().is_some() => return Err(io::Error::other(status)),
-            Err(status) => return Err(io::Error::other(status.message())),
-        };
+        let found =
+            match timeout(PROBE_TIMEOUT, probe(second, endpoint, addressee.request())).await? {
+                Ok(found) => found,
+                Err(status) if status.source().is_some() => return Err(io::Error::other(status)),
+                Err(status) => return Err(io::Error::other(status.message())),
+            };
         let Some(stranger) = addressee.mismatch(&found) else {
             return addressee.check(&found).map(|()| stream);
         };

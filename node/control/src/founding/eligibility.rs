@@ -4,6 +4,7 @@
 //! Invariants: a replaced node that is told so at its start changes nothing in its directory; a directory that was
 //! found stale is refused from then on, even if no witness responds. Must not know Raft.
 
+use std::io;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
@@ -12,6 +13,7 @@ use tristream_base::members::{Members, Roster};
 use tristream_base::tasks::Tasks;
 use tristream_base::witness::{self, Verdict};
 use tristream_boxed::boxed;
+use tristream_log::Shortened;
 use tristream_proto::wire;
 
 use super::{Others, SelfPortrait, probe_all};
@@ -68,6 +70,22 @@ pub async fn check_log(
     match portrait.witness().open(block, responses) {
         Ok(()) => Ok(()),
         Err(verdict) => Err(condemn(folder, portrait, verdict).await),
+    }
+}
+
+/// Says what to do about a log that did not open. One that was shortened may have lost votes, so it is stale.
+#[boxed]
+pub async fn judge_unopened(
+    folder: &Folder,
+    portrait: &SelfPortrait,
+    error: io::Error,
+) -> anyhow::Error {
+    match Shortened::of(&error) {
+        Some(loss) => condemn(folder, portrait, Verdict::Stale).await.context(loss),
+        None if error.kind() == io::ErrorKind::InvalidData => {
+            anyhow!("{error}. To copy the data from the other zones, {REJOIN}")
+        }
+        None => error.into(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The torn tail: reads the newest segment, and decides whether its end is torn or damaged.
 //!
 //! A crash may tear the last write. Such a block was never acknowledged, so recovery cuts it.
-//! Invariant: an unreadable block counts as torn only if nothing in the whole rest of the file
+//! Invariant: an unreadable block counts as torn only if neither the watermark nor the rest of the file
 //! proves that it was durable; otherwise the log refuses to open. Changes nothing on disk.
 
 use std::io;
@@ -15,6 +15,7 @@ use super::replay::Replay;
 use crate::scan::{Block, Next, Scanner};
 use crate::segment::{Header, damaged};
 use crate::state::Segment;
+use crate::watermark::Shortened;
 
 /// The end of the log as it was found.
 pub(super) struct Tail {
@@ -23,10 +24,11 @@ pub(super) struct Tail {
     pub(super) torn: bool,
 }
 
-/// Reads the newest segment, and adds its proven blocks to the index.
+/// Reads the newest segment, and adds its proven blocks to the index. The blocks up to `marked` were durable.
 pub(super) async fn read(
     file: Arc<dyn File>,
     header: &Header,
+    marked: u64,
     replay: &mut Replay,
 ) -> io::Result<Tail> {
     let mut account = Segment::new(*header);
@@ -50,6 +52,10 @@ pub(super) async fn read(
     if last < proven {
         return Err(damaged(unreadable(header.sequence, scanner.at, last + 1)));
     }
+    // The number of a close's empty block is given out again.
+    let is_closed = held.last().is_some_and(|block| block.frames.is_empty());
+    Shortened::check(marked, last - u64::from(is_closed))?;
+    proven = proven.max(marked);
     take_in(&mut account, replay, &mut held, proven);
     let whole = held.iter().take_while(|block| block.is_whole()).count();
     let torn = torn_header || whole < held.len();

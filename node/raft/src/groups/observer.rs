@@ -24,6 +24,11 @@ pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
         if let Some(reason) = groups.status(GroupId::META).and_then(|status| status.stopped) {
             return groups.inner.tasks.failed(Kind::Metadata, reason);
         }
+        groups.inner.metrics.set_diverged_groups(groups.transport().diverged.count());
+        match groups.divergence() {
+            Some(text) => groups.warnings().set("histories", text),
+            None => groups.warnings().clear("histories"),
+        }
         if due <= Some(now) {
             due = Some(now + pause_between_passes(TICK, groups.count()));
             groups.inner.observe();

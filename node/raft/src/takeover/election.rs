@@ -53,7 +53,7 @@ async fn would_win(groups: &Groups, id: GroupId, group: &dyn Peer, pause: Durati
     let lease = groups.config().lease();
     // A replica that is empty or dormant may not know the current voters, and they may not know that it needs them.
     let (known, leader) = (voters.ids(), groups.neighbours().claimant(id));
-    let asks_all = known.is_empty() || group.is_retired();
+    let asks_all = !known.contains(&groups.me()) || group.is_retired() || group.is_learner();
     let answering = groups.neighbours().iter().filter(|(node, peer)| {
         peer.signs().answers && (asks_all || known.contains(node) || leader == Some(*node))
     });

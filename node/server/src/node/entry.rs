@@ -15,13 +15,17 @@ use tristream_base::tasks::Kind;
 use tristream_base::witness::Witness;
 use tristream_base::world::World;
 use tristream_control::founding::{self, Arrival, SelfPortrait, eligibility};
-use tristream_log::{self as log, Log};
+use tristream_control::recovery::Recovery;
+use tristream_log::{self as log, Log, Watermark};
 use tristream_proto::domain::GroupId;
 use tristream_state::metadata;
 
 use super::boot::Boot;
 use super::readiness;
 use crate::config::{Config, NodeAddress};
+
+/// The file beside the log that names its newest durable block.
+const WATERMARK: &str = "watermark";
 
 pub(super) fn log_dir(config: &Config) -> PathBuf {
     config.data_dir.join("log")
@@ -50,7 +54,7 @@ pub(super) async fn arrive(
         check_log(config, world, &identity)?;
         witness.load(folder).await;
     }
-    let portrait = SelfPortrait::new(identity, config.cluster_version_max);
+    let portrait = SelfPortrait::new(identity, config.cluster_version_max).set_to(&config.shared());
     let address = (config.name() != config.az).then(|| config.own().address());
     Ok((portrait.with(config.durability, witness, is_rejoining).at(address), arrival))
 }
@@ -69,7 +73,7 @@ fn check_log(config: &Config, world: &World, identity: &Identity) -> anyhow::Res
             "the restore of {dir} has not finished: run `tristream restore` again, or empty the directory"
         );
     }
-    if identity.log_created && names.is_empty() {
+    if identity.log_created && !names.iter().any(|name| name.contains(".seg")) {
         bail!(
             "the log in {} is missing: this node must not vote without it. Put it back, or start with --rejoin to \
              join as a new node",
@@ -123,7 +127,21 @@ impl Boot {
                 tasks.failed(Kind::Boot, format!("{reason:#}"));
             }
         });
+        self.recover(peers.roster().clone(), log.clone()).await?;
         Ok((peers, log))
+    }
+
+    /// Offers recoveries, and finishes the one for which this node has restarted.
+    async fn recover(&self, roster: Roster, log: Log) -> anyhow::Result<()> {
+        let (folder, portrait) = (self.folder.clone(), self.portrait.clone());
+        let recovery =
+            Recovery::open(folder, portrait, roster, log, self.world.clone(), self.tasks.clone())
+                .await?;
+        let is_known = self.config.cluster_version_max >= metadata::cluster_version::AGREEMENT;
+        self.recovery.0.get_or_init(|| is_known.then(|| recovery.clone()));
+        recovery.finish(&self.ready).await;
+        let _ = self.ready.send_replace(Err(readiness::STARTING.to_owned()));
+        Ok(())
     }
 
     fn others(&self) -> anyhow::Result<Vec<(String, PeerChannel)>> {
@@ -151,6 +169,13 @@ impl Boot {
         let (me, founding) = (identity.node().zip(identity.founding.as_ref()))
             .context("this data directory is not in the cluster's founding document")?;
         let members = founding.founders.iter().map(member).collect::<anyhow::Result<Vec<_>>>()?;
+        let is_unknown = |node: &&NodeAddress| members.iter().all(|founder| founder.az != node.az);
+        if let Some(NodeAddress { az, .. }) = self.config.nodes.iter().find(is_unknown) {
+            bail!(
+                "identity.toml is damaged, or the settings are wrong: the cluster has no founder in {az}. Correct \
+                 `nodes`, or start with --rejoin to join as a new node"
+            );
+        }
         let (cluster, configured) = (
             founding.cluster.clone(),
             self.config.nodes.iter().map(NodeAddress::address).collect(),
@@ -177,15 +202,25 @@ impl Boot {
             scrub_bytes_per_second: self.config.log.scrub_bytes_per_second,
             direct_writes: self.config.log.direct_writes,
         };
-        let log = Log::open(
+        let watermark =
+            Watermark::new(self.config.data_dir.join(WATERMARK), &self.portrait.identity().nonce);
+        let is_ignored =
+            planted!(ShortenedLogVotes) || planted!(ReturnsEmpty) || planted!(IgnoredFsyncError);
+        let opened = Log::open_with(
             config,
+            Some(watermark).filter(|_| !is_ignored),
             self.world.disk.clone(),
             self.world.entropy.clone(),
             self.tasks.clone(),
             self.metrics.clone(),
-        )
-        .await
-        .context("opening the log")?;
+        );
+        let log = match opened.await {
+            Ok(log) => log,
+            Err(error) => {
+                let error = eligibility::judge_unopened(&self.folder, &self.portrait, error).await;
+                return Err(error.context("opening the log"));
+            }
+        };
         if !self.portrait.identity().log_created {
             // A successor writes nothing until a leader reaches it, and a log without a file would pass for a lost one.
             log.group(GroupId::META).settle().await.context("creating the log")?;

@@ -14,6 +14,7 @@ mod misdirected;
 mod operator_service;
 pub mod peer_service;
 pub mod raft_service;
+mod recovery_service;
 mod security_service;
 pub mod status;
 #[cfg(test)]
@@ -41,6 +42,7 @@ use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::trust::Stage;
 use tristream_base::world::World;
 use tristream_control::founding::SelfPortrait;
+use tristream_control::recovery;
 use tristream_control::securing::Securing;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
 use tristream_proto::wire::backup_server::BackupServer;
@@ -50,6 +52,7 @@ use tristream_proto::wire::operator_server::OperatorServer;
 use tristream_proto::wire::raft_server::RaftServer;
 use tristream_proto::wire::security_server::SecurityServer;
 use tristream_proto::wire::{cursors_server::CursorsServer, workers_server::WorkersServer};
+use tristream_proto::wire::{recovery_server::RecoveryServer, survivor_server::SurvivorServer};
 use tristream_raft::Inbound;
 use tristream_router::access::Guard;
 use tristream_router::consumer_groups::ConsumerGroups;
@@ -66,6 +69,7 @@ use operator_service::OperatorService;
 pub use client_service::ClientService;
 pub use peer_service::PeerService;
 pub use raft_service::RaftService;
+pub(crate) use recovery_service::RecoveryService;
 
 /// After this long without data the port pings the other side, and closes the connection when no answer comes within
 /// the same time: who vanished without a word would otherwise stay for ever.
@@ -102,6 +106,7 @@ pub struct Services {
     peer: PeerService,
     client: ClientService,
     operator: OperatorService,
+    pub(crate) recovery: RecoveryService,
     groups: GroupService,
     backup: Budgeted<BackupServer<BackupService>>,
     guard: Arc<Guard>,
@@ -145,6 +150,7 @@ pub fn services(
     let services = Services {
         raft: RaftService::new(inbound_rx),
         lag: lag_rx,
+        recovery: RecoveryService::default(),
         operator: OperatorService(router_rx.clone()),
         groups: GroupService { groups: groups_rx, tasks: tasks.clone() },
         backup: Budgeted { inner: BackupServer::new(BackupService(router_rx.clone())), budget },
@@ -200,6 +206,11 @@ pub fn serve(
         .add_service(peer.into_server())
         .add_service(client.into_server())
         .add_service(backup)
+        .add_service(RecoveryServer::new(services.recovery.clone()))
+        .add_service(
+            SurvivorServer::new(services.recovery)
+                .max_decoding_message_size(recovery::MESSAGE_BYTES_MAX),
+        )
         .add_service(groups)
         .add_service(OperatorServer::new(operator));
     let (jobs, bytes_max) =

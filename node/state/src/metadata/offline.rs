@@ -8,8 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use tristream_log::GroupLog;
+use tristream_boxed::boxed;
+use tristream_log::{EntryId, GroupLog};
 use tristream_proto::domain::NodeId;
+use tristream_raft::salvage::{self, Remains};
 use tristream_raft::{Machine as _, Pieces, Rebuild};
 
 use super::View;
@@ -35,6 +37,21 @@ pub async fn replay(old: Pieces<'_>) -> io::Result<Option<Arc<View>>> {
         return Err(io::Error::other("its log has damaged entries"));
     }
     Ok(rebuild.last.map(|_| rebuild.machine.watch().borrow().clone()))
+}
+
+/// The same from the newest checkpoint of a survivor's log.
+#[boxed]
+pub async fn examine(log: &GroupLog) -> io::Result<(Remains, Arc<View>)> {
+    let (remains, machine) =
+        salvage::examine(log, || Ok(Machine::new(NEWEST)), |_| true, |_| false).await?;
+    Ok((remains, machine.watch().borrow().clone()))
+}
+
+/// The view as the checkpoint of the entry `at`.
+pub fn encode_at(view: View, at: EntryId) -> io::Result<Bytes> {
+    let mut machine = Machine::of(Arc::new(view));
+    machine.advance(at);
+    machine.checkpoint().map_err(io::Error::other)
 }
 
 /// Writes a log that consists of a checkpoint of `view`.

@@ -34,6 +34,7 @@ mod queue;
 mod reader;
 pub mod rebuild;
 mod registry;
+pub mod salvage;
 mod tally;
 #[cfg(test)]
 mod testing;

@@ -99,7 +99,7 @@ pub async fn begin(
 }
 
 /// The command that opens a child without the dedupe windows of its parents.
-fn opening(child: &Shard, last_arrival: Timestamp) -> io::Result<Bytes> {
+pub(super) fn opening(child: &Shard, last_arrival: Timestamp) -> io::Result<Bytes> {
     let parents = child.parents.iter().map(|parent| (*parent, 0)).collect();
     let opening = Opening { creation_second: child.creation_second, last_arrival, parents };
     command::inherit(&[], Some(&opening)).map_err(io::Error::other)

@@ -1,0 +1,82 @@
+//! A log that has lost durable blocks, with a watermark.
+
+use std::time::Duration;
+
+use super::*;
+
+const GROUP: GroupId = GroupId(1);
+const BLOCK: usize = 4096;
+
+/// An open log with one entry in each of five blocks.
+async fn five_blocks() -> (Bench, GroupLog) {
+    let mut bench = Bench::simulated();
+    bench.watermark = Some(Watermark::new("/node/watermark".into(), "owner"));
+    let group = bench.open().await.group(GROUP);
+    for index in 0..5 {
+        append(&group, vec![Entry { payload: "payload".into(), ..entry(1, index) }]).await.unwrap();
+    }
+    (bench, group)
+}
+
+async fn change_newest(bench: &Bench, change: impl FnOnce(&mut Vec<u8>)) {
+    let name = bench.segments().pop().unwrap();
+    let mut content = bench.content(&name).await;
+    change(&mut content);
+    bench.set_content(&name, content).await;
+}
+
+async fn is_shortened(bench: &mut Bench) -> bool {
+    bench.try_open().await.is_err_and(|error| Shortened::of(&error).is_some())
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_lost_block_passes_for_a_torn_tail() {
+    for at in (1..=5).flat_map(|block| [block * BLOCK, block * BLOCK + 9]) {
+        for is_cut in [true, false] {
+            let (mut bench, _) = five_blocks().await;
+            bench.kill().await;
+            change_newest(&bench, |it| if is_cut { it.truncate(at) } else { it[at..].fill(0) })
+                .await;
+            assert!(is_shortened(&mut bench).await, "at {at}, cut: {is_cut}");
+            bench.watermark = None;
+            assert!(bench.open().await.durable_block() < 5, "only the watermark shows the loss");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_segment_is_missed() {
+    let (mut bench, _) = five_blocks().await;
+    bench.kill().await;
+    bench.disk.remove(&bench.path(&bench.segments()[0])).unwrap();
+    assert!(is_shortened(&mut bench).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_payload_in_the_last_block_awaits_repair() {
+    let (mut bench, _) = five_blocks().await;
+    bench.kill().await;
+    change_newest(&bench, |content| {
+        let at = content.windows(7).rposition(|bytes| bytes == b"payload").unwrap();
+        content[at] ^= 1;
+    })
+    .await;
+    assert_eq!(bench.open().await.faulty(), [(GROUP, 4)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_power_loss_raises_no_alarm_and_keeps_the_mark_of_a_second_ago() {
+    for seed in 0..40 {
+        let (mut bench, group) = five_blocks().await;
+        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        append(&group, entries(1, 5..6)).await.unwrap();
+        bench.lose_power(seed).await;
+        if seed % 2 == 0 {
+            change_newest(&bench, |content| content.truncate(5 * BLOCK)).await;
+            assert!(is_shortened(&mut bench).await, "seed {seed}");
+        } else {
+            bench.open().await;
+            assert_eq!(bench.reopen().await.group(GROUP).state().last, Some(id(1, 5)));
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! The watermark: a second file that names the newest durable block, so that a log that was shortened does not pass for
+//! one with a torn tail.
+//!
+//! It is written after each sync of the log and before anything is acknowledged, and synced in the background. Invariant:
+//! it never names a block that was not durable, so losing it causes no false alarm.
+//!
+//! The file has three slots of 512 bytes. Each holds the log's id and a block number (8 bytes each, little-endian), and a
+//! CRC-32C of the owner's name and those 16 bytes. Writes go to the next slot before each sync, so a power loss always
+//! leaves one slot intact.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes};
+use tristream_base::disk::{Disk, File, Note, Open};
+
+use super::Shared;
+
+const SLOTS: u64 = 3;
+const SLOT_BYTES: u64 = 512;
+const FILE_BYTES: u64 = SLOTS * SLOT_BYTES;
+const SYNC_EVERY: Duration = Duration::from_secs(1);
+
+/// Where the watermark of a log is.
+#[derive(Clone, Debug)]
+pub struct Watermark {
+    path: PathBuf,
+    salt: u32,
+}
+
+/// The log lacks blocks that were durable. Lies inside an `io::Error` of kind `InvalidData`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the log had {had} durable blocks, and only {has} are left")]
+pub struct Shortened {
+    had: u64,
+    has: u64,
+}
+
+impl Shortened {
+    /// The loss, if that is what the error is about.
+    pub fn of(error: &io::Error) -> Option<Shortened> {
+        error.get_ref()?.downcast_ref::<Shortened>().copied()
+    }
+
+    /// Fails if a log that `had` so many durable blocks `has` fewer.
+    pub(super) fn check(had: u64, has: u64) -> io::Result<()> {
+        match has < had {
+            true => Err(io::Error::new(io::ErrorKind::InvalidData, Shortened { had, has })),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The content of a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Mark {
+    pub(super) log: u64,
+    pub(super) block: u64,
+}
+
+impl Watermark {
+    /// The file at `path`. What another `owner` has left in it is ignored.
+    pub fn new(path: PathBuf, owner: &str) -> Watermark {
+        Watermark { path, salt: crc32c::crc32c(owner.as_bytes()) }
+    }
+
+    fn encode(&self, Mark { log, block }: Mark) -> Bytes {
+        let mut bytes = Vec::with_capacity(20);
+        bytes.put_u64_le(log);
+        bytes.put_u64_le(block);
+        bytes.put_u32_le(crc32c::crc32c_append(self.salt, &bytes));
+        bytes.into()
+    }
+
+    /// The newest intact mark.
+    fn decode(&self, file: &[u8]) -> Option<Mark> {
+        let intact = file.chunks(SLOT_BYTES as usize).filter_map(|slot| {
+            let mut fields = slot.get(..16)?;
+            let mark = Mark { log: fields.get_u64_le(), block: fields.get_u64_le() };
+            slot.starts_with(&self.encode(mark)).then_some(mark)
+        });
+        intact.max_by_key(|mark| mark.block)
+    }
+
+    pub(super) async fn read(&self, disk: &dyn Disk) -> io::Result<Option<Mark>> {
+        let file = match disk.open(&self.path, Open::Existing) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file?,
+        };
+        Ok(self.decode(&file.read_at(0, file.len()?.min(FILE_BYTES) as usize).await?))
+    }
+
+    /// Opens or creates the file, and makes `mark` durable in all its slots.
+    pub(super) async fn open(self, disk: &dyn Disk, mark: Mark) -> io::Result<Marker> {
+        let file = match disk.open(&self.path, Open::Existing) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                disk.open(&self.path, Open::New)?
+            }
+            file => file?,
+        };
+        for slot in 0..SLOTS {
+            file.write_synced(slot * SLOT_BYTES, vec![self.encode(mark)]).await?;
+        }
+        if let Some(dir) = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
+            disk.sync_dir(dir).await?;
+        }
+        Ok(Marker { watermark: self, file, log: mark.log, syncs: AtomicU64::new(0) })
+    }
+}
+
+/// The open watermark.
+pub(super) struct Marker {
+    watermark: Watermark,
+    file: Arc<dyn File>,
+    log: u64,
+    syncs: AtomicU64,
+}
+
+impl Marker {
+    /// What to write once `block` is durable.
+    pub(super) fn note(&self, block: u64) -> Note {
+        let offset = self.syncs.load(Ordering::Relaxed) % SLOTS * SLOT_BYTES;
+        Note::new(self.file.clone(), offset, self.watermark.encode(Mark { log: self.log, block }))
+    }
+
+    /// A failure only widens the window until the next block is written.
+    pub(super) async fn sync(&self) {
+        self.syncs.fetch_add(1, Ordering::Relaxed);
+        if let Err(error) = self.file.sync().await {
+            tracing::warn!(%error, "cannot sync the watermark of the log; retrying after the next write");
+        }
+    }
+}
+
+/// Syncs the watermark while it changes.
+pub(super) async fn run(shared: Arc<Shared>) {
+    let Some(marker) = &shared.marker else { return };
+    let mut synced = None;
+    while shared.ended.run_until_cancelled(shared.tasks.tick(SYNC_EVERY)).await.is_some() {
+        let block = shared.durable_block.load(Ordering::Relaxed);
+        if synced.replace(block) != Some(block) {
+            marker.sync().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(46), ..Default::default() })]
+
+        #[test]
+        fn a_damaged_slot_leaves_the_one_before(log: u64, block in 1..u64::MAX, at in 512..532usize, flip in 1..=255u8) {
+            let watermark = Watermark::new(PathBuf::new(), "owner");
+            let (older, newer) = (Mark { log, block: block - 1 }, Mark { log, block });
+            let mut file = watermark.encode(older).to_vec();
+            file.resize(512, 0);
+            file.extend(watermark.encode(newer));
+            prop_assert_eq!(watermark.decode(&file), Some(newer));
+            prop_assert_eq!(Watermark::new(PathBuf::new(), "other").decode(&file), None);
+            prop_assert_eq!(watermark.decode(&file[..at]), Some(older));
+            file[at] ^= flip;
+            prop_assert_eq!(watermark.decode(&file), Some(older));
+        }
+    }
+}

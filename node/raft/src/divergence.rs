@@ -1,0 +1,92 @@
+//! Notices a leader whose log contradicts entries that this replica knows to be committed.
+//!
+//! Raft excludes that, unless a node has voted after losing data. This replica may then hold the only copy of acknowledged
+//! records. Invariant: from then on it takes no entries or snapshots, and is not discarded. Must not know what the entries
+//! hold.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+use tristream_log::{EntryId, GroupLog};
+use tristream_proto::domain::GroupId;
+
+use super::types::{RaftLogId, RaftVote, Types};
+use super::{Groups, convert};
+
+/// What a leader is told.
+pub(super) const REFUSAL: &str = "the histories differ";
+const ADVICE: &str = "the leader lacks entries that were committed, so another node has voted after losing data. This \
+    node keeps them: copy its data directory, and see \"Histories that differ\" in docs/operating/replace.md";
+
+/// The groups whose history on this node differs from their leader's.
+#[derive(Default)]
+pub(super) struct Diverged {
+    /// Spares every append the lock.
+    has_any: AtomicBool,
+    groups: Mutex<BTreeSet<GroupId>>,
+}
+
+impl Diverged {
+    pub(super) fn contains(&self, group: GroupId) -> bool {
+        self.has_any.load(Ordering::Relaxed) && self.groups.lock().contains(&group)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.groups.lock().len()
+    }
+
+    /// The group was deleted.
+    pub(super) fn forget(&self, group: GroupId) {
+        self.groups.lock().remove(&group);
+    }
+
+    /// Whether consensus may see this request.
+    pub(super) fn admits(&self, log: &GroupLog, request: &AppendEntriesRequest<Types>) -> bool {
+        let ids = request.prev_log_id.iter().chain(request.entries.iter().map(|it| &it.log_id));
+        self.admits_ids(log, &request.vote, ids)
+    }
+
+    /// The same for any message in which the leader with `vote` shows that it has the entries `ids`.
+    pub(super) fn admits_ids<'a>(
+        &self,
+        log: &GroupLog,
+        vote: &RaftVote,
+        ids: impl Iterator<Item = &'a RaftLogId>,
+    ) -> bool {
+        let (group, state) = (log.group(), log.state());
+        // A deposed leader may well have other entries, and consensus refuses it.
+        let is_current = |own: &[u8]| {
+            convert::decode_vote(own).is_ok_and(|own| own.leader_id() <= vote.leader_id())
+        };
+        if let Some(committed) = state.committed.max(state.checkpoint)
+            && let Some(theirs) =
+                ids.map(convert::entry_id).find(|id| contradicts(*id, committed, |at| log.id(at)))
+            && state.vote.as_deref().is_some_and(is_current)
+            && self.groups.lock().insert(group)
+        {
+            self.has_any.store(true, Ordering::Relaxed);
+            tracing::error!(%group, ?committed, ?theirs, "{REFUSAL}: {ADVICE}");
+        }
+        !self.contains(group)
+    }
+}
+
+/// Whether no log can hold both `theirs` and the `own` entries up to `committed`.
+fn contradicts(theirs: EntryId, committed: EntryId, own: impl Fn(u64) -> Option<EntryId>) -> bool {
+    if theirs.index > committed.index {
+        return theirs < committed;
+    }
+    let is_of_same_leader = (theirs.term, theirs.node) == (committed.term, committed.node);
+    !is_of_same_leader && own(theirs.index).map_or(theirs > committed, |own| own != theirs)
+}
+
+impl Groups {
+    /// What an operator must know if the history of any group here differs from its leader's.
+    pub fn divergence(&self) -> Option<String> {
+        let groups = self.transport().diverged.groups.lock();
+        let (first, count) = (groups.first()?, groups.len());
+        Some(format!("{REFUSAL} in {count} of this node's groups, such as group {first}: {ADVICE}"))
+    }
+}
