@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use serde_json::Value;
 use tokio::process::Command;
-use tristream_client::Options;
+use tristream_client::{GroupOptions, Options, Start};
 use tristream_cluster_tests::clusters::in_process::load::{Attempt, Fate, Load};
 use tristream_cluster_tests::clusters::in_process::reading::{judge, read_whole};
 use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
@@ -60,7 +60,9 @@ async fn six_nodes() -> anyhow::Result<(Cluster, Vec<Vec<Attempt>>)> {
 /// Commits batches of the first stream as a group, until it has had all `wanted` records.
 async fn consume(cluster: &Cluster, mut wanted: Vec<String>) -> anyhow::Result<()> {
     let client = cluster.client(&[ASKED], Options { deadline: PATIENCE, ..Options::default() })?;
-    let mut member = client.group(&STREAMS[0].parse()?, "readers").await?;
+    let mut options = GroupOptions::default();
+    options.start = Start::TrimHorizon;
+    let mut member = client.group_with(&STREAMS[0].parse()?, "readers", options).await?;
     while !wanted.is_empty() {
         let next = tokio::time::timeout(PATIENCE, member.next()).await;
         let batch = next.with_context(|| format!("the group lacks {wanted:?}"))??;
