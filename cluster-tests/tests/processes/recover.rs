@@ -3,6 +3,7 @@
 use anyhow::{Context, ensure};
 use serde_json::Value;
 use tokio::process::Command;
+use tristream_client::domain::NodeId;
 use tristream_client::{GroupOptions, Options, Start};
 use tristream_cluster_tests::clusters::in_process::load::{Attempt, Fate, Load};
 use tristream_cluster_tests::clusters::in_process::reading::{judge, read_whole};
@@ -42,7 +43,8 @@ async fn fill(cluster: &Cluster, stream: &str, name: &str) -> anyhow::Result<Vec
 
 /// Six nodes, all of which have their part of the returned puts to each stream.
 async fn six_nodes() -> anyhow::Result<(Cluster, Vec<Vec<Attempt>>)> {
-    let (mut cluster, mut kept) = (Cluster::start(Storage::Real).await?, Vec::new());
+    let (mut cluster, mut kept) =
+        (Cluster::start_with(Storage::Real, |it| it.placement.balance = false).await?, Vec::new());
     for _ in 0..3 {
         cluster.add().await?;
     }
@@ -127,6 +129,15 @@ async fn only_shards_without_a_majority_are_sealed_and_no_number_is_reused() -> 
     is_refused(tristream(&cluster, "recover az-c-2 --yes"), "still has a majority").await?;
     let doubtful = fill(&cluster, STREAMS[0], "doubtful").await?;
     consume(&cluster, doubtful.iter().map(Attempt::data).collect()).await?;
+    let mut shared = 0;
+    for stream in STREAMS {
+        let map = cluster.wait_active(stream).await?.map;
+        shared += map
+            .open()
+            .filter(|it| [4, 5].iter().all(|id| it.replicas.contains(&NodeId(*id))))
+            .count();
+    }
+    ensure!((1..4).contains(&shared), "{shared} of 4 shards are on both nodes");
     cluster.crash(3).await?;
     cluster.crash(4).await?;
     is_refused(tristream(&cluster, "recover az-a-2 az-b-2 --yes"), "az-c-2 does not respond")
@@ -134,7 +145,10 @@ async fn only_shards_without_a_majority_are_sealed_and_no_number_is_reused() -> 
     cluster.run(5).await?;
 
     let report = recover(&mut cluster, &[3, 4]).await?;
-    ensure!(report["sealed_shards"] == 2 && report["metadata_lost_majority"] == false, "{report}");
+    ensure!(
+        report["sealed_shards"] == shared && report["metadata_lost_majority"] == false,
+        "{report}"
+    );
     ensure!(report["shards"][0]["source"] == "az-c-2", "{report}");
     continues(&cluster, &[3, 4], &kept).await?;
     let read = read_whole(cluster.kinesis(0), STREAMS[0]).await?.records;
