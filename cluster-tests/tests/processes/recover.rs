@@ -203,6 +203,7 @@ async fn last_node(cluster: &mut processes::Cluster) -> anyhow::Result<()> {
     let report: Value =
         serde_json::from_str(&run(cluster.tristream("recover az-a az-b --yes --json")).await?)?;
     ensure!(report["replaced"][0] == "az-a" && report["vacant"][0] == "az-b", "{report}");
+    is_refused(cluster.tristream("recover az-a az-b --yes"), "az-a is running").await?;
     cluster.wait_ready("az-c").await?;
     run(cluster.tristream("put orders after")).await?;
     cluster.join("az-b")?;

@@ -125,10 +125,12 @@ impl Recovery {
         let (members, mut survivors, mut heirs) = (self.roster.now(), Vec::new(), BTreeMap::new());
         let probes = join_all(members.members.iter().map(|member| self.probe(member))).await;
         for (Member { node, name, .. }, probe) in members.members.iter().zip(probes) {
-            let is_running = *node == members.me
-                || probe
-                    .as_ref()
-                    .is_some_and(|it| it.cluster == members.cluster && it.node == node.0);
+            // A node that an earlier recovery has admitted may not know its id yet.
+            let nonce = members.successors.iter().find(|it| it.node == *node).map(|it| &it.nonce);
+            let is_member = |it: &wire::ProbeResponse| {
+                it.cluster == members.cluster && it.node == node.0 || Some(&it.nonce) == nonce
+            };
+            let is_running = *node == members.me || probe.as_ref().is_some_and(is_member);
             match (lost.get(name), is_running) {
                 (Some(_), true) if order.is_none() => {
                     bail!(Refused(format!(
