@@ -21,7 +21,7 @@ use tristream_client::{
 
 use super::board::{Board, Outcome, Phase, explicit_hash};
 use super::link::Link;
-use super::names::{AZS, first_in, peer_address};
+use super::names::{AZS, given, peer_address};
 use super::subscription::Subscription;
 use super::world::SimulatedNet;
 
@@ -61,7 +61,7 @@ fn client_over(
         connector: Some(Connector::new(connect)),
         ..Options::default()
     };
-    Client::connect((0..3).map(first_in).map(peer_address), options)
+    Client::connect(given().map(peer_address), options)
 }
 
 /// Creates the stream, and lets the faults begin when it is active.

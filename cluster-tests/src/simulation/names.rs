@@ -19,6 +19,7 @@ pub(super) const KINESIS_PORT: u16 = 4567;
 thread_local! {
     /// What a load balancer in front of each zone would know. A run has its own thread.
     static SERVING: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
+    static PUBLISHED: Cell<usize> = const { Cell::new(0) };
     static CALLS: Cell<[usize; 3]> = const { Cell::new([0; 3]) };
 }
 
@@ -74,4 +75,15 @@ pub(super) fn next_in(zone: usize) -> usize {
     calls[zone] += 1;
     CALLS.set(calls);
     calls[zone].checked_rem(nodes.len()).map_or(zone, |turn| nodes[turn])
+}
+
+/// Gives native clients the addresses of so many nodes, because all those that they have learned may be lost at once.
+pub(super) fn publish(nodes: usize) {
+    PUBLISHED.set(nodes);
+}
+
+/// The nodes whose addresses a native client starts with.
+pub(super) fn given() -> impl Iterator<Item = usize> {
+    let firsts = [0, 1, 2].map(first_in);
+    firsts.into_iter().chain((0..PUBLISHED.get()).filter(move |node| !firsts.contains(node)))
 }

@@ -17,7 +17,7 @@ use super::board::Board;
 use super::cluster::Cluster;
 use super::fault::Milestone;
 use super::growth::Standing;
-use super::names::{name, node_of};
+use super::names::{name, node_of, serve};
 use super::place::{Ended, Place};
 use super::recoverer::Stage;
 use super::watched::WatchedDisk;
@@ -76,6 +76,10 @@ impl Cluster {
         }
         (self.recovery.stage, self.recovery.survivors) =
             (Stage::Lost, self.growth.present().collect());
+        if self.growth.is_on() {
+            // The settings of an empty node must name a survivor.
+            serve(self.recovery.survivors.clone());
+        }
         for (number, (node, _)) in lost.into_iter().enumerate() {
             let zones = (0..3).filter(|zone| self.has_node_in(*zone)).count();
             if number < waiting || zones < 2 {

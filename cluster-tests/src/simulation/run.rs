@@ -178,6 +178,9 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     board.change_history(|history| history.replicas.zones.extend(zones));
     cluster.begin_older(&settings.older);
     cluster.recovery.is_planned = settings.recovers();
+    if settings.recovers() {
+        super::names::publish(settings.places());
+    }
     let level = settings.durability.unwrap_or_default();
     for place in &cluster.places {
         place.durability.get_or_init(|| level);
