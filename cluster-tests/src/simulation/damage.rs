@@ -69,6 +69,7 @@ impl FileKind {
                 says(&["is stale", "opening the log", "is missing"]) && says(&["--rejoin"])
             }
             FileKind::Identity => says(&["identity", "directory is empty", "founding document"]),
+            FileKind::Watermark => says(&["watermark is damaged"]),
             FileKind::Security => says(&[securing::FILE]),
             _ => false,
         }

@@ -127,7 +127,8 @@ impl Disk for WatchedDisk {
         }
         let file = self.disk.open(path, how)?;
         let unsynced = self.watch.of(path);
-        let watermark_of = (path == Path::new(WATERMARK)).then(|| self.disk.clone());
+        let watermark_of =
+            (path.with_extension("") == Path::new(WATERMARK)).then(|| self.disk.clone());
         Ok(Arc::new(WatchedFile { file, watermark_of, unsynced, tell: self.watch.tell.clone() }))
     }
 

@@ -52,6 +52,11 @@ async fn run(cluster: &mut Cluster, seed: u64) -> anyhow::Result<()> {
         bytes[at..].fill(0)
     }
     fs::write(&path, bytes)?;
+    let mut cause = "durable blocks";
+    if seed % 3 == 1 {
+        fs::write(cluster.data_dir().join("az-b/watermark"), "")?;
+        cause = "watermark is damaged";
+    }
 
     cluster.restart("az-b")?;
     cluster.restart("az-c")?;
@@ -62,7 +67,7 @@ async fn run(cluster: &mut Cluster, seed: u64) -> anyhow::Result<()> {
     cluster.wait_ready("az-c").await?;
     judge(&attempts, &read_whole(&behind, "orders").await?)?;
     let said = cluster.last_words();
-    ensure!(said.contains("durable blocks") && said.contains("--rejoin"), "no cause or remedy");
+    ensure!(said.contains(cause) && said.contains("--rejoin"), "no cause or remedy");
     Ok(())
 }
 

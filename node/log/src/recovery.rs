@@ -92,7 +92,7 @@ pub(super) async fn survey(
     let (all, used_again) = found::headers(&files, &names).await?;
     let log = found::same_log(&all)?;
     let mark = match watermark {
-        Some(watermark) => watermark.read(&**disk).await?,
+        Some(watermark) => watermark.read(&**disk, log.is_some()).await?,
         None => None,
     };
     if let Some(Mark { block, .. }) = mark.filter(|mark| Some(mark.log) != log) {

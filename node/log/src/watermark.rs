@@ -2,7 +2,7 @@
 //! one with a torn tail.
 //!
 //! It is written after each sync of the log and before anything is acknowledged, and synced in the background. Invariant:
-//! it never names a block that was not durable, so losing it causes no false alarm.
+//! it never names a block that was not durable, and it gets its name only once it is complete.
 //!
 //! The file has three slots of 512 bytes. Each holds the log's id and a block number (8 bytes each, little-endian), and a
 //! CRC-32C of the owner's name and those 16 bytes. Writes go to the next slot before each sync, so a power loss always
@@ -62,7 +62,7 @@ pub(super) struct Mark {
 }
 
 impl Watermark {
-    /// The file at `path`. What another `owner` has left in it is ignored.
+    /// The file at `path`. A new log ignores what another `owner` has left in it.
     pub fn new(path: PathBuf, owner: &str) -> Watermark {
         Watermark { path, salt: crc32c::crc32c(owner.as_bytes()) }
     }
@@ -85,24 +85,36 @@ impl Watermark {
         intact.max_by_key(|mark| mark.block)
     }
 
-    pub(super) async fn read(&self, disk: &dyn Disk) -> io::Result<Option<Mark>> {
+    /// Fails if the file is damaged and `has_log`, because the same damage may have shortened that log.
+    pub(super) async fn read(&self, disk: &dyn Disk, has_log: bool) -> io::Result<Option<Mark>> {
         let file = match disk.open(&self.path, Open::Existing) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
-        Ok(self.decode(&file.read_at(0, file.len()?.min(FILE_BYTES) as usize).await?))
+        let mark = self.decode(&file.read_at(0, file.len()?.min(FILE_BYTES) as usize).await?);
+        if mark.is_none() && has_log {
+            let path = self.path.display();
+            let why = format!("{path} is damaged, so the log may have lost blocks unnoticed");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        Ok(mark)
     }
 
     /// Opens or creates the file, and makes `mark` durable in all its slots.
     pub(super) async fn open(self, disk: &dyn Disk, mark: Mark) -> io::Result<Marker> {
-        let file = match disk.open(&self.path, Open::Existing) {
+        let draft = self.path.with_extension("new");
+        let (file, is_new) = match disk.open(&self.path, Open::Existing) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                disk.open(&self.path, Open::New)?
+                let left_over = disk.open(&draft, Open::Existing);
+                (left_over.or_else(|_| disk.open(&draft, Open::New))?, true)
             }
-            file => file?,
+            file => (file?, false),
         };
         for slot in 0..SLOTS {
             file.write_synced(slot * SLOT_BYTES, vec![self.encode(mark)]).await?;
+        }
+        if is_new {
+            disk.rename(&draft, &self.path)?;
         }
         if let Some(dir) = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
             disk.sync_dir(dir).await?;

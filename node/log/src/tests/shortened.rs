@@ -45,6 +45,21 @@ async fn no_lost_block_passes_for_a_torn_tail() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_emptied_watermark_is_refused_and_a_missing_one_is_created() {
+    let (mut bench, _) = five_blocks().await;
+    bench.kill().await;
+    let path = std::path::Path::new("/node/watermark");
+    bench.disk.remove(path).unwrap();
+    bench.disk.open(path, tristream_base::disk::Open::New).unwrap();
+    assert!(
+        bench.try_open().await.is_err_and(|it| it.to_string().contains("watermark is damaged"))
+    );
+    // This is what a crash during its creation leaves.
+    bench.disk.rename(path, &path.with_extension("new")).unwrap();
+    assert!(bench.open().await.durable_block() >= 5);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_only_segment_is_missed() {
     let (mut bench, _) = five_blocks().await;
     bench.kill().await;
