@@ -1,20 +1,24 @@
-//! `tristream fault`: injects faults by hand, for tests. The nodes themselves stop, delay and lose messages if their
-//! settings allow it; this command pauses, kills, wipes and revives the processes of a `tristream up`.
+//! `tristream fault`: injects faults by hand, for tests. The nodes inject them through the fault API, except that
+//! this command itself pauses, kills, wipes and revives the processes of a local `tristream up`.
 //!
 //! Invariant: the command reports only what has happened.
 
 mod admin;
+pub mod own_halt;
 mod process;
 mod processes;
+mod remote;
 mod siblings;
+mod token;
 mod transport;
+mod wake;
 mod wipe;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{Context, anyhow, ensure};
 use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -25,14 +29,15 @@ use admin::Admin;
 pub(super) use admin::{Node, active, listed};
 use process::Folder;
 pub use siblings::{Halt, Siblings};
+pub use token::FaultToken;
+pub use wake::{end_halt, halt_of};
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
-partition, delay and loss affect the messages between nodes, and require nodes that run with
---enable-faults (`tristream up --enable-faults`). Clients can still reach every node. These faults
-end automatically after one minute, or after --for, which is at most ten minutes.
-pause, resume, kill and wipe affect the nodes started by `tristream up` on this machine. heal ends
-all faults; `tristream up` then restarts the killed nodes.
+Faults require nodes that run with --enable-faults. They end after one minute, after --for, which is
+at most ten minutes, or with heal. A node that kills or stops itself needs a supervisor, such as
+`tristream up`, Docker or systemd. If `tristream up` runs the cluster on this machine, pause and
+kill signal its processes directly, and by default last until they are healed.
 --node (or --az) takes names of nodes. The first node of a zone is named after the zone; to affect a
 whole zone, list all its nodes. Messages within a zone are never affected.
 
@@ -42,6 +47,7 @@ Examples:
   tristream fault partition --az az-b --direction to  az-b can receive messages, but not send them
   tristream fault delay --az az-b --by 100ms --jitter 50ms
   tristream fault pause --az az-b --for 5s
+  tristream fault throttle --stream orders --share 20%
   tristream fault heal";
 
 /// Arguments of `tristream fault`.
@@ -50,15 +56,8 @@ Examples:
 pub struct Args {
     #[command(flatten)]
     endpoints: Endpoints,
-    /// The `fault_token` of the nodes. Not needed on the machine that runs an open cluster.
-    #[arg(
-        long,
-        env = "TRISTREAM_FAULT_TOKEN",
-        value_name = "TOKEN",
-        hide_env_values = true,
-        global = true
-    )]
-    token: Option<String>,
+    #[command(flatten)]
+    token: FaultToken,
     /// Print a JSON object per node.
     #[arg(long, global = true)]
     json: bool,
@@ -102,6 +101,9 @@ enum What {
     /// Kill the processes of these nodes (SIGKILL).
     #[command(after_help = "Example:\n  tristream fault kill --az az-b")]
     Kill(Nodes),
+    /// Stop these nodes gracefully, and keep them down.
+    #[command(after_help = "Example:\n  tristream fault stop --az az-b --for 30s")]
+    Stop(Timed),
     /// Delete a node's data and kill it, as if its disk had failed. A new node then replaces it.
     /// Requires --enable-faults, and that the other two zones have caught up.
     #[command(after_help = "Example:\n  tristream fault wipe az-b && tristream moves --wait")]
@@ -117,7 +119,53 @@ enum What {
         )]
         data_dir: PathBuf,
     },
-    /// End all faults: network faults, and paused or killed processes.
+    /// Delay each disk sync of these nodes.
+    #[command(after_help = "Example:\n  tristream fault slow-disk --az az-b --by 50ms")]
+    SlowDisk {
+        #[command(flatten)]
+        nodes: Timed,
+        /// Delay of each sync, such as 50ms. At most 1m.
+        #[arg(long, value_name = "TIME", value_parser = millis)]
+        by: u64,
+    },
+    /// Keep the disks of these nodes from completing any write.
+    #[command(after_help = "Example:\n  tristream fault stalled-disk --az az-b --for 30s")]
+    StalledDisk(Timed),
+    /// Make the disks of these nodes report no free space.
+    #[command(after_help = "Example:\n  tristream fault full-disk --az az-b --for 30s")]
+    FullDisk(Timed),
+    /// Corrupt one record on a node's disk. Requires that the other two zones have caught up.
+    #[command(after_help = "Example:\n  tristream fault flip-bit az-b --stream orders")]
+    FlipBit {
+        /// Name of the node.
+        node: String,
+        /// The stream that has the record.
+        #[arg(long)]
+        stream: String,
+    },
+    /// Throttle Kinesis API calls to a stream.
+    #[command(after_help = "Example:\n  tristream fault throttle --stream orders --share 20%")]
+    Throttle(Calls),
+    /// Fail Kinesis API calls to a stream with InternalFailure (500).
+    #[command(
+        after_help = "Example:\n  tristream fault internal-error --stream orders --share 20%"
+    )]
+    InternalError(Calls),
+    /// Fail Kinesis API calls to a stream with ServiceUnavailable (503).
+    #[command(after_help = "Example:\n  tristream fault unavailable --stream orders --share 20%")]
+    Unavailable(Calls),
+    /// Fail GetRecords calls with ExpiredIteratorException.
+    #[command(
+        after_help = "Example:\n  tristream fault expired-iterator --stream orders --share 20%"
+    )]
+    ExpiredIterator(Calls),
+    /// Refuse every second record of PutRecords calls.
+    #[command(after_help = "Example:\n  tristream fault partial-put --stream orders --share 20%")]
+    PartialPut(Calls),
+    /// Store the records of puts, and close the connection without a response.
+    #[command(after_help = "Example:\n  tristream fault lost-response --stream orders --share 20%")]
+    LostResponse(Calls),
+    /// End all faults, and bring back paused, killed and stopped nodes.
     #[command(after_help = "Example:\n  tristream fault heal")]
     Heal {
         /// Heal only the nodes with these names.
@@ -132,9 +180,91 @@ enum What {
         )]
         data_dir: PathBuf,
     },
-    /// List the active network faults.
+    /// List the active faults.
     #[command(after_help = "Example:\n  tristream fault list")]
     List,
+    /// Print the fault token, for the console or the HTTP API.
+    #[command(after_help = "Example:\n  tristream fault token")]
+    Token,
+    /// Run by a node that pauses or wipes itself.
+    #[command(hide = true)]
+    HoldParent,
+}
+
+impl What {
+    /// The nodes and the body for the fault API, unless the command has more to do than to send that.
+    fn order(&self, endpoints: &[String]) -> Option<(&[String], Value)> {
+        fn timed<'a>(fault: &str, az: &'a [String], last: u64) -> (&'a [String], Value) {
+            (az, json!({ "fault": fault, "for_ms": last }))
+        }
+        fn calls<'a>(fault: &str, calls: &'a Calls) -> (&'a [String], Value) {
+            let Calls { stream, share, az, last } = calls;
+            (az, json!({ "fault": fault, "stream": stream, "share": share, "for_ms": last }))
+        }
+        let one = std::slice::from_ref;
+        Some(match self {
+            What::Pause(Nodes { data_dir, .. })
+            | What::Kill(Nodes { data_dir, .. })
+            | What::Wipe { data_dir, .. }
+                if Folder::is_meant(data_dir, endpoints) =>
+            {
+                return None;
+            }
+            What::Pause(it) => timed("pause", &it.az, it.last.unwrap_or(60_000)),
+            What::Kill(it) => timed("kill", &it.az, it.last.unwrap_or(60_000)),
+            What::Wipe { node, .. } => timed("wipe", one(node), 1),
+            What::Stop(it) => timed("stop", &it.az, it.last),
+            What::StalledDisk(it) => timed("stalled_disk", &it.az, it.last),
+            What::FullDisk(it) => timed("full_disk", &it.az, it.last),
+            What::SlowDisk { nodes, by } => {
+                (&nodes.az, json!({ "fault": "slow_disk", "delay_ms": by, "for_ms": nodes.last }))
+            }
+            What::FlipBit { node, stream } => {
+                (one(node), json!({ "fault": "flip_bit", "stream": stream, "for_ms": 10_000 }))
+            }
+            What::Throttle(it) => calls("throttle", it),
+            What::InternalError(it) => calls("internal_error", it),
+            What::Unavailable(it) => calls("unavailable", it),
+            What::ExpiredIterator(it) => calls("expired_iterator", it),
+            What::PartialPut(it) => calls("partial_put", it),
+            What::LostResponse(it) => calls("lost_response", it),
+            _ => return None,
+        })
+    }
+}
+
+/// The nodes that get a fault, and for how long.
+#[derive(Debug, clap::Args)]
+struct Timed {
+    /// The names of the nodes.
+    #[arg(
+        long,
+        visible_alias = "node",
+        value_name = "NAME",
+        value_delimiter = ',',
+        required = true
+    )]
+    az: Vec<String>,
+    /// End the fault after this time, such as 30s or 2m. At most 10m.
+    #[arg(long = "for", value_name = "TIME", value_parser = millis, default_value = "60s")]
+    last: u64,
+}
+
+/// The calls that a fault affects.
+#[derive(Debug, clap::Args)]
+struct Calls {
+    /// The stream whose calls are affected.
+    #[arg(long)]
+    stream: String,
+    /// Percentage of the calls, such as 20%.
+    #[arg(long, value_name = "SHARE", value_parser = share, default_value = "100%")]
+    share: f64,
+    /// Affect only the calls to these nodes. By default, all nodes.
+    #[arg(long, visible_alias = "node", value_name = "NAME", value_delimiter = ',')]
+    az: Vec<String>,
+    /// End the fault after this time, such as 30s or 2m. At most 10m.
+    #[arg(long = "for", value_name = "TIME", value_parser = millis, default_value = "60s")]
+    last: u64,
 }
 
 /// The nodes that get a fault, and the messages that it affects.
@@ -168,7 +298,7 @@ enum Way {
     From,
 }
 
-/// Nodes of a `tristream up`.
+/// Nodes whose processes get a fault.
 #[derive(Debug, clap::Args)]
 struct Nodes {
     /// The names of the nodes.
@@ -180,8 +310,8 @@ struct Nodes {
         required = true
     )]
     az: Vec<String>,
-    /// End the fault after this time, such as 30s; the command runs until then. By default, the
-    /// fault lasts until it is healed.
+    /// End the fault after this time, such as 30s; by default 60s. With a local `tristream up`, the
+    /// command runs until then, and by default the fault lasts until it is healed.
     #[arg(long = "for", value_name = "TIME", value_parser = millis)]
     last: Option<u64>,
     /// Data directory of the cluster, as given to `tristream up`.
@@ -208,7 +338,14 @@ impl Done {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let Args { endpoints, token, json, what } = args;
-    let admin = Admin::new(&endpoints, token);
+    if matches!(what, What::HoldParent) {
+        return own_halt::hold_parent().await;
+    }
+    let token = token.read()?;
+    let admin = Admin::new(&endpoints, token.clone());
+    if let Some((names, order)) = what.order(&endpoints.endpoints) {
+        return Box::pin(remote::inject(&admin, names, order, json)).await;
+    }
     let done = match what {
         What::Partition(between) => transport::partition(&admin, between).await?,
         What::Delay { between, by, jitter } => {
@@ -216,6 +353,16 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         What::Loss { between, share } => transport::loss(&admin, between, share).await?,
         What::Pause(nodes) => return process::pause(nodes, json).await,
+        What::Resume(nodes) if !Folder::is_meant(&nodes.data_dir, &endpoints.endpoints) => {
+            let pause = Some(tristream_proto::processes::Halt::Pause);
+            let done = Box::pin(remote::end_halts(&admin, &nodes.az, pause)).await?;
+            ensure!(
+                !done.is_empty(),
+                "no such node reports a pause. A paused node needs the fault token and UDP access to its peer \
+                 port; otherwise it resumes when its time is over"
+            );
+            done
+        }
         What::Resume(nodes) => process::resume(&Folder::open(&nodes.data_dir)?, &nodes.az).await?,
         What::Kill(nodes) => return process::kill(nodes, json).await,
         What::Wipe { node, data_dir } => {
@@ -223,6 +370,14 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         What::Heal { az, data_dir } => return heal(&admin, &az, &data_dir, json).await,
         What::List => transport::list(&admin).await?,
+        What::Token => {
+            let words = token.context(
+                "there is no fault token: start the nodes with TRISTREAM_ENABLE_FAULTS=1, and give them and \
+                 this command the same TRISTREAM_FAULT_TOKEN_FILE",
+            )?;
+            vec![Done { json: json!({ "token": words }), words }]
+        }
+        _ => unreachable!("`What::order` covers the other commands"),
     };
     done.iter().try_for_each(|done| done.print(json))?;
     Ok(ExitCode::SUCCESS)
@@ -235,11 +390,11 @@ async fn heal(
     data_dir: &std::path::Path,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
-    let mut done = Vec::new();
-    // Without this folder no `tristream up` runs the cluster on this machine, so there are no processes to heal.
-    if let Ok(folder) = Folder::open(data_dir) {
-        done = process::heal(&folder, az).await?;
-    }
+    let is_local = Folder::is_meant(data_dir, &admin.endpoints.endpoints);
+    let mut done = match Folder::open(data_dir) {
+        Ok(folder) if is_local => process::heal(&folder, az).await?,
+        _ => Box::pin(remote::end_halts(admin, az, None)).await?,
+    };
     let (healed, unreached) = transport::heal(admin, az).await?;
     done.extend(healed);
     if done.is_empty() && unreached.is_empty() && !json {

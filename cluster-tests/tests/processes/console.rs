@@ -147,6 +147,38 @@ async fn faults(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fault_buttons_work_without_up() -> anyhow::Result<()> {
+    let Some(program) = Browser::find() else {
+        println!("SKIPPED: there is no chromium on PATH");
+        return Ok(());
+    };
+    let cluster = start(&["--enable-faults", "--stream=s:1"]);
+    let (mut cluster, mut page) = tokio::try_join!(cluster, Browser::start(&program))?;
+    cluster.stop().await?;
+    ZONES.into_iter().try_for_each(|zone| cluster.restart(zone))?;
+    for zone in ZONES {
+        cluster.wait_ready(zone).await?;
+    }
+    page.open(&format!("http://{}/console/#faults", cluster.kinesis("az-a")?)).await?;
+    page.wait("[name=seconds]", "it.value = 600, true").await?;
+    for (choice, command, told) in [
+        ("disk", "slow-disk --az az-b --for 600s --by 100ms", "az-b: disk syncs take 100 ms"),
+        ("calls", "throttle --stream s --for 600s --share 5%", "az-c: 5 % of calls to s"),
+        ("pause", "pause --az az-b --for 600s", "az-b is paused"),
+    ] {
+        page.click(&format!("[value={choice}]")).await?;
+        page.sees("#impose", &format!("tristream fault {command}")).await?;
+        page.click("#impose button").await?;
+        page.sees("#imposed", told).await?;
+    }
+    ensure!(cluster.is_paused("az-b"));
+    page.click("#heal button").await?;
+    page.sees("#imposed-title", "No active faults").await?;
+    ensure!(!cluster.is_paused("az-b") && page.errors.is_empty(), "{:?}", page.errors);
+    Ok(())
+}
+
 /// The page comes from az-c, and the form is set to az-b.
 async fn wipe(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
     let run = async |line: &str| command::stdout(&mut cluster.tristream(line), LIMIT).await;

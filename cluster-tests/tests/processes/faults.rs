@@ -1,5 +1,8 @@
 //! The command `tristream fault` on a real cluster: it cuts off, pauses and kills nodes, and heals them.
 
+mod calls;
+mod remote;
+
 use std::time::Duration;
 
 use anyhow::{Context, ensure};

@@ -69,7 +69,8 @@ type Group = (Option<usize>, Led);
 impl Console {
     /// The cluster now.
     pub async fn cluster(self: &Arc<Self>) -> impl Serialize + use<> {
-        let (peers, own) = tokio::join!(self.reports_of_peers(), self.report());
+        let (peers, own, halts) =
+            tokio::join!(self.reports_of_peers(), self.report(), self.halts());
         let (members, me, view) = (self.members(), self.me(), self.parts.router.view());
         let report =
             |at| if at == me { Some(&own) } else { peers.get(at).and_then(Option::as_deref) };
@@ -82,7 +83,7 @@ impl Console {
             kinesis: member.kinesis.clone(),
             peer: member.peer.clone(),
             silent_ms: silent_ms(&reports, zone),
-            halted: processes.and_then(|processes| processes.halted(&member.name)),
+            halted: halts.get(zone).copied().flatten(),
             health: reports[zone].map(|report| report.health.clone()),
         });
         let led = leaders(&reports);

@@ -3,6 +3,7 @@
 //! Invariant: another node gets the token that the person gave, never this node's own, and decides for itself. This
 //! node signs only for a person whose key has the permission. Must not know what a fault does.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, StatusCode, request};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tristream_base::faults::{Halt, LAST_MAX, Order, Processes};
+use tristream_base::faults::{Halt, Host, LAST_MAX, Order, Processes};
 use tristream_boxed::boxed;
 
 use super::{Console, Error};
@@ -51,6 +52,14 @@ pub enum FaultOrder {
     },
 }
 
+/// A fault of any kind, which the node injects itself.
+#[derive(Deserialize)]
+#[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
+enum Injection {
+    /// Without `az`, into all nodes.
+    Inject { az: Option<String>, order: Value },
+}
+
 /// Why somebody may change faults.
 #[derive(Clone, Copy)]
 pub enum FaultRight<'a> {
@@ -61,14 +70,51 @@ pub enum FaultRight<'a> {
 }
 
 impl Console {
+    /// Carries out a [`FaultOrder`], or `{"do": "inject", "az": NAME, "order": FAULT}`.
+    #[boxed]
+    pub async fn any_fault(&self, order: Value, right: FaultRight<'_>) -> Result<(), Error> {
+        let invalid = |why: serde_json::Error| Error::Invalid(why.to_string());
+        if order["do"] != "inject" {
+            return self.fault(serde_json::from_value(order).map_err(invalid)?, right).await;
+        }
+        let Injection::Inject { az, order } = serde_json::from_value(order).map_err(invalid)?;
+        let zones = match az {
+            Some(az) => vec![self.place_of(&az)?],
+            None if order.get("share").is_some() => (0..self.members().len()).collect(),
+            None => return Err(Error::Invalid("this fault requires az".to_owned())),
+        };
+        let all = zones.into_iter().map(|zone| self.impose(zone, &order, right));
+        join_all(all).await.into_iter().collect()
+    }
+
+    fn place_of(&self, az: &str) -> Result<usize, Error> {
+        self.zone_named(az).ok_or_else(|| Error::Invalid(format!("no node is in {az:?}")))
+    }
+
+    fn host(&self) -> Option<&dyn Host> {
+        self.parts.faults.as_ref()?.host()
+    }
+
+    /// What keeps each node from running, as far as this one can tell without waiting.
+    pub(super) async fn halts(self: &Arc<Self>) -> Vec<Option<Halt>> {
+        let halt = |zone: usize| async move {
+            let (console, member) = (self.clone(), self.member(zone));
+            if let Some(processes) = self.parts.processes.get() {
+                return processes.halted(&member.name);
+            }
+            self.host().filter(|_| zone != self.me())?;
+            let ask = async move { console.host()?.halted(&member.peer).await };
+            self.halts[zone].get(&self.parts.tasks, Duration::ZERO, ask).await?
+        };
+        join_all((0..self.members().len()).map(halt)).await
+    }
+
     /// Carries out the order of somebody who may change this node's faults.
     #[boxed]
     pub async fn fault(&self, order: FaultOrder, right: FaultRight<'_>) -> Result<(), Error> {
-        let zone = |az: &str| {
-            self.zone_named(az).ok_or_else(|| Error::Invalid(format!("no node is in {az:?}")))
-        };
+        let zone = |az: &str| self.place_of(az);
         match order {
-            FaultOrder::Impose { az, order } => self.impose(zone(&az)?, order, right).await,
+            FaultOrder::Impose { az, order } => self.impose(zone(&az)?, &json!(order), right).await,
             FaultOrder::Halt { az, how, for_ms } => {
                 self.halt(zone(&az)?, how, for_ms.map(Duration::from_millis)).await
             }
@@ -86,10 +132,12 @@ impl Console {
         }
     }
 
-    async fn impose(&self, zone: usize, order: Order, right: FaultRight<'_>) -> Result<(), Error> {
+    async fn impose(&self, zone: usize, order: &Value, right: FaultRight<'_>) -> Result<(), Error> {
         match self.parts.faults.as_ref().filter(|_| zone == self.me()) {
-            Some(own) => own.impose(order).map(drop).map_err(|why| Error::Invalid(why.to_string())),
-            None => self.pass_on(zone, Request::post(PATH), json!(order).to_string(), right).await,
+            Some(own) => {
+                own.inject(order).await.map(drop).map_err(|why| Error::Invalid(why.to_string()))
+            }
+            None => self.pass_on(zone, Request::post(PATH), order.to_string(), right).await,
         }
     }
 
@@ -111,12 +159,22 @@ impl Console {
 
     async fn heal(&self, zone: usize, right: FaultRight<'_>) -> Result<(), Error> {
         if let Some(own) = self.parts.faults.as_ref().filter(|_| zone == self.me()) {
-            own.heal(None);
+            own.heal_any(None);
             return Ok(());
         }
         // The process first, because a paused node does not answer.
         if let Some(processes) = self.parts.processes.get() {
             processes.heal(&self.member(zone).name).await.map_err(failed)?;
+        } else if let Some(host) = self.host() {
+            let (peer, is_entitled) =
+                (self.member(zone).peer, !matches!(right, FaultRight::Token(None)));
+            // A node that restarts has no other faults.
+            if let Some(how) = host.halted(&peer).await
+                && host.end_halt(&peer, is_entitled).await
+                && how == Halt::Kill
+            {
+                return Ok(());
+            }
         }
         self.pass_on(zone, Request::delete(PATH), String::new(), right).await
     }

@@ -31,7 +31,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard};
 use tristream_base::clock::Clock;
-use tristream_base::faults::{Faults, Processes};
+use tristream_base::faults::{Faults, Halt, Processes};
 use tristream_base::members::{Member, NODES_MAX};
 use tristream_base::metrics::Metrics;
 use tristream_base::net::Net;
@@ -77,6 +77,7 @@ pub struct Console {
     hour: Mutex<hour::Hour>,
     /// What came into shards at this node during the newest sample.
     loads: Mutex<BTreeMap<GroupId, sample::Load>>,
+    halts: [latest::Latest<Option<Halt>>; NODES_MAX],
     pings: [latest::Latest<report::Ping>; NODES_MAX],
     reports: [latest::Latest<Option<Arc<report::Report>>>; NODES_MAX],
 }
@@ -104,6 +105,7 @@ impl Console {
         let console = Arc::new(Console {
             hour: Mutex::new(hour::Hour::new(parts.clock.now())),
             loads: Mutex::default(),
+            halts: std::array::from_fn(|_| Default::default()),
             pings: std::array::from_fn(|_| Default::default()),
             reports: std::array::from_fn(|_| Default::default()),
             parts,

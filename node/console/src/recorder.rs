@@ -52,7 +52,7 @@ impl Recorder {
         let (elected, returned) =
             if now.elections == before.elections { (0, 0) } else { self.elections(console) };
         let acks = now.acks.iter().zip(&before.acks).map(|(now, before)| (now - before) as u32);
-        let faults = parts.faults.iter().flat_map(|faults| faults.list());
+        let faults = parts.faults.iter().flat_map(|faults| faults.list_all());
         let (name, absent) = (console.member(console.me()).name, parts.router.absent());
         let busy = busiest(&loads);
         *console.loads.lock() = loads;
@@ -65,7 +65,9 @@ impl Recorder {
             elected,
             returned,
             busy,
-            faults: faults.map(|fault| format!("{name}: {}", fault.words)).collect(),
+            faults: faults
+                .filter_map(|it| Some(format!("{name}: {}", it["words"].as_str()?)))
+                .collect(),
             absent: absent.iter().filter_map(|absent| console.zone_named(&absent.name)).collect(),
         }
     }

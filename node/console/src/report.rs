@@ -45,6 +45,8 @@ pub(super) struct Health {
     pub(super) links: Vec<Option<Link>>,
     /// `None` unless it allows faults.
     pub(super) faults: Option<Vec<faults::Status>>,
+    /// The faults of its process, disk and calls, which an older release could not read among `faults`.
+    pub(super) local_faults: Vec<Value>,
     pub(super) warnings: Vec<String>,
     /// Entries of its log that it must fetch from the others.
     pub(super) damaged: usize,
@@ -87,6 +89,7 @@ impl Console {
         let health = Health {
             links: join_all((0..self.members().len()).map(|zone| self.link(zone))).await,
             faults: parts.faults.as_ref().map(faults::Faults::list),
+            local_faults: parts.faults.iter().flat_map(faults::Faults::list_local).collect(),
             warnings: parts.metrics.warnings().texts(),
             damaged: parts.log.faulty().len(),
             is_disk_low: parts.groups.room().storage().is_some_and(|disk| disk.is_low),

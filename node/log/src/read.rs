@@ -4,6 +4,8 @@
 //! checksums. Otherwise the read fails and the index marks the entry as faulty. Must not change
 //! which entries there are.
 
+mod flip;
+
 use std::io;
 use std::ops::Range;
 

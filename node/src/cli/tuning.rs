@@ -85,8 +85,8 @@ pub(super) struct Tuning {
     /// default 10m (AWS: 30 days).
     #[arg(long, env = "TRISTREAM_ON_DEMAND_WINDOW", value_name = "TIME", value_parser = seconds)]
     pub(super) on_demand_window: Option<u64>,
-    /// Allow `tristream fault` to block, delay and drop messages between nodes. For tests. Off by
-    /// default.
+    /// Allow `tristream fault` and `tristream chaos` to inject faults, which can kill a node and
+    /// delete its data. For tests. Off by default.
     #[arg(
         long,
         env = "TRISTREAM_ENABLE_FAULTS",
@@ -106,7 +106,9 @@ pub(super) struct Tuning {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Switch {
+    #[value(aliases = ["1", "true"])]
     On,
+    #[value(aliases = ["0", "false"])]
     Off,
 }
 

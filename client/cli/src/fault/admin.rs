@@ -12,31 +12,47 @@ use tristream_client::Client;
 use tristream_proto::wire::NodeStatus;
 
 use super::unknown_node;
+use super::wake::{self, Halted};
 use crate::endpoints::{Endpoints, explain};
 use crate::http::{Limits, Port};
 
 const PATH: &str = "/admin/v1/faults";
 /// The longest response, with the most faults that a node accepts, has some ten thousand bytes.
 const LIMITS: Limits = Limits::new(Duration::from_secs(3), 256 << 10);
+/// A node asks all others before it destroys data.
+const INJECTION_LIMITS: Limits = Limits::new(Duration::from_secs(10), 256 << 10);
+
+/// The node has refused a fault that it may accept later.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct NotNow(String);
 
 /// A node and its Kinesis port, which also serves admin.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) az: String,
+    id: u64,
+    pub(super) peer: String,
     pub(crate) kinesis: Port,
 }
 
 impl Node {
     pub(crate) fn of(client: &Client, node: &NodeStatus) -> Node {
         let kinesis = Port::of(client, node.kinesis.clone());
-        Node { name: node.name().to_owned(), az: node.az.clone(), kinesis }
+        Node {
+            name: node.name().to_owned(),
+            az: node.az.clone(),
+            id: node.id,
+            peer: node.peer.clone(),
+            kinesis,
+        }
     }
 }
 
 /// The client.
 pub(super) struct Admin<'a> {
-    endpoints: &'a Endpoints,
+    pub(super) endpoints: &'a Endpoints,
     token: Option<String>,
 }
 
@@ -60,14 +76,24 @@ impl Admin<'_> {
         Ok(status.nodes.iter().map(|node| Node::of(&client, node)).collect())
     }
 
-    /// The nodes with these names, or all nodes if none is named.
+    /// The nodes with these names or ids, or all nodes if none is named.
     pub(super) async fn named(&self, names: &[String]) -> anyhow::Result<Vec<Node>> {
         let nodes = self.nodes().await?;
         let known: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
+        let name = |word: &String| {
+            let by_id = nodes.iter().find(|it| it.id.to_string() == *word && !known.contains(word));
+            by_id.map_or(word, |it| &it.name).clone()
+        };
+        let names: Vec<String> = names.iter().map(name).collect();
         if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
             return Err(unknown_node(unknown, &known, nodes.iter().all(|it| it.name == it.az)));
         }
         Ok(nodes.into_iter().filter(|it| names.is_empty() || names.contains(&it.name)).collect())
+    }
+
+    /// See [`wake::ask`].
+    pub(super) async fn halted(&self, peer: &str, heal: bool) -> Option<Halted> {
+        wake::ask(peer, self.token.as_deref(), heal).await
     }
 
     pub(super) async fn impose(&self, node: &Node, order: &Value) -> anyhow::Result<Value> {
@@ -94,6 +120,8 @@ impl Admin<'_> {
         let why = answer.body["error"].as_str().unwrap_or("no reason given");
         let advice = match answer.status {
             401 => format!(" ({})", self.endpoints.access_advice()),
+            400 if why.starts_with("unknown ") => " (does it run an older version?)".to_owned(),
+            409 => return Err(NotNow(why.to_owned())).context(format!("node {name} refused")),
             _ => String::new(),
         };
         Err(anyhow!("node {name} refused the request ({}): {why}{advice}", answer.status))
@@ -124,12 +152,13 @@ async fn ask(
     token: Option<&str>,
     body: &str,
 ) -> anyhow::Result<Answer> {
+    let limits = if method == Method::POST { INJECTION_LIMITS } else { LIMITS };
     let mut head = Request::builder().method(method).uri(PATH);
     if let Some(token) = token {
         head = head.header(AUTHORIZATION, format!("Bearer {token}"));
     }
     let head = head.header(CONTENT_TYPE, "application/json");
-    let (status, body) = port.request(head, body.to_owned().into(), LIMITS).await?;
+    let (status, body) = port.request(head, body.to_owned().into(), limits).await?;
     let body = serde_json::from_slice(&body).ok();
     let body = body.context("the response is not from a Tristream node")?;
     Ok(Answer { status: status.as_u16(), body })

@@ -12,17 +12,17 @@ use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::{Instant, sleep};
 
-use super::{Done, Halt, Nodes, unknown_node};
+use super::{Done, Halt, Nodes, own_halt, unknown_node};
 use crate::stop_signals::StopSignals;
 use crate::{pid_file, screen};
 
 /// How long to wait until a killed process is gone, or a new one runs.
-const CHANGE_MAX: Duration = Duration::from_secs(60);
+pub(super) const CHANGE_MAX: Duration = Duration::from_secs(60);
 /// The zones of `tristream up`.
 const UP_ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
 /// The last message of a node lies within so many bytes of the end of its log.
 const LAST_MESSAGE_BYTES: u64 = 1024;
-const CHECK_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
 /// The folder of a cluster.
 pub(super) struct Folder {
@@ -52,6 +52,23 @@ impl Folder {
             );
         }
         Ok(Folder { dir: dir.to_owned(), names })
+    }
+
+    /// Whether a command is meant for the processes in `dir`, and not for the fault API at `endpoints`. A directory that
+    /// the user has named is never exchanged for another cluster.
+    pub(super) fn is_meant(dir: &Path, endpoints: &[String]) -> bool {
+        let default = std::env::var_os("TRISTREAM_UP_DIR").filter(|it| !it.is_empty());
+        if dir != default.unwrap_or_else(|| "tristream-data".into()) {
+            return true;
+        }
+        let Ok(folder) = Folder::open(dir) else { return false };
+        let settings = |name| std::fs::read_to_string(dir.join(name).join("node.toml")).ok();
+        let settings: String = folder.names.iter().filter_map(settings).collect();
+        let is_here = |endpoint: &String| {
+            ["127.", "localhost:", "[::1]"].iter().any(|it| endpoint.starts_with(it))
+                || settings.contains(endpoint)
+        };
+        !folder.is_stopped() && endpoints.iter().any(is_here)
     }
 
     pub(super) fn check(&self, names: &[String]) -> anyhow::Result<()> {
@@ -118,7 +135,7 @@ pub(super) fn zone_of(name: &str) -> Option<&'static str> {
 }
 
 /// Whether a process is paused. `true` if the system cannot tell.
-fn may_be_stopped(pid: Pid) -> bool {
+pub(super) fn may_be_stopped(pid: Pid) -> bool {
     is_in_state(pid, ['T', 't']).unwrap_or(true)
 }
 
@@ -284,6 +301,7 @@ pub(super) async fn heal(folder: &Folder, names: &[String]) -> anyhow::Result<Ve
 }
 
 pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> {
+    own_halt::release(&folder.dir.join(name))?;
     let start_command = folder.start_command(name);
     let Some(up) = folder.up() else {
         bail!(
@@ -309,7 +327,7 @@ pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> 
     Ok(Done::new(name, format!("{name}: restarted"), "revived"))
 }
 
-async fn wait_until(what: &str, is_so: impl Fn() -> bool) -> anyhow::Result<()> {
+pub(super) async fn wait_until(what: &str, is_so: impl Fn() -> bool) -> anyhow::Result<()> {
     let until = Instant::now() + CHANGE_MAX;
     while !is_so() {
         if Instant::now() > until {

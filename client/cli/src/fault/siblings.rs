@@ -72,6 +72,12 @@ impl Siblings {
         Ok(())
     }
 
+    /// Whether a `tristream fault wipe` is at work in that cluster.
+    pub fn is_wiping(&self) -> bool {
+        let turn = std::fs::File::open(self.folder().join(crate::pid_file::UP_NAME));
+        turn.is_ok_and(|turn| turn.try_lock_shared().is_err())
+    }
+
     /// The directory of the cluster.
     pub fn folder(&self) -> &Path {
         &self.0.dir

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tristream_proto::processes::Halt;
 
 use super::admin::{Admin, Node};
 use super::{Between, Done};
@@ -63,7 +64,17 @@ async fn impose(
 pub(super) async fn list(admin: &Admin<'_>) -> anyhow::Result<Vec<Done>> {
     let mut done = Vec::new();
     for node in admin.nodes().await? {
-        let answer = admin.list(&node).await?;
+        let answer = match admin.list(&node).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                let halted = admin.halted(&node.peer, false).await.ok_or(error)?;
+                let state = if halted.fault == Halt::Pause { "paused" } else { "down" };
+                json!({ "faults": [{
+                    "fault": halted.fault, "az": [], "heals_in_ms": halted.heals_in_ms, "hits": 1,
+                    "words": format!("the node is {state}"),
+                }] })
+            }
+        };
         for fault in answer["faults"].as_array().into_iter().flatten() {
             let words = fault["words"].as_str().unwrap_or_default();
             let heals_s = fault["heals_in_ms"].as_u64().unwrap_or_default().div_ceil(1_000);
@@ -100,7 +111,7 @@ pub(super) async fn heal(
 }
 
 /// The JSON of a fault for the output: `name` and `az` tell the node that has it, `about` are the zones that it affects.
-fn with_zone(node: &Node, what: &str, mut fault: Value) -> Value {
+pub(super) fn with_zone(node: &Node, what: &str, mut fault: Value) -> Value {
     let about = fault["az"].take();
     fault["about"] = about;
     fault["az"] = json!(node.az);

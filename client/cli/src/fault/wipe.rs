@@ -20,9 +20,14 @@ use crate::waiting::{Waiting, first_shortfall, has_grown};
 
 /// How long the other nodes may take to catch up.
 const WHOLE_MAX: Duration = Duration::from_secs(10);
+pub(super) const WIPED: &str = "killed, and its data deleted; a new node replaces it in about 10 s\n\
+                                follow that with `tristream moves --wait`";
+/// A node with one of these in a warning cannot be relied on for a copy.
+const DANGERS: [&str; 2] = ["about to destroy data", "damaged log"];
 const IDENTITY: &str = "identity.toml";
 /// The files that are not data: settings, messages, and those by which the process is found.
-const KEPT: [&str; 5] = ["node.toml", "tls.toml", "node.log", pid_file::NAME, "LOCK"];
+const KEPT: [&str; 6] =
+    ["node.toml", "endpoint.key", "tls.toml", "node.log", pid_file::NAME, "LOCK"];
 
 pub(super) async fn run(
     endpoints: &Endpoints,
@@ -40,11 +45,7 @@ pub(super) async fn run(
     let delete = || delete_data(&own).with_context(|| format!("cannot empty {}", own.display()));
     process::kill_after(folder, &name, delete).await?;
     drop(turn);
-    let words = format!(
-        "{name}: killed, and its data deleted; a new node replaces it in about 10 s\n\
-         follow that with `tristream moves --wait`"
-    );
-    Done::new(&name, words, "wiped").print(json).or_else(process::unread)?;
+    Done::new(&name, format!("{name}: {WIPED}"), "wiped").print(json).or_else(process::unread)?;
     process::revive(folder, &name).await?;
     Ok(ExitCode::SUCCESS)
 }
@@ -70,7 +71,12 @@ async fn check(endpoints: &Endpoints, folder: &Folder, node: &str) -> anyhow::Re
         listed(&Port::of(&waiting.client, node.kinesis.clone())).await?.is_some(),
         "faults are disabled on {name}: restart `tristream up` with --enable-faults"
     );
-    let whole = waiting.until(|earlier, now| Ok(first_shortfall(earlier, now, Some(&node.az))));
+    let whole = waiting.until(|earlier, now| {
+        let others = earlier.nodes.iter().chain(&now.nodes).filter(|it| it.id != node.id);
+        let mut warnings = others.flat_map(crate::status::warnings);
+        let danger = warnings.find(|text| DANGERS.iter().any(|words| text.contains(words)));
+        Ok(danger.or_else(|| first_shortfall(earlier, now, Some(&node.az))))
+    });
     let whole = whole.await;
     let others = if has_grown(&waiting.status) { "zones" } else { "nodes" };
     whole.with_context(|| format!("the other two {others} must have every record"))?;

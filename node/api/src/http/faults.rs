@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
-use tristream_base::faults::{Faults, Order, Refused};
+use tristream_base::faults::{Declined, Faults, Refused};
 use tristream_base::trust::Stage;
 use tristream_router::access::{Attempt, Call, Class, FAULTS};
 
@@ -33,7 +33,7 @@ const BODY_BYTES_MAX: usize = 4 << 10;
 const BODIES_BYTES_MAX: usize = 64 << 10;
 const BODY_WAIT: Duration = Duration::from_secs(5);
 pub(super) const OFF: &str = "faults are disabled on this node: start it with --enable-faults, \
-                              or with enable_faults = true in its settings";
+                              TRISTREAM_ENABLE_FAULTS=1, or enable_faults = true in its settings";
 
 /// The node's faults, and who may change them.
 pub(super) struct FaultControl {
@@ -47,6 +47,13 @@ impl FaultControl {
     pub(super) fn new(faults: Faults, token: Option<String>) -> FaultControl {
         let token = token.map(|token| hash(&token));
         FaultControl { faults, token, bodies: Arc::new(Semaphore::new(BODIES_BYTES_MAX)) }
+    }
+
+    /// Exposes a request to the faults of streams, while there are any.
+    pub(super) fn expose(&self, request: &mut http::request::Parts) {
+        if self.faults.names_streams() {
+            request.extensions.insert(self.faults.clone());
+        }
     }
 
     /// Admits a change of faults, which has this body.
@@ -128,7 +135,7 @@ where
         if !has_token && let Err(refused) = head.observe("ListFaults").await {
             return refused;
         }
-        return told(StatusCode::OK, &json!({ "faults": control.faults.list() }));
+        return told(StatusCode::OK, &json!({ "faults": control.faults.list_all() }));
     }
     // Browsers add this header to every such request of a page.
     if headers.contains_key(ORIGIN) {
@@ -144,9 +151,9 @@ where
         Err(refused) => return refused,
     };
     let response = match (method, rest) {
-        (&Method::POST, "") => impose(control, &body),
+        (&Method::POST, "") => impose(control, &body).await,
         (&Method::DELETE, "") => {
-            told(StatusCode::OK, &json!({ "healed": control.faults.heal(None) }))
+            told(StatusCode::OK, &json!({ "healed": control.faults.heal_any(None) }))
         }
         (&Method::DELETE, rest) => heal_one(control, rest),
         (_, "") => error(StatusCode::METHOD_NOT_ALLOWED, "the methods are GET, POST and DELETE"),
@@ -156,15 +163,21 @@ where
     response
 }
 
-fn impose(control: &FaultControl, body: &[u8]) -> Answer {
-    let order: Order = match serde_json::from_slice(body) {
+async fn impose(control: &FaultControl, body: &[u8]) -> Answer {
+    let order: Value = match serde_json::from_slice(body) {
         Ok(order) => order,
         Err(why) => return error(StatusCode::BAD_REQUEST, &why.to_string()),
     };
-    match control.faults.impose(order) {
+    match control.faults.inject(&order).await {
         Ok(picture) => told(StatusCode::CREATED, &picture),
-        Err(Refused::Invalid(why)) => error(StatusCode::BAD_REQUEST, &why),
-        Err(full @ Refused::TooMany) => error(StatusCode::TOO_MANY_REQUESTS, &full.to_string()),
+        Err(why) => {
+            let status = match why {
+                Declined::NotNow(_) => StatusCode::CONFLICT,
+                Declined::Refused(Refused::TooMany) => StatusCode::TOO_MANY_REQUESTS,
+                _ => StatusCode::BAD_REQUEST,
+            };
+            error(status, &why.to_string())
+        }
     }
 }
 
@@ -187,7 +200,7 @@ fn heal_one(control: &FaultControl, rest: &str) -> Answer {
     let Some(id) = rest.strip_prefix('/').and_then(|text| text.parse().ok()) else {
         return error(StatusCode::NOT_FOUND, "the ID of a fault must be a number");
     };
-    match control.faults.heal(Some(id)) {
+    match control.faults.heal_any(Some(id)) {
         gone if gone.is_empty() => error(StatusCode::NOT_FOUND, "there is no such fault"),
         gone => told(StatusCode::OK, &json!({ "healed": gone })),
     }

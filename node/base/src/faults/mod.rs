@@ -1,9 +1,9 @@
-//! Network faults between nodes that an operator imposes by hand: partitions, delays, losses.
+//! Injected faults: partitions, delays and losses between nodes, and the `local` faults of one node.
 //!
 //! Owns the list of active faults, and ends each one when its time is over. Invariants: only a node
 //! that was started to allow faults has any, and on all others no message passes through this code;
-//! every fault ends by itself within ten minutes; at most [`FAULTS_MAX`] are active at a time;
-//! faults never affect clients. Must not know what messages contain.
+//! every fault ends by itself within ten minutes; at most [`FAULTS_MAX`] of each sort are active at a time;
+//! network faults never affect clients. Must not know what messages contain.
 //!
 //! ```text
 //!  http/faults.rs  --impose, heal-->  Faults  --active ones-->  FaultyNet  --wraps-->  connections to and from peers
@@ -11,7 +11,10 @@
 //! ```
 
 mod connection;
+mod faulty_disk;
 mod faulty_net;
+mod local;
+mod local_rule;
 mod rule;
 
 use std::collections::BTreeMap;
@@ -30,6 +33,8 @@ use crate::metrics::Metrics;
 use crate::tasks::{self, Tasks};
 
 pub use faulty_net::FaultyNet;
+pub use local::{Claim, Data, Declined, Host};
+pub use local_rule::{LocalKind, LocalOrder};
 pub use rule::{DELAY_MAX, Direction, Fault, Flow, Kind, LAST_DEFAULT, LAST_MAX, Order};
 pub use tristream_proto::processes::{Halt, Processes};
 
@@ -47,6 +52,7 @@ struct Inner {
     peers: Mutex<BTreeMap<String, String>>,
     others: Vec<String>,
     on: watch::Sender<Arc<Vec<On>>>,
+    local: local::Local,
     made: AtomicU64,
     entropy: Arc<dyn Entropy>,
     metrics: Arc<Metrics>,
@@ -116,8 +122,10 @@ impl Faults {
         others.dedup();
         let peers = Mutex::new(peers);
         let on = watch::Sender::new(Arc::default());
-        let made = AtomicU64::new(0);
-        Faults { inner: Arc::new(Inner { peers, others, on, made, entropy, metrics, tasks }) }
+        let (local, made) = Default::default();
+        Faults {
+            inner: Arc::new(Inner { peers, others, on, local, made, entropy, metrics, tasks }),
+        }
     }
 
     /// Imposes a fault at once. It ends by itself when its time is over.

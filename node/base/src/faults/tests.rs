@@ -201,3 +201,31 @@ async fn faults_have_a_bound_and_are_counted() {
     assert_eq!(faults.heal(None).len(), FAULTS_MAX);
     assert!(metrics.encode().contains(r#"tristream_faults_on{fault="partition"} 0"#));
 }
+
+#[tokio::test]
+async fn an_embedded_node_refuses_to_halt_its_process() {
+    let (faults, _) = faults_of("127.0.0.1:2");
+    for fault in ["kill", "stop", "pause", "wipe"] {
+        let refused = faults.inject(&serde_json::json!({ "fault": fault })).await.expect_err(fault);
+        assert!(refused.to_string().contains("embedded"), "{refused}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sync_waits_for_a_slow_disk_and_for_the_end_of_a_stall() {
+    use crate::disk::{Open, SimulatedDisk};
+    let (faults, _) = faults_of("127.0.0.1:2");
+    let disk = faults.on_disk(Arc::new(SimulatedDisk::new()));
+    disk.create_dir_all("/d".as_ref()).expect("created");
+    let file = disk.open("/d/f".as_ref(), Open::New).expect("created");
+    for (order, simulated_seconds) in [
+        (r#"{"fault":"stalled_disk","for_ms":7000}"#, 7),
+        (r#"{"fault":"slow_disk","delay_ms":2000}"#, 2),
+    ] {
+        let began = Instant::now();
+        faults.inject(&order.parse().expect("JSON")).await.expect("injected");
+        file.write_noted(0, vec!["x".into()], false, None).await.expect("written");
+        assert_eq!(began.elapsed().as_secs(), simulated_seconds);
+    }
+    assert_eq!(faults.heal_any(None).len(), 1, "the stall has expired");
+}

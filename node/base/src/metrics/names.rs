@@ -197,13 +197,13 @@ impl Metrics {
     fn register_faults(&self, r: &mut Registry) {
         r.register(
             "faults_on",
-            "Injected network faults that are active on this node",
+            "Injected faults that are active on this node",
             self.faults_on.clone(),
         );
-        r.register("faults", "Network faults injected on this node", self.faults.clone());
+        r.register("faults", "Faults injected on this node", self.faults.clone());
         r.register(
             "fault_hits",
-            "Messages and connections that injected network faults held, delayed or dropped",
+            "Messages, connections, disk operations and calls that injected faults affected",
             self.fault_hits.clone(),
         );
     }

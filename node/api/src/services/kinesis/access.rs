@@ -103,6 +103,16 @@ impl Named {
         Named(Members::new().with_some("StreamName", name).with_some("StreamARN", arn))
     }
 
+    /// The stream that the request names in any way. Not for deciding on permissions.
+    pub(super) fn stream(&self, operation: Operation, api: &Api) -> Option<Name> {
+        let first = |names: &[&str]| names.iter().find_map(|name| self.0.peek(name));
+        if let Some(token) = first(&["ShardIterator", "NextToken"]) {
+            return stream_in(token, operation, api).ok();
+        }
+        let in_arn = || first(&["StreamARN", "ConsumerARN", "ResourceARN"])?.split('/').nth(1);
+        api.stream_name(first(&["StreamName"]).or_else(in_arn)?)
+    }
+
     /// CloudTrail's `requestParameters`.
     pub(super) fn parameters(&self) -> Json {
         let members = self.0.iter().filter(|(name, _)| AUDITED.contains(name));

@@ -39,6 +39,7 @@ mod encryption;
 mod error;
 mod events;
 mod exception;
+mod injected;
 mod issued_positions;
 mod java_date;
 mod monitoring;
@@ -122,6 +123,7 @@ use super::{Handler, Service};
 
 pub use call::Call;
 pub use error::Error;
+pub(crate) use injected::LostResponse;
 pub use named::Name;
 pub use put::Put;
 pub use put_body::read as read_put;

@@ -11,6 +11,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tristream_base::faults::{Faults, LocalKind};
 use tristream_proto::domain::{
     RecordPosition, ShardId, ShardIterator, StreamName, Timestamp, is_account, is_region,
 };
@@ -76,6 +77,11 @@ impl Name {
     pub(super) fn is_within(&self, view: &View, account: &str, home: &str) -> bool {
         self.0.scope().map_or(home, |(owner, _)| owner) == account
             || view.stream(&self.0).is_some_and(|stream| !stream.settings.regional)
+    }
+
+    /// See [`Faults::hits_call`].
+    pub(super) fn meets(&self, faults: &Faults, kind: LocalKind, draw: Option<f64>) -> bool {
+        faults.hits_call(kind, &self.0, draw)
     }
 
     /// The request to create a stream of this name.

@@ -12,7 +12,8 @@ use tristream_aws::request::{content_type, target};
 use tristream_aws::{Exception, Members, Protocol, event_stream};
 
 use super::access::Named;
-use super::{Call, MODEL, Operation, Put, Reply, put_body};
+use super::injected::{Injected, LostResponse};
+use super::{Call, MODEL, Operation, Put, Reply, put_body, put_records};
 use crate::services::{Done, NO_OPERATION, Request};
 
 const DENIED: &str = "<AccessDeniedException>\n  <Message>Unable to determine service/operation \
@@ -46,12 +47,21 @@ pub async fn serve(request: Request<'_>) -> Done {
         Ok(permitted) => permitted,
         Err(exception) => return Refused::Exception(exception, protocol).done(name),
     };
+    let injected = Injected::of(&request, &api, operation, &named);
+    let running = admitted.begin(|| named.parameters());
     let call = Call::new(request.caller, request.body);
-    let reply = match input {
-        Input::Members(members) => operation.run(&api, members, call).await,
-        Input::Put(put) => put.run(&api, call).await,
+    let work = async {
+        match input {
+            Input::Members(members) => operation.run(&api, members, call).await,
+            Input::Put(put) => put.run(&api, call).await,
+        }
     };
-    admitted.finish(|| named.parameters(), reply.as_ref().err().map(|it| Exception::from(it).name));
+    let reply = match &injected {
+        None => work.await,
+        Some(injected) => injected.run(Box::pin(work)).await,
+    };
+    let reply = reply.and_then(|it| put_records::fail_in_doubt(&api, &request.parts.headers, it));
+    running.finish(reply.as_ref().err().map(|it| Exception::from(it).name));
     match reply {
         Ok(Reply { events: Some(events), .. }) => {
             let head = response(StatusCode::OK, Some(event_stream::CONTENT_TYPE), Bytes::new());
@@ -66,6 +76,9 @@ pub async fn serve(request: Request<'_>) -> Done {
                 response
                     .headers_mut()
                     .insert("x-tristream-stale", HeaderValue::from_static("true"));
+            }
+            if injected.is_some_and(|it| it.loses_response()) {
+                response.extensions_mut().insert(LostResponse);
             }
             Done::new(response, name, "ok")
         }

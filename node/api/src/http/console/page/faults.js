@@ -9,43 +9,60 @@ import { HALTS, drawLinks, target, titleOf } from './links.js';
 import { cluster } from './model.js';
 import { SECOND, lasting } from './words.js';
 
-const { kind, delay, loss, seconds, go } = $('impose').elements;
+const { kind, disk, calls, stream, delay, loss, seconds, go } = $('impose').elements;
 const healed = $('heal').elements.zone;
 
-const isOfProcess = (fault) => fault in HALTS || fault === 'wipe';
+const isOfProcess = (fault) => ['pause', 'kill', 'stop', 'wipe'].includes(fault);
+const isOfLink = (fault) => ['partition', 'delay', 'loss'].includes(fault);
+const chosen = () => ({ disk, calls }[kind.value] ?? kind).value;
+
+/** The fields that the chosen fault needs, each with its member of the order and its flag. */
+function settings() {
+  const [fault, isOfCalls] = [chosen(), kind.value === 'calls'];
+  return [
+    [isOfCalls || fault === 'flip_bit', stream, { stream: stream.value }, flag('stream', stream.value)],
+    [!['wipe', 'flip_bit'].includes(fault), seconds, { for_ms: seconds.value * SECOND }, `--for ${seconds.value}s`],
+    [['delay', 'slow_disk'].includes(fault), delay, { delay_ms: Number(delay.value) }, `--by ${delay.value}ms`],
+    [isOfCalls || fault === 'loss', loss, { share: loss.value / 100 }, `--share ${loss.value}%`],
+  ].filter(([isNeeded]) => isNeeded).map(([, field, member, words]) => ({ field, member, words }));
+}
+
 const folder = () => (!cluster.folder || cluster.folder.endsWith('/tristream-data') ? [] : [flag('data-dir', cluster.folder)]);
 
 /** What the form says, as an order to the node and as a command. */
 function plan() {
   const [{ id: az, az: ownZone }, other] = target();
-  const [fault, for_ms] = [kind.value, seconds.value * SECOND];
-  if (fault === 'wipe') return { body: { do: 'wipe', az }, command: ['tristream fault wipe', quoted(az), ...endpoint(), ...folder()] };
-  const command = [`tristream fault ${fault}`, flag('az', az), ...(other ? [flag('from', other.az)] : []), `--for ${seconds.value}s`];
-  if (HALTS[fault]) return { body: { do: 'halt', az, how: fault, for_ms }, command: [...command, ...folder()] };
-  const [amount, ...flags] = {
-    partition: [{}],
-    delay: [{ delay_ms: Number(delay.value) }, `--by ${delay.value}ms`],
-    loss: [{ share: loss.value / 100 }, `--share ${loss.value}%`],
-  }[fault];
-  const others = (other ? [other] : cluster.firsts).map((zone) => zone.az).filter((name) => name !== ownZone);
-  return { body: { do: 'impose', az, order: { fault, az: others, for_ms, ...amount } }, command: [...command, ...flags, ...endpoint()] };
+  const [fault, needed, isOfCalls] = [chosen(), settings(), kind.value === 'calls'];
+  const wanted = Object.assign({ fault, for_ms: fault === 'wipe' ? 1 : 10 * SECOND }, ...needed.map(({ member }) => member));
+  const node = ['wipe', 'flip_bit'].includes(fault) ? quoted(az) : flag('az', az);
+  const where = isOfCalls ? [] : [node, ...(other ? [flag('from', other.az)] : [])];
+  const command = [`tristream fault ${fault.replace('_', '-')}`, ...where, ...needed.map(({ words }) => words)];
+  if (cluster.folder && fault === 'wipe') return { body: { do: 'wipe', az }, command: [...command, ...endpoint(), ...folder()] };
+  if (cluster.folder && HALTS[fault]) return { body: { do: 'halt', az, how: fault, for_ms: wanted.for_ms }, command: [...command, ...folder()] };
+  if (isOfLink(fault)) wanted.az = (other ? [other] : cluster.firsts).map((zone) => zone.az).filter((name) => name !== ownZone);
+  return { body: { do: isOfLink(fault) ? 'impose' : 'inject', az: isOfCalls ? null : az, order: wanted }, command: [...command, ...endpoint()] };
 }
 
 const haltsThisNode = () => isOfProcess(kind.value) && target()[0] === cluster.me;
 
 function drawForm() {
   for (const radio of kind) {
-    radio.disabled = isOfProcess(radio.value) && (target().length > 1 || !cluster.folder);
+    radio.disabled = !isOfLink(radio.value) && target().length > 1;
     if (radio.disabled && radio.checked) kind.value = 'partition';
   }
-  for (const select of [delay, loss]) select.parentNode.hidden = select.name !== kind.value;
-  seconds.parentNode.hidden = kind.value === 'wipe';
-  fill('target', titleOf(target()));
-  fill(go, [...kind].find(({ checked }) => checked).parentNode.textContent.trim());
+  offer(stream, cluster.streams.map(({ name }) => [name, name]));
+  const shown = [kind.value, ...settings().map(({ field }) => field.name)];
+  for (const select of [disk, calls, stream, delay, loss, seconds]) select.parentNode.hidden = !shown.includes(select.name);
+  fill('target', kind.value === 'calls' ? 'All nodes' : titleOf(target()));
+  fill(go, chosen() === kind.value ? [...kind].find(({ checked }) => checked).parentNode.textContent.trim() : 'Inject');
+  go.disabled = shown.includes('stream') && !stream.value;
   showCommand($('impose'), plan().command);
   if (haltsThisNode()) fill('caution', `${cluster.me.name} serves this page, which will not update until the node is back.`);
   else if (kind.value === 'wipe') fill('caution', `This deletes the data of ${target()[0].name}. After 10 s, a new node replaces it and copies the data from the other two.`);
-  else fill('caution', cluster.folder ? '' : 'Only nodes started by “tristream up” can be paused, killed and wiped from here.');
+  else if (go.disabled) fill('caution', 'This fault needs a stream. Create one first.');
+  else if (chosen() === 'flip_bit') fill('caution', `This corrupts a record on the disk of ${target()[0].name}, which repairs it from another zone.`);
+  else if (kind.value === 'calls') fill('caution', 'This affects the Kinesis API, but not native clients.');
+  else fill('caution', !cluster.folder && ['kill', 'stop'].includes(kind.value) ? 'The node returns only if a supervisor, such as Docker or systemd, restarts its process.' : '');
 }
 
 function imposedOn({ name, halted, faults }) {

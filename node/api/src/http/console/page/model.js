@@ -62,7 +62,7 @@ function zonesOf({ zones, moves }) {
     letter: letters[azs.indexOf(zone.az)],
     colour: 'abc'[azs.indexOf(zone.az)],
     isSilent: zone.silent_ms !== null,
-    faults: zone.health?.faults ?? [],
+    faults: [...zone.health?.faults ?? [], ...zone.health?.local_faults ?? []],
     // Set while a new node receives the replicas of a lost one.
     moves: isReplaced(zone) ? moves : null,
     arriving: routes(zone.name).reduce((sum, { groups }) => sum + groups, 0),

@@ -1,0 +1,129 @@
+//! The injected faults that an application sees: errors, a PutRecords that fails in part, and lost responses.
+//!
+//! Invariants: only calls that are permitted meet a fault; a call or record that gets an injected error was not carried
+//! out by that attempt. Must not know who injects faults.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tristream_base::faults::{Faults, LocalKind};
+use tristream_proto::domain::{HashKey, Record, SequenceNumber, Timestamp};
+
+use super::access::Named;
+use super::{Api, Error, Operation, Reply, Stream};
+use crate::services::Request;
+
+const REASON: &str = "This error was injected: see `tristream fault list`.";
+
+tokio::task_local! {
+    /// Set while a call to a stream with faults runs.
+    static FAULTS: Faults;
+}
+
+/// Marks a response that must not be sent.
+#[derive(Clone)]
+pub(crate) struct LostResponse;
+
+/// The faults that one call may meet.
+pub(super) struct Injected<'a> {
+    faults: &'a Faults,
+    api: &'a Api,
+    operation: &'static str,
+    stream: Stream,
+}
+
+impl<'a> Injected<'a> {
+    /// `None` unless such faults are active and the call names a stream.
+    pub(super) fn of(
+        request: &Request<'a>,
+        api: &'a Api,
+        operation: Operation,
+        named: &Named,
+    ) -> Option<Injected<'a>> {
+        let faults = request.parts.extensions.get::<Faults>()?;
+        let stream = named.stream(operation, api)?.find(&api.streams.watch_view().borrow())?;
+        Some(Injected { faults, api, operation: operation.name(), stream })
+    }
+
+    /// Runs the operation, unless an error takes its place.
+    pub(super) async fn run(
+        &self,
+        work: BoxFuture<'_, Result<Reply, Error>>,
+    ) -> Result<Reply, Error> {
+        match self.error() {
+            Some(error) => Err(error),
+            None => FAULTS.scope(self.faults.clone(), work).await,
+        }
+    }
+
+    /// Whether the response to this successful call is lost.
+    pub(super) fn loses_response(&self) -> bool {
+        matches!(self.operation, "PutRecord" | "PutRecords") && self.meets(LocalKind::LostResponse)
+    }
+
+    fn meets(&self, kind: LocalKind) -> bool {
+        self.stream.name.meets(self.faults, kind, None)
+    }
+
+    fn error(&self) -> Option<Error> {
+        if self.meets(LocalKind::Unavailable) {
+            Some(Error::Unavailable(REASON.to_owned()))
+        } else if self.meets(LocalKind::InternalError) {
+            Some(Error::Unknown(REASON.to_owned()))
+        } else if self.meets(LocalKind::Throttle) {
+            let (stream, account) = (self.stream.name.clone(), self.api.account.clone());
+            let shard = self.stream.map.open().next()?.id;
+            Some(match self.operation {
+                "GetRecords" => Error::ReadThrottled { shard, stream, account },
+                "PutRecord" | "PutRecords" | "GetShardIterator" => {
+                    Error::Throttled { shard, stream, account }
+                }
+                _ => Error::LimitExceeded(format!(
+                    "Rate exceeded for stream {stream} under account {account}."
+                )),
+            })
+        } else if self.operation == "GetRecords" && self.meets(LocalKind::ExpiredIterator) {
+            let (now, life) = (self.api.clock.now(), self.api.iterator_life);
+            let age = (life + Duration::from_secs(1)).as_millis() as u64;
+            Some(Error::IteratorExpired { issued: Timestamp(now.0.saturating_sub(age)), now, life })
+        } else {
+            None
+        }
+    }
+}
+
+/// The errors of the records that a fault has taken out of a PutRecords.
+pub(super) struct Withheld(Vec<Error>);
+
+impl Withheld {
+    /// Takes out every second record, if a fault hits the call. The call's ID decides, so that a retry does not report
+    /// a record as failed that an earlier attempt has stored.
+    pub(super) fn take(api: &Api, stream: &Stream, records: &mut Vec<Record>) -> Withheld {
+        let meets = |faults: &Faults| {
+            let draw = HashKey::spread(records.get(1)?.origin?).0 as u32;
+            let draw = f64::from(draw) / (f64::from(u32::MAX) + 1.0);
+            Some(stream.name.meets(faults, LocalKind::PartialPut, Some(draw)))
+        };
+        if FAULTS.try_with(meets) != Ok(Some(true)) {
+            return Withheld(Vec::new());
+        }
+        let is_odd = |record: &mut Record| record.origin.is_some_and(|it| it.ordinal % 2 == 1);
+        let throttled = |record: Record| Error::Throttled {
+            shard: stream.map.owner(record.hash_key()).id,
+            stream: stream.name.clone(),
+            account: api.account.clone(),
+        };
+        Withheld(records.extract_if(.., is_odd).map(throttled).collect())
+    }
+
+    /// Puts the errors in their places among the outcomes of the other records.
+    pub(super) fn merge(
+        self,
+        mut outcomes: Vec<Result<SequenceNumber, Error>>,
+    ) -> Vec<Result<SequenceNumber, Error>> {
+        for (at, error) in self.0.into_iter().enumerate() {
+            outcomes.insert(2 * at + 1, Err(error));
+        }
+        outcomes
+    }
+}

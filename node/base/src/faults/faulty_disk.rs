@@ -1,0 +1,136 @@
+//! A `Disk` that is slow, stalled or full while such a fault is active.
+//!
+//! Invariant: it only delays calls and understates the free space; it never fails or changes a write.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use super::{Faults, LocalKind};
+use crate::disk::{Disk, File, Note, Open, RowStore, Space};
+
+type Done<'a> = BoxFuture<'a, io::Result<()>>;
+
+/// A disk, or one of its files.
+struct Faulty<T: ?Sized>(Arc<T>, Faults);
+
+impl Faults {
+    /// `disk` with these faults.
+    pub fn on_disk(&self, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
+        Arc::new(Faulty(disk, self.clone()))
+    }
+}
+
+impl<T: ?Sized + Send + Sync> Faulty<T> {
+    fn file(&self, file: Arc<dyn File>) -> Arc<dyn File> {
+        Arc::new(Faulty(file, self.1.clone()))
+    }
+
+    fn writing<'a>(&'a self, call: impl FnOnce() -> Done<'a> + Send + 'a) -> Done<'a> {
+        Box::pin(async move {
+            while let Some(stall) = self.1.meet(LocalKind::StalledDisk, |_| true) {
+                // Nothing heals a fault once the node's tasks are ending.
+                let stopping = self.1.inner.tasks.stopping();
+                if stopping.run_until_cancelled(stall.healed.cancelled()).await.is_none() {
+                    break;
+                }
+            }
+            call().await
+        })
+    }
+
+    fn syncing<'a>(&'a self, call: impl FnOnce() -> Done<'a> + Send + 'a) -> Done<'a> {
+        Box::pin(async move {
+            if let Some(slow) = self.1.meet(LocalKind::SlowDisk, |_| true) {
+                let delay = Duration::from_millis(slow.order.delay_ms.unwrap_or_default());
+                slow.healed.run_until_cancelled(tokio::time::sleep(delay)).await;
+            }
+            self.writing(call).await
+        })
+    }
+}
+
+impl Disk for Faulty<dyn Disk> {
+    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+        self.0.create_dir_all(dir)
+    }
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.0.list(dir)
+    }
+    fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
+        Ok(self.file(self.0.open(path, how)?))
+    }
+    fn open_to_read(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        self.0.open_to_read(path)
+    }
+    fn create_private(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        Ok(self.file(self.0.create_private(path)?))
+    }
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.0.remove(path)
+    }
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+    fn sync_dir<'a>(&'a self, dir: &'a Path) -> Done<'a> {
+        self.syncing(|| self.0.sync_dir(dir))
+    }
+    fn space(&self, dir: &Path) -> io::Result<Space> {
+        let space = self.0.space(dir)?;
+        let is_full = self.1.meet(LocalKind::FullDisk, |_| true).is_some();
+        Ok(if is_full { Space { free_bytes: 0, ..space } } else { space })
+    }
+    fn lock(&self, dir: &Path) -> io::Result<Box<dyn Send + Sync>> {
+        self.0.lock(dir)
+    }
+    fn open_rows(&self, dir: &Path) -> io::Result<Box<dyn RowStore>> {
+        self.0.open_rows(dir)
+    }
+}
+
+impl File for Faulty<dyn File> {
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+    fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+        self.0.read_at(offset, len)
+    }
+    fn read_ranges(&self, ranges: Vec<Range<u64>>) -> BoxFuture<'_, Vec<io::Result<Bytes>>> {
+        self.0.read_ranges(ranges)
+    }
+    fn write_at(&self, offset: u64, parts: Vec<Bytes>) -> Done<'_> {
+        self.writing(move || self.0.write_at(offset, parts))
+    }
+    fn sync(&self) -> Done<'_> {
+        self.syncing(|| self.0.sync())
+    }
+    fn write_synced(&self, offset: u64, parts: Vec<Bytes>) -> Done<'_> {
+        self.syncing(move || self.0.write_synced(offset, parts))
+    }
+    fn write_direct(&self, offset: u64, parts: Vec<Bytes>) -> Done<'_> {
+        self.syncing(move || self.0.write_direct(offset, parts))
+    }
+    fn write_noted(
+        &self,
+        offset: u64,
+        parts: Vec<Bytes>,
+        is_direct: bool,
+        note: Option<Note>,
+    ) -> Done<'_> {
+        self.syncing(move || self.0.write_noted(offset, parts, is_direct, note))
+    }
+    fn as_std(&self) -> Option<&std::fs::File> {
+        self.0.as_std()
+    }
+    fn set_len(&self, len: u64) -> Done<'_> {
+        self.writing(move || self.0.set_len(len))
+    }
+    fn allocate(&self, len: u64) -> Done<'_> {
+        self.writing(move || self.0.allocate(len))
+    }
+}

@@ -1,0 +1,269 @@
+//! The active local faults of a node, and the JSON interface to faults of every kind.
+//!
+//! Invariants: a node halts only through a [`Host`] that its program has lent it, so an embedded node never ends its
+//! process; a fault that destroys data runs only under a [`Claim`]. Must not know how either works.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tristream_boxed::boxed;
+use tristream_proto::domain::StreamName;
+
+use super::{FAULTS_MAX, Faults, Halt, Kind, LocalKind, LocalOrder, Order, Refused};
+use crate::tasks;
+
+/// The process that runs the node and nothing else.
+pub trait Host: Send + Sync + 'static {
+    /// Why this process cannot have such a fault now, if it cannot.
+    fn check(&self, kind: LocalKind) -> Result<(), Declined>;
+
+    /// Halts the process for `last`. Returns after a pause, or with an error.
+    fn halt(&self, kind: LocalKind, last: Duration) -> BoxFuture<'_, anyhow::Result<()>>;
+
+    /// How the node with this peer address has halted itself, if it has.
+    fn halted<'a>(&'a self, peer: &'a str) -> BoxFuture<'a, Option<Halt>>;
+
+    /// Ends that halt, and returns whether there was one. `is_entitled` allows the use of this node's token.
+    fn end_halt<'a>(&'a self, peer: &'a str, is_entitled: bool) -> BoxFuture<'a, bool>;
+}
+
+/// Keeps all other faults in the cluster from destroying data until it is dropped.
+pub type Claim = Box<dyn Send + Sync>;
+
+/// The streams and replicas of the node.
+pub trait Data: Send + Sync + 'static {
+    /// Fails unless the stream exists.
+    fn find<'a>(&'a self, stream: &'a StreamName) -> BoxFuture<'a, Result<(), Declined>>;
+
+    /// Succeeds only while the other two zones have everything.
+    fn claim(&self) -> BoxFuture<'_, Result<Claim, Declined>>;
+
+    /// Corrupts a record of the stream that existed before the claim, and has the node detect it.
+    fn flip_bit<'a>(&'a self, stream: &'a StreamName) -> BoxFuture<'a, Result<(), Declined>>;
+}
+
+/// Why a fault was not injected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Declined {
+    /// It is invalid, or too many are active.
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    /// The state of the cluster forbids it.
+    #[error("{0}; nothing was changed, so try again later")]
+    NotNow(String),
+}
+
+impl Declined {
+    /// The same request would fail again.
+    pub fn invalid(why: impl ToString) -> Declined {
+        Refused::Invalid(why.to_string()).into()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Local {
+    active: Mutex<Vec<Arc<Active>>>,
+    host: OnceLock<Box<dyn Host>>,
+    /// Weak, because the node's disk and network refer to the faults.
+    data: OnceLock<Weak<dyn Data>>,
+}
+
+pub(super) struct Active {
+    id: u64,
+    pub(super) order: LocalOrder,
+    until: Instant,
+    hits: AtomicU64,
+    pub(super) healed: CancellationToken,
+}
+
+impl Faults {
+    /// Allows faults that kill or pause the whole process.
+    pub fn lend_host(&self, host: impl Host) {
+        self.inner.local.host.get_or_init(|| Box::new(host));
+    }
+
+    /// The host, if one was lent.
+    pub fn host(&self) -> Option<&dyn Host> {
+        self.inner.local.host.get().map(Box::as_ref)
+    }
+
+    /// Allows faults that name a stream or destroy data.
+    pub fn lend_data(&self, data: Weak<dyn Data>) {
+        self.inner.local.data.get_or_init(|| data);
+    }
+
+    /// Injects a fault of any kind, and returns its status.
+    #[boxed]
+    pub async fn inject(&self, order: &Value) -> Result<Value, Declined> {
+        if Kind::deserialize(&order["fault"]).is_ok() {
+            return Ok(json!(self.impose(Order::deserialize(order).map_err(Declined::invalid)?)?));
+        }
+        let order = LocalOrder::deserialize(order).map_err(|error| {
+            let all_kinds = "of `partition`, `delay`, `loss`, `kill`";
+            Declined::invalid(error.to_string().replace("of `kill`", all_kinds))
+        })?;
+        order.check().map_err(Declined::invalid)?;
+        let (faults, (respond, response)) = (self.clone(), oneshot::channel());
+        // In a task, so that a caller who disconnects leaves no fault half done.
+        self.inner.tasks.spawn(tasks::Kind::Helper, async move {
+            let begun = faults.begin(order).await;
+            let _ = respond.send(begun.as_ref().map(|it| it.0.status()).map_err(Clone::clone));
+            if let Ok((active, _claim)) = begun {
+                faults.run(&active).await;
+                faults.remove_local(Some(active.id), "expired");
+            }
+        });
+        response.await.unwrap_or_else(|_| Err(Declined::NotNow("the node is stopping".to_owned())))
+    }
+
+    async fn begin(&self, order: LocalOrder) -> Result<(Arc<Active>, Option<Claim>), Declined> {
+        let (kind, local) = (order.fault, &self.inner.local);
+        if kind.halts() {
+            let why = "this node is embedded in another program, whose process it never halts";
+            self.host().ok_or_else(|| Declined::invalid(why))?.check(kind)?;
+        }
+        let data = local.data.get().and_then(Weak::upgrade);
+        let starting = || Declined::NotNow("the node is starting".to_owned());
+        let data = || data.as_deref().ok_or_else(starting);
+        check_room(&local.active.lock(), kind)?;
+        let is_flip = kind == LocalKind::FlipBit;
+        match &order.stream {
+            Some(stream) if is_flip => data()?.flip_bit(stream).await?,
+            Some(stream) => data()?.find(stream).await?,
+            None => {}
+        }
+        let claim = if kind == LocalKind::Wipe { Some(data()?.claim().await?) } else { None };
+        let mut all = local.active.lock();
+        match is_flip {
+            true => self.inner.metrics.observe_fault_hit(kind.name()),
+            false => check_room(&all, kind)?,
+        }
+        let id = self.inner.made.fetch_add(1, Ordering::Relaxed) + 1;
+        let until = Instant::now() + order.after() + order.last();
+        let seconds = order.last().as_secs_f64();
+        tracing::warn!(id, seconds, "FAULT injected: {}", order.words());
+        let (hits, healed) = (u64::from(is_flip).into(), CancellationToken::new());
+        let active = Arc::new(Active { id, order, until, hits, healed });
+        all.push(active.clone());
+        self.inner.metrics.observe_fault(kind.name());
+        self.count_local(&all, kind);
+        Ok((active, claim))
+    }
+
+    /// Returns when the fault is over.
+    async fn run(&self, active: &Active) {
+        let Active { order, healed, .. } = active;
+        let Some(host) = self.host().filter(|_| order.fault.halts()) else {
+            healed.run_until_cancelled(sleep_until(active.until)).await;
+            return;
+        };
+        if healed.run_until_cancelled(sleep(order.after())).await.is_some() {
+            self.hit_local(active);
+            if let Err(error) = host.halt(order.fault, order.last()).await {
+                tracing::error!(id = active.id, "FAULT failed: {error:#}");
+            }
+        }
+    }
+
+    /// The active local faults, the oldest first.
+    pub fn list_local(&self) -> Vec<Value> {
+        self.inner.local.active.lock().iter().map(|it| it.status()).collect()
+    }
+
+    /// The active faults of every kind, the oldest first.
+    pub fn list_all(&self) -> Vec<Value> {
+        let mut all: Vec<_> = self.list().iter().map(|it| json!(it)).collect();
+        all.extend(self.list_local());
+        all.sort_by_key(|it| it["id"].as_u64());
+        all
+    }
+
+    /// Ends the fault of this number, whatever its kind, or all. Returns those that it ended.
+    pub fn heal_any(&self, id: Option<u64>) -> Vec<Value> {
+        let local = self.remove_local(id, "on request");
+        self.heal(id).iter().map(|it| json!(it)).chain(local).collect()
+    }
+
+    /// Ends the local faults, because a node cannot stop while its disk is stalled.
+    pub fn prepare_shutdown(&self) {
+        self.remove_local(None, "the node is stopping");
+    }
+
+    fn remove_local(&self, id: Option<u64>, why: &str) -> Vec<Value> {
+        let mut all = self.inner.local.active.lock();
+        let gone: Vec<_> = all.extract_if(.., |it| id.is_none_or(|id| id == it.id)).collect();
+        for one in &gone {
+            one.healed.cancel();
+            self.count_local(&all, one.order.fault);
+            let hits = one.hits.load(Ordering::Relaxed);
+            tracing::warn!(id = one.id, hits, "FAULT ended ({why}): {}", one.order.words());
+        }
+        gone.iter().map(|it| it.status()).collect()
+    }
+
+    fn count_local(&self, all: &[Arc<Active>], kind: LocalKind) {
+        let count = all.iter().filter(|it| it.order.fault == kind).count();
+        self.inner.metrics.set_faults(kind.name(), count);
+    }
+
+    /// Whether any active fault names a stream.
+    pub fn names_streams(&self) -> bool {
+        self.inner.local.active.lock().iter().any(|it| it.order.stream.is_some())
+    }
+
+    /// Whether a fault of this kind hits a call to the stream. `draw`, from 0 to 1, replaces the random choice.
+    pub fn hits_call(&self, kind: LocalKind, stream: &StreamName, draw: Option<f64>) -> bool {
+        let hits = |order: &LocalOrder| {
+            order.stream.as_ref() == Some(stream)
+                && draw.unwrap_or_else(|| self.chance()) < order.share()
+        };
+        self.meet(kind, hits).is_some()
+    }
+
+    /// Counts a hit of the newest fault of this kind that `hits` accepts, and returns it.
+    pub(super) fn meet(
+        &self,
+        kind: LocalKind,
+        hits: impl Fn(&LocalOrder) -> bool,
+    ) -> Option<Arc<Active>> {
+        let all = self.inner.local.active.lock();
+        let met = all.iter().rfind(|it| it.order.fault == kind && hits(&it.order))?;
+        self.hit_local(met);
+        Some(met.clone())
+    }
+
+    fn hit_local(&self, active: &Active) {
+        active.hits.fetch_add(1, Ordering::Relaxed);
+        self.inner.metrics.observe_fault_hit(active.order.fault.name());
+    }
+}
+
+fn check_room(all: &[Arc<Active>], kind: LocalKind) -> Result<(), Declined> {
+    if kind.halts() && all.iter().any(|it| it.order.fault.halts()) {
+        return Err(Declined::NotNow("another fault is about to halt this node".to_owned()));
+    }
+    if all.len() < FAULTS_MAX { Ok(()) } else { Err(Refused::TooMany.into()) }
+}
+
+impl Active {
+    /// Like a [`super::Status`] that affects no other zone.
+    fn status(&self) -> Value {
+        let left = self.until.saturating_duration_since(Instant::now());
+        let mut status = json!(self.order);
+        status["id"] = self.id.into();
+        status["az"] = json!([]);
+        status["heals_in_ms"] = (left.as_millis() as u64).into();
+        status["hits"] = self.hits.load(Ordering::Relaxed).into();
+        status["words"] = self.order.words().into();
+        status
+    }
+}

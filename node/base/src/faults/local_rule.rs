@@ -1,0 +1,221 @@
+//! The rules of a *local* fault, which affects one node's process, its disk, or the calls that it serves.
+//!
+//! Pure. Invariant: a checked order has exactly the members that its kind needs, each within its bounds.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tristream_proto::domain::StreamName;
+
+use super::{DELAY_MAX, LAST_DEFAULT, LAST_MAX};
+
+/// What a local fault does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LocalKind {
+    /// The process ends by SIGKILL, and the node stays down.
+    Kill,
+    /// The same after a graceful shutdown.
+    Stop,
+    /// SIGSTOP.
+    Pause,
+    /// A kill with the loss of the node's data.
+    Wipe,
+    /// Each sync takes longer.
+    SlowDisk,
+    /// No write or sync completes.
+    StalledDisk,
+    /// The disk reports no free space.
+    FullDisk,
+    /// One stored record is corrupted.
+    FlipBit,
+    /// Calls are throttled.
+    Throttle,
+    /// Calls fail with 500.
+    InternalError,
+    /// Calls fail with 503.
+    Unavailable,
+    /// GetRecords finds its iterator expired.
+    ExpiredIterator,
+    /// PutRecords refuses every second record.
+    PartialPut,
+    /// A put is stored, and gets no response.
+    LostResponse,
+}
+
+impl LocalKind {
+    /// Its name in JSON and in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Kill => "kill",
+            Self::Stop => "stop",
+            Self::Pause => "pause",
+            Self::Wipe => "wipe",
+            Self::SlowDisk => "slow_disk",
+            Self::StalledDisk => "stalled_disk",
+            Self::FullDisk => "full_disk",
+            Self::FlipBit => "flip_bit",
+            Self::Throttle => "throttle",
+            Self::InternalError => "internal_error",
+            Self::Unavailable => "unavailable",
+            Self::ExpiredIterator => "expired_iterator",
+            Self::PartialPut => "partial_put",
+            Self::LostResponse => "lost_response",
+        }
+    }
+
+    /// Whether it keeps the process from running.
+    pub fn halts(self) -> bool {
+        matches!(self, Self::Kill | Self::Stop | Self::Pause | Self::Wipe)
+    }
+
+    /// Whether it destroys data.
+    pub fn destroys(self) -> bool {
+        matches!(self, Self::Wipe | Self::FlipBit)
+    }
+
+    fn affects_calls(self) -> bool {
+        !self.halts()
+            && !matches!(self, Self::SlowDisk | Self::StalledDisk | Self::FullDisk | Self::FlipBit)
+    }
+}
+
+/// The request for a local fault: a body of `POST /admin/v1/faults`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct LocalOrder {
+    /// Which kind.
+    pub fault: LocalKind,
+    /// The stream whose calls or records it affects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stream: Option<StreamName>,
+    #[serde(skip_serializing)]
+    for_ms: Option<u64>,
+    #[serde(skip_serializing)]
+    after_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) delay_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    share: Option<f64>,
+}
+
+/// The least time before a halt, in which the response reaches the caller.
+const RESPONSE_MS: u64 = 100;
+
+impl LocalOrder {
+    /// Says what is wrong with the order, if anything.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let (kind, name) = (self.fault, self.fault.name());
+        let has_stream = kind.affects_calls() || kind == LocalKind::FlipBit;
+        for (member, is_given, applies, is_required) in [
+            ("stream", self.stream.is_some(), has_stream, true),
+            ("delay_ms", self.delay_ms.is_some(), kind == LocalKind::SlowDisk, true),
+            ("share", self.share.is_some(), kind.affects_calls(), false),
+            // A wipe must follow its guard at once.
+            ("after_ms", self.after_ms.is_some(), kind.halts() && !kind.destroys(), false),
+        ] {
+            if is_given && !applies {
+                return Err(format!("{member} does not apply to the fault {name}"));
+            } else if !is_given && applies && is_required {
+                return Err(format!("the fault {name} requires {member}"));
+            }
+        }
+        for (member, value, min, max) in [
+            ("for_ms", self.for_ms, 1, LAST_MAX.as_millis()),
+            ("delay_ms", self.delay_ms, 1, DELAY_MAX.as_millis()),
+            ("after_ms", self.after_ms, 0, DELAY_MAX.as_millis()),
+        ] {
+            if value.is_some_and(|value| !(min..=max).contains(&value.into())) {
+                return Err(format!("{member} must be between {min} and {max}"));
+            }
+        }
+        match self.share() > 0.0 && self.share() <= 1.0 {
+            true => Ok(()),
+            false => Err("share must be more than 0 and at most 1".to_owned()),
+        }
+    }
+
+    pub(super) fn last(&self) -> Duration {
+        self.for_ms.map_or(LAST_DEFAULT, Duration::from_millis)
+    }
+
+    /// The time until the fault begins.
+    pub(super) fn after(&self) -> Duration {
+        let least = if self.fault.halts() { RESPONSE_MS } else { 0 };
+        Duration::from_millis(self.after_ms.unwrap_or_default().max(least))
+    }
+
+    pub(super) fn share(&self) -> f64 {
+        self.share.unwrap_or(1.0)
+    }
+
+    pub(super) fn words(&self) -> String {
+        let stream = self.stream.as_ref().map(ToString::to_string).unwrap_or_default();
+        let percent = (self.share() * 100.0) as f32;
+        let calls = |which, fate| format!("{percent} % of {which} to {stream} {fate}");
+        match self.fault {
+            LocalKind::Kill => "the node is killed".to_owned(),
+            LocalKind::Stop => "the node is stopped".to_owned(),
+            LocalKind::Pause => "the node is paused".to_owned(),
+            LocalKind::Wipe => "the node is killed, and its data deleted".to_owned(),
+            LocalKind::SlowDisk => {
+                format!("disk syncs take {} ms longer", self.delay_ms.unwrap_or_default())
+            }
+            LocalKind::StalledDisk => "the disk is stalled".to_owned(),
+            LocalKind::FullDisk => "the disk is full".to_owned(),
+            LocalKind::FlipBit => format!("a bit was flipped in a record of {stream}"),
+            LocalKind::Throttle => calls("calls", "are throttled"),
+            LocalKind::InternalError => calls("calls", "fail with an internal error"),
+            LocalKind::Unavailable => calls("calls", "find the service unavailable"),
+            LocalKind::ExpiredIterator => calls("GetRecords calls", "find their iterator expired"),
+            LocalKind::PartialPut => calls("PutRecords calls", "fail in part"),
+            LocalKind::LostResponse => calls("puts", "are stored, but get no response"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use proptest::{option, sample};
+    use serde_json::json;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            cases: 4_000,
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn an_order_is_accepted_exactly_if_it_is_complete_and_bounded(
+            fault in sample::select(&["kill", "wipe", "slow_disk", "flip_bit", "throttle"][..]),
+            stream in option::of(Just("s")),
+            [for_ms, after_ms, delay_ms] in proptest::array::uniform3(option::of(
+                sample::select(&[0, 1, 60_000, 60_001, 600_000, 600_001, u64::MAX][..]),
+            )),
+            share in option::of(sample::select(&[-1.0, 0.0, 0.5, 1.0, 1.5][..])),
+        ) {
+            let order = json!({
+                "fault": fault, "stream": stream, "share": share,
+                "for_ms": for_ms, "after_ms": after_ms, "delay_ms": delay_ms,
+            });
+            let order: LocalOrder = serde_json::from_value(order).unwrap();
+            let is_valid = matches!(for_ms, None | Some(1..=600_000)) && matches!(
+                (fault, stream, after_ms, delay_ms, share),
+                ("kill", None, None | Some(0..=60_000), None, None)
+                    | ("wipe", None, None, None, None)
+                    | ("slow_disk", None, None, Some(1..=60_000), None)
+                    | ("flip_bit", Some(_), None, None, None)
+                    | ("throttle", Some(_), None, None, None | Some(0.5..=1.0))
+            );
+            prop_assert_eq!((order.check().is_ok(), order.fault.name()), (is_valid, fault));
+        }
+    }
+}

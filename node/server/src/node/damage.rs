@@ -1,0 +1,170 @@
+//! Guards the faults that destroy data, and chooses the record for a flipped bit.
+//!
+//! Invariant: a node first announces such a fault among its warnings, and then asks all others for theirs. Of two nodes
+//! that do so at once, at least one sees the other and declines. The announcement lasts until the damage itself shows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tristream_base::faults::{Claim, Data, Declined, Faults, LocalKind};
+use tristream_base::metrics::Metrics;
+use tristream_base::tasks::Kind;
+use tristream_log::Log;
+use tristream_proto::domain::{Shard, StreamName};
+use tristream_proto::status::shortfall;
+use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus};
+use tristream_router::router::Router;
+use tristream_state::metadata::{Stream, cluster_version};
+
+use super::boot::Boot;
+
+/// Other nodes and `tristream fault wipe` recognize this text, so it must not change.
+const ANNOUNCEMENT: &str = "an injected fault is about to destroy data on this node";
+/// A node with one of these in a warning cannot be relied on for a copy.
+const DANGERS: [&str; 3] = [ANNOUNCEMENT, "damaged log", "completes no writes"];
+/// The time in which the other replicas must receive what was committed.
+const CATCH_UP: Duration = Duration::from_millis(400);
+
+struct Damage {
+    faults: Faults,
+    router: Router,
+    log: Log,
+    metrics: Arc<Metrics>,
+    turn: Arc<Mutex<()>>,
+}
+
+struct Announced {
+    metrics: Arc<Metrics>,
+    _turn: OwnedMutexGuard<()>,
+}
+
+impl Drop for Announced {
+    fn drop(&mut self) {
+        self.metrics.warnings().clear(ANNOUNCEMENT);
+    }
+}
+
+/// Lends the node's data to its faults, if it has any, once the router runs.
+pub(super) fn attach(boot: &Boot, faults: Option<Faults>) {
+    let Some(faults) = faults else { return };
+    let (mut routers, floors) = (boot.rpc.router.subscribe(), boot.floors.clone());
+    let metrics = boot.metrics.clone();
+    boot.tasks.spawn(Kind::Helper, async move {
+        let router = routers.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let (Some(router), Some(floors)) = (router, floors.get()) else { return };
+        let (log, turn) = (floors.log.clone(), Arc::default());
+        let data = Arc::new(Damage { faults, router, log, metrics, turn });
+        data.faults.lend_data(Arc::<Damage>::downgrade(&data));
+        std::future::pending().await
+    });
+}
+
+impl Damage {
+    async fn stream(&self, name: &StreamName) -> Result<Arc<Stream>, Declined> {
+        let found = self.router.stream(name).await.map_err(not_now)?;
+        found.filter(|it| it.name == *name).ok_or_else(|| {
+            Declined::invalid(format!("there is no stream {name}: see `tristream stream list`"))
+        })
+    }
+
+    async fn claim_for(&self, kind: LocalKind) -> Result<Claim, Declined> {
+        if self.router.view().cluster_version < cluster_version::JOINS {
+            return Err(not_now("not all nodes run a version that can replace a lost node"));
+        }
+        let _turn = self.turn.clone().try_lock_owned().map_err(|_| not_now(ANNOUNCEMENT))?;
+        self.metrics.warnings().set(ANNOUNCEMENT, ANNOUNCEMENT.to_owned());
+        let announced = Announced { metrics: self.metrics.clone(), _turn };
+        self.faults.host().map(|host| host.check(kind)).transpose()?;
+        let earlier = self.router.cluster_status().await;
+        tokio::time::sleep(CATCH_UP).await;
+        match obstacle(&earlier, &self.router.cluster_status().await) {
+            Some(why) => {
+                Err(not_now(format!("the other two zones must have everything, but {why}")))
+            }
+            None => Ok(Box::new(announced)),
+        }
+    }
+}
+
+impl Data for Damage {
+    fn find<'a>(&'a self, stream: &'a StreamName) -> BoxFuture<'a, Result<(), Declined>> {
+        Box::pin(async move { self.stream(stream).await.map(drop) })
+    }
+
+    fn claim(&self) -> BoxFuture<'_, Result<Claim, Declined>> {
+        Box::pin(self.claim_for(LocalKind::Wipe))
+    }
+
+    fn flip_bit<'a>(&'a self, name: &'a StreamName) -> BoxFuture<'a, Result<(), Declined>> {
+        Box::pin(async move {
+            let newest = |shard: &Shard| {
+                let last = self.router.local_shard(shard.group)?.last_sequence_number()?;
+                Some((shard.group, last.position().index))
+            };
+            let entries = Vec::from_iter(self.stream(name).await?.map.open().filter_map(newest));
+            let _claim = self.claim_for(LocalKind::FlipBit).await?;
+            for (group, index) in entries {
+                if self.log.group(group).flip_bit(index).await.map_err(not_now)? {
+                    return Ok(());
+                }
+            }
+            Err(not_now(format!("this node has no intact record in an open shard of {name}")))
+        })
+    }
+}
+
+fn not_now(why: impl ToString) -> Declined {
+    Declined::NotNow(why.to_string())
+}
+
+/// Why the node that collected these statuses must keep its data.
+fn obstacle(earlier: &Status, now: &Status) -> Option<String> {
+    let Some(me) = now.nodes.iter().find(|node| node.id == now.collected_by) else {
+        return Some("this node is not a member".to_owned());
+    };
+    let danger = |node: &NodeStatus| {
+        let name = node.name();
+        let is_danger = |text: &&String| DANGERS.iter().any(|words| text.contains(words));
+        match node.warnings.iter().find(is_danger) {
+            Some(warning) => Some(format!("{name} reports: {warning}")),
+            None if !node.alive => Some(format!("{name} does not respond")),
+            None => node.storage?.low.then(|| format!("the disk of {name} is nearly full")),
+        }
+    };
+    let lag = |it: &NodeStatus| Some(format!("{} {}", it.name(), shortfall(earlier, now, it.id)?));
+    let mut others = earlier.nodes.iter().chain(&now.nodes).filter(|node| node.id != me.id);
+    others.find_map(danger).or_else(|| now.nodes.iter().filter(|it| it.az != me.az).find_map(lag))
+}
+
+#[cfg(test)]
+mod tests {
+    use tristream_proto::wire::{GroupStatus, ReplicaStatus, StorageStatus};
+
+    use super::*;
+
+    #[test]
+    fn only_the_trouble_of_another_node_forbids_damage() {
+        let node =
+            |id| NodeStatus { id, az: format!("az-{id}"), alive: true, ..Default::default() };
+        let replicas = [1, 2, 3].map(|node| ReplicaStatus { node, matched: 9, lag: 0 }).to_vec();
+        let members = vec![1, 2, 3];
+        let group =
+            GroupStatus { leader: 3, members, committed: 9, replicas, ..Default::default() };
+        let (nodes, groups) = ([1, 2, 3].map(node).to_vec(), vec![group]);
+        let calm = Status { collected_by: 1, nodes, groups, ..Default::default() };
+        let troubles: [fn(&mut Status, usize); 5] = [
+            |it, at| it.nodes[at].alive = false,
+            |it, at| it.nodes[at].warnings.push(ANNOUNCEMENT.to_owned()),
+            |it, at| it.nodes[at].warnings.push("damaged log entries await".to_owned()),
+            |it, at| it.nodes[at].storage = Some(StorageStatus { low: true, ..Default::default() }),
+            |it, at| it.groups[0].replicas[at].matched = 8,
+        ];
+        for (trouble, at) in troubles.iter().flat_map(|it| [(it, 0), (it, 1)]) {
+            let mut now = calm.clone();
+            trouble(&mut now, at);
+            assert_eq!(obstacle(&calm, &now).is_some(), at == 1, "{now:?}");
+        }
+    }
+}

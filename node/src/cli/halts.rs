@@ -1,0 +1,109 @@
+//! Lets faults kill, stop, pause and wipe the process of `tristream node`.
+//!
+//! Invariant: no other code lends a node its process, so a program that embeds one is never halted.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::sync::Notify;
+use tristream_base::faults::{Declined, Halt, Host, LocalKind};
+use tristream_cli::own_halt::{self, OwnProcess};
+use tristream_cli::stop_signals::StopSignals;
+use tristream_cli::{FaultToken, Siblings};
+use tristream_server::config::Config;
+use tristream_server::node::Node;
+
+/// `EX_TEMPFAIL`, after which a supervisor restarts the process.
+pub(super) const STOPPED: u8 = 75;
+
+/// The flags.
+#[derive(Debug, Default, clap::Args)]
+pub(super) struct FaultFlags {
+    /// File with the fault token, unless the settings have one. A node with faults enabled generates
+    /// it if it is missing; nodes can share it. Also applies with --config.
+    #[arg(long, env = "TRISTREAM_FAULT_TOKEN_FILE", value_name = "FILE")]
+    fault_token_file: Option<PathBuf>,
+}
+
+#[derive(Clone)]
+pub(super) struct Halts {
+    config: Arc<Config>,
+    stop: Arc<Notify>,
+}
+
+impl Halts {
+    /// Completes the settings, and waits while a fault keeps this node down. `None` if the process must exit instead.
+    pub(super) async fn begin(
+        flags: &FaultFlags,
+        config: &mut Config,
+        signals: &mut StopSignals,
+    ) -> anyhow::Result<Option<Halts>> {
+        if let Some(file) = flags.fault_token_file.as_ref().filter(|_| config.enable_faults)
+            && config.fault_token.is_none()
+        {
+            config.fault_token = Some(FaultToken::ensure(file)?);
+        }
+        let halts = Halts { config: Arc::new(config.clone()), stop: Arc::default() };
+        if !config.enable_faults {
+            own_halt::release(&config.data_dir)?;
+        }
+        let Some(was_wiped) = halts.process().stay_down(signals).await? else { return Ok(None) };
+        config.join |= was_wiped;
+        Ok(Some(halts))
+    }
+
+    /// Lends the process to the node's faults. Returns when one of them asks for a graceful stop.
+    pub(super) fn lend(&self, node: &Node) -> impl Future<Output = ()> + use<'_> {
+        node.faults().inspect(|faults| faults.lend_host(self.clone()));
+        self.stop.notified()
+    }
+
+    fn process(&self) -> OwnProcess {
+        let Config { data_dir, peer_listen, fault_token, .. } = &*self.config;
+        let listen = peer_listen.as_ref().unwrap_or(&self.config.own().peer);
+        let is_open = !super::security::is_enforced(data_dir);
+        OwnProcess::new(self.config.name(), data_dir, listen, fault_token.as_deref(), is_open)
+    }
+}
+
+impl Host for Halts {
+    fn check(&self, kind: LocalKind) -> Result<(), Declined> {
+        if matches!(kind, LocalKind::Pause | LocalKind::Wipe) && std::process::id() == 1 {
+            return Err(Declined::invalid(
+                "this node is process 1 of its container, which cannot be paused: start the container with \
+                 --init, or the pod with shareProcessNamespace",
+            ));
+        }
+        if kind.destroys() && Siblings::of(&self.config.data_dir).is_some_and(|it| it.is_wiping()) {
+            return Err(Declined::NotNow("another wipe is in progress".to_owned()));
+        }
+        Ok(())
+    }
+
+    fn halt(&self, kind: LocalKind, last: Duration) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            let process = self.process();
+            match kind {
+                LocalKind::Kill => process.kill(last),
+                LocalKind::Pause => process.pause(last).await,
+                LocalKind::Wipe => process.wipe(last).await,
+                _ => {
+                    process.mark_down(last)?;
+                    self.stop.notify_one();
+                    std::future::pending().await
+                }
+            }
+        })
+    }
+
+    fn halted<'a>(&'a self, peer: &'a str) -> BoxFuture<'a, Option<Halt>> {
+        Box::pin(tristream_cli::halt_of(peer, self.config.fault_token.as_deref()))
+    }
+
+    fn end_halt<'a>(&'a self, peer: &'a str, is_entitled: bool) -> BoxFuture<'a, bool> {
+        let token = self.config.fault_token.as_deref().filter(|_| is_entitled);
+        Box::pin(tristream_cli::end_halt(peer, token))
+    }
+}
