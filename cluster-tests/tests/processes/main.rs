@@ -12,6 +12,7 @@ mod console;
 mod cut_answers;
 mod durability;
 mod encryption;
+mod endpoint;
 mod failover;
 mod faults;
 mod full_disk;

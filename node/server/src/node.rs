@@ -7,14 +7,17 @@
 mod audit;
 mod boot;
 mod console;
+mod damage;
 mod entry;
 mod inspector;
 mod loopback;
 mod readiness;
 mod security;
+mod standing;
 mod tls_port;
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -42,12 +45,24 @@ pub use inspector::Window;
 pub struct Options {
     reported: Option<watch::Receiver<Result<(), String>>>,
     core_only: bool,
+    proxy_port: Option<(String, http::Proxies)>,
+    keyed_proxy: Option<http::Proxies>,
 }
 
 impl Options {
     /// `/readyz` shows `reported`, if given, in place of the node's own readiness.
     pub fn reporting(reported: Option<watch::Receiver<Result<(), String>>>) -> Options {
         Options { reported, ..Options::default() }
+    }
+
+    /// Also listens on `address` for the PROXY protocol of `proxies`.
+    pub fn with_proxy_port(self, address: String, proxies: http::Proxies) -> Options {
+        Options { proxy_port: Some((address, proxies)), ..self }
+    }
+
+    /// Lets a proxy on this machine that has `key` relay connections to the Kinesis port.
+    pub fn with_proxy_key(self, key: &str) -> Options {
+        Options { keyed_proxy: Some(http::Proxies::keyed(key)), ..self }
     }
 
     /// For a simulated [`World`]: omits the audit log, which writes real files, and also the console, jobs and lag.
@@ -66,7 +81,9 @@ pub struct Node {
     tls: Option<SocketAddr>,
     metrics: Arc<Metrics>,
     trust: Trust,
+    is_stopping: Arc<AtomicBool>,
     processes: Arc<OnceLock<Box<dyn Processes>>>,
+    faults: Option<Faults>,
 }
 
 impl Node {
@@ -85,7 +102,7 @@ impl Node {
         mut world: World,
         options: Options,
     ) -> anyhow::Result<Node> {
-        let Options { reported, core_only } = options;
+        let Options { reported, proxy_port, keyed_proxy, core_only } = options;
         config.validate()?;
         let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
         let own = config.own().clone();
@@ -98,15 +115,20 @@ impl Node {
         let faults = config.enable_faults.then(|| faults(&config, &world, &metrics, &tasks));
         if let Some(faults) = &faults {
             tracing::warn!("fault injection is enabled on this node: POST /admin/v1/faults");
+            world.disk = faults.on_disk(world.disk.clone());
             world.net = Arc::new(FaultyNet::new(world.net.clone(), faults.clone()));
         }
         let trust = Trust::default();
         world.net = Arc::new(SecuredNet(world.net.clone(), trust.clone()));
         let peer_listener = bind(&*world.net, &peer_at, "peers").await?;
+        let proxy_port = match proxy_port {
+            Some((at, proxies)) => Some((bind(&*clients_net, &at, "proxies").await?, proxies)),
+            None => None,
+        };
         // The last, so that a port that the node can do without takes none that it needs.
-        let tls_port = tls_port::open(&config, &*clients_net, &world.clock).await?;
+        let (tls_port, certificate) = tls_port::open(&config, &*clients_net, &world.clock).await?;
         let (peer, kinesis) = (peer_listener.local_addr()?, kinesis_listener.local_addr()?);
-        let tls = tls_port.as_ref().map(|(listener, _)| listener.local_addr()).transpose()?;
+        let tls = tls_port.as_ref().map(|listener| listener.local_addr()).transpose()?;
         let ports =
             Ports { kinesis: kinesis.port(), tls: tls.map(|tls| tls.port()), peer: peer.port() };
         let (folder, identity) =
@@ -160,19 +182,20 @@ impl Node {
         let limits =
             http::Limits { idle_wait, bodies_bytes_max, responses, ..http::Limits::default() };
         let clients_max = limits.connections_max;
-        let kinesis_door = door(kinesis_listener, Port::Kinesis, clients_max);
         let reported = reported.unwrap_or_else(|| ready.clone());
-        let mut server = http::Server::new(api, reported, metrics.clone(), entropy, limits)
+        let mut server = http::Server::new(api, reported.clone(), metrics.clone(), entropy, limits)
             .with_guard(guard.clone());
         if let Some(faults) = &faults {
             server = server.with_faults(faults.clone(), config.fault_token.clone());
         }
-        let mut doors = vec![(kinesis_door, None)];
-        if let Some((listener, secure)) = tls_port {
-            // Clients of both ports for Kinesis share its places.
-            let door = door(listener, Port::Kinesis, clients_max);
-            tasks.spawn(Kind::Helper, secure.clone().follow(metrics.clone()));
-            doors.push((door, Some(secure)));
+        // The clients of all these ports share one limit.
+        let door = |listener| door(listener, Port::Kinesis, clients_max);
+        let relayed_tls = certificate.clone().filter(|_| keyed_proxy.is_some());
+        let mut doors = vec![(door(kinesis_listener), relayed_tls, keyed_proxy)];
+        doors.extend(tls_port.map(|port| (door(port), certificate.clone(), None)));
+        doors.extend(proxy_port.map(|(port, from)| (door(port), certificate.clone(), Some(from))));
+        if let Some(certificate) = certificate {
+            tasks.spawn(Kind::Helper, certificate.follow(metrics.clone()));
         }
 
         let floors = Arc::new(OnceLock::new());
@@ -195,20 +218,40 @@ impl Node {
             floors: floors.clone(),
             core_only,
         };
+        damage::attach(&boot, faults.clone());
         let processes = Arc::new(OnceLock::new());
+        let is_stopping = Arc::new(AtomicBool::new(false));
         if !core_only {
+            server = server.with_standing(standing::watch(&boot, reported, is_stopping.clone()));
             let names = boot.config.nodes.iter().map(|node| node.kinesis.as_str());
             let net = Arc::new(tristream_base::net::KnownNames::new(clients_net, names));
-            server = console::attach(server, &boot, net, faults, processes.clone());
+            server = console::attach(server, &boot, net, faults.clone(), processes.clone());
         }
-        server.open(doors, &tasks);
+        server.open_behind(doors, &tasks);
         let failing = tasks.clone();
         tasks.spawn(Kind::Boot, async move {
             if let Err(error) = boot.run().await {
                 failing.failed(Kind::Boot, format!("{error:#}"));
             }
         });
-        Ok(Node { tasks, floors, ready, kinesis, peer, tls, metrics, trust, processes })
+        Ok(Node {
+            tasks,
+            floors,
+            ready,
+            kinesis,
+            peer,
+            tls,
+            metrics,
+            trust,
+            is_stopping,
+            processes,
+            faults,
+        })
+    }
+
+    /// The node's faults, if its settings enable them.
+    pub fn faults(&self) -> Option<&Faults> {
+        self.faults.as_ref()
     }
 
     /// Lets the console pause and kill these processes, if the node allows faults.
@@ -255,6 +298,8 @@ impl Node {
     /// Graceful shutdown: hands the leaderships of this node to its peers, closes the groups, syncs and closes the
     /// log, then ends all tasks.
     pub async fn shutdown(self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+        self.faults.iter().for_each(Faults::prepare_shutdown);
         if let Some(floors) = self.floors.get() {
             floors.shutdown().await;
         }

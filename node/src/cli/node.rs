@@ -1,6 +1,8 @@
 //! `tristream node`: runs one node until SIGINT, SIGTERM, SIGHUP, or a failure that it must not survive.
 //! Its subcommand `remove` is a client command.
 
+mod proxy;
+
 use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
@@ -21,10 +23,13 @@ use tristream_server::node::Node;
 use tristream_server::node::Options;
 
 use super::certificates::{Files, NameFlag};
+use super::halts::{self, FaultFlags, Halts};
 use super::security::{self, SecurityFlags};
 use super::streams::{self, StreamFlag};
 use super::tuning::Tuning;
 use super::{listen, tls_file};
+pub(super) use proxy::KEY_FILE;
+use proxy::ProxyFlags;
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
@@ -102,6 +107,8 @@ pub(super) struct Args {
     tls_dir: Option<PathBuf>,
     #[command(flatten)]
     tls_names: NameFlag,
+    #[command(flatten)]
+    proxy: ProxyFlags,
     /// Memory that the node may use, in MiB. Its budgets for requests and responses are derived
     /// from this value. By default, the cgroup limit or the machine's memory.
     #[arg(long, env = "TRISTREAM_MEMORY_LIMIT_MIB", value_name = "MIB")]
@@ -115,6 +122,8 @@ pub(super) struct Args {
     streams: StreamFlag,
     #[command(flatten)]
     tuning: Tuning,
+    #[command(flatten)]
+    faults: FaultFlags,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -133,17 +142,22 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     raise_descriptors();
     // Before anything starts, so that an early signal also stops the node gracefully.
     let mut signals = StopSignals::listen()?;
+    let Some(halts) = Halts::begin(&args.faults, &mut config, &mut signals).await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
     let (data_dir, allows_faults) = (config.data_dir.clone(), config.enable_faults);
     let (az, own) = (config.az.clone(), config.own().clone());
     let name = own.name();
     let streams = args.streams.streams();
     let (report, reported) = watch::channel(Err("put=no read=no: the node is starting".to_owned()));
     let reported = (!streams.is_empty()).then_some(reported);
+    let options = args.proxy.apply(Options::reporting(reported), args.config.as_deref())?;
     let started = tokio::select! {
-        started = Node::start_with(config, World::real(), Options::reporting(reported)) => started,
+        started = Node::start_with(config, World::real(), options) => started,
         () = signals.next() => return Ok(ExitCode::SUCCESS),
     };
     let node = started.map_err(|error| advise(error, &data_dir))?;
+    let (stopped_by_fault, mut code) = (halts.lend(&node), ExitCode::SUCCESS);
     let _pid_file = PidFile::write(&data_dir)
         .with_context(|| format!("cannot write {}", data_dir.join(pid_file::NAME).display()))?;
     if let Some(siblings) = Siblings::of(&data_dir).filter(|_| allows_faults) {
@@ -160,6 +174,10 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     }
     let failure = tokio::select! {
         reason = node.failure() => Some(reason),
+        () = stopped_by_fault => {
+            code = halts::STOPPED.into();
+            None
+        }
         error = streams::create_and_report(&streams, &node, report) => Some(format!("{error:#}")),
         () = signals.next() => None,
     };
@@ -168,7 +186,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     match failure {
         Some(reason) if reason.contains(tristream_control::recovery::RESTART) => Err(restart()),
         Some(reason) => bail!("node {name} had to stop: {reason}"),
-        None => Ok(ExitCode::SUCCESS),
+        None => Ok(code),
     }
 }
 
@@ -196,7 +214,7 @@ fn default_memory_limit(nodes: NonZeroU64) -> Option<u64> {
 
 /// Raises the limit on open files as far as the process may. Each client has a descriptor, and the usual limit of 1,024
 /// is meant for programs that call `select`.
-fn raise_descriptors() {
+pub(super) fn raise_descriptors() {
     let limit = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     if let Err(error) = raised {
@@ -390,6 +408,7 @@ mod tests {
 
     fn args() -> Args {
         Args {
+            faults: FaultFlags::default(),
             memory_limit_mib: None,
             nodes_on_machine: NonZeroU64::MIN,
             action: None,
@@ -408,6 +427,7 @@ mod tests {
             tls_certificate: None,
             tls_key: None,
             tls_dir: None,
+            proxy: ProxyFlags::default(),
             tls_names: NameFlag::default(),
             streams: StreamFlag::default(),
             tuning: Tuning::default(),

@@ -5,7 +5,9 @@
 //! failures can be studied, unless `--respawn` is given.
 
 mod arrival;
+mod balancer;
 mod child;
+mod endpoint;
 mod layout;
 mod probe;
 mod settings;
@@ -28,6 +30,7 @@ use super::certificates::NameFlag;
 use super::streams::StreamFlag;
 use super::tuning::Tuning;
 use super::{listen, security};
+use endpoint::Endpoint;
 use layout::Layout;
 use supervisor::Up;
 use tls::TlsPorts;
@@ -35,9 +38,10 @@ use tls::TlsPorts;
 const DIR_DEFAULT: &str = "tristream-data";
 
 /// Variables of `tristream node` that have no effect here, and the flags to use instead.
-const NODE_VARIABLES: [(&str, &str); 3] = [
+const NODE_VARIABLES: [(&str, &str); 4] = [
     ("TRISTREAM_KINESIS_LISTEN", "--listen and --port"),
     ("TRISTREAM_PEER_LISTEN", "--peer-port"),
+    ("TRISTREAM_PROXY_LISTEN", "--listen and --endpoint-port"),
     ("TRISTREAM_TLS_LISTEN", "--listen and --tls-port"),
 ];
 
@@ -103,6 +107,11 @@ pub(super) struct Args {
     /// saved in the data directory; if such a port is in use, TLS is skipped.
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     tls_port: Option<u16>,
+    /// Port of the endpoint for all nodes, which survives the loss of one; 0 for none. By default the
+    /// value saved in the data directory, or 4560 if --port is 4567; if such a port is in use, it is
+    /// skipped.
+    #[arg(long, value_name = "E")]
+    endpoint_port: Option<u16>,
     #[command(flatten)]
     tls_names: NameFlag,
     #[command(flatten)]
@@ -162,6 +171,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         ));
     }
     let tls = TlsPorts::prepare(&layout, args.listen, args.tls_port, args.tls_names.names())?;
+    let endpoint = Endpoint::open(&layout, args.endpoint_port).await?;
     let folders = || layout.places.iter().filter_map(|place| place.config.parent());
     if args.secure {
         security::ensure(&layout.dir.join(security::UP_SECRETS), folders())?;
@@ -174,8 +184,14 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         .with_context(|| format!("cannot write to {}", layout.dir.display()))?;
     let mut revive = signal(SignalKind::user_defined1()).context("cannot listen for SIGUSR1")?;
     let mut worker = (!args.no_worker).then(|| worker::Worker::prepare(&layout)).transpose()?;
-    let mut up =
-        Up::start(layout, tls, is_secure, &args.streams.streams(), args.rejoin.as_deref())?;
+    let mut up = Up::start(
+        layout,
+        tls,
+        endpoint,
+        is_secure,
+        &args.streams.streams(),
+        args.rejoin.as_deref(),
+    )?;
     let outcome = tokio::select! {
         outcome = up.watch(args.respawn, &mut revive, worker.as_mut()) => outcome,
         () = signals.next() => Ok(()),

@@ -72,7 +72,7 @@ fn nodes_share_a_generated_certificate_and_are_ready_only_with_their_streams() {
         }
     }
     let folder = tempfile::tempdir().expect("a directory");
-    let first = free_ports(32_400 + (std::process::id() % 200) as u16, 9);
+    let first = free_ports(32_400 + (std::process::id() % 200) as u16, 12);
     let address = |kind: u16, node: u16| format!("127.0.0.1:{}", first + 3 * kind + node);
     let entry = |(at, zone)| format!("{zone}={}/{}", address(0, at), address(1, at));
     let nodes = (0..).zip(ZONES).map(entry).collect::<Vec<_>>().join(",");
@@ -81,6 +81,9 @@ fn nodes_share_a_generated_certificate_and_are_ready_only_with_their_streams() {
         node.args(["node", "--az", zone, "--nodes", &nodes, "--data-dir"])
             .arg(folder.path().join(zone))
             .env("TRISTREAM_TLS_LISTEN", address(2, at))
+            .env("TRISTREAM_PROXY_LISTEN", address(3, at))
+            .env("TRISTREAM_PROXY_FROM", if at == 0 { "localhost" } else { "192.0.2.0/24" })
+            .env("TRISTREAM_ENABLE_FAULTS", "1")
             .env("TRISTREAM_TLS_DIR", folder.path().join("tls"))
             .env("TRISTREAM_TLS_NAMES", "az-a,az-b,az-c,")
             .env("TRISTREAM_STREAMS", "a:1,b:1,orders:2");
@@ -103,4 +106,14 @@ fn nodes_share_a_generated_certificate_and_are_ready_only_with_their_streams() {
     for (at, zone) in (0..).zip(ZONES) {
         assert!(is_trusted(&address(2, at), zone, &folder.path().join("tls/ca.pem")), "{zone}");
     }
+
+    // Only a client on the node's machine may heal without a token.
+    let heal = |node, client: &str| {
+        let mut stream = TcpStream::connect(address(3, node)).expect("it listens");
+        let header = format!("PROXY TCP4 {client} 127.0.0.1 1 2\r\n");
+        stream.write_all((header + "DELETE /admin/v1/faults HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
+        std::io::read_to_string(stream).ok()?.split(' ').nth(1)?.parse::<u16>().ok()
+    };
+    let statuses = [heal(0, "127.0.0.1"), heal(0, "192.0.2.1"), heal(1, "127.0.0.1")];
+    assert_eq!(statuses, [Some(200), Some(401), None]);
 }

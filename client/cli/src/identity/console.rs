@@ -19,19 +19,29 @@ On a secured cluster, open the link within a minute. The session has the permiss
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub struct Args {
+    /// URL at which a browser reaches the cluster, such as that of its load balancer. By default, the
+    /// address of a node.
+    #[arg(long, env = "TRISTREAM_PUBLIC_URL", value_name = "URL")]
+    public_url: Option<String>,
     #[command(flatten)]
     common: Common,
 }
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let public =
+        args.public_url.as_deref().filter(|url| !url.is_empty()).map(public).transpose()?;
     let session = Session::open(args.common)?;
     let link = if session.client.access().is_some() {
         let issued = session.client.issue_token(Purpose::Login, Duration::ZERO).await;
-        let (link, is_private) = login(&issued.map_err(|error| session.explain(error))?);
+        let issued = issued.map_err(|error| session.explain(error))?;
+        let (link, is_private) = match public {
+            Some((link, is_private)) => (format!("{link}#login={}", issued.token), is_private),
+            None => login(&issued),
+        };
         screen::say(match is_private {
             true => "open this link within a minute; it logs in with your key",
             false => {
-                "warning: this node has no TLS port, and a login needs TLS or loopback: forward \
+                "warning: this link does not use TLS, and a login needs TLS or loopback: forward \
                  its port to localhost, and open the link there within a minute"
             }
         });
@@ -40,7 +50,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let status = session.client.cluster_status().await.map_err(|it| session.explain(it))?;
         let node = status.nodes.iter().find(|node| node.alive);
         let node = node.context("no node is alive: see `tristream status`")?;
-        format!("http://{}/console/", node.kinesis)
+        public.map_or_else(|| format!("http://{}/console/", node.kinesis), |(link, _)| link)
     };
     session.print(json!({ "url": link }), [link])?;
     Ok(ExitCode::SUCCESS)
@@ -51,12 +61,29 @@ fn login(
     IssueTokenResponse { token, kinesis, tls_port, .. }: &IssueTokenResponse,
 ) -> (String, bool) {
     let host = kinesis.rsplit_once(':').map_or(&**kinesis, |(host, _)| host);
-    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    let is_loopback = host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback());
+    let is_loopback = is_loopback(host);
     match is_loopback || *tls_port == 0 {
         true => (format!("http://{kinesis}/console/#login={token}"), is_loopback),
         false => (format!("https://{host}:{tls_port}/console/#login={token}"), true),
     }
+}
+
+/// The console's link below a public URL, and whether it uses TLS or loopback.
+fn public(url: &str) -> anyhow::Result<(String, bool)> {
+    let uri = url.parse::<http::Uri>().ok().filter(|_| !url.contains(['?', '#']));
+    let uri = uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+    let uri = uri.with_context(|| {
+        format!(
+            "--public-url (TRISTREAM_PUBLIC_URL) must be like http://127.0.0.1:4560, not {url:?}"
+        )
+    })?;
+    let is_private = uri.scheme_str() == Some("https") || uri.host().is_some_and(is_loopback);
+    Ok((format!("{}/console/", url.trim_end_matches('/')), is_private))
+}
+
+fn is_loopback(host: &str) -> bool {
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
 }
 
 #[cfg(test)]

@@ -52,8 +52,12 @@ pub(super) async fn get(head: Head<'_>) -> Option<Answer> {
 }
 
 async fn ready(server: &Server, query: &str) -> Answer {
-    let mut reason = server.ready.borrow().clone().err();
-    if reason.is_none() && query.split('&').any(|pair| pair.split('=').next() == Some("whole")) {
+    let asks = |name| query.split('&').any(|pair| pair.split('=').next() == Some(name));
+    let mut reason = match asks("node") && !asks("whole") {
+        true => (server.standing)().complaint().map(str::to_owned),
+        false => server.ready.borrow().clone().err(),
+    };
+    if reason.is_none() && asks("whole") {
         reason = Box::pin(not_whole(server)).await.map(|why| format!("whole=no: this node {why}"));
     }
     match reason {

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //!  server  accept, connections, drain -> service  one request: route, response, headers
+//!    `-> proxy  the client behind it       |-> standing when an isolated node gives up
 //!                                          |-> body     limits on size and memory
 //!                                          |-> origins  which web pages may call
 //!                                          |-> `crate::services`, and event_streams for responses that continue
@@ -21,12 +22,16 @@ mod console;
 mod event_streams;
 mod faults;
 mod origins;
+mod proxy;
 mod reply;
 mod server;
 mod service;
+mod standing;
 
 #[cfg(test)]
 mod tests;
 
 pub use origins::Origins;
+pub use proxy::Proxies;
 pub use server::{Limits, Server};
+pub use standing::Standing;

@@ -32,8 +32,9 @@ use tristream_router::access::{Guard, Remote};
 use super::event_streams::EventStreams;
 use super::faults::FaultControl;
 use super::reply::counted;
-use super::service;
-use crate::services::kinesis::Api;
+use super::standing::{Relayed, Standing};
+use super::{Proxies, service};
+use crate::services::kinesis::{Api, LostResponse};
 use crate::services::{SERVICES, Service};
 
 /// The server's limits.
@@ -99,6 +100,7 @@ pub struct Server {
     pub(super) api: watch::Receiver<Option<Arc<Api>>>,
     /// Whether the node serves, or why not.
     pub(super) ready: watch::Receiver<Result<(), String>>,
+    pub(super) standing: Box<dyn Fn() -> Standing + Send + Sync>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) entropy: Arc<dyn Entropy>,
     pub(super) guard: Arc<Guard>,
@@ -141,8 +143,12 @@ impl Server {
         let requests = Semaphore::new(limits.requests_max);
         let permits = Arc::new(Semaphore::new(limits.subscriptions_max));
         let event_streams = EventStreams { permits, stop: CancellationToken::new() };
+        let seen = api.clone();
+        let standing =
+            move || seen.borrow().as_ref().map_or(Standing::Starting, |_| Standing::Serving);
         Server {
             services: SERVICES,
+            standing: Box::new(standing),
             api,
             ready,
             metrics,
@@ -158,6 +164,11 @@ impl Server {
         }
     }
 
+    /// Takes the node's own state from `standing`.
+    pub fn with_standing(self, standing: impl Fn() -> Standing + Send + Sync + 'static) -> Server {
+        Server { standing: Box::new(standing), ..self }
+    }
+
     /// Admits requests by `guard`.
     pub fn with_guard(self, guard: Arc<Guard>) -> Server {
         Server { guard, ..self }
@@ -170,11 +181,21 @@ impl Server {
 
     /// Serves who comes through the doors until the node stops, over TLS where that is given. Returns at once;
     /// `Tasks::shutdown` waits for the requests at work, for at most `drain_wait`.
-    pub fn open(mut self, doors: impl IntoIterator<Item = (Acceptor, Option<Tls>)>, tasks: &Tasks) {
+    pub fn open(self, doors: impl IntoIterator<Item = (Acceptor, Option<Tls>)>, tasks: &Tasks) {
+        self.open_behind(doors.into_iter().map(|(door, tls)| (door, tls, None)), tasks);
+    }
+
+    /// Like [`Server::open`]. On a port with proxies, TLS is optional, and only for the connections that they relay.
+    pub fn open_behind(
+        mut self,
+        doors: impl IntoIterator<Item = (Acceptor, Option<Tls>, Option<Proxies>)>,
+        tasks: &Tasks,
+    ) {
         self.event_streams.stop = tasks.stopping();
         let server = Arc::new(self);
-        for (door, tls) in doors {
-            let accept = accept_all(server.clone(), door, tls, tasks.clone());
+        for (door, tls, proxies) in doors {
+            let greeter = Arc::new(Greeter { tls, proxies, signpost: door.signpost() });
+            let accept = accept_all(server.clone(), door, greeter, tasks.clone());
             // Dropped as a whole when the node stops: no connection is accepted after that.
             tasks.spawn(Kind::Door, accept);
         }
@@ -182,20 +203,20 @@ impl Server {
 }
 
 #[boxed]
-async fn accept_all(server: Arc<Server>, door: Acceptor, tls: Option<Tls>, tasks: Tasks) {
+async fn accept_all(server: Arc<Server>, door: Acceptor, greeter: Arc<Greeter>, tasks: Tasks) {
     loop {
         let (stream, from) = door.next().await;
         tracing::trace!(%from, "connection");
-        let (server, tls, at) = (server.clone(), tls.clone(), tasks.clone());
-        let signpost = door.signpost();
+        let (server, greeter, at) = (server.clone(), greeter.clone(), tasks.clone());
         tasks.spawn_to_end(Kind::Connection, async move {
             let (limits, accepted) = (&server.limits, Instant::now());
-            let wait = if tls.is_some() { limits.handshake_wait } else { limits.head_wait };
-            let is_over_tls = tls.is_some();
-            let greeting = timeout_at(accepted + wait, greet(stream, from, tls, &signpost));
+            let wait =
+                if greeter.requires_tls() { limits.handshake_wait } else { limits.head_wait };
+            let greeting = timeout_at(accepted + wait, greeter.greet(stream, from));
             match at.stopping().run_until_cancelled(greeting).await {
-                Some(Ok(Some(stream))) => {
-                    connection(server, stream, (from, is_over_tls), accepted, signpost, at).await;
+                Some(Ok(Some((stream, client)))) => {
+                    connection(server, stream, client, accepted, greeter.signpost.clone(), at)
+                        .await;
                 }
                 Some(Err(_)) => tracing::debug!(%from, "the client did not send a request in time"),
                 Some(Ok(None)) | None => {}
@@ -204,23 +225,48 @@ async fn accept_all(server: Arc<Server>, door: Acceptor, tls: Option<Tls>, tasks
     }
 }
 
-/// The connection, once it has shown the port's protocol and completed the TLS handshake, if any.
-async fn greet(
-    stream: Stream,
-    from: SocketAddr,
+/// How the connections of a port begin.
+struct Greeter {
     tls: Option<Tls>,
-    signpost: &Signpost,
-) -> Option<Stream> {
-    match tls {
-        Some(tls) => tls.accept(signpost.check(stream, Protocol::Tls, from).await?, from).await,
-        None => signpost.check(stream, Protocol::Http, from).await,
+    proxies: Option<Proxies>,
+    signpost: Arc<Signpost>,
+}
+
+/// Who is at the other end of a connection.
+struct Client {
+    /// The address of the socket, which is that of the proxy if there is one.
+    from: SocketAddr,
+    remote: Remote,
+    is_relayed: bool,
+}
+
+impl Greeter {
+    fn requires_tls(&self) -> bool {
+        self.tls.is_some() && self.proxies.is_none()
+    }
+
+    /// The connection, once it has shown the port's protocol and completed the TLS handshake, if any.
+    async fn greet(&self, stream: Stream, from: SocketAddr) -> Option<(Stream, Client)> {
+        let (stream, relayed) = match &self.proxies {
+            Some(proxies) => proxies.accept(stream, from.ip()).await?,
+            None => (stream, None),
+        };
+        let remote =
+            relayed.unwrap_or(Remote { ip: Some(from.ip()), is_over_tls: self.requires_tls() });
+        let stream = match self.tls.as_ref().filter(|_| remote.is_over_tls) {
+            Some(tls) => {
+                tls.accept(self.signpost.check(stream, Protocol::Tls, from).await?, from).await
+            }
+            None => self.signpost.check(stream, Protocol::Http, from).await,
+        };
+        Some((stream?, Client { from, remote, is_relayed: relayed.is_some() }))
     }
 }
 
 async fn connection(
     server: Arc<Server>,
     stream: Stream,
-    (from, is_over_tls): (SocketAddr, bool),
+    Client { from, remote, is_relayed }: Client,
     accepted: Instant,
     signpost: Arc<Signpost>,
     tasks: Tasks,
@@ -230,7 +276,10 @@ async fn connection(
     let asked = Arc::new(AtomicBool::new(false));
     let stalled = CancellationToken::new();
     let (seen, of_responses) = (asked.clone(), stalled.clone());
-    let service = service_fn(move |request: http::Request<_>| {
+    let service = service_fn(move |mut request: http::Request<_>| {
+        if is_relayed {
+            request.extensions_mut().insert(Relayed);
+        }
         seen.store(true, Ordering::Relaxed);
         let (server, stalled) = (server.clone(), of_responses.clone());
         let advice = is_grpc(request.headers())
@@ -238,8 +287,11 @@ async fn connection(
         async move {
             Ok::<_, Infallible>(match advice {
                 None => {
-                    let remote = Remote { ip: Some(from.ip()), is_over_tls };
                     let response = service::serve(&server, remote, request).await;
+                    if response.extensions().get::<LostResponse>().is_some() {
+                        stalled.cancel();
+                        std::future::pending::<()>().await;
+                    }
                     counted(response, &server.limits.responses, &stalled).map(Either::Left)
                 }
                 Some(advice) => grpc_error(advice).map(Either::Right),

@@ -21,7 +21,7 @@ use tristream_router::access::Remote;
 use super::access::Head;
 use super::body::{self, Refusal};
 use super::reply::{Answer, answer, complete, finish, preflight};
-use super::{admin, faults, server::Server};
+use super::{admin, faults, server::Server, standing};
 use crate::services::{Context, Destination, Done, NO_OPERATION, kinesis};
 
 /// Answers a request.
@@ -30,7 +30,10 @@ where
     B: Body<Data = Bytes> + Unpin,
 {
     let id = server.entropy.uuid();
-    let (parts, mut body) = request.into_parts();
+    let (mut parts, mut body) = request.into_parts();
+    if let Some(faults) = &server.faults {
+        faults.expose(&mut parts);
+    }
     let destination = Destination::of(server.services, &parts, &id);
     let body_end = Instant::now() + server.limits.body_wait;
     let span = tracing::info_span!("request", request_id = %id, operation = tracing::field::Empty);
@@ -98,7 +101,7 @@ where
 
 /// Reads the body, and calls the AWS service.
 async fn call<B>(
-    Head { server, remote, .. }: Head<'_>,
+    Head { server, parts, remote, .. }: Head<'_>,
     destination: Destination<'_>,
     body: B,
 ) -> Answer
@@ -123,7 +126,11 @@ where
         remote,
         lag: server.console.as_ref().map(|site| &site.lag),
     };
-    let Done { response, events, operation, code } = destination.serve(&context, body).await;
+    let Done { response, events, operation, code } = tokio::select! {
+        biased;
+        done = destination.serve(&context, body) => done,
+        isolated = standing::give_up(server, parts) => return refuse(server, destination, &isolated),
+    };
     let (answer, code) = match events {
         None => (complete(response), code),
         Some(events) => match server.event_streams.open(response, events) {

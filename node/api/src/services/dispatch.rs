@@ -134,10 +134,12 @@ impl<'a> Destination<'a> {
             let arn = resource.insert(arn(request.caller.of_call(&call), input));
             request.context.permit(&call, &[jobs::need(action, arn.clone(), input)]).await?;
         }
-        let response = async { self.run(operation, request, &call, input?).await }.await;
         let resource = resource.filter(|arn| arn != "*");
-        let parameters = || resource.map(|arn| serde_json::json!({"resourceArn": arn})).into();
-        call.finish(parameters, response.as_ref().err().map(|it| it.name));
+        let parameters =
+            || resource.as_ref().map(|arn| serde_json::json!({"resourceArn": arn})).into();
+        let running = call.begin(parameters);
+        let response = async { self.run(operation, request, &call, input?).await }.await;
+        running.finish(response.as_ref().err().map(|it| it.name));
         response
     }
 

@@ -14,6 +14,7 @@
 mod caller;
 mod dispatch;
 mod jobs;
+mod retry;
 mod service;
 
 pub mod cloudwatch;
@@ -25,6 +26,7 @@ pub mod sts;
 
 pub use caller::Caller;
 pub use dispatch::Destination;
+pub(crate) use retry::Repeat;
 pub use service::{
     Context, Done, Handler, NO_OPERATION, Operation, Outcome, Permission, Request, Service,
 };

@@ -46,6 +46,7 @@ impl Child {
             .args(flag)
             .args(is_secure.then_some("--secure"))
             .env("NO_COLOR", "1")
+            .env_remove("TRISTREAM_PROXY_LISTEN")
             .env("TRISTREAM_NODES_ON_MACHINE", nodes.to_string())
             .env(streams::VARIABLE, streams.to_string())
             .stdin(Stdio::null())

@@ -18,7 +18,7 @@ use super::{arrival, settings, size};
 use crate::cli::tuning::Tuning;
 use crate::cli::{listen, node, tls_file};
 
-const PORT_DEFAULT: u16 = 4567;
+pub(super) const PORT_DEFAULT: u16 = 4567;
 const PEER_PORT_DEFAULT: u16 = 5567;
 pub(super) const CONFIG_NAME: &str = "node.toml";
 
@@ -56,7 +56,7 @@ pub(super) struct Place {
 
 impl Place {
     /// The address that the Kinesis port is bound to.
-    fn listens_at(&self) -> &String {
+    pub(super) fn listens_at(&self) -> &String {
         self.kinesis_listen.as_ref().unwrap_or(&self.kinesis)
     }
 

@@ -13,12 +13,14 @@ use futures::stream::FuturesUnordered;
 use tokio::signal::unix::Signal;
 use tokio::time::{Instant, sleep, sleep_until};
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{InitialStreams, screen, secrets};
+use tristream_cli::{InitialStreams, own_halt, screen, secrets};
 
 use super::child::{self, Child, ending};
+use super::endpoint::Endpoint;
 use super::layout::{self, Layout, Place, SavedSettings};
 use super::tls::{self, TlsPorts};
 use super::{DIR_DEFAULT, arrival, probe, security, worker};
+use crate::cli::halts::STOPPED;
 
 /// Longest wait until three nodes are ready, and what each additional node adds to it.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -38,6 +40,7 @@ enum Event {
 pub(super) struct Up {
     layout: Layout,
     tls: Option<TlsPorts>,
+    endpoint: Option<Endpoint>,
     is_secure: bool,
     settings: Vec<SavedSettings>,
     nodes: Vec<Running>,
@@ -60,13 +63,22 @@ impl Up {
     pub(super) fn start(
         layout: Layout,
         tls: Option<TlsPorts>,
+        endpoint: Option<Endpoint>,
         is_secure: bool,
         streams: &InitialStreams,
         rejoin: Option<&str>,
     ) -> anyhow::Result<Up> {
+        layout.places.iter().try_for_each(|place| own_halt::release(&place.dir))?;
         let settings = layout.places.iter().map(SavedSettings::of).collect::<Result<_, _>>()?;
-        let mut up =
-            Up { layout, tls, is_secure, settings, nodes: vec![], events: FuturesUnordered::new() };
+        let mut up = Up {
+            layout,
+            tls,
+            endpoint,
+            is_secure,
+            settings,
+            nodes: vec![],
+            events: FuturesUnordered::new(),
+        };
         for at in 0..up.layout.places.len() {
             let started = up.spawn(at, streams, rejoin);
             if let Err(error) = started {
@@ -100,6 +112,9 @@ impl Up {
             ));
         }
         self.settings[at].restore(place)?;
+        if let Some(endpoint) = &self.endpoint {
+            endpoint.introduce(place);
+        }
         let child = Child::spawn(
             place,
             self.layout.places.len(),
@@ -131,6 +146,10 @@ impl Up {
         worker: Option<&mut worker::Worker>,
     ) -> anyhow::Result<()> {
         self.await_ready().await?;
+        let nodes = self.members().map(|(_, place)| place.kinesis.clone()).collect();
+        if let Some(endpoint) = &mut self.endpoint {
+            endpoint.serve(nodes);
+        }
         self.announce()?;
         let mut worker = std::pin::pin!(worker::keep_running(worker));
         loop {
@@ -235,13 +254,18 @@ impl Up {
             self.members().map(|(_, place)| address(place)).collect::<Vec<_>>().join(",")
         };
         let (kinesis, peer) = (join(|place| &place.kinesis), join(|place| &place.peer));
-        let first = kinesis.split(',').next().unwrap_or_default();
+        let shared = self.endpoint.as_ref().map(|endpoint| endpoint.address.as_str());
+        let first = shared.or(kinesis.split(',').next()).unwrap_or_default();
+        let url = std::env::var("TRISTREAM_PUBLIC_URL").ok().filter(|url| !url.is_empty());
+        let url = url.map_or(format!("http://{first}"), |url| url.trim_end_matches('/').to_owned());
         let running = match self.members().count() {
             3 => "Three nodes are running, one per AZ".to_owned(),
             count => format!("{count} nodes are running in three AZs"),
         };
         let tls = self.tls.as_ref().map(|tls| format!(" tls={}", tls.addresses.join(",")));
-        screen::line(format!("ready kinesis={kinesis} native={peer}{}", tls.unwrap_or_default()))?;
+        let more =
+            String::from_iter(tls.into_iter().chain(shared.map(|at| format!(" endpoint={at}"))));
+        screen::line(format!("ready kinesis={kinesis} native={peer}{more}"))?;
         let endpoint = if peer.split(',').take(3).eq(layout::PEERS_DEFAULT.split(',')) {
             String::new()
         } else {
@@ -266,14 +290,14 @@ impl Up {
                 };
                 (endpoint.clone(), format!("tristream console{endpoint}"))
             }
-            false => (endpoint, format!("http://{first}/console/")),
+            false => (endpoint, format!("{url}/console/")),
         };
         screen::say(format!(
             "{running}; their files and logs are in {}/az-*/ (node.log). Try:\n  \
              tristream stream create demo --shards 3 --wait{endpoint}\n  \
              tristream put demo hello{endpoint}\n  \
              tristream tail demo --from trim-horizon{endpoint}\n  \
-             aws kinesis list-streams --endpoint-url http://{first}{tls}\n\
+             aws kinesis list-streams --endpoint-url {url}{tls}\n\
              Watch them in the console: {console}\n\
              Ctrl-C stops them.",
             self.layout.dir.display()
@@ -287,9 +311,14 @@ impl Up {
     fn ended(&mut self, at: usize, status: std::io::Result<ExitStatus>, respawn: bool) {
         let Some(tail) = self.record_end(at) else { return };
         let place = &self.layout.places[at];
+        let is_fault = own_halt::is_down(&place.dir)
+            && status.as_ref().is_ok_and(|it| it.code().is_none_or(|it| it == i32::from(STOPPED)));
         let what = format!("tristream: node {} exited ({})", place.name, ending(status));
         if let Some(advice) = rejoin_advice(place, &tail) {
             screen::say(format!("{what}:\n{tail}{advice}"));
+        } else if is_fault {
+            screen::say(format!("{what} by an injected fault; it returns when that ends"));
+            self.spawn_or_later(at);
         } else if respawn {
             screen::say(format!("{what}; restarting it"));
             self.respawn_later(at);

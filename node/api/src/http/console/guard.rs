@@ -1,14 +1,17 @@
 //! Keeps other sites in the same browser away from the node.
 //!
-//! Invariant: a change in the console needs a trusted `Host`, an `Origin` that is this host, and the token of this start,
+//! Invariant: a change in the console needs a trusted `Host`, an `Origin` that is this host, and the token of the cluster,
 //! which only pages of that origin can read. Must not know who the person is: this is no login.
 
 use std::time::Duration;
 
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use http::request::Parts;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::http::access::Head;
 use crate::http::faults::hash;
 use crate::http::origins::{Origins, is_same_origin};
 
@@ -19,9 +22,11 @@ const WARNING_PAUSE: Duration = Duration::from_secs(10);
 const STRANGE_ORIGIN: &str = "only the console's own pages may change something here, and the Origin of this request \
                               differs from its Host. A proxy must pass the browser's Host header with its port (nginx: \
                               proxy_set_header Host $http_host)";
-const STRANGE_TOKEN: &str = "the token is not valid since the node restarted: try again";
+const STRANGE_TOKEN: &str =
+    "the token is not that of this cluster, or a node is starting: try again";
 
 pub(super) struct Guard {
+    /// The token until the node has joined its cluster.
     token: String,
     origins: Origins,
     warned: Mutex<Option<Instant>>,
@@ -49,19 +54,23 @@ impl Guard {
         self.origins.check_reader(parts)
     }
 
-    /// The token, for a page under a trusted name.
-    pub(super) fn token(&self, parts: &Parts) -> Result<&str, String> {
-        self.origins.check_host(parts).map(|()| self.token.as_str())
+    /// The token, for a page under a trusted name. All nodes have the same, so a load balancer may choose any.
+    pub(super) fn token(&self, head: Head<'_>) -> Result<String, String> {
+        self.origins.check_host(head.parts)?;
+        Ok(match &*head.server.api.borrow() {
+            Some(api) => BASE64_URL_SAFE_NO_PAD.encode(api.token_key.sign("console", &[])),
+            None => self.token.clone(),
+        })
     }
 
     /// Whether a request may change something, or why not.
-    pub(super) fn check_change(&self, parts: &Parts) -> Result<(), String> {
-        self.origins.check_host(parts)?;
+    pub(super) fn check_change(&self, head: Head<'_>) -> Result<(), String> {
+        let (token, parts) = (self.token(head)?, head.parts);
         if !is_same_origin(parts) {
             return Err(STRANGE_ORIGIN.to_owned());
         }
         let shown = parts.headers.get(TOKEN_HEADER).and_then(|value| value.to_str().ok());
-        let is_shown = shown.map(hash) == Some(hash(&self.token));
+        let is_shown = shown.map(hash) == Some(hash(&token));
         is_shown.then_some(()).ok_or_else(|| STRANGE_TOKEN.to_owned())
     }
 }

@@ -136,9 +136,9 @@ impl Site {
         let call = head.observe("GetConsole").await?;
         if question == "token" {
             let token = if call.is_enforced() {
-                ""
+                String::new()
             } else {
-                self.guard.token(head.parts).map_err(forbidden)?
+                self.guard.token(head).map_err(forbidden)?
             };
             return Ok(told(StatusCode::OK, &json!({ "token": token })));
         }
@@ -151,7 +151,7 @@ impl Site {
     }
 
     fn refusal(&self, head: Head<'_>, is_fault: bool) -> Option<(StatusCode, String)> {
-        match (self.guard.check_change(head.parts), &head.server.faults) {
+        match (self.guard.check_change(head), &head.server.faults) {
             (Err(why), _) if !is_enforced(head) => Some((StatusCode::FORBIDDEN, why)),
             (_, None) if is_fault => Some((StatusCode::FORBIDDEN, OFF.to_owned())),
             _ => None,
@@ -166,10 +166,14 @@ impl Site {
                 None => FaultRight::Token(head.parts.headers.get(AUTHORIZATION)),
             };
             let fault = async |console: &Arc<Console>| {
-                console.fault(parsed(body)?, right).await.map(|()| told(StatusCode::OK, &json!({})))
+                console
+                    .any_fault(parsed(body)?, right)
+                    .await
+                    .map(|()| told(StatusCode::OK, &json!({})))
             };
+            let running = call.begin(|| Value::Null);
             let response = self.work(fault).await;
-            call.finish(|| Value::Null, error_code(&response));
+            running.finish(error_code(&response));
             return Ok(response);
         }
         let attempt = head.attempt("ConsoleChange", Class::Change);
@@ -184,8 +188,9 @@ impl Site {
         let change = async |console: &Arc<Console>| {
             Ok(told(StatusCode::OK, &json!({ "number": console.change(change).await? })))
         };
+        let running = call.begin(|| parameters.clone());
         let response = self.work(change).await;
-        call.finish(|| parameters, error_code(&response));
+        running.finish(error_code(&response));
         Ok(response)
     }
 

@@ -12,6 +12,7 @@ mod consumers;
 mod dispatch;
 mod distribution;
 mod dynamodb;
+mod endpoint;
 mod errors;
 mod fuzz;
 mod reading;

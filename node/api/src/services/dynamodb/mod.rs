@@ -63,9 +63,9 @@ async fn admit_and_call(request: Request<'_>, name: &'static str) -> Result<Resp
             Err(_) => {}
         }
     }
+    let running = admitted.begin(|| json!({"tableArn": arn}));
     let response = run(request.context, call, caller.call_id).await.unwrap_or_else(Response::from);
-    admitted
-        .finish(|| json!({"tableArn": arn}), Some(response.code()).filter(|code| *code != "ok"));
+    running.finish(Some(response.code()).filter(|code| *code != "ok"));
     Ok(response)
 }
 

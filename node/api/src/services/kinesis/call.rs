@@ -43,8 +43,7 @@ impl Call {
     async fn id(self, api: &Api, operation: &str, stream: Incarnation) -> CallId {
         let Call { caller, invocation, body } = self;
         let mint = || CallId::minted(api.entropy.u64(), api.entropy.u64());
-        let is_legal = |id: &String| (1..=INVOCATION_BYTES_MAX).contains(&id.len());
-        let Some(invocation) = invocation.filter(is_legal).filter(|_| api.deduplicate) else {
+        let Some(invocation) = invocation.filter(|id| api.deduplicate && is_invocation(id)) else {
             return mint();
         };
         // No operation's name has a slash, so no other pair gives the same text.
@@ -70,4 +69,9 @@ impl Call {
             record.origin = Some(Origin { call, ordinal });
         }
     }
+}
+
+/// Whether a client's ID can identify its call.
+pub(super) fn is_invocation(id: &str) -> bool {
+    (1..=INVOCATION_BYTES_MAX).contains(&id.len())
 }

@@ -3,15 +3,20 @@
 //! Invariant: the records of one shard go there in one put, in the order of the request, and the
 //! answer has an entry for each record, in that order too.
 
+use http::HeaderMap;
+use tristream_aws::request::invocation_id;
 use tristream_proto::domain::limits::{PUT_RECORDS_BYTES_MAX, PUT_RECORDS_COUNT_MAX};
 use tristream_proto::domain::{Record, SequenceNumber};
 use tristream_router::router;
 
 use super::address::Address;
+use super::call::is_invocation;
+use super::injected::Withheld;
 use super::put::{self, RecordInput};
 use super::record_lists::Outcomes;
 use super::validate::Checks;
 use super::{Api, Call, Error, Members, Reply, Stream, Value, encryption};
+use crate::services::Repeat;
 
 /// AWS's text for a record in an error: Java's, with a hash that is always the same.
 const SHOWN_RECORD: &str = "com.amazonaws.kinesis.v20131202.PutRecordsRequestEntry@c965e310";
@@ -63,7 +68,8 @@ pub(super) async fn store(
 ) -> Result<Reply, Error> {
     call.mark(api, "PutRecords", stream.incarnation, &mut records).await;
     put::distribute(stream, &mut records);
-    answer(api, stream, put_all(api, stream, records).await)
+    let withheld = Withheld::take(api, stream, &mut records);
+    answer(api, stream, withheld.merge(put_all(api, stream, records).await))
 }
 
 fn take_records(items: Vec<Value>) -> Result<Vec<Option<RecordInput>>, Error> {
@@ -118,4 +124,28 @@ fn answer(api: &Api, stream: &Stream, outcomes: Vec<Outcome>) -> Result<Reply, E
         .with("Records", Value::direct(Outcomes(outcomes)))
         .with_some("EncryptionType", encryption)
         .into())
+}
+
+/// Fails the whole call if `reply` reports a record as failed that may be stored, and the client will repeat the call. That
+/// retry is deduplicated, whereas a new call with the failed records would store them twice.
+pub(super) fn fail_in_doubt(api: &Api, headers: &HeaderMap, reply: Reply) -> Result<Reply, Error> {
+    let doubt = || {
+        let Outcomes(outcomes) =
+            reply.output.as_ref()?.iter().find_map(|(_, it)| it.as_direct())?;
+        let mut errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).peekable();
+        errors.peek()?;
+        invocation_id(headers).filter(|id| api.deduplicate && is_invocation(id))?;
+        let Repeat { is_retry } = Repeat::of(headers)?;
+        // A shard that is unavailable cannot tell what an earlier attempt has stored.
+        errors.find(|it| {
+            matches!((it, is_retry), (Error::Unknown(_), _) | (Error::Unavailable(_), true))
+        })
+    };
+    match doubt() {
+        None => Ok(reply),
+        Some(why) => Err(Error::Unknown(format!(
+            "Some records may have been stored. Retry the same call, which stores none twice. \
+             One shard reported: {why}"
+        ))),
+    }
 }

@@ -50,12 +50,12 @@ pub async fn serve(request: Request<'_>) -> Done {
     let injected = Injected::of(&request, &api, operation, &named);
     let running = admitted.begin(|| named.parameters());
     let call = Call::new(request.caller, request.body);
-    let work = async {
+    let work = std::pin::pin!(async {
         match input {
             Input::Members(members) => operation.run(&api, members, call).await,
             Input::Put(put) => put.run(&api, call).await,
         }
-    };
+    });
     let reply = match &injected {
         None => work.await,
         Some(injected) => injected.run(Box::pin(work)).await,

@@ -28,8 +28,11 @@ function shown() {
 function drawLost() {
   document.querySelector('main').classList.toggle('stale', Boolean(lost));
   if (!lost || !cluster) return fill('lost', lost ? `Nothing to show yet: ${lost.message}.${lost.status === 401 ? '' : ' Retrying.'}` : '');
+  const text = `This view was last updated at ${clock(cluster.now)}. It comes from ${cluster.me.name}, and ${lost.message}.`;
+  // Behind a proxy or a published port, the browser may not reach the nodes' own addresses.
+  if (![location.host, location.host.replace('localhost', '127.0.0.1')].includes(cluster.me.kinesis)) return fill('lost', `${text} Retrying.`);
   const [one, other] = cluster.zones.filter((zone) => zone !== cluster.me).map(({ name, kinesis }) => link(`http://${kinesis}/console/${location.hash}`, name));
-  return fill('lost', `This view was last updated at ${clock(cluster.now)}. It comes from ${cluster.me.name}, and ${lost.message}. Wait, or open the console on `, one, ' or ', other, '.');
+  return fill('lost', `${text} Wait, or open the console on `, one, ' or ', other, '.');
 }
 
 function draw() {

@@ -1,0 +1,139 @@
+//! The TCP load balancer of `up`: checks `/readyz?node`, and relays each connection to one of the healthiest nodes.
+//!
+//! Invariants: a connection is closed when another node is healthier than its own, and never because all are unwell. No
+//! byte of a client is sent twice. Must not know what a connection carries.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, StatusCode};
+use tokio::io::{AsyncWriteExt, BufReader, copy_buf, split};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{sleep, timeout};
+use tristream_api::http::Proxies;
+use tristream_base::net::{Listener, Net, Stream, TcpNet, WriteTimeout};
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_cli::http::{Limits, request_over};
+
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// A change of health counts once a second check after this pause confirms it.
+const CONFIRM_AFTER: Duration = Duration::from_millis(250);
+/// How long a check or a connection attempt may take.
+const PATIENCE: Duration = Duration::from_millis(750);
+/// How long a client may read nothing of a response.
+const WRITE_WAIT: Duration = Duration::from_secs(60);
+const BUFFER_BYTES: usize = 32 << 10;
+/// Further clients wait in the backlog.
+const CONNECTIONS_MAX: usize = 4_096;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Health {
+    Silent,
+    /// It fails its check, but can still show the console and explain its errors.
+    Responding,
+    Serving,
+}
+
+struct Balancer {
+    nodes: Vec<String>,
+    key: String,
+    health: watch::Sender<Vec<Health>>,
+}
+
+pub(super) fn start(listener: Box<dyn Listener>, nodes: Vec<String>, key: String, tasks: &Tasks) {
+    let health = watch::Sender::new(vec![Health::Serving; nodes.len()]);
+    let balancer = Arc::new(Balancer { nodes, key, health });
+    for node in 0..balancer.nodes.len() {
+        tasks.spawn(Kind::Helper, balancer.clone().watch(node));
+    }
+    tasks.spawn(Kind::Door, balancer.accept_all(listener, tasks.clone()));
+}
+
+impl Balancer {
+    async fn accept_all(self: Arc<Self>, listener: Box<dyn Listener>, tasks: Tasks) {
+        // Each connection takes two descriptors, and the supervisor needs some to restart nodes.
+        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX.min(TcpNet.descriptors_max() / 3)));
+        for turn in 0.. {
+            let Ok(place) = places.clone().acquire_owned().await else { return };
+            let Ok((client, from)) = listener.accept().await else {
+                sleep(CONFIRM_AFTER).await;
+                continue;
+            };
+            let balancer = self.clone();
+            tasks.spawn(Kind::Connection, async move {
+                balancer.serve(client, from, turn).await;
+                drop(place);
+            });
+        }
+    }
+
+    async fn serve(&self, client: Stream, from: SocketAddr, turn: usize) {
+        let mut health = self.health.subscribe();
+        let order = order(&health.borrow(), turn);
+        for node in order {
+            let Ok(stream) = self.connect(node, Some(from)).await else { continue };
+            tokio::select! {
+                () = relay(client, stream) => {}
+                _ = health.wait_for(|all| all.iter().any(|other| *other > all[node])) => {}
+            }
+            return;
+        }
+    }
+
+    async fn connect(&self, node: usize, client: Option<SocketAddr>) -> io::Result<Stream> {
+        let mut stream = timeout(PATIENCE, TcpNet.connect(&self.nodes[node])).await??;
+        stream.write_all(Proxies::preamble(&self.key, client).as_bytes()).await?;
+        Ok(stream)
+    }
+
+    async fn watch(self: Arc<Self>, node: usize) {
+        loop {
+            sleep(CHECK_EVERY).await;
+            let known = self.health.borrow()[node];
+            if self.check(node).await != known {
+                sleep(CONFIRM_AFTER).await;
+                let health = self.check(node).await;
+                self.health.send_modify(|all| all[node] = health);
+            }
+        }
+    }
+
+    async fn check(&self, node: usize) -> Health {
+        let (request, limits) = (Request::get("/readyz?node"), Limits::new(PATIENCE, 4096));
+        let connecting = self.connect(node, None);
+        match request_over(connecting, &self.nodes[node], request, Bytes::new(), limits).await {
+            Ok((StatusCode::OK, _)) => Health::Serving,
+            Ok(_) => Health::Responding,
+            Err(_) => Health::Silent,
+        }
+    }
+}
+
+/// The healthiest nodes, which take turns at being the first.
+fn order(health: &[Health], turn: usize) -> Vec<usize> {
+    let best = health.iter().max();
+    let mut nodes = Vec::from_iter((0..health.len()).filter(|node| health.get(*node) == best));
+    let first = turn.checked_rem(nodes.len()).unwrap_or_default();
+    nodes.rotate_left(first);
+    nodes
+}
+
+/// Copies both ways until the node closes the connection.
+async fn relay(client: Stream, node: Stream) {
+    let (from_client, mut to_client) = split(WriteTimeout::new(client, WRITE_WAIT));
+    let (from_node, mut to_node) = split(node);
+    let requests = async {
+        let _ =
+            copy_buf(&mut BufReader::with_capacity(BUFFER_BYTES, from_client), &mut to_node).await;
+        let _ = to_node.shutdown().await;
+        std::future::pending().await
+    };
+    let mut from_node = BufReader::with_capacity(BUFFER_BYTES, from_node);
+    tokio::select! {
+        () = requests => {}
+        _ = copy_buf(&mut from_node, &mut to_client) => {}
+    }
+}
