@@ -11,6 +11,8 @@ use tristream_proto::wire::{self, refusal::Kind};
 const UNREACHABLE: &str = "no node answers: ";
 /// How the reason of `Error::Invalid` begins if the caller's key is refused or lacks a permission.
 const DENIED: &str = "access denied: ";
+/// How a node's message begins if the time of a signature is too far from its own.
+const UNTIMELY: [&str; 2] = ["Signature expired", "Signature not yet current"];
 
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,6 +99,14 @@ impl Error {
         match status.code() {
             tonic::Code::Unimplemented => {
                 Error::Protocol(format!("the node does not support the call: {}", status.message()))
+            }
+            tonic::Code::Unauthenticated
+                if UNTIMELY.iter().any(|it| status.message().starts_with(it)) =>
+            {
+                Error::denied(
+                    status.message(),
+                    "correct the clock that is wrong (check NTP), and try again",
+                )
             }
             tonic::Code::Unauthenticated => Error::denied(
                 status.message(),

@@ -76,6 +76,7 @@ pub fn connect(
 /// Adds advice to an error: what the user can do next.
 pub fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
     let advice = match &error {
+        Error::Invalid(why) if why.contains("correct the clock") => return anyhow!(error),
         error if error.is_denied() => endpoints.access_advice(),
         Error::Unavailable(why) if why.contains("certificate") => endpoints.access_advice(),
         error if error.is_unreachable() => format!(
@@ -110,6 +111,15 @@ pub fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
         }
     };
     anyhow!("{error} ({advice})")
+}
+
+/// Like [`explain`], for `tristream status`, which must not refer to itself.
+pub(super) fn explain_status(error: Error, endpoints: &Endpoints) -> anyhow::Error {
+    let explained = explain(error.clone(), endpoints);
+    match explained.to_string().contains("see `tristream status`") {
+        true => anyhow!("{error} (see /readyz on each node's Kinesis port, and its log)"),
+        false => explained,
+    }
 }
 
 /// Whether a record that was not acked may be stored, in words.

@@ -32,7 +32,22 @@ impl PidFile {
     }
 
     fn write_at(path: PathBuf) -> io::Result<PidFile> {
-        fs::write(&path, format!("{}\n", std::process::id()))?;
+        match fs::write(&path, format!("{}\n", std::process::id())) {
+            // The node must run, because deleting a stream is how space is freed.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+                ) =>
+            {
+                crate::screen::say(format!(
+                    "tristream: running without {}: {error}",
+                    path.display()
+                ));
+                let _ = fs::remove_file(&path);
+            }
+            written => written?,
+        }
         Ok(PidFile { path })
     }
 }

@@ -15,7 +15,7 @@ use tristream_proto::domain::{Durability, GroupId};
 use tristream_proto::status::Cluster;
 use tristream_proto::{load, wire};
 
-use super::endpoints::{Endpoints, explain};
+use super::endpoints::{Endpoints, explain_status};
 use super::fault::{self, Node};
 use super::group::{job, show::summary_json};
 use super::screen::{self, CLEAR, Colours};
@@ -78,7 +78,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
                 tokio::time::sleep(WATCH_STEP).await;
                 continue;
             }
-            Err(error) => return Err(explain(error, &args.endpoints)),
+            Err(error) => return Err(explain_status(error, &args.endpoints)),
         };
         screen::line(if clear { format!("{CLEAR}{text}") } else { text })?;
         if !args.watch {

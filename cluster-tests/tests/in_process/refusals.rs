@@ -201,3 +201,35 @@ async fn damage_without_an_intact_copy_is_named() -> anyhow::Result<()> {
     ensure!(error.to_string().contains("damaged"), "{:.200}", error.to_string());
     shows(address, "/admin/v1/cluster", "damaged log entries await an intact copy").await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_names_the_node_whose_clock_is_wrong() -> anyhow::Result<()> {
+    let cluster = Cluster::start(Storage::Real).await?;
+    for (minutes, words) in [(10, "10 minutes ahead of"), (-71 * 60, "3 days behind")] {
+        cluster.clock(1).set_ahead(minutes * 60_000);
+        for asked in [0, 1] {
+            let client = cluster.client(&[asked], Options::default())?;
+            wait_until(words, async || {
+                let nodes = client.cluster_status().await.unwrap_or_default().nodes;
+                let named = nodes.iter().filter(|it| it.warnings.concat().contains(words));
+                named.map(|it| it.az.as_str()).eq(["az-b"])
+            })
+            .await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_failed_read_names_its_file() -> anyhow::Result<()> {
+    use tristream_base::disk::{Disk, RealDisk};
+    // A directory can be opened, but not read.
+    let dir = tempfile::tempdir()?;
+    let file = RealDisk.open_to_read(dir.path())?;
+    for read in [file.read_at(0, 1).await, file.read_ranges(vec![0..1, 1..2]).await.remove(0)] {
+        let error = read.err().context("it was read")?;
+        ensure!(error.kind() == std::io::ErrorKind::IsADirectory, "{error}");
+        ensure!(error.to_string().contains(&*dir.path().to_string_lossy()), "{error}");
+    }
+    Ok(())
+}

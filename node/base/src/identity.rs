@@ -115,7 +115,7 @@ pub struct Folder {
 
 impl Folder {
     /// Locks the data folder, creates it if it is missing, and reads its identity. A folder without
-    /// one gets a new identity for `az`.
+    /// one gets a new identity for `az`, unless it holds a log.
     #[boxed]
     pub async fn open(
         disk: Arc<dyn Disk>,
@@ -140,6 +140,7 @@ impl Folder {
             check(&identity, az, dir)?;
             return Ok((folder, identity));
         }
+        check_no_log(&*folder.disk, dir)?;
         let identity = Identity::new(az, entropy);
         folder.save(&identity).await?;
         Ok((folder, identity))
@@ -246,6 +247,27 @@ impl Folder {
         self.disk.sync_dir(to).await?;
         self.disk.sync_dir(from).await
     }
+}
+
+/// Whether the data directory `dir` holds a segment of a log.
+pub fn has_log(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
+    match disk.list(&dir.join("log")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        names => Ok(names?.iter().any(|name| name.contains(".seg"))),
+    }
+}
+
+/// Refuses a directory that would pass for a new one, although it holds a log.
+pub fn check_no_log(disk: &dyn Disk, dir: &Path) -> anyhow::Result<()> {
+    let shown = dir.display();
+    if has_log(disk, dir).with_context(|| format!("cannot list the log in {shown}"))? {
+        bail!(
+            "data directory {shown} holds a log, but no identity that names its cluster. Nothing was changed. Put its \
+             {FILE} back. If that is lost and the other nodes are intact, move the directory away and start with \
+             --join. Otherwise make a new cluster from it: tristream restore {shown} --data-dir NEW_DIR"
+        );
+    }
+    Ok(())
 }
 
 /// Reads the text of the `identity.toml` in `dir`.

@@ -161,7 +161,11 @@ pub async fn join_or_found(
             Step::Wait => {
                 missing.extend(responses.values().filter(|one| one.holds_data).map(|one| {
                     format!("the directory of {} holds data and belongs to no cluster", one.az)
-                }))
+                }));
+                match missing.is_empty() {
+                    true => waits("the other nodes respond, but none belongs to a cluster yet"),
+                    false => waits(&missing.join("; ")),
+                }
             }
             Step::Enter(identity) => break *identity,
             Step::Found => {
@@ -179,7 +183,7 @@ pub async fn join_or_found(
         }
         let is_late = !missing.is_empty() && began.elapsed() > REPORT_AFTER;
         if is_late && reports.again(Instant::now()).is_some() {
-            let goal = if has_applied { "join the" } else { "found a" };
+            let goal = if *arrival == Arrival::Found { "found a" } else { "join the" };
             tracing::info!("still waiting to {goal} cluster: {}", missing.join("; "));
         }
         tokio::time::sleep(PROBE_INTERVAL).await;
@@ -251,6 +255,9 @@ async fn probe_all(others: &Others, request: &wire::ProbeRequest) -> (Responses,
         match response.map(|response| response.map(tonic::Response::into_inner)) {
             Ok(Ok(found)) if name_in(&found) == name => Ok((name.clone(), found)),
             Ok(Ok(other)) => Err(format!("the address of {name} leads to {}", name_in(&other))),
+            Ok(Err(status)) if status.code() == Code::Unauthenticated => Err(format!(
+                "{name} is secured, and this node has another cluster secret or none (correct secret_file)"
+            )),
             Ok(Err(status)) => Err(format!("{name} does not respond ({})", status.message())),
             Err(_) => Err(format!("{name} does not respond (timed out)")),
         }

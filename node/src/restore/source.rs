@@ -48,7 +48,7 @@ impl Source {
     ) -> anyhow::Result<Source> {
         let shown = dir.display();
         let path = dir.join(IDENTITY);
-        if !path.exists() {
+        if !is_data_directory(dir) {
             if let Some(inner) = data_directory_in(dir) {
                 bail!("{shown} is not a data directory: name one, such as {}", inner.display());
             }
@@ -57,9 +57,13 @@ impl Source {
         let advice =
             "stop that node first, or use `tristream backup` while its cluster has a majority";
         let lock = lock_for_reading(&dir.join("LOCK"), advice)?;
-        let text = fs::read_to_string(&path);
-        let text = text.with_context(|| format!("cannot read {}", path.display()))?;
-        let identity = identity::parse(&text, dir)?;
+        let identity = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Identity::default(),
+            text => identity::parse(
+                &text.with_context(|| format!("cannot read {}", path.display()))?,
+                dir,
+            )?,
+        };
         let (disk, log_dir) = (Arc::new(Overlay::default()), dir.join(LOG));
         let unreadable = || format!("cannot read the log in {}", log_dir.display());
         disk.show(dir).and_then(|()| disk.show(&log_dir)).with_context(unreadable)?;
@@ -189,6 +193,11 @@ impl Source {
                 backup.cluster(),
                 backup.begun()
             ),
+            Source::Directory(directory) if directory.identity.founding.is_none() => {
+                "The directory has no identity in a cluster, so it may be stale or hold only some of the shards. \
+                 Whatever other nodes acknowledged without it is lost."
+                    .to_owned()
+            }
             Source::Directory(directory) if directory.identity.successors.iter().any(|it| it.replaces.is_none()) => {
                 "The cluster had several nodes in a zone, so all shards that this node did not hold are lost, and so is \
                  whatever other nodes acknowledged without it. Restore a backup if you have one."
@@ -207,7 +216,12 @@ impl Source {
 /// A node's directory within `dir`, as `tristream up` makes them.
 fn data_directory_in(dir: &Path) -> Option<PathBuf> {
     let paths = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path());
-    paths.filter(|path| path.join(IDENTITY).exists()).min()
+    paths.filter(|path| is_data_directory(path)).min()
+}
+
+fn is_data_directory(dir: &Path) -> bool {
+    dir.join(IDENTITY).exists()
+        || identity::has_log(&tristream_base::disk::RealDisk, dir).unwrap_or(false)
 }
 
 /// The piece of a log that begins at index `next`, and the index after it.

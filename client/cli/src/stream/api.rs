@@ -88,6 +88,11 @@ impl Api {
         Ok(Api { ports: ports.collect(), scope: None })
     }
 
+    /// Whether calls are signed with a key of the cluster, which then has a secret.
+    pub(super) fn has_key(&self) -> bool {
+        self.ports.iter().any(|port| port.key.is_some())
+    }
+
     /// The API as another account and region sees it.
     pub(super) fn within(self, scope: Option<(&str, &str)>) -> Api {
         Api { scope: scope.map(|(account, region)| (account.into(), region.into())), ..self }

@@ -118,7 +118,7 @@ impl Settings {
             stream.api.call(operation, input).await?;
             summary = stream.wait(&["ACTIVE"]).await?;
         }
-        if self.encryption.as_ref().is_some_and(|key| key != "off") {
+        if self.encryption.as_ref().is_some_and(|key| key != "off") && !stream.api.has_key() {
             screen::say("tristream: records are not encrypted unless the cluster is secured");
         }
         Ok(summary)

@@ -284,11 +284,15 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
     for door in &of_target {
         let denial =
             if door.name == "NodeCall" { "Only nodes" } else { "is not authorized to perform" };
+        let expiry = match door.request {
+            Request::Http(_) => "Signature expired",
+            Request::Grpc(..) => "- 5 min.): the clocks of this client and az-a differ",
+        };
         let mut strangers = vec![
             (Signer::Nobody, "Missing Authentication Token"),
             (Signer::Key(&wrong), "signature we calculated does not match"),
             (Signer::Key(&revoked), "security token included in the request is invalid"),
-            (Signer::Old(&valid), "Signature expired"),
+            (Signer::Old(&valid), expiry),
             (Signer::Changed(&valid), "signature we calculated does not match"),
             (Signer::Key(&other), denial),
         ];

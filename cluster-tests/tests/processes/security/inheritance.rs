@@ -111,3 +111,44 @@ async fn a_recreated_user_or_role_inherits_no_grants() -> Result<()> {
     list().await.unwrap();
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deny_on_a_delivery_covers_its_own_stream() -> Result<()> {
+    let cluster = start(true).await?;
+    let root = root(&cluster);
+    let owner = Aws(&cluster, Signer::Key(&root));
+    for name in ["prod", "test"] {
+        let direct = json!({"DeliveryStreamName": name, "Tags": [{"Key": "env", "Value": name}],
+            "S3DestinationConfiguration": delivery(name)["S3DestinationConfiguration"]});
+        owner.firehose("CreateDeliveryStream", direct).await.unwrap();
+    }
+    let by_tag = |action| {
+        json!({"Effect": "Deny", "Action": action, "Resource": "*",
+        "Condition": {"StringEquals": {"aws:ResourceTag/env": "prod"}}})
+    };
+    let by_arn = json!({"Effect": "Deny", "Action": "firehose:*",
+        "Resource": format!("arn:aws:firehose:us-east-1:{HOME}:deliverystream/prod")});
+    let body = |name| json!({"StreamName": format!("tristream.firehose.{name}"), "PartitionKey": "k", "Data": ""});
+    for (name, deny) in
+        [("ann", by_tag("kinesis:*")), ("bob", by_tag("firehose:*")), ("eve", by_arn)]
+    {
+        let key = user(&cluster, name, json!([allow("*", "*"), deny])).await?;
+        let signer = Signer::Key(&key);
+        kinesis(&cluster, signer, "PutRecord", body("test")).await.unwrap();
+        for operation in ["PutRecord", "ListShards", "DeleteStream"] {
+            assert_fails(kinesis(&cluster, signer, operation, body("prod")).await, "explicit deny");
+        }
+        let error =
+            native(&cluster, &key)?.group(&"tristream.firehose.prod".parse()?, "g").await.err();
+        assert!(error.as_ref().is_some_and(|it| it.is_denied()), "{error:?}");
+        let mut check = cluster
+            .tristream(&format!("policy check {name} kinesis:GetRecords tristream.firehose.prod"));
+        let explained =
+            String::from_utf8(command::output(&mut check, PROCESS_LIMIT).await?.stdout)?;
+        assert!(explained.contains("a Deny on a delivery"), "{explained}");
+    }
+    kinesis(&cluster, owner.1, "DeleteStream", body("prod")).await.unwrap();
+    let record = json!({"DeliveryStreamName": "prod", "Record": {"Data": ""}});
+    assert_fails(owner.firehose("PutRecord", record).await, "was deleted");
+    Ok(())
+}

@@ -7,7 +7,7 @@ use std::fs;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -30,7 +30,17 @@ static READS: Semaphore = Semaphore::const_new(READS_MAX);
 /// The real disk.
 pub struct RealDisk;
 
-struct RealFile(Arc<fs::File>);
+struct RealFile(Arc<fs::File>, PathBuf);
+
+impl RealFile {
+    /// Adds the name under which the file was opened to the error of a read.
+    fn named(&self, error: io::Error) -> io::Error {
+        match error.raw_os_error() {
+            Some(_) => io::Error::new(error.kind(), format!("{}: {error}", self.1.display())),
+            None => error,
+        }
+    }
+}
 
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -131,17 +141,17 @@ impl Disk for RealDisk {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true).create_new(how == Open::New);
-        Ok(Arc::new(RealFile(Arc::new(options.open(path)?))))
+        Ok(Arc::new(RealFile(Arc::new(options.open(path)?), path.into())))
     }
 
     fn open_to_read(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(RealFile(Arc::new(fs::File::open(path)?))))
+        Ok(Arc::new(RealFile(Arc::new(fs::File::open(path)?), path.into())))
     }
 
     fn create_private(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
         std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
-        Ok(Arc::new(RealFile(Arc::new(options.open(path)?))))
+        Ok(Arc::new(RealFile(Arc::new(options.open(path)?), path.into())))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -177,7 +187,8 @@ impl File for RealFile {
 
     fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
         let file = self.0.clone();
-        Box::pin(reading(len, move |mut buffer| read(&file, offset, len, &mut buffer)))
+        let bytes = reading(len, move |mut buffer| read(&file, offset, len, &mut buffer));
+        Box::pin(async move { bytes.await.map_err(|error| self.named(error)) })
     }
 
     // One switch to a blocking thread for all ranges, and the disk reads them in parallel: on a
@@ -199,7 +210,8 @@ impl File for RealFile {
                 let one = || Err(io::Error::new(error.kind(), error.to_string()));
                 (0..count).map(|_| one()).collect()
             };
-            reading(bytes, all).await.unwrap_or_else(failed)
+            let results: Vec<io::Result<Bytes>> = reading(bytes, all).await.unwrap_or_else(failed);
+            results.into_iter().map(|it| it.map_err(|error| self.named(error))).collect()
         })
     }
 
@@ -294,7 +306,10 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn every_call_that_promises_durability_syncs() {
-        let file = RealFile(Arc::new(fs::File::options().write(true).open("/dev/null").unwrap()));
+        let file = RealFile(
+            Arc::new(fs::File::options().write(true).open("/dev/null").unwrap()),
+            PathBuf::new(),
+        );
         let parts = |len| vec![Bytes::from(vec![7; len])];
         file.write_at(0, parts(1)).await.unwrap();
         let (small, large) = (file.write_direct(0, parts(1)), file.write_direct(0, parts(1 << 20)));

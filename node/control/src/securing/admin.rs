@@ -179,14 +179,11 @@ impl Securing {
                 ))
             })?,
         };
-        let tags = stored_tags(&self.router, &resource).await?;
-        let explained = self.guard.explain_tagged(
-            &view,
-            &user,
-            Remote { ip, is_over_tls },
-            &Need::new(action, resource),
-            &tags,
-        );
+        let need = Need::new(action, resource);
+        let delivery = self.guard.delivery_of(&view, &need).map(Resource::Other);
+        let tags = stored_tags(&self.router, delivery.as_ref().unwrap_or(&need.resource)).await?;
+        let explained =
+            self.guard.explain_tagged(&view, &user, Remote { ip, is_over_tls }, &need, &tags);
         let (is_allowed, resource, explanation) = explained.ok_or_else(no_user)?;
         Ok(wire::CheckAccessResponse { refusal: None, is_allowed, resource, explanation })
     }

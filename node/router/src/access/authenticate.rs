@@ -108,7 +108,10 @@ impl Guard {
         }
 
         let signature = Signature::of(parts)?;
-        signature.check(service, now)?;
+        signature.check(service, now).map_err(|refusal| match proof {
+            Proof::Native => self.naming_clocks(refusal),
+            _ => refusal,
+        })?;
         // No service of the cluster issues temporary credentials.
         if request::has_session_token(parts) {
             return Err(unknown_key());
@@ -127,6 +130,21 @@ impl Guard {
         signature.verify(&payload, &key)?;
         cache(&mut self.signing_keys.write(), scoped, key);
         Ok(principal)
+    }
+
+    /// Adds the cause to the refusal of a signature's time. AWS's protocols keep AWS's exact message.
+    fn naming_clocks(&self, refusal: Exception) -> Exception {
+        let text = refusal.text().unwrap_or_default().to_owned();
+        if !["Signature expired", "Signature not yet current"].iter().any(|it| text.starts_with(it))
+        {
+            return refusal;
+        }
+        let members = self.router.get().map(|router| router.members());
+        let me = members.as_ref().and_then(|members| members.get(members.me));
+        let node = me.map_or("a node that is starting", |me| me.name.as_str());
+        refusal.with_message(format!(
+            "{text}: the clocks of this client and {node} differ by more than 5 minutes"
+        ))
     }
 
     async fn look_up(

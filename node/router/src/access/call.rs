@@ -20,7 +20,7 @@ use tristream_security::token::{Purpose, Token};
 
 use super::authenticate::{Holder, Principal, Proof, unconfirmed};
 use super::need::{Denial, READ, Terms};
-use super::{Class, Guard, Need, Remote, stored_tags};
+use super::{Class, Guard, Need, Remote, delivery, stored_tags};
 use crate::audit::{Event, Identity, Refusal};
 use crate::router::{Error, Router};
 
@@ -64,6 +64,26 @@ pub struct Call {
     /// Left out where nothing can be audited, which keeps puts on an open cluster cheap.
     trail: Option<Box<Trail>>,
     terms: Terms,
+}
+
+/// A call that is being carried out. It is audited when this is dropped.
+pub struct Running<'a, F: Fn() -> Value> {
+    call: &'a Call,
+    parameters: F,
+    error_code: Option<&'static str>,
+}
+
+impl<F: Fn() -> Value> Running<'_, F> {
+    /// The call has succeeded, or has failed with `error_code`.
+    pub fn finish(mut self, error_code: Option<&'static str>) {
+        self.error_code = error_code;
+    }
+}
+
+impl<F: Fn() -> Value> Drop for Running<'_, F> {
+    fn drop(&mut self) {
+        self.call.finish(&self.parameters, self.error_code);
+    }
 }
 
 /// What only the audit log needs.
@@ -199,7 +219,25 @@ impl Call {
             }
             (None, true) => Err(self.refuse("This call requires a key.")),
             (None, false) => Ok(()),
+        }?;
+        for need in needs {
+            if delivery::named_in(need).is_some() {
+                self.permit_by_delivery(need).await?;
+            }
         }
+        Ok(())
+    }
+
+    /// Refuses a call on the stream of a delivery that a policy denies the caller.
+    #[boxed]
+    async fn permit_by_delivery(&self, need: &Need) -> Result<(), Exception> {
+        let Some(principal) = &self.principal else { return Ok(()) };
+        let refusal = match self.guard.ask_delivery((principal, self.remote), need).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(denial)) => self.deny(need, denial),
+            Err(error) => unread_tags(&error),
+        };
+        if self.is_enforced() { Err(refusal) } else { Ok(()) }
     }
 
     /// Like [`Call::permit`], for resources that may have [`stored_tags`]. `router` is absent while the node starts.
@@ -223,11 +261,7 @@ impl Call {
                         Call { terms: Terms { tags, needs_no_allow: false }, ..self.clone() };
                     call.permit(std::slice::from_ref(need)).await?;
                 }
-                Err(error) if self.is_enforced() => {
-                    return Err(Exception::unavailable().with_message(format!(
-                        "The tags of the resource cannot be read ({error}), so this attempt had no effect. Try again."
-                    )));
-                }
+                Err(error) if self.is_enforced() => return Err(unread_tags(&error)),
                 Err(_) => {}
             }
         }
@@ -253,7 +287,9 @@ impl Call {
     pub fn redact(&self, stream: &str, code: &str, message: &mut String) {
         let reader = self.principal.as_ref().zip(stream.parse().ok());
         let may_read = reader.is_some_and(|(principal, stream)| {
-            self.first_denial(principal, &[Need::of_stream(READ, &stream)]).is_none()
+            let need = Need::of_stream(READ, &stream);
+            !self.guard.may_delivery_deny((principal, self.remote), &need)
+                && self.first_denial(principal, &[need]).is_none()
         });
         if self.is_enforced() && !may_read && !OWN_ERRORS.iter().any(|it| code.starts_with(it)) {
             *message = format!("the message may quote a record, so it requires {READ} on {stream}");
@@ -302,6 +338,13 @@ impl Call {
                     Ok(()) = views.changed() => {}
                     () = tokio::time::sleep(Duration::from_secs(60)) => {}
                 }
+                // The tags of a delivery are read again when the client repeats its call.
+                let caller = (&principal, call.remote);
+                if call.is_enforced()
+                    && needs.iter().any(|it| call.guard.may_delivery_deny(caller, it))
+                {
+                    return;
+                }
             }
         })
     }
@@ -314,6 +357,11 @@ impl Call {
             Token { purpose, access_key_id, expires }.seal(&self.guard.common_secret()?),
             expires,
         ))
+    }
+
+    /// Like [`Call::finish`] later on, for a call that may be canceled after it has taken effect.
+    pub fn begin<F: Fn() -> Value>(&self, parameters: F) -> Running<'_, F> {
+        Running { call: self, parameters, error_code: Some("Interrupted") }
     }
 
     /// Audits a call that was carried out, or has failed with `error_code`.
@@ -422,4 +470,10 @@ impl Call {
 
 pub(super) fn denied(why: &str) -> Exception {
     Exception::access_denied().with_status(StatusCode::BAD_REQUEST).with_message(why)
+}
+
+fn unread_tags(error: &Error) -> Exception {
+    Exception::unavailable().with_message(format!(
+        "The tags of the resource cannot be read ({error}), so this attempt had no effect. Try again."
+    ))
 }

@@ -12,6 +12,7 @@
 
 mod authenticate;
 mod call;
+mod delivery;
 mod need;
 mod role;
 mod source;
@@ -34,11 +35,12 @@ use tristream_security::policy::Policy;
 use tristream_state::metadata::View;
 
 use crate::audit::Audit;
+use crate::router::Router;
 
 pub use crate::audit::Class;
 pub use crate::consumer_groups::jobs::tags::stored_tags;
 pub use authenticate::{Principal, Proof};
-pub use call::{Attempt, Call};
+pub use call::{Attempt, Call, Running};
 pub use need::{ADMIN, FAULTS, Need, OBSERVE, Part, Resource, WORK};
 pub use source::{Remote, parse_networks};
 
@@ -75,6 +77,7 @@ pub struct Guard {
     pub parts: Parts,
     /// Empty until the node has joined its cluster.
     metadata: OnceLock<Metadata>,
+    router: OnceLock<Router>,
     /// Whether a quorum has confirmed the view since the start. Until then it may predate a revocation that this node
     /// had obeyed before.
     is_caught_up: AtomicBool,
@@ -90,6 +93,7 @@ impl Guard {
         Arc::new(Guard {
             parts,
             metadata: OnceLock::new(),
+            router: OnceLock::new(),
             is_caught_up: AtomicBool::new(false),
             signing_keys: RwLock::default(),
             policies: Mutex::default(),
@@ -111,6 +115,11 @@ impl Guard {
     /// Gives it the users and the streams.
     pub fn attach(&self, metadata: Metadata) {
         self.metadata.get_or_init(|| metadata);
+    }
+
+    /// Gives it the tags of deliveries, and the name of the node.
+    pub fn attach_router(&self, router: Router) {
+        self.router.get_or_init(|| router);
     }
 
     /// The node's view, which is empty until it has joined its cluster.

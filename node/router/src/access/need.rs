@@ -96,7 +96,7 @@ impl Need {
 
     /// Whether a text exceeds what any operation accepts. Requests are validated only later, and matching patterns
     /// against such texts could take minutes.
-    fn is_oversized(&self) -> bool {
+    pub(super) fn is_oversized(&self) -> bool {
         let is_longer = |text: &str, chars_max| text.chars().nth(chars_max).is_some();
         let name = match &self.resource {
             Resource::Other(name)
@@ -230,7 +230,7 @@ impl Guard {
         self.explain_tagged(view, user, remote, need, &BTreeMap::new())
     }
 
-    /// Like [`Guard::explain`], with the [`stored_tags`](super::stored_tags) of the resource.
+    /// Like [`Guard::explain`], with the [`stored_tags`](super::stored_tags) of the resource or its delivery.
     pub fn explain_tagged(
         &self,
         view: &View,
@@ -241,6 +241,11 @@ impl Guard {
     ) -> Option<(bool, String, Vec<String>)> {
         let principal =
             self.stand_in(&view.security.directory.users.get(user)?.account, Some(user));
+        if let Some(Denial { message, resource }) =
+            self.delivery_denial(view, (&principal, remote), need, tags)
+        {
+            return Some((false, resource, vec![message + "."]));
+        }
         Some(self.evaluate(view, (&principal, remote), (need, tags), &|request, identity, resource| {
             if let Some(why) = self.inherited(view, need, request, identity) {
                 let verdict = "The request is denied explicitly, because a Deny on a stream covers its consumers and groups.";
@@ -263,7 +268,7 @@ impl Guard {
         }
     }
 
-    fn evaluate<T>(
+    pub(super) fn evaluate<T>(
         &self,
         view: &View,
         (principal, remote): (&Principal, Remote),

@@ -1,7 +1,8 @@
 //! Says why a group takes no writes: which of its voters are missing, and what the operator can do.
 //!
 //! Invariant: this changes only the text of an error, never its kind. `tristream recover` is suggested only if the
-//! silent nodes alone take the majority away. Must not know how the other nodes are asked (`unreachable_peers`).
+//! silent nodes alone take the majority away, and nothing points to a wrong address or secret. Must not know
+//! how the other nodes are asked (`unreachable_peers`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +10,9 @@ use tristream_base::members::Members;
 use tristream_proto::domain::{Effect, GroupId, NodeId};
 use tristream_proto::wire;
 
-use super::unreachable_peers::{listed, no_majority};
+use super::unreachable_peers::{Absent, listed, no_majority};
 use super::{Error, Router};
 
-const RECOVER: &str = "start them, or run `tristream recover` if they are gone for good";
 /// How many streams an outage names.
 const NAMES_MAX: usize = 5;
 
@@ -42,7 +42,8 @@ impl Router {
     pub fn no_majority_in(&self, group: GroupId) -> Option<String> {
         let (members, absent) = (self.members(), self.absent());
         if let Some(why) = no_majority(&members, &absent) {
-            return Some(format!("{why} ({RECOVER})"));
+            let silent = Vec::from_iter(absent.iter().map(|it| it.name.as_str()));
+            return Some(format!("{why} ({})", remedy(&silent, &absent)));
         }
         let missing =
             self.missing(absent.iter().filter_map(|it| Some(members.named(&it.name)?.node)));
@@ -52,7 +53,7 @@ impl Router {
         let voters =
             self.inner.groups.status(group).map(|it| it.members).filter(|it| !it.is_empty());
         let voters = voters.or_else(|| self.view().replicas(group).map(<[_]>::to_vec))?;
-        let why = lack(&members, &voters, &missing)?;
+        let why = lack(&members, &voters, &missing, &absent)?;
         Some(format!("no majority for {}: {why}", name(group).unwrap_or("a shard")))
     }
 
@@ -90,11 +91,11 @@ impl Router {
     /// A sentence for each set of nodes whose absence leaves groups of `status` without a majority.
     pub(super) fn outages(&self, status: &wire::ClusterStatusResponse) -> Vec<String> {
         let silent = status.nodes.iter().filter(|node| !node.alive).map(|node| NodeId(node.id));
-        let (members, missing) = (self.members(), self.missing(silent));
+        let (members, missing, absent) = (self.members(), self.missing(silent), self.absent());
         let mut by_cause = BTreeMap::<String, BTreeSet<(bool, String)>>::new();
         for group in status.running_groups().chain(&status.dormant_groups) {
             let voters = Vec::from_iter(group.members.iter().copied().map(NodeId));
-            if let Some(why) = lack(&members, &voters, &missing) {
+            if let Some(why) = lack(&members, &voters, &missing, &absent) {
                 let id = GroupId(group.group);
                 let name =
                     name(id).map_or_else(|| format!("shards of {}", group.stream), Into::into);
@@ -146,14 +147,23 @@ fn name(group: GroupId) -> Option<&'static str> {
 }
 
 /// The missing voters and the remedy, if they take a group's majority away.
-fn lack(members: &Members, voters: &[NodeId], missing: &Missing) -> Option<String> {
+fn lack(
+    members: &Members,
+    voters: &[NodeId],
+    missing: &Missing,
+    absent: &[Absent],
+) -> Option<String> {
     // Zones are counted, because a zone has two voters while its replica moves.
     let (mut lacking, mut lost, mut clauses) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let mut silent = Vec::new();
     for voter in voters.iter().filter_map(|node| members.get(*node)) {
         let (what, is_lost) = match missing.get(&voter.node) {
             _ if members.is_gone(voter.node) => ("was replaced", true),
             Some(Some(impairment)) => (impairment.as_str(), false),
-            Some(None) => ("does not respond", true),
+            Some(None) => {
+                silent.push(voter.name.as_str());
+                ("does not respond", true)
+            }
             None => continue,
         };
         lacking.insert(&voter.az);
@@ -161,6 +171,27 @@ fn lack(members: &Members, voters: &[NodeId], missing: &Missing) -> Option<Strin
         clauses.push(format!("{} {what}", voter.name));
     }
     clauses.sort();
-    let remedy = if lost.len() > 1 { RECOVER } else { "check those nodes" };
+    let remedy =
+        if lost.len() > 1 { remedy(&silent, absent) } else { "check those nodes".to_owned() };
     (lacking.len() > 1).then(|| format!("{} ({remedy})", listed(&clauses)))
+}
+
+/// What to do about a majority that is lost with the `silent` nodes.
+fn remedy(silent: &[&str], absent: &[Absent]) -> String {
+    let absent = absent.iter().filter(|it| silent.contains(&it.name.as_str()));
+    let obstacles = Vec::from_iter(absent.filter_map(Absent::obstacle));
+    match silent {
+        _ if !obstacles.is_empty() => obstacles.join("; "),
+        [] => "run `tristream recover`".to_owned(),
+        [one] => format!("start {one}, or run `tristream recover` if it is gone for good"),
+        _ => "start them, or run `tristream recover` if they are gone for good".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_silent_node_is_to_be_started() {
+        assert!(super::remedy(&["az-c"], &[]).starts_with("start az-c, or"));
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
+use tristream_base::clock::steps::in_words;
 use tristream_base::members::Member;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{Durability, GroupId, NodeId, Shard};
@@ -17,6 +18,8 @@ use super::loads::{CLIENT_KEYS_MAX, on_demand, thin_all};
 
 /// A node that does not answer within this time counts as not alive.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// Clocks that differ by more than this are reported.
+const OFFSET_MAX: Duration = Duration::from_secs(5);
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 impl Router {
@@ -24,7 +27,9 @@ impl Router {
     #[boxed]
     pub async fn cluster_status(&self) -> wire::ClusterStatusResponse {
         let members = &*self.members();
+        let before = self.inner.clock.now().0;
         let (answers, mut groups) = self.all_groups().await;
+        let after = self.inner.clock.now().0;
         let set = self.inner.groups.copies().levels().set;
         let agree = answers.values().all(|answer| Durability::from_wire(&answer.durability) == set);
         let durability = if agree { set } else { Durability::QuorumFsync }.to_string();
@@ -84,7 +89,10 @@ impl Router {
                 },
             }
         };
-        let nodes = members.members.iter().map(node).collect();
+        let mut nodes: Vec<_> = members.members.iter().map(node).collect();
+        let clocks = answers.iter().map(|(node, answer)| (answer.clock_ms, *node));
+        let clocks = clocks.filter(|(ms, _)| *ms != 0).chain([(before, members.me)]).collect();
+        warn_of_clocks(&mut nodes, clocks, Duration::from_millis(after.abs_diff(before)));
         let (cluster, cluster_version) = (members.cluster.clone(), self.view().cluster_version);
         let tables = groups.pop_if(|group| group.group == GroupId::TABLES.0);
         let shards = view.streams.values().flat_map(|stream| stream.map.shards());
@@ -185,6 +193,7 @@ impl Router {
         let warnings = self.warnings();
         wire::LedGroupsResponse {
             node: me,
+            clock_ms: self.inner.clock.now().0,
             version,
             groups,
             storage,
@@ -240,6 +249,27 @@ impl Router {
             records: shard.records(),
             last_sequence_number: last.map(|number| number.to_string()).unwrap_or_default(),
             ..group
+        }
+    }
+}
+
+/// Adds a warning to each node whose clock is far from the median. All `clocks` were read within `span`.
+fn warn_of_clocks(nodes: &mut [wire::NodeStatus], mut clocks: Vec<(u64, NodeId)>, span: Duration) {
+    clocks.sort_unstable();
+    let Some(&(median, owner)) = clocks.get(clocks.len() / 2) else { return };
+    let owner =
+        nodes.iter().find(|it| it.id == owner.0).map(|it| it.name.clone()).unwrap_or_default();
+    for (ms, id) in clocks {
+        let offset = Duration::from_millis(ms.abs_diff(median));
+        if offset > OFFSET_MAX + span
+            && let Some(node) = nodes.iter_mut().find(|it| it.id == id.0)
+        {
+            let way = if ms > median { "ahead of" } else { "behind" };
+            node.warnings.push(format!(
+                "the clock is {} {way} that of {owner}: beyond 5 minutes, signed requests and shard iterators are \
+                 refused. Check NTP",
+                in_words(offset)
+            ));
         }
     }
 }

@@ -47,6 +47,26 @@ pub(super) struct Outlook {
 }
 
 impl Absent {
+    /// The cause and its remedy, if there is a sign that the node is not simply down.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let Absent { name, peer, why, .. } = self;
+        // The dialer's findings arrive here only as text.
+        if let Some((_, found)) = why.split_once(" leads to ") {
+            let found = found.trim_end_matches(')');
+            Some(format!(
+                "{name}'s address {peer} leads to {found}: correct `nodes`, DNS or `data_dir`"
+            ))
+        } else if why.contains("cluster secret") {
+            Some(format!(
+                "{peer} has another cluster secret, or is not {name}: correct the secret or `nodes`"
+            ))
+        } else {
+            self.reaches_us.then(|| {
+                format!("{name} is running: correct its address {peer}, or check what blocks it")
+            })
+        }
+    }
+
     /// Who does not answer, and where it was looked for: the node may have moved.
     pub fn sentence(&self) -> String {
         let Absent { why, peer, .. } = self;

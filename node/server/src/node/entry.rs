@@ -7,7 +7,7 @@ use std::io;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use tristream_base::identity::{Folder, Identity};
+use tristream_base::identity::{Folder, Identity, check_no_log};
 use tristream_base::members::{Member, Members, Roster};
 use tristream_base::net::{self, PeerChannel, Peers};
 use tristream_base::planted;
@@ -81,12 +81,9 @@ fn check_log(config: &Config, world: &World, identity: &Identity) -> anyhow::Res
         );
     }
     let is_new = identity.founding.is_none() && identity.restored_ids_from.is_none();
-    if is_new && (config.join || config.rejoin) && !names.is_empty() {
-        bail!(
-            "data directory {} holds a log, but no identity, so it cannot join as a new node. Put its identity.toml \
-             back, or empty the directory",
-            config.data_dir.display()
-        );
+    // Releases up to 0.7.0 wrote a blank identity in place of a missing one.
+    if is_new && (config.join || config.rejoin || !identity.log_created) {
+        check_no_log(&*world.disk, &config.data_dir)?;
     }
     Ok(())
 }
@@ -96,8 +93,10 @@ impl Boot {
     pub(super) async fn enter(&self) -> anyhow::Result<(Peers, Log)> {
         let Boot { folder, portrait, world, .. } = self;
         let others = self.others()?;
+        let goal = if self.arrival == Arrival::Found { "found a cluster" } else { "join" };
         let waits = |why: &str| {
-            let _ = self.ready.send_replace(Err(format!("put=no read=no: waiting to join: {why}")));
+            let _ =
+                self.ready.send_replace(Err(format!("put=no read=no: waiting to {goal}: {why}")));
         };
         let firsts = self.config.nodes.iter().filter(|node| node.name() == node.az);
         let zones: Vec<&str> = firsts.map(|node| node.az.as_str()).collect();

@@ -43,6 +43,8 @@ enum Lack {
     Metadata,
     /// Its disk completes no write.
     Disk,
+    /// Most zones do not respond to it, although their leaders may still reach it.
+    Peers,
 }
 
 /// Notices a replica that does not catch up. One that keeps up with a busy leader may never have the newest entry, so
@@ -113,6 +115,7 @@ impl Watcher {
             let lags = lag.lasts(view.applied, self.metadata.leader_committed());
             let lack = lack(&self.groups, &view, *self.groups_open.borrow())
                 .or(self.groups.is_stalled().then_some(Lack::Disk))
+                .or(self.is_cut_off().then_some(Lack::Peers))
                 .or(lags.then_some(Lack::Metadata))
                 .or(self.router.is_starting().then_some(Lack::Version));
             drop(view);
@@ -150,6 +153,11 @@ impl Watcher {
         }
     }
 
+    fn is_cut_off(&self) -> bool {
+        let (members, peers) = (self.router.members(), self.groups.neighbours());
+        !members.has_most_zones(|it| it.node == members.me || peers.responds(it.node))
+    }
+
     /// What `/readyz` says: which of the two the node can, and what it waits for.
     fn told(&self, lack: Lack) -> String {
         match lack {
@@ -161,7 +169,9 @@ impl Watcher {
             Lack::Leaders { .. } if self.router.looked_for_elsewhere().is_some() => {
                 format!("put=yes read=stale: {}", self.why(lack))
             }
-            Lack::Leaders { .. } | Lack::Disk => format!("put=no read=stale: {}", self.why(lack)),
+            Lack::Leaders { .. } | Lack::Disk | Lack::Peers => {
+                format!("put=no read=stale: {}", self.why(lack))
+            }
         }
     }
 
@@ -176,6 +186,7 @@ impl Watcher {
             Lack::Leaders { unled, of, founded: true } => {
                 format!("{unled} of {of} groups have no leader yet")
             }
+            Lack::Peers => "the other zones do not respond to this node".to_owned(),
             _ => "the metadata group has no leader yet".to_owned(),
         })
     }

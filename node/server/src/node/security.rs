@@ -29,6 +29,7 @@ impl Boot {
             let router = asked.clone();
             Box::pin(async move { router.fresh_view().await.is_confirmed })
         });
+        self.guard.attach_router(router.clone());
         self.guard.attach(Metadata { views, confirm });
         let is_restored = self.portrait.identity().founding.is_some_and(|it| it.is_restored);
         let securing = self

@@ -36,11 +36,11 @@ pub fn of_append(error: &AppendError) -> wire::Refusal {
     match error {
         AppendError::NotLeader { leader } => not_leader(text, *leader),
         AppendError::Throttled { .. } | AppendError::OverQuota => refusal(Kind::Throttled, text),
-        AppendError::StorageFull(_) => refusal(Kind::StorageFull, text),
+        AppendError::StorageFull(why) => refusal(Kind::StorageFull, why),
         AppendError::Unavailable(_) => refusal(Kind::Unavailable, text),
         AppendError::KeyRefused(_) => refusal(Kind::KeyRefused, text),
         AppendError::Sealed => refusal(Kind::StaleMap, text),
-        AppendError::Invalid(_) => refusal(Kind::Invalid, text),
+        AppendError::Invalid(why) => refusal(Kind::Invalid, why),
         AppendError::Unknown(_) => refusal(Kind::Unknown, text),
     }
 }
@@ -117,6 +117,7 @@ mod tests {
         assert_eq!(of_append(&AppendError::Unknown(text())).kind(), Kind::Unknown);
         assert_eq!(of_append(&AppendError::Unavailable(text())).kind(), Kind::Unavailable);
         assert_eq!(of_append(&AppendError::StorageFull(text())).kind(), Kind::StorageFull);
+        assert_eq!(of_append(&AppendError::StorageFull(text())).message, text());
         assert_eq!(of_propose(&ProposeError::Unknown(text())).kind(), Kind::Unknown);
         assert_eq!(of_propose(&ProposeError::Unavailable(text())).kind(), Kind::Unavailable);
     }

@@ -61,8 +61,15 @@ async fn store(
     let stream = api.streams.stream(&stream_name(api, caller, name)?).await?;
     let Some(stream) = stream.filter(|stream| is_own(stream)) else {
         let jobs = JobCall::new(context, caller, &Members::new())?.jobs;
-        let job = jobs.get(&arn(caller, name)).await?.filter(|job| !job.is_direct_put());
-        return Err(job.map_or_else(|| not_found(caller, name), |_| has_source()));
+        return Err(match jobs.get(&arn(caller, name)).await? {
+            None => not_found(caller, name),
+            Some(job) if job.is_direct_put() => Failure::NotFound(format!(
+                "Firehose {name} exists, but its stream {} was deleted. Nothing was stored. Delete the delivery and \
+                 create it again.",
+                job.stream.plain()
+            )),
+            Some(_) => has_source(),
+        });
     };
     let add =
         |hash: Sha256, data: &Bytes| hash.chain_update(data.len().to_be_bytes()).chain_update(data);

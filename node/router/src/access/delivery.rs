@@ -1,0 +1,106 @@
+//! Extends a Deny on a DirectPut delivery to the stream that holds its records.
+//!
+//! Invariants: the delivery's ARN and tags only deny, and grant nothing. Tags that were not read never pass for none.
+
+use std::collections::BTreeMap;
+
+use tristream_aws::partition;
+use tristream_proto::domain::DIRECT_PUT_PREFIX;
+use tristream_security::policy::{self, Request};
+use tristream_state::metadata::View;
+
+use super::need::{Denial, READ};
+use super::{Guard, Need, Principal, Remote, Resource, stored_tags};
+use crate::router::Error;
+
+/// The action on a stream, and the actions that do the same to its delivery.
+fn actions(action: &str) -> impl Iterator<Item = &str> {
+    let name = action.split_once(':').map_or(action, |(_, name)| name);
+    let is_read = ["Get", "List", "Describe", "Subscribe"].iter().any(|it| name.starts_with(it));
+    let same: &[&str] = match name {
+        "PutRecord" | "PutRecords" => &["firehose:PutRecord", "firehose:PutRecordBatch"],
+        "DeleteStream" => &["firehose:DeleteDeliveryStream"],
+        "StartStreamEncryption" => &["firehose:StartDeliveryStreamEncryption"],
+        "StopStreamEncryption" => &["firehose:StopDeliveryStreamEncryption"],
+        "UseGroup" => &[READ, "firehose:DescribeDeliveryStream"],
+        _ if is_read => &["firehose:DescribeDeliveryStream"],
+        _ => &["firehose:UpdateDestination"],
+    };
+    same.iter().copied().chain([action])
+}
+
+/// The name of the delivery that would own the stream of `need`.
+pub(super) fn named_in(need: &Need) -> Option<&str> {
+    let Resource::Stream(stream, _) = &need.resource else { return None };
+    stream.plain().strip_prefix(DIRECT_PUT_PREFIX).filter(|_| need.action != "kinesis:CreateStream")
+}
+
+impl Guard {
+    /// The ARN of the delivery that owns the stream of `need`. An unknown stream counts, because it may be new.
+    pub fn delivery_of(&self, view: &View, need: &Need) -> Option<String> {
+        let (Resource::Stream(stream, _), name) = (&need.resource, named_in(need)?) else {
+            return None;
+        };
+        let (owner, region) = stream.scope().unwrap_or(self.home(view));
+        let arn = format!(
+            "arn:{}:firehose:{region}:{owner}:deliverystream/{name}",
+            partition::of(region)
+        );
+        view.streams.get(stream).is_none_or(|it| it.is_of_delivery()).then_some(arn)
+    }
+
+    /// The Deny that covers `need` through a delivery that has these `tags`.
+    pub(super) fn delivery_denial(
+        &self,
+        view: &View,
+        caller: (&Principal, Remote),
+        need: &Need,
+        tags: &BTreeMap<String, String>,
+    ) -> Option<Denial> {
+        let arn = self.delivery_of(view, need)?;
+        if need.is_oversized() || self.is_part_of_job(view, caller.0, need) {
+            return None;
+        }
+        self.evaluate(view, caller, (need, tags), &|asked, identity, _| {
+            actions(&need.action).find_map(|action| {
+                let resource =
+                    if action.starts_with("firehose:") { arn.as_str() } else { asked.resource };
+                let request = Request { action, resource, resource_tags: tags, ..*asked };
+                let message = policy::inherited_denial(&request, asked.resource, identity, None)?
+                    .message(&request)?;
+                let message = format!("{message} (a Deny on a delivery covers its stream)");
+                Some(Denial { message, resource: asked.resource.to_owned() })
+            })
+        })
+    }
+
+    /// The same with the delivery's stored tags, which are read only if a policy tests them.
+    pub(super) async fn ask_delivery(
+        &self,
+        caller: (&Principal, Remote),
+        need: &Need,
+    ) -> Result<Option<Denial>, Error> {
+        let view = self.view();
+        let tags = match (self.tested_delivery(&view, caller.0, need), self.router.get()) {
+            (None, _) => BTreeMap::new(),
+            (Some(arn), Some(router)) => stored_tags(router, &Resource::Other(arn)).await?,
+            (Some(_), None) => return Err(Error::Unavailable("the node is starting".to_owned())),
+        };
+        Ok(self.delivery_denial(&view, caller, need, &tags))
+    }
+
+    /// Whether such a Deny is possible, for callers that cannot wait for the tags.
+    pub(super) fn may_delivery_deny(&self, caller: (&Principal, Remote), need: &Need) -> bool {
+        let view = self.view();
+        self.tested_delivery(&view, caller.0, need).is_some()
+            || self.delivery_denial(&view, caller, need, &BTreeMap::new()).is_some()
+    }
+
+    /// The ARN of the delivery, if the decision may depend on its tags.
+    fn tested_delivery(&self, view: &View, principal: &Principal, need: &Need) -> Option<String> {
+        let (arn, policies) = (self.delivery_of(view, need)?, principal.policies(view));
+        let is_tested = |action| policies.iter().any(|(_, it)| it.tests_resource_tags(action));
+        (actions(&need.action).any(is_tested) && !self.is_part_of_job(view, principal, need))
+            .then_some(arn)
+    }
+}
