@@ -87,7 +87,7 @@ impl Losses {
             let copies = history.copies(ack.id).iter();
             let copies = copies.filter(|copy| Some(copy.at) == number.place());
             let why = blame::why(durability, history.has_copies().then(|| copies.count()));
-            let fault = timeline.blame(durability, shard, ack.sent);
+            let fault = timeline.blame(durability, shard, [ack.sent, ack.at]);
             let record = LostRecord {
                 record: ack.id.0,
                 key: history.intent(ack.id).key.clone(),

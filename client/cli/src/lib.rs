@@ -39,9 +39,10 @@ use futures::future::LocalBoxFuture;
 use std::process::ExitCode;
 
 pub use bench::reported_cpu_seconds;
-pub use fault::{Halt, Siblings};
+pub use fault::{FaultToken, Halt, Siblings, end_halt, halt_of, own_halt};
 pub use stream::InitialStreams;
 pub use tail::StartArg;
+pub use waiting::first_shortfall;
 
 /// The name of the binary. Its messages begin with it, to distinguish them from those of other programs.
 pub const NAME: &str = "tristream";

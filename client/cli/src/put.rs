@@ -94,7 +94,7 @@ pub struct Args {
     /// Print JSON. For a file: an object per line as soon as its outcome is known, and the totals at the end.
     #[arg(long)]
     json: bool,
-    /// Append all records and their outcomes to this file, for `tristream-lab verify`.
+    /// Append all records and their outcomes to this file, for `tristream verify`.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
 }

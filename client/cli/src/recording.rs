@@ -1,4 +1,4 @@
-//! `--history`: records what `put` and `tail` do and see, for `tristream-lab verify` and `report`.
+//! `--history`: records what `put` and `tail` do and see, for `tristream verify` and `report`.
 //!
 //! Invariant: a line is written before the step that follows it begins. If the file cannot be written, the command
 //! ends, because an incomplete recording would show errors of the cluster that it did not make.

@@ -71,7 +71,7 @@ pub struct Args {
     /// Unpack (deaggregate) the aggregated records of the Kinesis Producer Library, and print their user records.
     #[arg(long)]
     unpack: bool,
-    /// Append all records that are read to this file as they are stored, for `tristream-lab verify`.
+    /// Append all records that are read to this file as they are stored, for `tristream verify`.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
 }
@@ -187,7 +187,7 @@ impl History<'_> {
         Ok(history)
     }
 
-    /// Records the shards. If no node answers, the list is missing, and `tristream-lab verify` reports that.
+    /// Records the shards. If no node answers, the list is missing, and `tristream verify` reports that.
     async fn shards(&mut self) {
         if let Some(recording) = &mut self.recording
             && let Ok(stream) = self.client.describe_stream(self.stream).await

@@ -108,7 +108,7 @@ fn is_spare(status: &Status, node: &NodeStatus) -> bool {
 
 /// Why a node is not whole, as a sentence; `None` if all are. The nodes in the zone `except` do not count, nor do dead
 /// ones that hold nothing.
-pub(super) fn first_shortfall(
+pub fn first_shortfall(
     earlier: &Status,
     now: &Status,
     except: Option<&str>,

@@ -1,19 +1,15 @@
 //! The clients through which producers put records. Each repeats a call as its kind does, and reports the outcome of
 //! every record.
 //!
-//! Invariant: all attempts of a call carry the same invocation id; only `raw.rs` sets it itself. Must not judge, and
-//! must not know the history.
+//! The producers, the native client and plain HTTP are those of `tristream chaos`.
 //!
 //! | client | file |
 //! |---|---|
 //! | boto3, in a process of its own | `clients/boto3.rs`, `clients/boto3_client.py` |
-//! | HTTP by hand, with as many attempts as a test wants | `clients/raw.rs` |
 //! | the AWS SDK for Rust | `clients/rust_sdk.rs` |
-//! | the native client | `clients/native.rs` |
 //!
 //! | Contents | File |
 //! |---|---|
-//! | producers that use these clients | `producers.rs` |
 //! | readers of all generations of a stream's shards | `generations.rs` |
 //! | connections that break when the answer to a put arrives | `response_cutter.rs` |
 //! | the AWS SDK and the AWS CLI for a node | `sdk.rs`, `aws_cli.rs` |
@@ -25,9 +21,6 @@ pub mod boto3;
 pub mod event_stream;
 pub mod generations;
 pub mod leases;
-pub mod native;
-pub mod producers;
-pub mod raw;
 pub mod raw_http;
 pub mod response_cutter;
 pub mod rust_sdk;
@@ -35,20 +28,12 @@ pub mod sdk;
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
-use tristream_checker::history::Position;
+use tristream_chaos::load::all;
+pub use tristream_chaos::load::{
+    Failure, Outcome, Put, PutClient, is_retryable, native, producers, raw,
+};
 
 use crate::clusters::processes::Cluster;
-
-/// A record to put.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Put {
-    /// Its partition key.
-    pub key: String,
-    /// Its data: text.
-    pub data: Bytes,
-}
 
 /// Which client a producer uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,46 +87,4 @@ impl Kind {
             Kind::Boto3 => Box::new(boto3::Boto3::start(&addresses, number, 3).await?),
         })
     }
-}
-
-/// The outcome of one record.
-pub type Outcome = Result<Position, Failure>;
-
-/// Why a client gave a record up.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
-    /// It is certainly not stored.
-    pub nothing_stored: bool,
-    /// The client was told, or must assume, that another try may succeed.
-    pub retryable: bool,
-    /// In the client's words.
-    pub why: String,
-}
-
-impl Failure {
-    /// May be stored or not.
-    pub fn unknown(why: impl Into<String>) -> Failure {
-        Failure { nothing_stored: false, retryable: true, why: why.into() }
-    }
-}
-
-/// The client of one producer.
-pub trait PutClient: Send {
-    /// Puts these with one call (PutRecord for one, PutRecords for several): one outcome for each, in their order. An
-    /// error is the test's own failure, not the cluster's.
-    fn put<'a>(
-        &'a mut self,
-        stream: &'a str,
-        records: &'a [Put],
-    ) -> BoxFuture<'a, anyhow::Result<Vec<Outcome>>>;
-}
-
-/// Whether a client that is told this code (by AWS's rules) tries again.
-pub fn is_retryable(status: u16, code: &str) -> bool {
-    status >= 500 || matches!(code, "ProvisionedThroughputExceededException" | "InternalFailure")
-}
-
-/// The same failure for each of `count` records.
-fn all(count: usize, failure: &Failure) -> Vec<Outcome> {
-    vec![Err(failure.clone()); count]
 }

@@ -1,16 +1,16 @@
 //! One run against three real processes: clients load a stream, faults come and end, the cluster recovers, every node's
 //! records are read back, and the promises are judged.
 //!
-//! Owns this order, the cluster and the history. A scenario (`chaos`, `soak`, `kill_all`) adds
+//! Owns this order, the cluster and the history. A scenario (`calm`, `soak`, `kill_all`) adds
 //! its clients, faults and bounds. Invariant: from the first fault on, an error is noted and the run still goes on to
 //! the last reading. Must not know which faults come.
 
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use serde::Serialize;
+pub use tristream_chaos::Promise;
 use tristream_checker::history::{Shared, with};
-use tristream_checker::promises::{self, Verdict};
+use tristream_checker::promises;
 use tristream_client::recording::Note;
 
 use crate::clients::Kind;
@@ -45,26 +45,6 @@ pub struct Load {
     pub pace: Pace,
     /// Of what they write.
     pub seed: u64,
-}
-
-/// What one promise says of a run.
-#[derive(Clone, Debug, Serialize)]
-pub struct Promise {
-    /// Its name.
-    pub promise: &'static str,
-    /// Whether it holds, and the run could have broken it.
-    pub holds: bool,
-    /// Facts compared.
-    pub checked: u64,
-    /// The first breaches in words.
-    pub told: Vec<String>,
-}
-
-impl From<Verdict> for Promise {
-    fn from(verdict: Verdict) -> Promise {
-        let (promise, holds) = (verdict.promise, verdict.holds());
-        Promise { promise, holds, checked: verdict.checked, told: verdict.told }
-    }
 }
 
 /// A cluster under load.

@@ -3,6 +3,8 @@
 
 #![allow(clippy::print_stdout)]
 
+mod command;
+
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -28,10 +30,14 @@ async fn run_clean(change: impl FnOnce(&mut Settings)) -> anyhow::Result<Report>
         history: None,
     };
     change(&mut settings);
-    let report = chaos::run(&settings, &|words| println!("{words}")).await?;
+    let folder = tempfile::tempdir()?;
+    let report =
+        chaos::run(&settings, Some(folder.path().join("chaos.html")), &|words| println!("{words}"))
+            .await?;
     println!("{report:#?}");
     ensure!(report.is_clean(), "TRISTREAM_SEED={seed}: {report:#?}");
     ensure!(report.acked > 200, "only {} acks", report.acked);
+    ensure!(report.faults.len() == 10, "some kinds of fault never came");
     Ok(report)
 }
 
@@ -57,6 +63,9 @@ async fn no_promise_breaks_in_half_a_minute_of_chaos() -> anyhow::Result<()> {
     let notes = |kind: &str| text.matches(&format!(r#""note":"{kind}""#)).count() as u64;
     ensure!(notes("fault_begins") == inflicted && notes("leaders") > 1, "the page lacks lanes");
     ensure!(notes("replicas") > 0, "the page does not show the replacement of the wiped node");
+    for reader in ["live", "live-native"] {
+        ensure!(text.contains(&format!(r#""by":"{reader}","event":"observed""#)), "{reader}");
+    }
     // The form in which users record says the same.
     let settings = recording::Settings { all_puts: true, ..recording::Settings::default() };
     let judged = recording::judge(&[history], &settings)?;

@@ -8,6 +8,7 @@ mod certificates;
 mod completions;
 #[cfg(test)]
 mod fake_process;
+mod halts;
 mod listen;
 mod node;
 mod restore;
@@ -16,6 +17,7 @@ mod streams;
 mod tls_file;
 mod tuning;
 mod up;
+mod variables;
 
 use std::io;
 use std::process::ExitCode;
@@ -48,6 +50,8 @@ enum Command {
     Node(Box<node::Args>),
     #[command(flatten)]
     Client(tristream_cli::Command),
+    #[command(flatten)]
+    Check(tristream_chaos::Command),
     /// Run Firehose deliveries and Lambda event source mappings.
     Worker(tristream_worker::Args),
     /// Run a Lambda handler on the records of a stream.
@@ -77,6 +81,7 @@ impl Command {
             Command::Up(args) => up::run(*args).await,
             Command::Node(args) => node::run(*args).await,
             Command::Client(command) => command.run().await,
+            Command::Check(command) => Ok(command.run().await),
             Command::Worker(args) => tristream_worker::run(args).await,
             Command::Consume(args) => tristream_worker::consume(*args).await,
             Command::Sql(args) => tristream_sql::run(*args).await,
@@ -99,7 +104,7 @@ const BLOCKING_THREADS_MAX: usize = 1_024;
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let command = Cli::parse().command;
+    let command = variables::parse::<Cli>().command;
     match run(command) {
         Ok(code) => code,
         // Who reads our output has enough: `tristream tail | head`.

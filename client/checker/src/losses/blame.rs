@@ -71,16 +71,21 @@ impl<'a> Timeline<'a> {
     }
 
     /// The fault that took a record, in words. It goes by when the put was sent: a client learns of an ack only when its
-    /// whole batch has ended, which may be a term later.
-    pub(super) fn blame(&self, level: Durability, shard: &str, sent: Duration) -> String {
+    /// whole batch has ended, which may be a term later. If no fault ended that term, a later leader took the put, and the
+    /// time of the ack counts.
+    pub(super) fn blame(&self, level: Durability, shard: &str, call: [Duration; 2]) -> String {
+        let blamed = call.into_iter().find_map(|at| self.suspect(level, shard, at));
+        blamed.map_or_else(|| "no fault that was noted".to_owned(), |fault| self.name(fault))
+    }
+
+    fn suspect(&self, level: Durability, shard: &str, sent: Duration) -> Option<&Fault<'a>> {
         let terms = self.terms.get(shard).map_or(&[][..], Vec::as_slice);
         let mut terms = terms.iter().skip_while(|term| term.until < sent);
         let (leader, stored) = terms.next().map_or(("", sent), |it| (it.leader, it.from.max(sent)));
         let replaced = terms.next().map_or(Duration::MAX, |next| next.from);
         let suspects = self.faults.iter().filter(|it| it.from <= replaced && stored <= it.until);
         let weighed = suspects.filter_map(|fault| Some((fault.distance(level, leader)?, fault)));
-        let blamed = weighed.min_by_key(|(distance, _)| *distance).map(|(_, fault)| fault);
-        blamed.map_or_else(|| "no fault that was noted".to_owned(), |fault| self.name(fault))
+        weighed.min_by_key(|(distance, _)| *distance).map(|(_, fault)| fault)
     }
 
     fn name(&self, blamed: &Fault<'_>) -> String {

@@ -47,6 +47,17 @@ pub fn write_with_faults(
     begun_ms: u64,
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
+    write_lines(history, fault_notes, stream, begun_ms, out)
+}
+
+/// Not generic, so that it is optimized with this crate, whichever calls it.
+fn write_lines(
+    history: &History,
+    fault_notes: &[FaultNote],
+    stream: &str,
+    begun_ms: u64,
+    out: &mut dyn Write,
+) -> anyhow::Result<()> {
     let mut known: HashSet<&str> = HashSet::new();
     let mut tell = |at: Duration, by, event: Event| -> anyhow::Result<()> {
         let at_ms = begun_ms + u64::try_from(at.as_millis())?;

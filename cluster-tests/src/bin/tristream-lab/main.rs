@@ -9,7 +9,6 @@ mod group_members;
 mod kill_all;
 mod overload;
 mod replace;
-mod report;
 mod reshard_churn;
 mod reshard_soak;
 mod rest;
@@ -17,12 +16,12 @@ mod simulate;
 mod slow_readers;
 mod subscribers;
 mod upgrade;
-mod verify;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use serde::Serialize;
+use tristream_chaos::{report, verify};
 use tristream_cluster_tests::runs::scenario::Promise;
 
 /// Exit status: nothing is wrong.
@@ -99,14 +98,8 @@ fn print<R: Serialize>(json: bool, report: &R, in_words: fn(&R) -> String) -> an
 
 /// What a promise says of a run, with the first breaches.
 fn promise_in_words(promise: &Promise) -> Vec<String> {
-    let word = match (promise.holds, promise.checked) {
-        (true, _) => "holds",
-        (false, 0) => "NOT SHOWN",
-        (false, _) => "BROKEN",
-    };
-    let first = format!("{:<24} {word}: {} checked", promise.promise, promise.checked);
     let told = promise.told.iter().map(|told| format!("    {told}"));
-    std::iter::once(first).chain(told).collect()
+    std::iter::once(promise.to_string()).chain(told).collect()
 }
 
 fn main() -> ExitCode {

@@ -8,12 +8,11 @@ use std::time::Duration;
 use anyhow::ensure;
 use futures::future::join_all;
 use serde::Serialize;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
+use tristream_chaos::{Plan, Script};
 use tristream_checker::history::with;
 
-use super::fault_log::FaultLog;
-use super::inflict;
-use super::schedule::{Fault, Kind, Step};
 use crate::clients;
 use crate::clients::producers::Pace;
 use crate::clusters::admin;
@@ -61,32 +60,33 @@ impl Report {
 }
 
 enum Trial {
-    Steps(Vec<Step>),
+    /// Events of a script, each after the end of the one before.
+    Events(Vec<Value>),
     /// All nodes are killed, and started in this order.
     Starts([&'static str; 3]),
 }
 
 fn trials() -> Vec<(String, Trial)> {
     let zone = |at: usize| ZONES[at % ZONES.len()];
-    let step = |kind, at, calm_ms, last_ms| Step {
-        calm: Duration::from_millis(calm_ms),
-        last: Duration::from_millis(last_ms),
-        fault: Fault {
-            kind,
-            zone: zone(at),
-            other: zone(at + 1),
-            direction: "to",
-            delay_ms: 0,
-            share: 0.0,
-        },
-        around: None,
+    let bridge = |at: usize| {
+        let event = json!({"fault": "bridge", "a": zone(at), "b": zone(at + 1)});
+        (format!("{} is cut from {}", zone(at), zone(at + 1)), event)
     };
-    let bridges = (0..3).map(|at| step(Kind::Bridge, at, 0, BRIDGE_MS));
-    let stalls = STALLS_MS.into_iter().enumerate().map(|(at, ms)| step(Kind::Pause, at, 0, ms));
-    let single = bridges.chain(stalls).map(|step| (step.to_string(), Trial::Steps(vec![step])));
-    let flapping = [(Kind::Bridge, 0), (Kind::Isolate, 2)].map(|(kind, at)| {
-        let steps = FLAPS_MS.map(|ms| step(kind, at, ms / 2, ms));
-        (format!("{}, on and off", steps[0].fault), Trial::Steps(steps.into()))
+    let alone = |fault, words, at| {
+        (format!("{} is {words}", zone(at)), json!({"fault": fault, "node": zone(at)}))
+    };
+    let timed = |mut event: Value, calm_ms: u64, ms: u64| {
+        (event["at"], event["lasts"]) = (calm_ms.into(), ms.into());
+        event
+    };
+    let bridges = (0..3).map(|at| (bridge(at), BRIDGE_MS));
+    let stalls = (0..).map(|at| alone("pause", "paused", at)).zip(STALLS_MS);
+    let single = bridges.chain(stalls).map(|((words, event), ms)| {
+        (format!("{words} for {ms} ms"), Trial::Events(vec![timed(event, 0, ms)]))
+    });
+    let flapping = [bridge(0), alone("isolate", "cut off", 2)].map(|(words, event)| {
+        let events = FLAPS_MS.map(|ms| timed(event.clone(), ms / 2, ms));
+        (format!("{words}, on and off"), Trial::Events(events.into()))
     });
     let orders = (0..3).flat_map(|at| [[at, at + 1, at + 2], [at, at + 2, at + 1]]);
     let starts = orders.map(|order| order.map(zone));
@@ -126,13 +126,14 @@ pub async fn run(shards: usize, progress: &dyn Fn(&str)) -> anyhow::Result<Repor
 /// Returns when the fault ends, or the last process is begun.
 async fn carry_out(run: &mut Run, trial: Trial) -> anyhow::Result<()> {
     match trial {
-        Trial::Steps(steps) => {
-            let (mut log, mut hits) = (FaultLog::new(&run.history), Vec::new());
-            for step in steps {
-                sleep(step.calm).await;
-                hits.extend(inflict::step(&mut run.cluster, &step, &mut log).await?);
+        Trial::Events(events) => {
+            let target = super::connect(&run.cluster).await?;
+            for event in events {
+                let plan = Plan::Script(Script::parse(&json!([event]).to_string())?);
+                let faults = tristream_chaos::Run::new(&target, plan, 1, Duration::ZERO, &|_| ());
+                let report = faults.faults_only().await;
+                ensure!(report.is_clean(), "{report}");
             }
-            ensure!(hits.iter().any(|(_, hit)| *hit), "a fault hit nothing");
         }
         Trial::Starts(order) => {
             run.cluster.kill_all().await?;

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tristream_checker::history::{Event, RecordId, Shared, with};
 
-use crate::clients::{Failure, Outcome, Put, PutClient};
+use super::{Failure, Outcome, Put, PutClient};
 
 /// Keys of a producer: enough that each has some in every one of a few shards.
 const KEYS: u32 = 8;
@@ -106,9 +106,9 @@ impl Producers {
             let (acks, complaints) = (self.acks(), self.complaints());
             anyhow::ensure!(
                 Instant::now() < until,
-                "{acks} acks, waited {limit:?} for {enough}; {} complaints, the last: {:?}",
+                "after {limit:?}, {acks} of {enough} records are acknowledged; {} calls failed: {}",
                 complaints.len(),
-                complaints.last()
+                complaints.last().map_or("no error", |last| &last.failure.why)
             );
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

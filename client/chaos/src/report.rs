@@ -9,34 +9,35 @@ use anyhow::ensure;
 use clap::Args;
 use tristream_checker::recording::{Recording, Settings};
 use tristream_checker::report::{self, Proof};
+use tristream_cli::screen;
 
-use super::simulate::{complain, say};
 use super::verify::Recordings;
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
 The page is one file that loads nothing: a verdict per promise, and nodes, faults, shards, \
 producers and readers on one time axis. Recordings come from the flag --history of `chaos`, \
-`simulate`, `tristream put` and `tristream tail`. The exit status is 0 if the page shows nothing \
+`put`, `tail` and `tristream-lab simulate`. The exit status is 0 if the page shows nothing \
 wrong, 1 if it does, 2 if it could not be made.";
 
-#[derive(Args)]
+/// Arguments of `report`.
+#[derive(Debug, Args)]
 #[command(after_help = HELP)]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     recordings: Recordings,
 }
 
 /// Writes the page. Gives whether it shows nothing wrong.
-pub(super) fn run(Arguments { recordings }: &Arguments) -> anyhow::Result<bool> {
+pub fn run(Arguments { recordings }: &Arguments) -> anyhow::Result<bool> {
     let proof = prove(&recordings.files, recordings.settings())?;
     let page = write(&proof, &recordings.files, recordings.output.as_deref())?;
-    say(&format!("{}\npage: {}", proof.verdict, page.display()))?;
+    screen::line(format!("{}\npage: {}", proof.verdict, page.display()))?;
     Ok(proof.clean)
 }
 
 /// Writes the page of the lab's own recording, and gives its path.
-pub(super) fn of_own(recording: &Path, output: Option<&Path>) -> anyhow::Result<PathBuf> {
+pub fn of_own(recording: &Path, output: Option<&Path>) -> anyhow::Result<PathBuf> {
     let files = [recording.to_owned()];
     write(&prove(&files, Settings::default())?, &files, output)
 }
@@ -74,8 +75,8 @@ pub(super) fn write(
 }
 
 /// Says on standard error where the page is, or why there is none.
-pub(super) fn mention(page: anyhow::Result<PathBuf>) {
-    complain(&match page {
+pub fn mention(page: anyhow::Result<PathBuf>) {
+    screen::say(match page {
         Ok(path) => format!("page: {}", path.display()),
         Err(error) => format!("no page was written: {error:#}"),
     });

@@ -1,5 +1,4 @@
-//! HTTP by hand. Like an SDK it repeats a call under the same invocation id, at the next node, until it has an answer,
-//! but with as many attempts as it is told.
+//! Puts over the Kinesis API. Like an SDK, it retries a call under the same invocation id, but at the next node.
 
 use std::time::Duration;
 
@@ -9,25 +8,24 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::{Failure, Outcome, Put, PutClient, is_retryable};
-use crate::clients::{aws_cli, raw_http};
+use crate::port::{self, Port};
 
-/// One attempt.
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(15);
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// HTTP by hand.
+/// A client of the Kinesis API.
 pub struct Raw {
-    addresses: Vec<String>,
+    ports: Vec<Port>,
     turn: usize,
     attempts: u32,
     repeats_parts: bool,
 }
 
 impl Raw {
-    /// One that begins at the node `first` of those at `addresses` (host:port), and sends a call up to `attempts` times.
-    pub fn new(addresses: &[String], first: usize, attempts: u32) -> Raw {
-        Raw { addresses: addresses.to_vec(), turn: first, attempts, repeats_parts: false }
+    /// One that begins at the node `first` of `ports`, and sends a call up to `attempts` times.
+    pub fn new(ports: impl IntoIterator<Item: Into<Port>>, first: usize, attempts: u32) -> Raw {
+        let ports = ports.into_iter().map(Into::into).collect();
+        Raw { ports, turn: first, attempts, repeats_parts: false }
     }
 
     /// Also repeats a call of which only some records failed. The shards recognize those that they have stored.
@@ -37,31 +35,30 @@ impl Raw {
 
     async fn call(&mut self, stream: &str, records: &[Put]) -> anyhow::Result<Vec<Outcome>> {
         let (operation, body) = request(stream, records);
-        let body = serde_json::to_vec(&body)?;
         let invocation = invocation();
-        let target = format!("Kinesis_20131202.{operation}");
         let mut nothing_stored = true;
         let mut last = Failure::unknown("no attempt");
         for attempt in 1..=self.attempts {
             let counted = format!("attempt={attempt}; max={}", self.attempts);
-            let headers = [
-                ("content-type", "application/x-amz-json-1.1"),
-                ("x-amz-target", target.as_str()),
-                ("amz-sdk-invocation-id", invocation.as_str()),
-                ("amz-sdk-request", counted.as_str()),
-            ];
-            let address = &self.addresses[self.turn % self.addresses.len()];
-            let sent = raw_http::send(address, "POST", "/", &headers, &body, ATTEMPT_LIMIT).await;
+            let head = port::operation(operation)
+                .header("amz-sdk-invocation-id", &invocation)
+                .header("amz-sdk-request", counted);
+            let sent = self.ports[self.turn % self.ports.len()].kinesis(head, &body).await;
             last = match sent {
                 Ok(answer) if answer.status == 200 => {
-                    let outcomes = outcomes(&answer.json()?, records)?;
+                    let mut outcomes = outcomes(&answer.body, records)?;
                     match outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
                         Some(failure) if self.repeats_parts => Failure::unknown(&failure.why),
-                        _ => return Ok(outcomes),
+                        _ => {
+                            // An earlier attempt may have stored a record that this one rejects.
+                            let failures = outcomes.iter_mut().filter_map(|it| it.as_mut().err());
+                            failures.for_each(|it| it.nothing_stored &= nothing_stored);
+                            return Ok(outcomes);
+                        }
                     }
                 }
                 Ok(answer) => {
-                    let text = String::from_utf8_lossy(&answer.body).into_owned();
+                    let text = answer.body.to_string();
                     let failure = refused(answer.status, &text);
                     if !failure.retryable {
                         let nothing_stored = nothing_stored && failure.nothing_stored;
@@ -122,14 +119,14 @@ fn outcomes(answer: &Value, records: &[Put]) -> anyhow::Result<Vec<Outcome>> {
     entries
         .iter()
         .map(|entry| match entry["SequenceNumber"].as_str() {
-            Some(number) => Ok(Ok(aws_cli::position(&text(entry, "ShardId"), number)?)),
+            Some(number) => Ok(Ok(super::position(&text(entry, "ShardId"), number)?)),
             None => Ok(Err(of_entry(&text(entry, "ErrorCode"), &text(entry, "ErrorMessage")))),
         })
         .collect()
 }
 
 /// A failed record of a PutRecords that succeeded.
-pub(super) fn of_entry(code: &str, message: &str) -> Failure {
+pub fn of_entry(code: &str, message: &str) -> Failure {
     Failure {
         nothing_stored: code == "ProvisionedThroughputExceededException",
         retryable: is_retryable(0, code),

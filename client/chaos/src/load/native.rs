@@ -7,7 +7,6 @@ use tristream_client::domain::{Effect, PartitionKey, Record, Retry, SequenceNumb
 use tristream_client::{Client, Error};
 
 use super::{Failure, Outcome, Put, PutClient};
-use crate::clients::aws_cli;
 
 /// The native client.
 pub struct Native(pub Client);
@@ -44,7 +43,7 @@ fn record(put: &Put) -> Record {
 
 /// Converts a sequence number of the native client to a position in a history.
 pub fn position(number: SequenceNumber) -> anyhow::Result<Position> {
-    aws_cli::position(&number.shard.to_string(), &number.to_string())
+    super::position(&number.shard.to_string(), &number.to_string())
 }
 
 fn failure(error: &Error) -> Failure {

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
-use tristream_checker::recording::{Case, Judgement, Recording, Ruling, Settings};
+use tristream_checker::recording::{Case, Judgement, Recording, Ruling, Settings, Story};
 use tristream_checker::report::Proof;
+use tristream_cli::when;
 
 use super::report;
 
@@ -21,9 +22,10 @@ and several runs. The order of events within a file is reliable; clocks of diffe
 compared only to tell whether a reader began after an acknowledgement. The exit status is 0 if \
 no promise is broken, 1 if one is, 2 if the files are not recordings of one stream.";
 
-#[derive(Args)]
+/// Arguments of `verify`.
+#[derive(Debug, Args)]
 #[command(after_help = HELP)]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     recordings: Recordings,
     /// Print one JSON object instead of a table.
@@ -32,7 +34,7 @@ pub(super) struct Arguments {
 }
 
 // What `verify` and `report` are told.
-#[derive(Args)]
+#[derive(Debug, Args)]
 pub(super) struct Recordings {
     /// Recordings of one stream.
     #[arg(required = true, value_name = "FILE")]
@@ -42,8 +44,8 @@ pub(super) struct Recordings {
     all_puts: bool,
     /// The retention of the stream, such as 24h, or 90s if the cluster runs with `--retention-override 90s`: older
     /// records may be gone.
-    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = seconds)]
-    retention: u64,
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = when::span)]
+    retention: Duration,
     /// Write the page to this file, or a small picture if it ends in `.svg`; by default the first FILE with `.html`.
     #[arg(long, short, value_name = "PAGE")]
     pub(super) output: Option<PathBuf>,
@@ -51,22 +53,12 @@ pub(super) struct Recordings {
 
 impl Recordings {
     pub(super) fn settings(&self) -> Settings {
-        Settings { all_puts: self.all_puts, retention: Duration::from_secs(self.retention) }
+        Settings { all_puts: self.all_puts, retention: self.retention }
     }
 }
 
-/// Reads a time such as `90s` or `24h`, as the flags of `tristream` have it.
-fn seconds(text: &str) -> Result<u64, String> {
-    let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)];
-    let found = units.iter().find_map(|(unit, seconds)| Some((text.strip_suffix(*unit)?, seconds)));
-    let digits = found.filter(|(count, _)| count.bytes().all(|byte| byte.is_ascii_digit()));
-    let read = digits.and_then(|(count, unit)| count.parse::<u64>().ok()?.checked_mul(*unit));
-    read.filter(|time| *time > 0)
-        .ok_or_else(|| "a number with s, m, h or d, such as 90s".to_owned())
-}
-
 /// Judges the recordings. Gives whether no promise is broken.
-pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
+pub fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let Recordings { files, output, .. } = &arguments.recordings;
     let recording = Recording::read(files)?;
     let judged = recording.judge(&arguments.recordings.settings())?;
@@ -116,6 +108,12 @@ fn case_in_words(case: &Case) -> Vec<String> {
         _ => format!("; {note}"),
     });
     let mut lines = vec![format!("{promise:<24}{what}{}", note.unwrap_or_default())];
-    lines.extend(stories.iter().flat_map(super::chaos::story_in_words));
+    lines.extend(stories.iter().flat_map(story_in_words));
     lines
+}
+
+/// A breach, with the lines about it.
+pub(super) fn story_in_words(story: &Story) -> Vec<String> {
+    let lines = story.lines.iter().map(|line| format!("        {line}"));
+    std::iter::once(format!("    {}", story.what)).chain(lines).collect()
 }

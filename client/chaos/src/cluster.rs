@@ -1,0 +1,205 @@
+//! The cluster under test: its nodes, their fault API, and waits for its recovery.
+//!
+//! Invariant: connecting changes nothing, and succeeds only if every node accepts faults from this caller.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use http::Method;
+use tokio::time::{Instant, sleep};
+use tristream_cli::{endpoints, first_shortfall};
+use tristream_client::domain::{Durability, StreamName};
+use tristream_client::wire::ClusterStatusResponse as Status;
+use tristream_client::{Client, Options, StreamStatus};
+
+use crate::port::{Health, Port, Response};
+
+/// For each step of a recovery.
+pub(crate) const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Between the two statuses that show whether replicas keep up.
+const STATUS_PAUSE: Duration = Duration::from_millis(300);
+
+/// A running cluster that accepts faults.
+pub struct Cluster {
+    pub(crate) client: Client,
+    /// Sorted by zone and name.
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) durability: Durability,
+    token: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Node {
+    pub(crate) name: String,
+    pub(crate) zone: String,
+    pub(crate) peer: String,
+    pub(crate) port: Port,
+}
+
+/// The nodes of each zone.
+pub(crate) fn zones(nodes: &[Node]) -> Vec<&[Node]> {
+    nodes.chunk_by(|one, other| one.zone == other.zone).collect()
+}
+
+/// Repeats `attempt` until it succeeds, for up to [`RECOVERY_LIMIT`].
+pub(crate) async fn eventually<T>(
+    mut attempt: impl AsyncFnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let until = Instant::now() + RECOVERY_LIMIT;
+    loop {
+        match attempt().await {
+            Ok(found) => return Ok(found),
+            Err(why) if Instant::now() >= until => bail!("after {RECOVERY_LIMIT:?}, {why:#}"),
+            Err(_) => sleep(RETRY_PAUSE).await,
+        }
+    }
+}
+
+impl Cluster {
+    /// Finds the nodes, and waits until all of them have caught up.
+    pub async fn connect(client: Client, token: Option<String>) -> anyhow::Result<Cluster> {
+        let status = client.cluster_status().await?;
+        let mut cluster =
+            Cluster { client, nodes: Vec::new(), durability: Durability::default(), token };
+        // A refusal is reported without waiting for the other nodes.
+        cluster.admit(&status).await?;
+        let status = cluster.wait_whole().await;
+        let status = status.context("the cluster must be healthy (see `tristream status`)")?;
+        cluster.admit(&status).await?;
+        ensure!(zones(&cluster.nodes).len() == 3, "chaos needs nodes in three zones");
+        Ok(cluster)
+    }
+
+    async fn admit(&mut self, status: &Status) -> anyhow::Result<()> {
+        let key = self.client.access().map(|access| access.credentials().clone());
+        let nodes = status.nodes.iter().filter(|node| node.alive).map(|node| Node {
+            name: node.name().to_owned(),
+            zone: node.az.clone(),
+            peer: node.peer.clone(),
+            port: Port { address: node.kinesis.clone(), key: key.clone() },
+        });
+        self.nodes = nodes.collect();
+        self.nodes.sort_by_key(|node| (node.zone.clone(), node.name.len(), node.name.clone()));
+        self.durability = Durability::from_wire(&status.durability);
+        for node in &self.nodes {
+            // Healing a fault that does not exist takes the same permission as injecting one.
+            let (name, response) = (&node.name, self.heal(node, u64::MAX).await);
+            let Response { status, body, .. } = response.with_context(|| {
+                format!(
+                    "chaos must run where it can reach {name} (with compose, use `docker compose \
+                     run --rm chaos`)"
+                )
+            })?;
+            let why = body["error"].as_str().map_or_else(|| body.to_string(), str::to_owned);
+            ensure!(
+                !why.contains("faults are disabled"),
+                "faults are disabled on {name}. Restart the cluster in one of these ways:\n  \
+                 TRISTREAM_ENABLE_FAULTS=1 docker compose up -d\n  tristream up --enable-faults\n  \
+                 tristream node --enable-faults ...   (on every machine)"
+            );
+            ensure!(
+                !matches!(status, 401 | 403),
+                "{name} accepts no faults from this command: {why} (specify its fault_token with \
+                 --token, or use a key with the permission tristream:Faults)"
+            );
+        }
+        Ok(())
+    }
+
+    pub(crate) fn peers(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| node.peer.clone()).collect()
+    }
+
+    pub(crate) fn ports(&self) -> Vec<Port> {
+        self.nodes.iter().map(|node| node.port.clone()).collect()
+    }
+
+    /// A client with connections and caches of its own.
+    pub(crate) fn new_client(&self) -> anyhow::Result<Client> {
+        Ok(endpoints::connect(&self.peers(), Options::default(), self.client.access().cloned())?)
+    }
+
+    pub(crate) async fn inject(&self, node: &Node, order: String) -> anyhow::Result<Response> {
+        node.port.faults(Method::POST, "", self.token.as_deref(), order).await
+    }
+
+    pub(crate) async fn heal(&self, node: &Node, id: u64) -> anyhow::Result<Response> {
+        let path = format!("/{id}");
+        node.port.faults(Method::DELETE, &path, self.token.as_deref(), String::new()).await
+    }
+
+    /// Tries to bring back a node that is down or paused before its time.
+    pub(crate) async fn end_halt(&self, node: &Node) -> bool {
+        tristream_cli::end_halt(&node.peer, self.token.as_deref()).await
+    }
+
+    /// Whether the node reports that this fault has affected something.
+    pub(crate) async fn has_hit(&self, node: &Node, id: u64) -> bool {
+        let listed = node.port.faults(Method::GET, "", self.token.as_deref(), String::new()).await;
+        listed.is_ok_and(|listed| {
+            let mut faults = listed.body["faults"].as_array().into_iter().flatten();
+            faults.any(|fault| fault["id"] == id && fault["hits"].as_u64() > Some(0))
+        })
+    }
+
+    /// The node's current id, which rises when it is replaced.
+    pub(crate) async fn id(&self, node: &Node) -> anyhow::Result<u64> {
+        let status = self.client.cluster_status().await?;
+        let ids = status.nodes.iter().filter(|it| it.alive && it.name() == node.name);
+        ids.map(|it| it.id).max().with_context(|| format!("{} has not joined", node.name))
+    }
+
+    /// Waits until every group has a leader and three replicas that keep up.
+    pub(crate) async fn wait_whole(&self) -> anyhow::Result<Status> {
+        eventually(async || {
+            let earlier = self.client.cluster_status().await?;
+            sleep(STATUS_PAUSE).await;
+            let now = self.client.cluster_status().await?;
+            first_shortfall(&earlier, &now, None).map_or(Ok(now), |why| bail!(why))
+        })
+        .await
+    }
+
+    pub(crate) async fn wait_active(&self, stream: &StreamName) -> anyhow::Result<()> {
+        eventually(async || {
+            let status = self.client.describe_stream(stream).await?.status;
+            ensure!(status == StreamStatus::Active, "{stream} is still {status:?}");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until the leaders of a stream that nobody writes to have committed all of their entries.
+    pub(crate) async fn wait_committed(&self, stream: &str) -> anyhow::Result<()> {
+        eventually(async || {
+            for group in self.wait_whole().await?.groups.iter().filter(|it| it.stream == stream) {
+                let mut ends = group.replicas.iter().map(|it| it.matched + it.lag);
+                ensure!(ends.all(|end| end <= group.committed), "some records are not committed");
+            }
+            Ok(())
+        })
+        .await
+    }
+}
+
+impl Node {
+    /// Waits until the node responds. One that is cut off does so without being ready.
+    pub(crate) async fn wait_serving(&self) -> anyhow::Result<()> {
+        self.wait_for("/healthz").await
+    }
+
+    pub(crate) async fn wait_ready(&self) -> anyhow::Result<()> {
+        self.wait_for("/readyz").await
+    }
+
+    async fn wait_for(&self, path: &str) -> anyhow::Result<()> {
+        let Node { name, port, .. } = self;
+        eventually(async || match port.health(path, Duration::from_secs(5)).await {
+            Health::Serving => Ok(()),
+            Health::Gone => bail!("{name} is down: start it, and let a supervisor restart it"),
+            Health::Silent | Health::Unhealthy => bail!("{name} fails {path}: see its log"),
+        })
+        .await
+    }
+}

@@ -1,0 +1,250 @@
+//! `tristream chaos`: its flags, its files and its signals.
+//!
+//! Invariant: the flags, the script, the permission and the files are checked before the cluster is changed.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use tristream_checker::report::is_page;
+use tristream_cli::endpoints::{Endpoints, explain};
+use tristream_cli::stop_signals::StopSignals;
+use tristream_cli::{FaultToken, screen, text_file};
+
+use crate::cluster::{Cluster, RECOVERY_LIMIT};
+use crate::load::PutClient;
+use crate::load::native::Native;
+use crate::load::raw::Raw;
+use crate::run::{Load, Run, failure};
+use crate::scenarios::{SCENARIOS, Scenario};
+use crate::schedule::Plan;
+use crate::script::Script;
+
+const HELP: &str = "\
+The cluster must run with faults enabled, and a supervisor such as `tristream up`, Docker or systemd
+must restart its nodes. The command writes only to a stream of its own, but its faults interrupt
+every client of the cluster. Ctrl-C heals the faults, and they expire if the command dies.
+
+The exit status is 0 if every fault hit and every promise held, 1 if not, 2 if the run could not
+begin, and 130 if it was interrupted without a violation.
+
+Examples:
+  tristream chaos
+  tristream chaos --scenario list
+  tristream chaos --scenario leader-crash
+  tristream chaos --faults-only --minutes 10";
+
+const INTERRUPTED: u8 = 130;
+const MINUTE: Duration = Duration::from_secs(60);
+/// Every record stays in memory, so a longer run writes and reshards more slowly.
+const FULL_PACE_MAX: Duration = Duration::from_secs(180);
+const LOAD_MINUTES_MAX: f64 = 60.0;
+const UNCHANGED: &str = "nothing was changed";
+
+/// Arguments of `tristream chaos`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = HELP)]
+pub struct Arguments {
+    /// How long to inject faults: at most 60, or 1440 with --faults-only. Each kind comes at least
+    /// once. The default is 1, or one pass of a scenario.
+    #[arg(long, value_parser = minutes)]
+    minutes: Option<f64>,
+    /// Determines the faults and the records. By default a random one, which is printed.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Run a named scenario or a script instead of random faults. `list` describes the scenarios.
+    #[arg(long, value_name = "NAME|FILE")]
+    scenario: Option<String>,
+    /// Only inject faults, to test your own application. No stream is created or checked.
+    #[arg(long, conflicts_with_all = ["report", "history"])]
+    faults_only: bool,
+    /// Write the HTML report to this file. By default chaos-SEED.html, in TRISTREAM_REPORT_DIR or
+    /// the current directory.
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
+    /// Write the recording to this file. That of a failed run is always kept, beside the report.
+    #[arg(long, value_name = "FILE")]
+    history: Option<PathBuf>,
+    /// Print the result as one JSON object.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    token: FaultToken,
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+/// Reads the value of `--minutes`.
+pub fn minutes(text: &str) -> Result<f64, String> {
+    let minutes = text.parse::<f64>().ok().filter(|minutes| *minutes > 0.0 && *minutes <= 1440.0);
+    minutes.ok_or_else(|| "expected a number above 0, up to 1440".to_owned())
+}
+
+pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+    let script = match arguments.scenario.as_deref() {
+        Some("list") => return list(arguments.json).map(|()| ExitCode::SUCCESS),
+        name => name.map(script).transpose()?,
+    };
+    let minutes = arguments.minutes.unwrap_or(if script.is_some() { 0.0 } else { 1.0 });
+    ensure!(
+        arguments.faults_only || minutes <= LOAD_MINUTES_MAX,
+        "--minutes is at most {LOAD_MINUTES_MAX} without --faults-only"
+    );
+    let seed = arguments.seed.or(script.as_ref().and_then(|script| script.seed));
+    let seed = seed.unwrap_or_else(|| rand::random::<u32>().into());
+    let length = MINUTE.mul_f64(minutes);
+    let mut signals = StopSignals::listen()?;
+    screen::say("checking that the cluster is healthy and accepts faults");
+    let cluster = tokio::select! {
+        cluster = connect(arguments, script.as_ref()) => cluster.context(UNCHANGED)?,
+        () = signals.next() => return Ok(INTERRUPTED.into()),
+    };
+    let load = (!arguments.faults_only).then(|| load(arguments, seed, length, script.as_ref()));
+    let load = load.transpose().context(UNCHANGED)?;
+    let (nodes, durability) = (cluster.nodes.len(), cluster.durability);
+    screen::say(format!("{nodes} nodes, durability {durability}, seed {seed}"));
+    let plan = script.map_or(Plan::Random, Plan::Script);
+    let run = Run::new(&cluster, plan, seed, length, &|line| screen::say(line));
+    let stop = run.stop.clone();
+    let abandoned = async {
+        signals.next().await;
+        stop.cancel();
+        screen::say("healing the faults; press Ctrl-C again to quit at once");
+        signals.next_urgent().await;
+        screen::say("any remaining fault expires by itself");
+        if let Some(Load { stream, .. }) = &load {
+            screen::say(format!("delete the stream with `tristream stream delete {stream}`"));
+        }
+    };
+    let finished = async {
+        if let Some(load) = &load {
+            return run.under_load(load, clients(&cluster)?).await;
+        }
+        let mut report = run.faults_only().await;
+        report.not_healed = failure(run.recover().await);
+        Ok(report)
+    };
+    let report = tokio::select! {
+        report = Box::pin(finished) => report?,
+        () = abandoned => return Ok(INTERRUPTED.into()),
+    };
+    report.history.iter().chain(&report.report).for_each(|path| hand_over(path));
+    report.print(arguments.json)?;
+    Ok(match report.is_clean() {
+        true if report.interrupted => INTERRUPTED.into(),
+        true => ExitCode::SUCCESS,
+        false => ExitCode::FAILURE,
+    })
+}
+
+fn list(as_json: bool) -> anyhow::Result<()> {
+    for Scenario { name, shows, script } in SCENARIOS {
+        let events: Value = serde_json::from_str(script)?;
+        screen::line(match as_json {
+            true => json!({"name": name, "shows": shows, "events": events}).to_string(),
+            false => format!("{name:<23}{shows}"),
+        })?;
+    }
+    Ok(())
+}
+
+fn script(name: &str) -> anyhow::Result<Script> {
+    let text = match SCENARIOS.iter().find(|scenario| scenario.name == name) {
+        Some(scenario) => scenario.script.to_owned(),
+        None => text_file::read(Path::new(name)).with_context(|| {
+            format!("{name:?} is neither a scenario (see --scenario list) nor a readable file")
+        })?,
+    };
+    Script::parse(&text).with_context(|| format!("cannot use the script {name}"))
+}
+
+async fn connect(arguments: &Arguments, script: Option<&Script>) -> anyhow::Result<Cluster> {
+    let Arguments { endpoints, token, faults_only, .. } = arguments;
+    // A cluster that is starting may not have written its secrets and its token yet.
+    let until = Instant::now() + RECOVERY_LIMIT;
+    let client = loop {
+        let client = endpoints.client()?;
+        let Err(error) = client.cluster_status().await else { break client };
+        let has_new_secret = client.access().is_none() && endpoints.access()?.is_some();
+        let is_final = error.is_denied() && !has_new_secret || Instant::now() >= until;
+        let error = explain(error, endpoints);
+        ensure!(!is_final, error);
+        screen::say(format!("waiting: {error}"));
+        sleep(Duration::from_secs(1)).await;
+    };
+    let cluster = Cluster::connect(client, token.read()?).await?;
+    script.iter().try_for_each(|script| script.check(&cluster.nodes, !faults_only))?;
+    Ok(cluster)
+}
+
+/// Three native producers, and three that call the Kinesis API and begin in different zones.
+fn clients(cluster: &Cluster) -> anyhow::Result<Vec<(String, Box<dyn PutClient>)>> {
+    let mut clients = Vec::<(String, Box<dyn PutClient>)>::new();
+    for number in 0..3 {
+        let http = Raw::new(cluster.ports(), number * cluster.nodes.len() / 3, 5);
+        clients.push((format!("native-{number}"), Box::new(Native(cluster.new_client()?))));
+        clients.push((format!("http-{number}"), Box::new(http)));
+    }
+    Ok(clients)
+}
+
+fn load(
+    arguments: &Arguments,
+    seed: u64,
+    length: Duration,
+    script: Option<&Script>,
+) -> anyhow::Result<Load> {
+    let stream = format!("chaos-{seed}-{:08x}", rand::random::<u32>());
+    let report = arguments.report.clone().map_or_else(|| default_report(seed), Ok)?;
+    let beside = || report.with_file_name(format!("{stream}.jsonl"));
+    let history = arguments.history.clone().unwrap_or_else(beside);
+    ensure!(history != report, "--history and --report must name different files");
+    for path in [&report, &history] {
+        let is_new = path.symlink_metadata().is_err();
+        File::options().append(true).create(true).open(path).with_context(|| {
+            format!("cannot write {} (see --report and --history)", path.display())
+        })?;
+        if is_new {
+            fs::remove_file(path)?;
+        }
+    }
+    let mut command = format!("tristream chaos --seed {seed}");
+    command.extend(arguments.minutes.map(|minutes| format!(" --minutes {minutes}")));
+    command.extend(arguments.scenario.iter().map(|name| format!(" --scenario {name}")));
+    let mut load = Load::new(stream.parse()?, history, command);
+    let length = length + script.map(Script::length).unwrap_or_default();
+    let slower = |pause: Duration| pause.mul_f64(length.div_duration_f64(FULL_PACE_MAX).max(1.0));
+    load.pace.pause = slower(load.pace.pause);
+    load.reshard_pause = script.is_none().then(|| slower(Duration::from_secs(3)));
+    (load.keeps_history, load.report) = (arguments.history.is_some(), Some(report));
+    Ok(load)
+}
+
+fn default_report(seed: u64) -> anyhow::Result<PathBuf> {
+    let dir = PathBuf::from(std::env::var_os("TRISTREAM_REPORT_DIR").unwrap_or_default());
+    if !dir.exists() {
+        fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        hand_over(&dir);
+    }
+    let path = dir.join(format!("chaos-{seed}.html"));
+    ensure!(
+        !path.exists() || is_page(&path),
+        "{} is not a report: move it, or name another file with --report",
+        path.display()
+    );
+    Ok(path)
+}
+
+/// Gives what root has written to the owner of its directory, who in a container is the user of the host.
+fn hand_over(path: &Path) {
+    let is_roots = path.symlink_metadata().is_ok_and(|file| file.uid() == 0);
+    if is_roots && let Ok(dir) = path.with_file_name(".").metadata() {
+        // The file is readable in any case.
+        let _ = lchown(path, Some(dir.uid()), Some(dir.gid()));
+    }
+}

@@ -1,0 +1,259 @@
+//! Injects one fault through the fault API, observes whether it hits, and waits for its end.
+//!
+//! Invariants: every fault expires at its node, even if this process dies. Only faults of this run are healed. A hit is
+//! observed: the port closed, the node was silent or was replaced, or it counted something that met the fault.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use futures::future::{join_all, try_join_all};
+use serde::Serialize;
+use tokio::time::{Instant, sleep, sleep_until};
+use tristream_checker::history::with;
+use tristream_checker::recording::FaultNote;
+use tristream_client::domain::ShardId;
+use tristream_client::recording::{FaultKind, Note};
+
+use crate::cluster::{RECOVERY_LIMIT, eventually};
+use crate::fault::{Fault, Kind, Part, names};
+use crate::leaders::{Leaders, led_by};
+use crate::port::{Health, Response};
+use crate::run::Run;
+
+/// A fault that has not hit yet stays for up to this much longer. Its node then ends it, if nobody else has.
+const GRACE: Duration = Duration::from_secs(15);
+/// A process halts this long after the request, so that all nodes of a fault have responded by then.
+const HALT_AFTER: Duration = Duration::from_millis(300);
+const PROBE_PAUSE: Duration = Duration::from_millis(20);
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+
+/// A fault that was injected. Times are from the start of the run.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Injected {
+    /// When it began.
+    pub at_ms: u64,
+    /// When it was over.
+    pub until_ms: u64,
+    /// Its kind.
+    pub kind: Kind,
+    /// Its description.
+    pub what: String,
+    /// Whether its effect was observed at each of its nodes.
+    pub hit: bool,
+    /// How long it took until other nodes led all shards of its nodes, if they did.
+    pub failover_ms: Option<u64>,
+    /// The longest time for which puts waited and their shard acknowledged nothing; `None` in a run without load.
+    pub pause_ms: Option<u64>,
+}
+
+impl Run<'_> {
+    /// Waits for the time of the fault, and returns when it is over.
+    pub(crate) async fn inject(&self, fault: &Fault) -> anyhow::Result<()> {
+        let Some(parts) = self.stop.run_until_cancelled(self.prepare(fault)).await else {
+            return Ok(());
+        };
+        let parts = parts?;
+        let what = fault.describe(&parts);
+        let led = parts.iter().flat_map(|part| led_by(&self.leaders.borrow(), &part.node.name));
+        let led: Vec<String> = led.collect();
+        let done = match fault.kind {
+            Kind::Split => self.split(&led, &what).await,
+            _ => self.carry_out(fault, &parts, &led, &what).await,
+        };
+        done.with_context(|| format!("\"{what}\" failed"))
+    }
+
+    async fn prepare(&self, fault: &Fault) -> anyhow::Result<Vec<Part<'_>>> {
+        sleep(fault.at.saturating_sub(notice(fault.kind).unwrap_or_default())).await;
+        let nodes = &self.cluster.nodes;
+        let leader = eventually(async || {
+            let count = |name| led_by(&self.leaders.borrow(), name).len();
+            let most = nodes.iter().map(|node| (count(&node.name), &node.name)).max();
+            let most = most.filter(|(count, _)| *count > 0 || !fault.needs_leader());
+            most.context("no shard has a leader")
+        });
+        let parts = fault.parts(nodes, leader.await?.1)?;
+        if fault.kind != Kind::Split {
+            try_join_all(parts.iter().map(|part| part.node.wait_serving())).await?;
+        }
+        Ok(parts)
+    }
+
+    async fn carry_out(
+        &self,
+        fault: &Fault,
+        parts: &[Part<'_>],
+        led: &[String],
+        what: &str,
+    ) -> anyhow::Result<()> {
+        let kind = fault.kind;
+        let begins = Instant::now() + notice(kind).unwrap_or_default();
+        let ids = join_all(parts.iter().map(|part| self.request(fault, part))).await;
+        // If only some nodes have accepted it, it still has to end at those.
+        let accepted = parts.iter().zip(&ids);
+        let accepted =
+            Vec::from_iter(accepted.filter_map(|(it, id)| Some((it, (*id.as_ref().ok()?)?))));
+        let refusal = ids.into_iter().try_for_each(|id| id.map(drop));
+        if accepted.is_empty() {
+            return refusal;
+        }
+        sleep_until(begins).await;
+        let (at_ms, what) = (self.now_ms(), what.to_owned());
+        let id = self.notes.borrow().len().to_string();
+        let zones: Vec<String> = parts.iter().map(|part| part.node.name.clone()).collect();
+        let (effect, hurt) = (kind.effect(), zones.clone());
+        let begins = Note::FaultBegins { id: id.clone(), kind: effect, zones, what: what.clone() };
+        self.note(format!("begins: {what}"), begins);
+        self.say(&what);
+        let mut failover_ms = None;
+        let failover = async {
+            failover_ms = self.failover(led, &hurt, at_ms).await;
+            std::future::pending().await
+        };
+        let hits = tokio::select! {
+            hits = join_all(accepted.iter().map(|(part, id)| self.observe(kind, part, *id))) => hits,
+            never = failover => never,
+        };
+        self.note(format!("over: {what}"), Note::FaultEnds { id });
+        let hit = hits.iter().all(|hit| !matches!(hit, Ok(false)));
+        let until_ms = self.now_ms();
+        if hit || !self.stop.is_cancelled() {
+            let event = Injected { at_ms, until_ms, kind, what, hit, failover_ms, pause_ms: None };
+            self.events.borrow_mut().push(event);
+        }
+        hits.into_iter().try_for_each(|hit| hit.map(drop))?;
+        let end = match kind {
+            _ if !hit => "was not seen to be affected",
+            Kind::Wipe => "joined as a new node",
+            Kind::FlipBit => "detected the corruption",
+            Kind::Pause => "resumed",
+            _ if effect == FaultKind::Down => "restarted",
+            _ => "healed",
+        };
+        self.say(&format!("  {} {end}", names(parts.iter().map(|part| part.node))));
+        refusal
+    }
+
+    /// Returns the id of the fault, or for a wipe that of the node; `None` if the run was stopped first.
+    async fn request(&self, fault: &Fault, part: &Part<'_>) -> anyhow::Result<Option<u64>> {
+        let mut order = fault.order(part, self.stream.as_ref().map(ToString::to_string));
+        let is_healed = !matches!(fault.kind.effect(), FaultKind::Down | FaultKind::Paused);
+        let expires = if is_healed { part.lasts + GRACE } else { part.lasts };
+        order["for_ms"] = (expires.as_millis() as u64).into();
+        if let Some(after) = notice(fault.kind) {
+            order["after_ms"] = (after.as_millis() as u64).into();
+        }
+        let wiped = match fault.kind {
+            Kind::Wipe => Some(eventually(async || self.cluster.id(part.node).await).await?),
+            _ => None,
+        };
+        let until = Instant::now() + RECOVERY_LIMIT;
+        while !self.stop.is_cancelled() {
+            let Response { status, body, .. } =
+                self.cluster.inject(part.node, order.to_string()).await?;
+            match status {
+                200..300 => return wiped.or(body["id"].as_u64()).context("it has no ID").map(Some),
+                // The node is starting, or it destroys nothing until the other zones have caught up.
+                409 | 503 if Instant::now() < until => sleep(5 * POLL_PAUSE).await,
+                _ => bail!("{} refused it ({status}): {}", part.node.name, body["error"]),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits for the end of the fault at one node, and returns whether it hit.
+    async fn observe(&self, kind: Kind, part: &Part<'_>, id: u64) -> anyhow::Result<bool> {
+        let (node, end, mut hit) = (part.node, Instant::now() + part.lasts, false);
+        let symptom = match kind.effect() {
+            FaultKind::Down => Health::Gone,
+            FaultKind::Paused => Health::Silent,
+            _ => {
+                let lasting = async {
+                    while !hit && Instant::now() < end + GRACE {
+                        sleep(POLL_PAUSE).await;
+                        hit = self.cluster.has_hit(node, id).await;
+                    }
+                    sleep_until(end).await;
+                };
+                self.stop.run_until_cancelled(lasting).await;
+                // A node that does not respond has lost the fault with its process, or lets it expire.
+                let _ = self.cluster.heal(node, id).await;
+                return Ok(hit);
+            }
+        };
+        while !hit && Instant::now() < end + GRACE {
+            let patience = (part.lasts / 3).min(Duration::from_secs(2));
+            hit = node.port.health("/healthz", patience).await == symptom;
+            sleep(PROBE_PAUSE).await;
+        }
+        if self.stop.run_until_cancelled(sleep_until(end)).await.is_none() {
+            // A killed node accepts this only once its supervisor has restarted it.
+            while Instant::now() < end && !self.cluster.end_halt(node).await {
+                sleep(POLL_PAUSE).await;
+            }
+        }
+        node.wait_serving().await?;
+        if kind == Kind::Wipe {
+            eventually(async || {
+                ensure!(self.cluster.id(node).await? > id, "{} was not replaced", node.name);
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(hit)
+    }
+
+    /// Waits until the shards in `led` have closed or have leaders other than `hurt`.
+    async fn failover(&self, led: &[String], hurt: &[String], since_ms: u64) -> Option<u64> {
+        let is_new = |leader: &Option<String>| leader.as_ref().is_some_and(|it| !hurt.contains(it));
+        let is_over = |now: &Leaders| led.iter().filter_map(|shard| now.get(shard)).all(is_new);
+        let now = self.leaders.subscribe().wait_for(is_over).await.ok()?.clone();
+        let shards = match led.iter().filter(|shard| now.contains_key(*shard)).count() {
+            0 => return None,
+            1 => "1 shard".to_owned(),
+            count => format!("{count} shards"),
+        };
+        let took_ms = self.now_ms() - since_ms;
+        self.say(&format!("  {shards} had a new leader after {:.1} s", took_ms as f64 / 1000.0));
+        Some(took_ms)
+    }
+
+    async fn split(&self, led: &[String], what: &str) -> anyhow::Result<()> {
+        let (stream, shard) = self.stream.as_ref().zip(led.first()).context("there is no shard")?;
+        let (client, shard) =
+            (&self.cluster.client, ShardId::parse_lenient(shard).context("it has no ID")?);
+        let at_ms = self.now_ms();
+        self.say(what);
+        eventually(async || {
+            // The response may be lost in a fault, so only the shard map counts.
+            let requested = client.split_shard(stream, shard, None).await;
+            sleep(2 * POLL_PAUSE).await;
+            if client.describe_stream(stream).await?.map.open().any(|open| open.id == shard) {
+                requested?;
+                bail!("{shard} is still open");
+            }
+            Ok(())
+        })
+        .await?;
+        self.say(&format!("  {shard} was split"));
+        let (until_ms, kind, what) = (self.now_ms(), Kind::Split, what.to_owned());
+        let (failover_ms, pause_ms) = (None, None);
+        let event = Injected { at_ms, until_ms, kind, what, hit: true, failover_ms, pause_ms };
+        self.events.borrow_mut().push(event);
+        Ok(())
+    }
+
+    fn note(&self, what: String, note: Note) {
+        with(&self.history, |history| {
+            let (after, at) = (history.events().len(), history.age());
+            self.notes.borrow_mut().push(FaultNote { after, at, what });
+            history.note(note);
+        });
+    }
+}
+
+/// How long a fault is requested before it begins.
+fn notice(kind: Kind) -> Option<Duration> {
+    matches!(kind, Kind::Kill | Kind::KillTwo | Kind::Terminate | Kind::Pause).then_some(HALT_AFTER)
+}

@@ -1,0 +1,72 @@
+//! Follows who leads which shard, to aim faults, to narrate failovers, and for the lanes of the report.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::sync::watch::Sender;
+use tristream_checker::history::{Shared, with};
+use tristream_client::Onlooker;
+use tristream_client::domain::StreamName;
+use tristream_client::recording::Note;
+
+use crate::cluster::Cluster;
+
+const STATUS_PAUSE: Duration = Duration::from_millis(250);
+
+/// The name of each open shard's leader, if it has one.
+pub(crate) type Leaders = BTreeMap<String, Option<String>>;
+
+/// The shards that this node leads.
+pub(crate) fn led_by(leaders: &Leaders, node: &str) -> Vec<String> {
+    let led = leaders.iter().filter(|(_, leader)| leader.as_deref() == Some(node));
+    led.map(|(shard, _)| shard.clone()).collect()
+}
+
+/// Follows the shards of one stream, and notes their changes in the history.
+pub(crate) async fn of_stream(
+    cluster: &Cluster,
+    stream: &StreamName,
+    history: &Shared,
+    leaders: &Sender<Leaders>,
+) -> anyhow::Result<Infallible> {
+    let access = cluster.client.access().cloned();
+    let mut onlooker = Onlooker::connect_with(cluster.peers(), stream, access).await?;
+    onlooker.take_status(cluster.client.cluster_status().await?);
+    with(history, |history| history.note(onlooker.watching()));
+    let mut open = BTreeMap::<String, (u128, u128)>::new();
+    loop {
+        for note in onlooker.look().await.notes {
+            match &note {
+                Note::Map { opened } => {
+                    // A whole generation may pass between two looks, so the parents do not tell what has closed.
+                    for shard in opened {
+                        let (first, last) = (shard.range[0].parse()?, shard.range[1].parse()?);
+                        open.retain(|_, range| range.1 < first || last < range.0);
+                        open.insert(shard.shard.clone(), (first, last));
+                    }
+                    leaders.send_modify(|all| all.retain(|shard, _| open.contains_key(shard)));
+                }
+                Note::Leaders { leaders: new } => {
+                    leaders.send_modify(|all| all.extend(new.clone()))
+                }
+                _ => {}
+            }
+            with(history, |history| history.note(note));
+        }
+    }
+}
+
+/// Follows the shards of all streams, or the metadata group if there are none.
+pub(crate) async fn of_cluster(cluster: &Cluster, leaders: &Sender<Leaders>) -> Infallible {
+    loop {
+        if let Ok(status) = cluster.client.cluster_status().await {
+            let name = |id| Some(status.nodes.iter().find(|it| it.id == id)?.name().to_owned());
+            let groups = status.groups.iter();
+            let groups = groups.filter(|it| !it.stream.is_empty() || status.groups.len() == 1);
+            leaders
+                .send_replace(groups.map(|it| (it.group.to_string(), name(it.leader))).collect());
+        }
+        tokio::time::sleep(STATUS_PAUSE).await;
+    }
+}

@@ -1,0 +1,74 @@
+//! `tristream chaos`, `verify` and `report`: puts a running cluster under load and faults, and checks its promises.
+//!
+//! Invariants: it reaches the nodes only through their ports, and uses no stream but the one that it creates. The public
+//! items are shared with `tristream-lab`, and are not a stable API.
+//!
+//! | part | file |
+//! |---|---|
+//! | the commands | `command.rs`, `verify.rs`, `report.rs` |
+//! | the phases of a run, and its result | `run.rs`, `verdict.rs`, `pauses.rs` |
+//! | which fault comes when | `fault.rs`, `schedule.rs`, `script.rs`, `scenarios.rs` |
+//! | injecting faults, and observing their effects | `inject.rs`, `leaders.rs` |
+//! | producers, readers and reshards | `load.rs` |
+//! | calls to the nodes | `cluster.rs`, `port.rs` |
+
+mod cluster;
+mod command;
+mod fault;
+mod inject;
+mod leaders;
+pub mod load;
+mod pauses;
+mod port;
+pub mod report;
+mod run;
+mod scenarios;
+mod schedule;
+mod script;
+mod verdict;
+pub mod verify;
+
+use std::process::ExitCode;
+
+use futures::future::LocalBoxFuture;
+use tristream_cli::{NAME, screen};
+
+pub use cluster::Cluster;
+pub use command::minutes;
+pub use fault::Kind;
+pub use inject::Injected;
+pub use port::Port;
+pub use run::{Load, Run};
+pub use schedule::Plan;
+pub use script::Script;
+pub use verdict::{Count, Promise, Report};
+
+/// A command that checks promises, with its arguments.
+#[derive(Debug, clap::Subcommand)]
+#[non_exhaustive]
+pub enum Command {
+    /// Kill, pause and partition the nodes of a cluster under load, and check every record.
+    Chaos(Box<command::Arguments>),
+    /// Check the recordings of `put --history` and `tail --history`.
+    Verify(verify::Arguments),
+    /// Turn a recording into an HTML report.
+    Report(report::Arguments),
+}
+
+impl Command {
+    /// Runs the command. An error exits with 2, because 1 means a violation.
+    pub fn run(self) -> LocalBoxFuture<'static, ExitCode> {
+        Box::pin(async move {
+            let code = |is_clean: bool| ExitCode::from(u8::from(!is_clean));
+            let ended = match self {
+                Command::Chaos(arguments) => Box::pin(command::run(&arguments)).await,
+                Command::Verify(arguments) => verify::run(&arguments).map(code),
+                Command::Report(arguments) => report::run(&arguments).map(code),
+            };
+            ended.unwrap_or_else(|error| {
+                screen::say(format!("{NAME}: {error:#}"));
+                ExitCode::from(2)
+            })
+        })
+    }
+}

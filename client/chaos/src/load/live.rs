@@ -1,0 +1,146 @@
+//! Readers that follow a stream during a run, while it grows and is resharded.
+//!
+//! Invariant: as in the KCL, a shard is read once all of its parents have been read to their ends.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::Context;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tristream_checker::history::{Event, Shared, Stored, with};
+use tristream_client::domain::{Retry, StreamName};
+use tristream_client::{Client, Start};
+
+use super::native;
+use super::reading::{Page, oldest, shards};
+use crate::port::{Port, operation};
+
+/// Between two calls for a shard.
+const PAUSE: Duration = Duration::from_millis(100);
+/// A reader of more shards calls less often, so that it does not saturate the nodes.
+const SHARDS_PER_PAUSE: usize = 32;
+/// The name of the reader that polls with GetRecords.
+pub const LIVE: &str = "live";
+const NATIVE: &str = "live-native";
+
+/// Readers at work.
+pub struct Live(JoinSet<anyhow::Result<()>>);
+
+impl Live {
+    pub(crate) const READERS: [&str; 2] = [LIVE, NATIVE];
+
+    /// Begins to poll at the oldest records of a stream that has not been resharded.
+    pub async fn start(
+        ports: impl IntoIterator<Item: Into<Port>>,
+        stream: &str,
+        history: &Shared,
+    ) -> anyhow::Result<Live> {
+        let ports: Vec<Port> = ports.into_iter().map(Into::into).collect();
+        let roots = shards(ports.first().context("there is no node")?, stream).await?;
+        let pause = PAUSE * u32::try_from(roots.len().div_ceil(SHARDS_PER_PAUSE))?;
+        let poller = Poller { ports, stream: stream.to_owned(), pause, history: history.clone() };
+        let mut readers = JoinSet::new();
+        readers.spawn(poller.run(roots.into_iter().map(|root| root.shard).collect()));
+        Ok(Live(readers))
+    }
+
+    /// Adds a reader to which the nodes push the records.
+    pub(crate) async fn add_native(
+        &mut self,
+        client: &Client,
+        stream: &StreamName,
+        history: &Shared,
+    ) -> anyhow::Result<()> {
+        let mut consumer = client.consumer(stream, Start::TrimHorizon).await?;
+        let history = history.clone();
+        self.0.spawn(async move {
+            loop {
+                match consumer.next().await.context("the stream has ended")? {
+                    Err(error) if error.retry() == Retry::Never => return Err(error.into()),
+                    Err(_) => sleep(PAUSE).await,
+                    Ok(event) => {
+                        for record in event.records {
+                            let position = native::position(record.sequence_number)?;
+                            let key = record.partition_key.as_str().to_owned();
+                            let stored = Stored { position, key, data: record.data };
+                            with(&history, |history| history.push(Event::Read(NATIVE, stored)));
+                        }
+                    }
+                }
+            }
+        });
+        Ok(())
+    }
+
+    /// Stops the readers. Fails if one got a response that cannot be right.
+    pub async fn stop(&mut self) -> anyhow::Result<()> {
+        self.0.abort_all();
+        while let Some(ended) = self.0.join_next().await {
+            if !ended.as_ref().is_err_and(|error| error.is_cancelled()) {
+                ended?.context("a live reader failed")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+struct Poller {
+    ports: Vec<Port>,
+    stream: String,
+    pause: Duration,
+    history: Shared,
+}
+
+impl Poller {
+    async fn run(self, roots: Vec<String>) -> anyhow::Result<()> {
+        let mut readers: FuturesUnordered<_> =
+            roots.into_iter().enumerate().map(|(turn, root)| self.follow(root, turn)).collect();
+        let mut ended = BTreeSet::new();
+        while let Some(end) = readers.next().await {
+            let (shard, children) = end?;
+            ended.insert(shard);
+            for (child, parents) in children {
+                if parents.iter().all(|parent| ended.contains(parent)) {
+                    readers.push(self.follow(child, ended.len()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a shard to its end, and returns its children. An iterator is valid at every node, so the reader moves on to
+    /// the next node whenever it gets no records.
+    async fn follow(
+        &self,
+        shard: String,
+        mut turn: usize,
+    ) -> anyhow::Result<(String, BTreeMap<String, Vec<String>>)> {
+        let mut iterator = None;
+        loop {
+            let port = &self.ports[turn % self.ports.len()];
+            if iterator.is_none() {
+                iterator = oldest(port, &self.stream, &shard).await.ok();
+            }
+            let mut records = Vec::new();
+            if iterator.is_some()
+                && let request = json!({"ShardIterator": iterator})
+                && let Ok(response) = port.kinesis(operation("GetRecords"), &request).await
+                && response.status == 200
+            {
+                let children;
+                Page { records, next: iterator, children } = Page::parse(&shard, &response.body)?;
+                let events = records.iter().map(|record| Event::Read(LIVE, record.clone()));
+                with(&self.history, |history| events.for_each(|event| history.push(event)));
+                if iterator.is_none() {
+                    return Ok((shard, children));
+                }
+            }
+            turn += usize::from(records.is_empty());
+            sleep(self.pause).await;
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Reads a stream over the Kinesis API, through all generations of its shards.
+//!
+//! Invariant: the history has every record in the order in which its reader got it. Does not judge records, but fails
+//! if a response names other children than ListShards does, or if a closed shard has no end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use tristream_checker::history::{Event, ShardSeen, Shared, Stored, with};
+use tristream_client::domain::HashKeyRange;
+
+use super::position;
+use crate::port::{Port, Response, operation};
+
+/// How many empty responses in a row a node may give while it says that there is more, or that it may be stale.
+const EMPTY_PAGES_MAX: u32 = 500;
+const EMPTY_PAUSE: Duration = Duration::from_millis(20);
+const FAILURES_MAX: u32 = 3;
+/// Enough to outlast the 5 s for which a full page blocks its shard, after each of several readers.
+const THROTTLES_MAX: u32 = 240;
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// A response of GetRecords.
+pub(super) struct Page {
+    pub(super) records: Vec<Stored>,
+    /// `None` at the end of a closed shard.
+    pub(super) next: Option<String>,
+    /// The shard's children, each with its parents.
+    pub(super) children: BTreeMap<String, Vec<String>>,
+}
+
+impl Page {
+    pub(super) fn parse(shard: &str, body: &Value) -> anyhow::Result<Page> {
+        let record = |record: &Value| {
+            Ok(Stored {
+                position: position(shard, &text(record, "SequenceNumber")?)?,
+                key: text(record, "PartitionKey")?,
+                data: STANDARD.decode(text(record, "Data")?)?.into(),
+            })
+        };
+        let child = |child: &Value| {
+            Ok((text(child, "ShardId")?, serde_json::from_value(child["ParentShards"].clone())?))
+        };
+        ensure!(body["Records"].is_array(), "the response has no Records");
+        Ok(Page {
+            records: list(body, "Records").iter().map(record).collect::<anyhow::Result<_>>()?,
+            next: text(body, "NextShardIterator").ok(),
+            children: list(body, "ChildShards").iter().map(child).collect::<anyhow::Result<_>>()?,
+        })
+    }
+}
+
+fn text(object: &Value, name: &str) -> anyhow::Result<String> {
+    object[name].as_str().map(str::to_owned).with_context(|| format!("the response has no {name}"))
+}
+
+fn list<'a>(object: &'a Value, name: &str) -> &'a [Value] {
+    object[name].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Calls an operation, and retries as an SDK does.
+async fn call(port: &Port, name: &str, body: Value) -> anyhow::Result<Response> {
+    let (mut failures, mut throttles) = (0, 0);
+    loop {
+        let (is_final, error) = match port.kinesis(operation(name), &body).await {
+            Ok(response) if response.status == 200 => return Ok(response),
+            Ok(Response { status, body, .. }) => (status < 500, anyhow!("{status} {body}")),
+            Err(error) => (false, error),
+        };
+        match error.to_string().contains("ExceededException") {
+            true => throttles += 1,
+            false => failures += if is_final { FAILURES_MAX } else { 1 },
+        }
+        ensure!(failures < FAILURES_MAX && throttles < THROTTLES_MAX, "{name} failed: {error:#}");
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+pub(crate) async fn is_active(port: &Port, stream: &str) -> anyhow::Result<bool> {
+    let summary = call(port, "DescribeStreamSummary", json!({"StreamName": stream})).await?;
+    Ok(summary.body["StreamDescriptionSummary"]["StreamStatus"] == "ACTIVE")
+}
+
+/// An iterator at the oldest record.
+pub(super) async fn oldest(port: &Port, stream: &str, shard: &str) -> anyhow::Result<String> {
+    let body = json!({"StreamName": stream, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON"});
+    text(&call(port, "GetShardIterator", body).await?.body, "ShardIterator")
+}
+
+/// All shards that the node lists, parents before children.
+pub(super) async fn shards(port: &Port, stream: &str) -> anyhow::Result<Vec<ShardSeen>> {
+    let (mut request, mut seen) = (json!({"StreamName": stream}), Vec::new());
+    loop {
+        let page = call(port, "ListShards", request).await?.body;
+        for shard in list(&page, "Shards") {
+            let key = |name| anyhow::Ok(text(&shard["HashKeyRange"], name)?.parse()?);
+            let parents = ["ParentShardId", "AdjacentParentShardId"];
+            seen.push(ShardSeen {
+                shard: text(shard, "ShardId")?,
+                range: HashKeyRange { first: key("StartingHashKey")?, last: key("EndingHashKey")? },
+                parents: parents.iter().flat_map(|name| text(shard, name)).collect(),
+                open: shard["SequenceNumberRange"]["EndingSequenceNumber"].is_null(),
+            });
+        }
+        let Ok(token) = text(&page, "NextToken") else { break };
+        ensure!(!list(&page, "Shards").is_empty(), "an empty page of ListShards has a NextToken");
+        request = json!({"NextToken": token});
+    }
+    seen.sort_by(|one, other| one.shard.cmp(&other.shard));
+    Ok(seen)
+}
+
+/// Reads the whole stream from one node after the last put. The history gets the records once all are read.
+pub async fn read_all(
+    port: &Port,
+    stream: &str,
+    reader: &'static str,
+    history: &Shared,
+) -> anyhow::Result<()> {
+    let map = shards(port, stream).await?;
+    let mut events = vec![Event::Map(map.clone())];
+    for shard in &map {
+        let children = map.iter().filter(|other| other.parents.contains(&shard.shard));
+        let children = children.map(|child| &child.shard).collect();
+        let records = read_shard(port, stream, shard, children).await;
+        let records = records.with_context(|| format!("{reader} cannot read {}", shard.shard))?;
+        events.extend(records.into_iter().map(|record| Event::Read(reader, record)));
+        events.push(Event::ReadAll(reader, shard.shard.clone()));
+    }
+    with(history, |history| events.into_iter().for_each(|event| history.push(event)));
+    Ok(())
+}
+
+async fn read_shard(
+    port: &Port,
+    stream: &str,
+    shard: &ShardSeen,
+    children: BTreeSet<&String>,
+) -> anyhow::Result<Vec<Stored>> {
+    let mut iterator = oldest(port, stream, &shard.shard).await?;
+    let (mut records, mut empty) = (Vec::new(), 0);
+    loop {
+        let response = call(port, "GetRecords", json!({"ShardIterator": iterator})).await?;
+        let page = Page::parse(&shard.shard, &response.body)?;
+        empty = if page.records.is_empty() { empty + 1 } else { 0 };
+        records.extend(page.records);
+        let Some(next) = page.next else {
+            ensure!(!shard.open, "an open shard ends");
+            let named: BTreeSet<&String> = page.children.keys().collect();
+            ensure!(named == children, "its end names {named:?}, and ListShards {children:?}");
+            return Ok(records);
+        };
+        iterator = next;
+        if empty > 0 {
+            let behind = &response.body["MillisBehindLatest"];
+            if shard.open && behind == 0 && !response.is_stale {
+                return Ok(records);
+            }
+            ensure!(empty <= EMPTY_PAGES_MAX, "{empty} empty responses, {behind} ms behind");
+            sleep(EMPTY_PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Measures pauses: times in which a put waited and its shard acknowledged nothing. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tristream_checker::history::{Event, History};
+
+/// The start and the end of each pause, in milliseconds.
+pub(crate) struct Pauses(BTreeSet<(u64, u64)>);
+
+impl Pauses {
+    pub(crate) fn of(history: &History) -> Pauses {
+        let (mut pauses, mut acks) = (BTreeSet::new(), BTreeMap::<&str, Vec<u64>>::new());
+        // A producer waits from its first call after an acknowledgment, through all calls that fail.
+        let mut waiting = BTreeMap::new();
+        let mut since = vec![0; history.intents().len()];
+        for (at, event) in history.timed() {
+            let at = at.as_millis() as u64;
+            match event {
+                Event::Sent(id) => since[id.0] = *waiting.entry(history.sender(*id)).or_insert(at),
+                Event::Acked(id, position) => {
+                    waiting.remove(history.sender(*id));
+                    let (acks, mut from) = (acks.entry(&position.shard).or_default(), since[id.0]);
+                    acks.push(at);
+                    for to in &acks[acks.partition_point(|ack| *ack <= from)..] {
+                        pauses.insert((std::mem::replace(&mut from, *to), *to));
+                    }
+                }
+                _ => {}
+            }
+        }
+        // The cluster never acknowledged anything again.
+        let last = acks.values().filter_map(|acks| acks.last()).max().copied().unwrap_or_default();
+        let failed =
+            history.timed().filter(|it| matches!(it.1, Event::Unknown(_) | Event::Refused(_)));
+        pauses.extend(failed.last().map(|(at, _)| (last, last.max(at.as_millis() as u64))));
+        Pauses(pauses)
+    }
+
+    /// The longest pause that overlaps a fault, without the part before the fault.
+    pub(crate) fn longest(&self, begin: u64, end: u64) -> u64 {
+        let begun = self.0.range(..=(end, u64::MAX));
+        begun.map(|(from, to)| to.saturating_sub(begin.max(*from))).max().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::load::position;
+
+    #[test]
+    fn a_pause_spans_failed_calls_but_not_idle_time() {
+        let mut history = History::new();
+        let calls =
+            [(0, 10, true), (5_000, 5_400, false), (5_450, 5_900, true), (7_000, 9_000, false)];
+        for (sent, ended, is_acked) in calls {
+            let id = history.intend(None, sent.to_string());
+            let acked = Event::Acked(id, position("s", "1").unwrap());
+            let outcome = if is_acked { acked } else { Event::Unknown(id) };
+            for (at, event) in [(sent, Event::Sent(id)), (ended, outcome)] {
+                history.push_from(Default::default(), Duration::from_millis(at), event);
+            }
+        }
+        let faults = [(0, 4_000), (4_900, 5_100), (5_500, 5_600), (7_000, 7_100)];
+        let pauses = faults.map(|(begin, end)| Pauses::of(&history).longest(begin, end));
+        assert_eq!(pauses, [10, 900, 400, 2_000]);
+    }
+}

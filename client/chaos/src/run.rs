@@ -1,0 +1,265 @@
+//! The phases of a run: it creates a stream, starts the clients, injects faults, waits for the recovery, and reads
+//! everything back.
+//!
+//! Invariants: every wait has a limit. From the first fault on, an error is noted in the report and the run goes on to its
+//! verdict. A stream is deleted only if this run has created it.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use futures::future::{join_all, try_join_all};
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+use tristream_checker::history::{Shared, with};
+use tristream_checker::recording::FaultNote;
+use tristream_client::domain::StreamName;
+use tristream_client::recording::Note;
+
+use crate::cluster::{Cluster, Node, RECOVERY_LIMIT, eventually, zones};
+use crate::inject::Injected;
+use crate::leaders::{self, Leaders};
+use crate::load::live::Live;
+use crate::load::producers::{Pace, Producers};
+use crate::load::{PutClient, reading, reshards};
+use crate::schedule::Plan;
+use crate::verdict::Report;
+
+/// Records that each producer puts on average before the first fault, and after the last.
+const ACKS_BEFORE: usize = 10;
+const ACKS_AFTER: usize = 40;
+/// Each reading stays in memory.
+const READERS_PER_ZONE: usize = 2;
+/// Reading back may take this much longer than the faults did.
+const READING_LIMIT: Duration = Duration::from_secs(300);
+
+/// The stream of a run, its clients, and the files for what they saw.
+#[non_exhaustive]
+pub struct Load {
+    /// A stream that does not exist yet.
+    pub stream: StreamName,
+    /// Its shards at the beginning.
+    pub shards: u16,
+    /// How fast the producers write.
+    pub pace: Pace,
+    /// The shortest time between two reshards, if there are any.
+    pub reshard_pause: Option<Duration>,
+    /// The file for the recording.
+    pub history: PathBuf,
+    /// Whether to keep it after a clean run.
+    pub keeps_history: bool,
+    /// The file for the HTML report; by default beside the recording.
+    pub report: Option<PathBuf>,
+    /// The command line that repeats the run.
+    pub command: String,
+}
+
+impl Load {
+    /// Four shards that are resharded every few seconds, and a pace that stays within the quota of one shard.
+    pub fn new(stream: StreamName, history: PathBuf, command: String) -> Load {
+        let pace = Pace { batch_max: 10, pause: Duration::from_millis(40), again: false };
+        let (reshard_pause, keeps_history) = (Some(Duration::from_secs(1)), false);
+        Load {
+            stream,
+            shards: 4,
+            pace,
+            reshard_pause,
+            history,
+            keeps_history,
+            report: None,
+            command,
+        }
+    }
+}
+
+/// One run against a cluster.
+pub struct Run<'a> {
+    pub(crate) cluster: &'a Cluster,
+    plan: Plan,
+    pub(crate) seed: u64,
+    length: Duration,
+    narrate: &'a dyn Fn(&str),
+    /// Ends the faults early. The rest of the run still follows.
+    pub(crate) stop: CancellationToken,
+    pub(crate) stream: Option<StreamName>,
+    pub(crate) history: Shared,
+    pub(crate) leaders: watch::Sender<Leaders>,
+    pub(crate) notes: RefCell<Vec<FaultNote>>,
+    pub(crate) events: RefCell<Vec<Injected>>,
+}
+
+impl<'a> Run<'a> {
+    /// A run that completes one round of the plan, and repeats it until `length` has passed.
+    pub fn new(
+        cluster: &'a Cluster,
+        plan: Plan,
+        seed: u64,
+        length: Duration,
+        narrate: &'a dyn Fn(&str),
+    ) -> Run<'a> {
+        let (stop, stream, history, leaders, notes, events) = Default::default();
+        Run { cluster, plan, seed, length, narrate, stop, stream, history, leaders, notes, events }
+    }
+
+    /// Injects the faults without any load, and returns as soon as the last one is over.
+    pub async fn faults_only(&self) -> Report {
+        tokio::select! {
+            report = Box::pin(self.faults()) => report,
+            never = leaders::of_cluster(self.cluster, &self.leaders) => match never {},
+        }
+    }
+
+    /// Injects the faults while these clients write. An error means that no fault was injected.
+    pub async fn under_load(
+        mut self,
+        load: &Load,
+        clients: Vec<(String, Box<dyn PutClient>)>,
+    ) -> anyhow::Result<Report> {
+        let (client, stream) = (&self.cluster.client, &load.stream);
+        let created = client.create_stream(stream, Some(load.shards.into())).await;
+        created.with_context(|| format!("cannot create the stream {stream}"))?;
+        self.stream = Some(stream.clone());
+        let ran = tokio::select! {
+            ran = Box::pin(self.phases(load, clients)) => ran,
+            Err(error) = leaders::of_stream(self.cluster, stream, &self.history, &self.leaders) => {
+                Err(error)
+            }
+        };
+        let is_evidence = ran.as_ref().is_ok_and(Report::has_unexplained_violation);
+        let deleted = match is_evidence {
+            true => Err(anyhow!("it shows a violation")),
+            false => client.delete_stream(stream).await.map_err(Into::into),
+        };
+        if let Err(why) = deleted {
+            self.say(&format!(
+                "the stream remains ({why}): see `tristream stream delete {stream}`"
+            ));
+        }
+        ran.context("no fault was injected")
+    }
+
+    async fn phases(
+        &self,
+        load: &Load,
+        clients: Vec<(String, Box<dyn PutClient>)>,
+    ) -> anyhow::Result<Report> {
+        let Run { cluster, history, seed, .. } = self;
+        let (name, count) = (load.stream.to_string(), clients.len());
+        self.wait_active(&name).await?;
+        let mut live = Live::start(cluster.ports(), &name, history).await?;
+        live.add_native(&cluster.new_client()?, &load.stream, history).await?;
+        let mut producers = Producers::start(clients, &name, *seed, load.pace, history);
+        producers.wait_acks(ACKS_BEFORE * count, 2 * RECOVERY_LIMIT).await?;
+        self.say(&format!("{count} producers and 2 readers use the new stream {name}"));
+        self.enter("faults");
+        let mut report = tokio::select! {
+            report = Box::pin(self.faults()) => report,
+            never = reshards::run(self, load) => match never {},
+        };
+        self.enter("calm");
+        let recovered = async {
+            self.recover().await?;
+            producers.wait_acks(ACKS_AFTER * count, RECOVERY_LIMIT).await
+        };
+        let recovered = recovered.await;
+        let stopped = [producers.stop().await.map(drop), live.stop().await];
+        report.failures.extend(stopped.into_iter().filter_map(failure));
+        report.errors = producers.complaints().len();
+        with(history, |history| Live::READERS.map(|reader| history.reader_ends(reader)));
+        let recovered = recovered.and(self.wait_active(&name).await);
+        self.enter("reading back");
+        let read = Box::pin(self.read_back(&name)).await;
+        let is_read = read.is_ok();
+        report.not_healed = failure(recovered.and(read));
+        self.say("checking every record");
+        report.judge(self, load, is_read);
+        Ok(report)
+    }
+
+    async fn faults(&self) -> Report {
+        let begun = Instant::now();
+        let ended = self.rounds(begun + self.length).await;
+        let mut report = Report::new(self.seed, self.cluster.durability, self.events.take());
+        report.storm_ms = begun.elapsed().as_millis();
+        report.interrupted = self.stop.is_cancelled();
+        report.failures.extend(failure(ended));
+        report
+    }
+
+    async fn rounds(&self, until: Instant) -> anyhow::Result<()> {
+        let (mut rng, mut is_first) = (SmallRng::seed_from_u64(self.seed), true);
+        loop {
+            for step in self.plan.round(&mut rng, &self.cluster.nodes, is_first) {
+                if self.stop.is_cancelled() || !is_first && Instant::now() >= until {
+                    return Ok(());
+                }
+                if matches!(self.plan, Plan::Script(_)) && !self.events.borrow().is_empty() {
+                    self.cluster.wait_whole().await?;
+                }
+                // An error must not drop the other faults before they are healed.
+                let ended = join_all(step.iter().map(|fault| self.inject(fault))).await;
+                ended.into_iter().collect::<anyhow::Result<()>>()?;
+            }
+            is_first = false;
+        }
+    }
+
+    pub(crate) async fn recover(&self) -> anyhow::Result<()> {
+        self.say("the faults are over; waiting for every replica to catch up");
+        try_join_all(self.cluster.nodes.iter().map(Node::wait_ready)).await?;
+        self.cluster.wait_whole().await.map(drop)
+    }
+
+    /// Waits until every node says that the stream is active.
+    async fn wait_active(&self, stream: &str) -> anyhow::Result<()> {
+        for Node { name, port, .. } in &self.cluster.nodes {
+            eventually(async || {
+                ensure!(
+                    reading::is_active(port, stream).await?,
+                    "{stream} is not active at {name}"
+                );
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn read_back(&self, stream: &str) -> anyhow::Result<()> {
+        let nodes = zones(&self.cluster.nodes).into_iter();
+        let nodes: Vec<&Node> = nodes.flat_map(|zone| zone.iter().take(READERS_PER_ZONE)).collect();
+        self.say(&format!("reading everything back from each of {} nodes", nodes.len()));
+        if !self.cluster.durability.is_full() {
+            // The last records were acknowledged before their commit, and are not lost if they are still on their way.
+            self.cluster.wait_committed(stream).await?;
+        }
+        let readings = nodes.into_iter().map(|node| async move {
+            let reader: &'static str = node.name.clone().leak();
+            let read = reading::read_all(&node.port, stream, reader, &self.history);
+            let read = timeout(READING_LIMIT + self.length, read).await;
+            with(&self.history, |history| history.reader_ends(reader));
+            read.with_context(|| format!("{reader} was not read in time")).flatten()
+        });
+        join_all(readings).await.into_iter().collect()
+    }
+
+    fn enter(&self, phase: &str) {
+        with(&self.history, |history| history.note(Note::Phase { name: phase.to_owned() }));
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        with(&self.history, |history| history.age().as_millis() as u64)
+    }
+
+    pub(crate) fn say(&self, words: &str) {
+        (self.narrate)(&format!("{:>5.1} s: {words}", self.now_ms() as f64 / 1000.0));
+    }
+}
+
+pub(crate) fn failure(outcome: anyhow::Result<()>) -> Option<String> {
+    outcome.err().map(|error| format!("{error:#}"))
+}
