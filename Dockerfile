@@ -23,6 +23,10 @@ RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
     && install -D target/*/tristream /out/tristream
 
 FROM debian:bookworm-slim AS runtime
+# For docker-compose.yml: HAProxy is its one endpoint, and the lessons in its shell use curl.
+RUN apt-get update \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends curl haproxy \
+    && rm -rf /var/lib/apt/lists/* /var/cache/apt
 RUN useradd --system --uid 10001 --user-group --create-home --home-dir /var/lib/tristream tristream \
     && chmod 700 /var/lib/tristream \
     && install -d -o tristream -g tristream -m 700 /var/lib/tristream-tls /var/lib/tristream-secrets \
@@ -39,8 +43,8 @@ ENV TRISTREAM_DATA_DIR=/var/lib/tristream
 # container cannot inject faults without a token. The peer ports of `up` stay on loopback.
 ENV TRISTREAM_UP_LISTEN=0.0.0.0
 ENV TRISTREAM_UP_DIR=/var/lib/tristream/tristream-data
-EXPOSE 4567 5567 6567
-# Healthy means that the node serves requests and has the streams of TRISTREAM_STREAMS. The image has no curl.
+EXPOSE 4560 4567 5567 6567
+# Healthy means that the node serves requests and has the streams of TRISTREAM_STREAMS.
 HEALTHCHECK --interval=3s --timeout=3s --start-period=20s --retries=5 CMD ["bash", "-c", \
     "exec 3<>/dev/tcp/127.0.0.1/4567 && printf 'GET /readyz HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [ \"$status\" = 200 ]"]
 ENTRYPOINT ["tristream"]

@@ -1,8 +1,11 @@
-# Three nodes, one per availability zone, and two workers. `docker compose up -d` (or docker-compose 1.29), then
-# `aws --endpoint-url http://127.0.0.1:4567 kinesis list-streams`. Every node answers every request.
+# Three nodes, one per availability zone, one endpoint for all of them, and two workers. docker-compose 1.29 works too.
 #
-# Only the Kinesis ports (4567 to 4569) and their TLS ports (6567 to 6569) are published. Peers
-# and native clients use the private network (`docker compose exec az-a tristream put ...`).
+#   TRISTREAM_ENABLE_FAULTS=1 docker compose up -d
+#   docker compose run --rm chaos     injects faults, checks the guarantees, and writes a report into ./reports
+#   docker compose run --rm shell     opens a shell with the `tristream` command
+#
+# Applications and browsers use http://127.0.0.1:4560, which survives the loss of a node. Ports 4567 to 4569, and 6567 to
+# 6569 for TLS, reach one node each. Peers and native clients use the private network.
 
 x-node: &node
   image: tristream:latest
@@ -20,6 +23,11 @@ x-environment: &environment
   TRISTREAM_JOIN: "1"
   TRISTREAM_KINESIS_LISTEN: 0.0.0.0:4567
   TRISTREAM_PEER_LISTEN: 0.0.0.0:5567
+  # The service `endpoint` connects here, and passes on each caller's address with the PROXY protocol.
+  TRISTREAM_PROXY_LISTEN: 0.0.0.0:4560
+  TRISTREAM_PROXY_FROM: endpoint
+  # The base of the links that commands print.
+  TRISTREAM_PUBLIC_URL: "http://127.0.0.1:${TRISTREAM_ENDPOINT_PORT:-4560}"
   # The first node to start generates a certificate for all three. Clients must trust ca.pem in this directory.
   TRISTREAM_TLS_LISTEN: 0.0.0.0:6567
   TRISTREAM_TLS_DIR: /var/lib/tristream-tls
@@ -33,8 +41,35 @@ x-environment: &environment
   # and the root key are then in this directory.
   TRISTREAM_SECURE: "${TRISTREAM_SECURE:-}"
   TRISTREAM_SECRETS: /var/lib/tristream-secrets
+  # Off by default. A fault needs the token, which the first node generates: see docs/guides/faults.md.
+  TRISTREAM_ENABLE_FAULTS: "${TRISTREAM_ENABLE_FAULTS:-}"
+  TRISTREAM_FAULT_TOKEN_FILE: /var/lib/tristream-secrets/fault-token
+  # Every level but the default can lose acknowledged records: see docs/guides/durability.md.
+  TRISTREAM_DURABILITY: "${TRISTREAM_DURABILITY:-}"
+  TRISTREAM_QUOTAS: "${TRISTREAM_QUOTAS:-}"
   # For `docker compose exec az-a tristream put ...`: any living node will do.
   TRISTREAM_ENDPOINTS: az-a:5567,az-b:5567,az-c:5567
+
+# For `docker compose run`. These have no `depends_on`, which would recreate the nodes without the variables of `up`.
+x-tool: &tool
+  image: tristream:latest
+  profiles: [tools]
+  init: true
+  networks: [cluster]
+  healthcheck: { disable: true }
+  # `as-owner` switches to the user who owns this directory on the host.
+  user: root
+  working_dir: /checkout
+  environment:
+    TRISTREAM_ENDPOINTS: az-a:5567,az-b:5567,az-c:5567
+    TRISTREAM_SECRETS: /var/lib/tristream-secrets
+    TRISTREAM_FAULT_TOKEN_FILE: /var/lib/tristream-secrets/fault-token
+    TRISTREAM_PUBLIC_URL: "http://127.0.0.1:${TRISTREAM_ENDPOINT_PORT:-4560}"
+    TRISTREAM_REPORT_DIR: reports
+    AWS_ENDPOINT_URL_KINESIS: http://endpoint:4560
+  volumes:
+    - .:/checkout
+    - secrets:/var/lib/tristream-secrets:ro
 
 services:
   az-a:
@@ -72,6 +107,14 @@ services:
       - tls:/var/lib/tristream-tls
       - secrets:/var/lib/tristream-secrets
       - worker-key:/var/lib/tristream-secrets/worker
+  endpoint:
+    <<: *node
+    entrypoint: [haproxy, -db, -f, /etc/tristream/haproxy.cfg]
+    healthcheck:
+      test: [CMD, curl, --fail, --silent, --noproxy, "*", "http://127.0.0.1:4560/readyz?node"]
+    ports: ["127.0.0.1:${TRISTREAM_ENDPOINT_PORT:-4560}:4560"]
+    volumes:
+      - ./deploy:/etc/tristream:ro
   worker-1: &worker
     <<: *node
     command: [worker]
@@ -86,6 +129,13 @@ services:
       - worker-key:/var/lib/tristream-secrets/worker:ro
       - buckets:/var/lib/tristream-buckets
   worker-2: *worker
+  chaos:
+    <<: *tool
+    entrypoint: [sh, deploy/as-owner, tristream, chaos]
+  shell:
+    <<: *tool
+    entrypoint: [sh, deploy/as-owner]
+    command: [bash]
 
 networks:
   cluster:

@@ -14,15 +14,19 @@ use super::running::{run, script_of};
 
 const FOLDER: &str = "docs/guides/lessons";
 const HELD: &str = "Every tested promise held";
-/// What a lesson prints, its picture, and words in that.
-type Teaches = (&'static str, &'static str, &'static [&'static str]);
+/// What a lesson prints, its picture if it has one, and words in that.
+type Teaches = (&'static [&'static str], Option<&'static str>, &'static [&'static str]);
 const LESSONS: [Teaches; 6] = [
-    ("ON DISK AT THE ACK", "acks.svg", &[HELD, "3 records", "cut off"]),
-    (HELD, "failover.svg", &["az-a", "cut off", "class=\"zone"]),
-    ("each number is in its place", "split.svg", &[HELD]),
-    ("4 attempts, 2 records", "retries.svg", &[HELD, "down"]),
-    ("exit status 1", "bug.svg", &["missing", "too early", "slow disk"]),
-    ("all nodes have every replica", "replace.svg", &[HELD, "no answer", "copying"]),
+    (&["ON DISK AT THE ACK"], Some("acks.svg"), &[HELD, "3 records", "cut off"]),
+    (&[HELD], Some("failover.svg"), &["az-a", "cut off", "class=\"zone"]),
+    (&["each number is in its place"], Some("split.svg"), &[HELD]),
+    (
+        &["4 attempts, 2 records", "no response", "before the retry: 3", "after the retry: 3"],
+        None,
+        &[],
+    ),
+    (&["exit status 1"], Some("bug.svg"), &["missing", "too early", "slow disk"]),
+    (&["all nodes have every replica"], Some("replace.svg"), &[HELD, "no answer", "copying"]),
 ];
 
 #[tokio::test]
@@ -49,7 +53,8 @@ async fn take(lesson: &Page, (says, picture, shows): Teaches, redraw: bool) -> a
     let script = script_of(lesson, is_script).with_context(|| format!("{name} has no block"))?;
     let printed = run(&format!("{ports}\n{script}"), &cluster, None, folder.path()).await;
     let printed = printed.with_context(|| cluster.last_words())?;
-    ensure!(printed.contains(says), "{name} does not print {says:?}");
+    ensure!(says.iter().all(|words| printed.contains(words)), "{name} does not print {says:?}");
+    let Some(picture) = picture else { return cluster.kill_all().await };
     ensure!(lesson.text.contains(&format!("]({picture})")), "{name} does not show {picture}");
     let drawn = std::fs::read_to_string(folder.path().join(picture))?;
     ensure!(shows.iter().all(|words| drawn.contains(words)), "not all of {shows:?} in {drawn}");

@@ -20,6 +20,9 @@ pub(super) fn environment(cluster: &Cluster, zone: &str) -> anyhow::Result<Vec<(
         ("/var/lib/tristream", dir(zone)),
         ("0.0.0.0:4567", cluster.kinesis(zone)?),
         ("0.0.0.0:5567", cluster.peer(zone)?),
+        ("0.0.0.0:4560", "127.0.0.1:0".to_owned()),
+        ("FROM: endpoint", "FROM: 127.0.0.1".to_owned()),
+        ("127.0.0.1:${TRISTREAM_ENDPOINT_PORT:-4560}", cluster.kinesis(zone)?),
         ("0.0.0.0:6567", "127.0.0.1:0".to_owned()),
     ] {
         text = text.replace(theirs, &ours);
