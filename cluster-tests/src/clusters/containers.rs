@@ -28,6 +28,14 @@ pub struct Containers {
 impl Containers {
     /// Builds the image if asked to, and starts three nodes on empty volumes; waits until their health checks pass.
     pub async fn start(builds: bool) -> anyhow::Result<Containers> {
+        Containers::start_with(builds, &[]).await
+    }
+
+    /// The same, with variables for the compose file.
+    pub async fn start_with(
+        builds: bool,
+        variables: &[(&str, &str)],
+    ) -> anyhow::Result<Containers> {
         let compose = compose().await?;
         if builds {
             build().await?;
@@ -35,7 +43,7 @@ impl Containers {
         let containers =
             Containers { compose, project: format!("tristream-walk-{}", std::process::id()) };
         let mut up = containers.compose(&["up", "-d", "--no-build"]);
-        command::stdout(&mut up, DOCKER_LIMIT).await?;
+        command::stdout(up.envs(variables.iter().copied()), DOCKER_LIMIT).await?;
         for (zone, _) in PORTS {
             containers.wait_healthy(zone).await?;
         }

@@ -3,6 +3,7 @@
 use clap::Args;
 use tokio::time::Instant;
 use tristream_cluster_tests::command;
+use tristream_cluster_tests::runs::client_walks::kcl::one_endpoint::{self, Deployment};
 use tristream_cluster_tests::runs::client_walks::{self, Outcome, Report, Row, Settings};
 
 /// What `--help` adds to the flags.
@@ -30,6 +31,10 @@ pub(super) struct Arguments {
     /// the client.
     #[arg(long)]
     secure: bool,
+    /// Instead, run boto3 and the KCL through the one endpoint of this deployment, while each node in turn is killed and
+    /// cut off. Reports the failed calls and the longest pauses. --client chooses among the KCL workers.
+    #[arg(long, value_name = "DEPLOYMENT", conflicts_with_all = ["quick", "secure"])]
+    one_endpoint: Option<Deployment>,
     /// Print one JSON report instead of a table; progress goes to standard error.
     #[arg(long)]
     json: bool,
@@ -49,18 +54,22 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         secure: arguments.secure,
     };
     let runtime = tokio::runtime::Runtime::new()?;
-    let report = runtime.block_on(watched(&settings))?;
+    let report = runtime.block_on(watched(&settings, arguments.one_endpoint))?;
     super::print(arguments.json, &report, in_words)?;
     Ok(report.is_clean())
 }
 
 /// SIGINT and SIGTERM end the run and all of its processes.
-async fn watched(settings: &Settings) -> anyhow::Result<Report> {
+async fn watched(settings: &Settings, deployment: Option<Deployment>) -> anyhow::Result<Report> {
     let begun = Instant::now();
     let progress = |words: &str| {
         let seconds = begun.elapsed().as_secs_f64();
         super::simulate::complain(&format!("{seconds:>6.1} s  {words}"));
     };
+    if let Some(deployment) = deployment {
+        let run = one_endpoint::run(deployment, &settings.clients, &progress);
+        return command::interruptible(Box::pin(run)).await;
+    }
     command::interruptible(Box::pin(client_walks::run(settings, &progress))).await
 }
 

@@ -129,6 +129,10 @@ const fn worker(name: &'static str, kit: &'static Kit, walk: &'static [&'static 
     }
 }
 
+/// The producer of the run through the one endpoint.
+pub(super) const STEADY_BOTO3: Client =
+    client("boto3", &PYTHON, &["venv/bin/python", "boto3_steady.py"]);
+
 /// All clients.
 pub const CLIENTS: &[Client] = &[
     client("aws-cli", &PYTHON, &["bash", "aws_cli_walk.sh"]).using(rights::AWS_CLI),

@@ -4,6 +4,7 @@
 //! each key in order, and checkpointed, and no running worker lost a lease.
 
 mod delivery;
+pub mod one_endpoint;
 mod progress;
 mod worker;
 

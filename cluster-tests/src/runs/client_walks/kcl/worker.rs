@@ -2,6 +2,7 @@
 //!
 //! Invariants: dropping a `Worker` kills it, and all of its output is in a log file that every error names.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
@@ -27,10 +28,27 @@ use crate::runs::client_walks::rust_sdk::Records;
 const WAIT_LIMIT: Duration = Duration::from_secs(240);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
+/// When each key last delivered a record, and the longest wait for the next.
+#[derive(Default)]
+struct Pauses {
+    last: HashMap<String, Instant>,
+    longest: Duration,
+}
+
+impl Pauses {
+    fn note(&mut self, line: &str) {
+        let key = line.strip_prefix("record ").and_then(|rest| rest.split(' ').nth(1));
+        if let Some(last) = key.and_then(|key| self.last.insert(key.to_owned(), Instant::now())) {
+            self.longest = self.longest.max(last.elapsed());
+        }
+    }
+}
+
 /// A running worker.
 pub(super) struct Worker {
     process: Child,
     progress: Arc<Mutex<Progress>>,
+    pauses: Arc<Mutex<Pauses>>,
     /// One task for each of its two outputs.
     readers: JoinSet<std::io::Result<()>>,
     log: PathBuf,
@@ -53,12 +71,13 @@ impl Worker {
         let mut process = command.kill_on_drop(true).spawn().context("cannot be started")?;
 
         let progress = Arc::new(Mutex::new(Progress::default()));
+        let pauses = Arc::new(Mutex::new(Pauses::default()));
         let mut readers = JoinSet::new();
         let stdout = process.stdout.take().context("no standard output")?;
-        readers.spawn(read(stdout, file.clone(), progress.clone()));
+        readers.spawn(read(stdout, file.clone(), progress.clone(), pauses.clone()));
         let stderr = process.stderr.take().context("no standard error")?;
-        readers.spawn(read(stderr, file, progress.clone()));
-        Ok(Worker { process, progress, readers, log, _home: home })
+        readers.spawn(read(stderr, file, progress.clone(), pauses.clone()));
+        Ok(Worker { process, progress, pauses, readers, log, _home: home })
     }
 
     /// Waits until it has read exactly `sent`, and has checkpointed all of it.
@@ -75,6 +94,11 @@ impl Worker {
         };
         let waited = self.wait(missing).await;
         self.naming_log(waited)
+    }
+
+    /// The longest time between two records of one key.
+    pub(super) fn longest_pause(&self) -> Duration {
+        self.pauses.lock().longest
     }
 
     /// Stops it with SIGTERM, and checks that it has read nothing but `sent` by its end.
@@ -127,10 +151,12 @@ async fn read(
     output: impl AsyncRead + Unpin,
     log: Arc<File>,
     progress: Arc<Mutex<Progress>>,
+    pauses: Arc<Mutex<Pauses>>,
 ) -> std::io::Result<()> {
     let mut lines = BufReader::new(output).lines();
     while let Some(line) = lines.next_line().await? {
         progress.lock().note(&line);
+        pauses.lock().note(&line);
         (&*log).write_all(format!("{line}\n").as_bytes())?;
     }
     Ok(())
