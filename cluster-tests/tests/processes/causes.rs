@@ -157,3 +157,95 @@ async fn a_join_without_a_majority_names_the_missing_nodes() -> anyhow::Result<(
         async || Ok(raw_http::get(&cluster.kinesis("az-b")?, "/readyz", LIMIT).await?.body);
     says(&["no majority", "az-a and az-b", RECOVER], readiness).await
 }
+
+async fn readiness(cluster: &Cluster, zone: &str, words: &[&str]) -> anyhow::Result<()> {
+    let address = cluster.kinesis(zone)?;
+    says(words, async || Ok(raw_http::get(&address, "/readyz", LIMIT).await?.body)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_swapped_addresses_is_not_ready_and_names_them() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(Options::default()).await?;
+    run(&cluster, "stream create orders --shards 1").await?;
+    cluster.kill("az-b").await?;
+    let file = cluster.data_dir().join("az-b/node.toml");
+    let (a, c) = (cluster.peer("az-a")?, cluster.peer("az-c")?);
+    let settings = std::fs::read_to_string(&file)?;
+    std::fs::write(file, settings.replace(&a, "<>").replace(&c, &a).replace("<>", &c))?;
+    cluster.restart("az-b")?;
+
+    let cause = format!("az-a's address {c} leads to az-c instead");
+    readiness(&cluster, "az-b", &["put=no", &cause]).await?;
+    let address = &cluster.kinesis("az-b")?;
+    let record = json!({ "StreamName": "orders", "PartitionKey": "k", "Data": "" });
+    says(&[&cause], async || {
+        Ok(raw_http::kinesis(address, "PutRecord", &record, LIMIT).await?.body)
+    })
+    .await?;
+    let moves = run(&cluster, &format!("moves --endpoint {}", cluster.peer("az-b")?)).await?;
+    ensure!(!moves.contains(RECOVER), "{moves}");
+    for path in ["/readyz", "/readyz?node"] {
+        let response = raw_http::get(address, path, LIMIT).await?;
+        let text = String::from_utf8(response.body)?;
+        ensure!(response.status == 503 && !text.contains(RECOVER), "{path}: {text}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_outside_a_cluster_says_what_it_waits_for() -> anyhow::Result<()> {
+    let up_arguments = ["--secure", "--no-worker"].map(str::to_owned).into();
+    let mut cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
+    cluster.wipe("az-b").await?;
+    cluster.join("az-b")?;
+    readiness(&cluster, "az-b", &["waiting to join", "another cluster secret or none"]).await?;
+
+    cluster.kill_all().await?;
+    cluster.restart("az-b")?;
+    readiness(&cluster, "az-b", &["waiting to found a cluster", "az-a does not respond"]).await?;
+    prints(&cluster, "status", &["see /readyz"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_without_its_identity_is_refused_and_can_be_restored() -> anyhow::Result<()> {
+    let account = ["--account", "111122223333"];
+    let up_arguments = account.map(str::to_owned).into();
+    let mut cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
+    run(&cluster, "stream create orders --shards 1").await?;
+    run(&cluster, "put orders kept").await?;
+    run(&cluster, "moves --wait").await?;
+    cluster.stop().await?;
+    let (data, old) = (cluster.data_dir(), cluster.data_dir().with_file_name("old"));
+    let identity = data.join("az-a/identity.toml");
+    let start = format!("node --config {}/az-a/node.toml", data.display());
+    let words = ["holds a log, but no identity", "--join", "tristream restore"];
+    std::fs::write(&identity, "format = 1\naz = 'az-a'\nnonce = 'blank'")?;
+    prints(&cluster, &start, &words).await?;
+    std::fs::remove_file(&identity)?;
+    prints(&cluster, &start, &words).await?;
+    ensure!(!identity.exists(), "a new identity was written");
+
+    std::fs::rename(&data, &old)?;
+    run(&cluster, &format!("restore {}/az-a --data-dir {}", old.display(), data.display())).await?;
+    cluster.use_up_arguments(&[]);
+    cluster.up().await?;
+    cluster.stop().await?;
+
+    // The new cluster has adopted the account, which its settings do not name.
+    let other = format!("up --data-dir {} --account 999999999999", data.display());
+    prints(&cluster, &other, &["account is 111122223333"]).await?;
+    cluster.use_up_arguments(&account);
+    cluster.up().await?;
+    prints(&cluster, "tail orders --from trim-horizon --no-follow", &["kept"]).await
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_pid_file_on_a_full_disk_stops_nothing() -> anyhow::Result<()> {
+    use tristream_cli::pid_file::{NAME, PidFile};
+    let dir = tempfile::tempdir()?;
+    std::os::unix::fs::symlink("/dev/full", dir.path().join(NAME))?;
+    let written = PidFile::write(dir.path());
+    dir.close()?;
+    Ok(written.map(drop)?)
+}

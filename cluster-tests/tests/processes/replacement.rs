@@ -138,7 +138,7 @@ async fn wipes(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn up_replaces_one_missing_or_stale_directory_and_refuses_two() -> anyhow::Result<()> {
+async fn up_replaces_one_missing_or_stale_directory_and_waits_with_two() -> anyhow::Result<()> {
     let mut cluster = start(&[]).await?;
     directories(&mut cluster).await.with_context(|| cluster.last_words())
 }
@@ -149,9 +149,18 @@ async fn directories(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.stop().await?;
     fs::remove_dir_all(at("az-b"))?;
     fs::rename(at("az-c"), at("away"))?;
-    let why = cluster.up().await.err().context("`up` starts with one directory")?;
-    ensure!(why.to_string().contains("tristream restore"), "{why}");
-    ensure!(!at("az-b").exists() && !at("az-c").exists(), "a refused start wrote settings");
+    cluster.launch()?;
+    admin::wait("az-c to wait for a recovery", LIMIT, async || {
+        let address = cluster.kinesis("az-c")?;
+        let ready =
+            tristream_cluster_tests::clients::raw_http::get(&address, "/readyz", LIMIT).await?;
+        Ok(String::from_utf8(ready.body)?.contains("tristream recover").then_some(()))
+    })
+    .await?;
+    ensure!(cluster.last_words().contains("`tristream recover az-b az-c`"));
+    cluster.stop().await?;
+    ensure!(!at("az-b/log").exists() && !at("az-c/log").exists(), "a node was admitted");
+    fs::remove_dir_all(at("az-c"))?;
 
     command::stdout(Command::new("cp").arg("-R").arg(at("away")).arg(at("az-c")), LIMIT).await?;
     cluster.up().await?;

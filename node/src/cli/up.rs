@@ -4,6 +4,7 @@
 //! all nodes. When it is killed they continue, and the next `up` reports them. A node that dies stays dead, so that
 //! failures can be studied, unless `--respawn` is given.
 
+mod adopted;
 mod arrival;
 mod balancer;
 mod child;
@@ -150,7 +151,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         args.listen,
         args.port,
         args.peer_port,
-        &args.tuning,
+        &adopted::without_repeated(&args.data_dir, &args.tuning).await?,
     )?;
     if let Some(name) = &args.rejoin
         && layout.places.iter().all(|place| place.name != *name)
@@ -158,7 +159,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         bail!("the cluster has no node {name}: correct --rejoin");
     }
     layout.check_free()?;
-    arrival::lost(&layout.places, args.rejoin.as_deref())?;
+    if let Some(notice) = arrival::notice(&layout.places, args.rejoin.as_deref())? {
+        screen::say(format!("tristream: {notice}"));
+    }
     layout.write()?;
     if let Some(notice) = layout.change_notice() {
         screen::say(format!("tristream: {notice}"));

@@ -116,6 +116,19 @@ pub(crate) async fn run_newest(
     report.with_context(|| format!("cannot restore {}", source.display()))
 }
 
+/// The settings that the cluster has stored, according to the directory of a stopped node.
+pub(crate) async fn stored_settings(
+    dir: &Path,
+) -> Option<tristream_state::metadata::SharedSettings> {
+    let (tasks, mut stored) = (Tasks::new(), None);
+    if let Ok(source) = Source::open(dir, false, &tasks).await {
+        stored = source.view().await.ok().and_then(|view| view.shared.as_deref().cloned());
+        source.close().await;
+    }
+    tasks.shutdown().await;
+    stored
+}
+
 /// Refuses a directory that holds a log or belongs to a cluster. One whose restore was interrupted does neither.
 pub fn check_unused(dir: &Path) -> anyhow::Result<()> {
     let identity = std::fs::read_to_string(dir.join(IDENTITY)).ok();

@@ -1,4 +1,4 @@
-//! Decides which node of `tristream up` has lost its data and must join in its own place.
+//! Decides which nodes of `tristream up` have lost their data and must join in their own places.
 //!
 //! Invariants: it changes nothing; a node that was only interrupted while the cluster was founded, and one that
 //! `tristream restore` wrote, do not count as lost. Whatever it cannot read is left to the node, which reports it.
@@ -7,49 +7,57 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use anyhow::bail;
+use anyhow::ensure;
 use tristream_base::identity::Identity;
 
 use super::layout::{CONFIG_NAME, Place};
 use crate::cli::node;
 
-/// The first node of a zone that has lost its data or is to `rejoin`, if there is one. An additional node needs no such
+/// The first nodes of zones that have lost their data or are to `rejoin`. An additional node needs no such
 /// decision, because its settings say `join`.
 ///
 /// # Errors
-/// There are two, so the cluster has no majority.
+/// There are three, which could found a new cluster.
 pub(super) fn lost<'a>(
     places: &'a [Place],
     rejoin: Option<&str>,
-) -> anyhow::Result<Option<&'a Place>> {
+) -> anyhow::Result<Vec<&'a Place>> {
     let identities: Vec<Option<Identity>> =
         places.iter().map(|place| identity(&place.dir)).collect();
     let Some(founding) = identities.iter().flatten().find_map(|it| it.founding.as_ref()) else {
-        return Ok(None);
+        return Ok(Vec::new());
     };
     let is_empty = |it: &Identity| {
         it.founding.is_none() && it.restored_ids_from.is_none() && founding.names(it).is_none()
     };
-    let (lost, kept): (Vec<_>, Vec<_>) =
-        places.iter().zip(&identities).filter(|(place, _)| place.number < 3).partition(
-            |(place, it)| rejoin == Some(&place.name) || it.as_ref().is_some_and(is_empty),
-        );
-    match (&lost[..], kept.first()) {
-        ([], _) => Ok(None),
-        ([(place, _)], _) => Ok(Some(place)),
-        ([(one, _), (other, _), ..], survivor) => {
-            // If all three count, the one that is to rejoin has the only data.
-            let has_data = || lost.iter().find(|(place, _)| rejoin == Some(&place.name));
-            let source = survivor.or_else(has_data).map_or(one, |(place, _)| place).dir.display();
-            bail!(
-                "{} and {} both lack their data, and only one node can be replaced at a time. Put their directories \
-                 back, or make a new cluster from a backup or from the remaining directory: \
-                 tristream restore {source} --data-dir NEW_DIR",
-                one.name,
-                other.name
-            )
-        }
-    }
+    let firsts = places.iter().zip(&identities).filter(|(place, _)| place.number < 3);
+    let lost = firsts
+        .filter(|(place, it)| rejoin == Some(&place.name) || it.as_ref().is_some_and(is_empty));
+    let lost = Vec::from_iter(lost.map(|(place, _)| place));
+    ensure!(
+        lost.len() < 3,
+        "az-a, az-b and az-c would all start without data, so nothing was started. Put their directories back. If \
+         they are gone for good, start each node that has data with `tristream node --config`, and run `tristream \
+         recover`. If they were removed already, add at most two at a time with --nodes"
+    );
+    Ok(lost)
+}
+
+/// What the user must know if several members are [`lost`].
+pub(super) fn notice(places: &[Place], rejoin: Option<&str>) -> anyhow::Result<Option<String>> {
+    let removed =
+        super::size::removed(&Vec::from_iter(places.iter().filter_map(|it| identity(&it.dir))));
+    let members = lost(places, rejoin)?.into_iter().filter(|it| !removed.contains(&it.number));
+    let names = Vec::from_iter(members.map(|it| it.name.as_str()));
+    Ok((names.len() > 1).then(|| {
+        format!(
+            "{} both lack their data, so they may have to wait for a recovery. If you have one of the directories, \
+             stop, and put it in place of the new one. Otherwise run `tristream recover {}` in another terminal, \
+             unless you already have",
+            names.join(" and "),
+            names.join(" ")
+        )
+    }))
 }
 
 /// A blank identity if the directory has none, and `None` if it cannot be read.
@@ -97,11 +105,11 @@ mod tests {
             fs::write(place.dir.join("identity.toml"), text).expect("written");
         }
         let lost = lost(&places, rejoin).map_err(|error| error.to_string())?;
-        Ok(lost.map(|place| place.name.clone()))
+        Ok(lost.iter().map(|place| place.name.clone()).reduce(|all, name| format!("{all} {name}")))
     }
 
     #[test]
-    fn one_lost_directory_joins_and_two_are_refused() {
+    fn lost_directories_join_unless_all_three_are_lost() {
         for states in ["---", "mmm", "mff", "r--", "raa", "rmm"] {
             assert_eq!(lost_among(states, None), Ok(None), "{states}");
         }
@@ -109,8 +117,8 @@ mod tests {
             assert_eq!(lost_among(states, rejoin), Ok(Some("az-b".to_owned())), "{states}");
         }
         for (states, rejoin) in [("--m", None), ("-am", None), ("-mm", Some("az-b"))] {
-            let why = lost_among(states, rejoin).expect_err(states);
-            assert!(why.contains("tristream restore") && why.contains("az-c --data-dir"), "{why}");
+            assert_eq!(lost_among(states, rejoin), Ok(Some("az-a az-b".to_owned())), "{states}");
         }
+        assert!(lost_among("--m", Some("az-c")).is_err());
     }
 }

@@ -99,12 +99,13 @@ impl Up {
     ) -> anyhow::Result<()> {
         let place = &self.layout.places[at];
         let rejoins = rejoin == Some(&place.name);
-        let is_lost = rejoins || arrival::lost(&self.layout.places, rejoin)? == Some(place);
+        let lost = arrival::lost(&self.layout.places, rejoin)?;
+        let is_lost = rejoins || lost.contains(&place);
         let (flag, why) = match rejoins {
             true => ("--rejoin", "sets its data aside"),
             false => ("--join", "has no data"),
         };
-        if is_lost {
+        if is_lost && lost.len() < 2 {
             screen::say(format!(
                 "tristream: {} {why}, so a new node replaces it in about 10 s and copies the data from the \
                  other two (see `tristream moves`)",
@@ -200,7 +201,7 @@ impl Up {
 
     async fn await_ready(&mut self) -> anyhow::Result<()> {
         let limit = READY_MAX + READY_PER_NODE * u32::from(self.layout.ports - 3);
-        let until = Instant::now() + limit;
+        let mut until = Instant::now() + limit;
         loop {
             let (indexes, addresses): (Vec<usize>, Vec<String>) =
                 self.members().map(|(at, place)| (at, place.kinesis.clone())).unzip();
@@ -211,7 +212,14 @@ impl Up {
                 event = self.events.next() => event,
                 () = sleep_until(until) => {
                     let mut text = format!("the cluster is not ready after {} s", limit.as_secs());
-                    for (late, why) in probe::not_ready(&addresses).await {
+                    let reasons = probe::not_ready(&addresses).await;
+                    // A recovery needs the survivors, and its operator may take long to decide.
+                    if let Some((_, why)) = reasons.iter().find(|(_, why)| why.contains("recover")) {
+                        screen::say(format!("tristream: still waiting: {why}"));
+                        until = Instant::now() + limit;
+                        continue;
+                    }
+                    for (late, why) in reasons {
                         let at = indexes[late];
                         let place = &self.layout.places[at];
                         let tail = child::log_tail(place, self.nodes[at].log_from);
