@@ -133,8 +133,9 @@ async fn destroys(cluster: &Cluster) -> anyhow::Result<()> {
     }
     is_refused("az-a", &wipe, wiped).await?;
     let address = cluster.kinesis(wiped)?;
+    let is_new = async || Ok((admin::wait_id(&address, wiped, LIMIT).await? > 3).then_some(()));
+    admin::wait("a new node", LIMIT, is_new).await?;
     admin::wait_whole(&address, LIMIT).await?;
-    ensure!(admin::wait_id(&address, wiped, LIMIT).await? > 3, "it is the old node");
     ensure!(cluster.data_dir().join(wiped).join("notes").exists());
     ensure!(run(cluster, "tail s --from trim-horizon --no-follow").await?.contains("precious"));
     Ok(())
