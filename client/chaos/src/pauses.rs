@@ -36,10 +36,13 @@ impl Pauses {
         Pauses(pauses)
     }
 
-    /// The longest pause that overlaps a fault, without the part before the fault.
-    pub(crate) fn longest(&self, begin: u64, end: u64) -> u64 {
+    /// The longest pause that overlaps a fault, without the parts before the fault and after the `next` one begins.
+    pub(crate) fn longest(&self, begin: u64, end: u64, next: u64) -> u64 {
         let begun = self.0.range(..=(end, u64::MAX));
-        begun.map(|(from, to)| to.saturating_sub(begin.max(*from))).max().unwrap_or_default()
+        begun
+            .map(|(from, to)| next.min(*to).saturating_sub(begin.max(*from)))
+            .max()
+            .unwrap_or_default()
     }
 }
 
@@ -64,7 +67,7 @@ mod tests {
             }
         }
         let faults = [(0, 4_000), (4_900, 5_100), (5_500, 5_600), (7_000, 7_100)];
-        let pauses = faults.map(|(begin, end)| Pauses::of(&history).longest(begin, end));
-        assert_eq!(pauses, [10, 900, 400, 2_000]);
+        let pauses = faults.map(|(begin, end)| Pauses::of(&history).longest(begin, end, 8_500));
+        assert_eq!(pauses, [10, 900, 400, 1_500]);
     }
 }

@@ -163,6 +163,7 @@ impl<'a> Run<'a> {
         self.enter("calm");
         let recovered = async {
             self.recover().await?;
+            self.say("checking that puts succeed again");
             producers.wait_acks(ACKS_AFTER * count, RECOVERY_LIMIT).await
         };
         let recovered = recovered.await;

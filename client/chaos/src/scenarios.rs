@@ -21,10 +21,16 @@ pub(crate) const SCENARIOS: [Scenario; 10] = [
     Scenario {
         name: "isolated-leader",
         shows: "Leaders are cut off. At leader-memory, acknowledged records are lost.",
+        // A full cut loses nothing if the leader's last entries have already left. After a one-way cut these are committed,
+        // and it acknowledges further ones.
         script: r#"[
-            {"at": 2000, "fault": "isolate", "node": "leader", "lasts": 4000},
-            {"at": 6000, "fault": "wait", "until": "whole"},
-            {"at": 8000, "fault": "one_way", "from": "leader", "lasts": 4000}]"#,
+            {"at": 1000, "fault": "one_way", "from": "leader", "lasts": 3000},
+            {"at": 4000, "fault": "wait", "until": "whole"},
+            {"at": 5000, "fault": "isolate", "node": "leader", "lasts": 3000},
+            {"at": 8000, "fault": "wait", "until": "whole"},
+            {"at": 9000, "fault": "one_way", "from": "leader", "lasts": 3000},
+            {"at": 12000, "fault": "wait", "until": "whole"},
+            {"at": 13000, "fault": "one_way", "from": "leader", "lasts": 3000}]"#,
     },
     Scenario {
         name: "one-way-partition",

@@ -12,7 +12,7 @@ use crate::cluster::Node;
 use crate::fault::{Fault, Kind, Target};
 use crate::script::Script;
 
-const OF_MESSAGES: [Kind; 5] = [Kind::Isolate, Kind::OneWay, Kind::Bridge, Kind::Delay, Kind::Loss];
+const OF_MESSAGES: [Kind; 5] = [Kind::OneWay, Kind::Isolate, Kind::Bridge, Kind::Delay, Kind::Loss];
 const OF_PROCESSES: [Kind; 4] = [Kind::Kill, Kind::Pause, Kind::KillTwo, Kind::Terminate];
 /// In the first round these hit a leader for long enough to depose it, so that even a short run has failovers.
 const AIMED: [Kind; 4] = [Kind::Isolate, Kind::OneWay, Kind::Kill, Kind::Pause];
@@ -40,8 +40,8 @@ impl Plan {
             Plan::RandomWithWipes => kinds.push(Kind::Wipe),
             Plan::Random => {}
         }
-        // A run begins by isolating a leader that nothing else disturbs, which shows what a lower durability loses.
-        kinds[usize::from(is_first)..].shuffle(rng);
+        // A run begins with both cuts of a leader, before other faults slow the puts. They show what a lower durability loses.
+        kinds[if is_first { 2 } else { 0 }..].shuffle(rng);
         let step = |kind| match is_first && AIMED.contains(&kind) {
             true => aimed(rng, kind),
             false => step(rng, nodes, kind),

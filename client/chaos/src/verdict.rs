@@ -194,8 +194,11 @@ impl Report {
             (self.acked, self.unknown) = (history.acked(), history.unknown());
             self.silence_ms = history.longest_silence(None).as_millis();
             let pauses = Pauses::of(history);
+            let begins: Vec<u64> = self.events.iter().map(|event| event.at_ms).collect();
             for event in &mut self.events {
-                event.pause_ms = Some(pauses.longest(event.at_ms, event.until_ms));
+                let next =
+                    begins.iter().copied().find(|at| *at > event.until_ms).unwrap_or(u64::MAX);
+                event.pause_ms = Some(pauses.longest(event.at_ms, event.until_ms, next));
             }
             self.notes(load).for_each(|note| history.note(note));
         });
