@@ -37,7 +37,7 @@ async fn calls(cluster: &Cluster) -> anyhow::Result<()> {
     for (fault, exception, calls) in [
         ("throttle", "ProvisionedThroughputExceededException", &all[..]),
         ("internal-error", "InternalFailure", &all),
-        ("unavailable", "ServiceUnavailable", &all),
+        ("unavailable", "ServiceUnavailableException", &all),
         ("expired-iterator", "ExpiredIteratorException", &all[..1]),
     ] {
         only(fault).await?;
