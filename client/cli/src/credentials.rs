@@ -1,32 +1,88 @@
-//! Access keys where AWS's tools keep them: in the environment, or in a shared credentials file.
+//! Access keys and the region where AWS's tools keep them: in the environment, or in the shared files.
 //!
 //! Invariant: no error quotes the file.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use anyhow::{Context, bail};
+use anyhow::{bail, ensure};
 use tristream_proto::sigv4::Credentials;
 
 use crate::text_file;
 
 /// Finds the key as the AWS CLI does. `variable` reads the environment.
 pub fn find(variable: impl Fn(&str) -> Option<OsString>) -> anyhow::Result<Credentials> {
-    let variable = |name| variable(name).filter(|value| !value.is_empty());
-    let text = |name| variable(name).map(|value| value.to_string_lossy().trim().to_owned());
-    match (text("AWS_ACCESS_KEY_ID"), text("AWS_SECRET_ACCESS_KEY")) {
+    session(variable).map(|(key, _)| key)
+}
+
+/// Like [`find`], with the session token from the same place as the key.
+pub fn session(
+    variable: impl Fn(&str) -> Option<OsString>,
+) -> anyhow::Result<(Credentials, Option<String>)> {
+    let aws = Environment(&variable);
+    match (aws.text("AWS_ACCESS_KEY_ID"), aws.text("AWS_SECRET_ACCESS_KEY")) {
         (Some(access_key_id), Some(secret_access_key)) => {
-            return Ok(Credentials { access_key_id, secret_access_key });
+            let key = Credentials { access_key_id, secret_access_key };
+            return Ok((key, aws.text("AWS_SESSION_TOKEN")));
         }
         (None, None) => {}
         _ => bail!("only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set"),
     }
-    let at_home = || Some(PathBuf::from(variable("HOME")?).join(".aws/credentials"));
-    let file = variable("AWS_SHARED_CREDENTIALS_FILE").map(PathBuf::from).or_else(at_home);
-    let file = file.context("HOME is not set")?;
-    let name = text("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-    parse(&text_file::read(&file)?, &name)
-        .with_context(|| format!("{} has no access key in the profile [{name}]", file.display()))
+    let mut reasons = Vec::new();
+    for (file, headers) in aws.files() {
+        if !file.try_exists().unwrap_or(true) && file.as_os_str() != "-" {
+            reasons.push(format!("{} does not exist", file.display()));
+            continue;
+        }
+        let mut values = values(&text_file::read(&file)?, &headers);
+        if let Some(key) = take_key(&mut values) {
+            return Ok((key, values.remove("aws_session_token")));
+        }
+        reasons.push(format!(
+            "{} has no access key in the profile [{}]",
+            file.display(),
+            headers[0]
+        ));
+    }
+    ensure!(!reasons.is_empty(), "HOME is not set");
+    bail!("{}", reasons.join(", and "))
+}
+
+/// Finds the region as the AWS CLI does.
+pub fn region(variable: impl Fn(&str) -> Option<OsString>) -> Option<String> {
+    let aws = Environment(&variable);
+    aws.text("AWS_REGION").or_else(|| aws.text("AWS_DEFAULT_REGION")).or_else(|| {
+        let mut files = aws.files().into_iter();
+        files.find_map(|(file, headers)| {
+            values(&text_file::read(&file).ok()?, &headers).remove("region")
+        })
+    })
+}
+
+/// The variables of a process. An empty one counts as unset.
+struct Environment<'a>(&'a dyn Fn(&str) -> Option<OsString>);
+
+impl Environment<'_> {
+    fn path(&self, name: &str) -> Option<PathBuf> {
+        (self.0)(name).filter(|value| !value.is_empty()).map(PathBuf::from)
+    }
+
+    fn text(&self, name: &str) -> Option<String> {
+        self.path(name).map(|value| value.to_string_lossy().trim().to_owned())
+    }
+
+    /// The shared files in order of precedence, each with the headers that the profile can have in it.
+    fn files(&self) -> Vec<(PathBuf, Vec<String>)> {
+        let name = self.text("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
+        let mut in_config = Vec::from_iter((name == "default").then(|| name.clone()));
+        in_config.extend(["", "\"", "'"].map(|quote| format!("profile {quote}{name}{quote}")));
+        let file = |variable: &str, at_home: &str, headers: Vec<String>| {
+            Some((self.path(variable).or_else(|| Some(self.path("HOME")?.join(at_home)))?, headers))
+        };
+        let credentials = file("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials", vec![name]);
+        credentials.into_iter().chain(file("AWS_CONFIG_FILE", ".aws/config", in_config)).collect()
+    }
 }
 
 /// A key as a profile of a shared credentials file.
@@ -37,22 +93,30 @@ pub(crate) fn profile(name: &str, key: &Credentials) -> String {
 
 /// The key of one profile. The last value wins, so a new key can be appended to the file.
 pub fn parse(text: &str, name: &str) -> Option<Credentials> {
-    let (mut is_inside, mut id, mut secret) = (false, None, None);
+    take_key(&mut values(text, &[name.to_owned()]))
+}
+
+fn take_key(values: &mut BTreeMap<String, String>) -> Option<Credentials> {
+    let access_key_id = values.remove("aws_access_key_id")?;
+    Some(Credentials { access_key_id, secret_access_key: values.remove("aws_secret_access_key")? })
+}
+
+/// The settings in the sections that have one of these headers.
+fn values(text: &str, headers: &[String]) -> BTreeMap<String, String> {
+    let (mut is_inside, mut values) = (false, BTreeMap::new());
     for line in text.lines() {
         // No key and no name of a user has a character that begins a comment.
         let line = line.split(['#', ';']).next().unwrap_or_default().trim();
         if let Some(header) = line.strip_prefix('[') {
-            is_inside = header.strip_suffix(']').map(str::trim) == Some(name);
+            let header = header.strip_suffix(']').unwrap_or_default();
+            is_inside =
+                headers.iter().any(|it| it.split_whitespace().eq(header.split_whitespace()));
         } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
-            let value = Some(value.trim().to_owned()).filter(|value| !value.is_empty());
-            match key.trim().to_ascii_lowercase().as_str() {
-                "aws_access_key_id" => id = value,
-                "aws_secret_access_key" => secret = value,
-                _ => {}
-            }
+            values.insert(key.trim().to_ascii_lowercase(), value.trim().to_owned());
         }
     }
-    Some(Credentials { access_key_id: id?, secret_access_key: secret? })
+    values.retain(|_, value| !value.is_empty());
+    values
 }
 
 #[cfg(test)]

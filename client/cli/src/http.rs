@@ -8,7 +8,9 @@ use http::request::Builder;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use tristream_client::{Access, Client};
-pub use tristream_http::{FetchError, Limits, fetch, request, request_over, sign, tls};
+pub use tristream_http::{
+    FetchError, Limits, Web, authorities, fetch, request, request_over, sign, system_bundle, tls,
+};
 use tristream_proto::sigv4::{self, Credentials};
 
 use crate::when;

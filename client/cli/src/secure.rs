@@ -66,6 +66,12 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let dir = args.endpoints.secrets_dir();
+    if dir.is_none() && !args.status && args.endpoints.has_ca() {
+        bail!(
+            "nothing was changed: --ca (or TRISTREAM_CA) suffices only for --status; specify the \
+             cluster's secrets directory with --secrets DIR"
+        );
+    }
     let known = dir.as_deref().map(secrets::find).transpose()?.flatten();
     let mut state = args.describe(known.as_ref()).await?;
     let mut advice = String::new();

@@ -1,7 +1,10 @@
-//! The HTTP/1.1 client that nodes, commands and workers share.
+//! The HTTP/1.1 clients of nodes, commands and workers: [`Web`] for other servers, and [`Connection`] for the cluster's
+//! own nodes, whose connections may be simulated.
 //!
 //! Invariant: every wait and every buffered response has a limit. Must not know what a response means.
 
+pub mod pem;
+mod trust;
 mod web;
 
 use std::io;
@@ -13,7 +16,7 @@ use http::header::{CONNECTION, HOST};
 use http::request::{Builder, Parts};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -24,7 +27,8 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::Timestamp;
 use tristream_proto::sigv4::{self, Credentials, NATIVE_SERVICE};
 
-pub use self::web::{FetchError, fetch, system_bundle, tls, trusting};
+pub use self::trust::{authorities, system_bundle, tls};
+pub use self::web::{FetchError, Web, fetch};
 
 /// The limits of one request.
 #[derive(Clone, Copy, Debug)]
@@ -179,7 +183,10 @@ async fn connect(address: &str) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-async fn collect(body: Incoming, bytes_max: usize) -> anyhow::Result<Bytes> {
+async fn collect(
+    body: impl Body<Error: std::error::Error + Send + Sync + 'static>,
+    bytes_max: usize,
+) -> anyhow::Result<Bytes> {
     match Limited::new(body, bytes_max).collect().await {
         Ok(body) => Ok(body.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => {

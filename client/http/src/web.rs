@@ -1,28 +1,30 @@
-//! Requests to a URL, over HTTP/1.1 with or without TLS: for the destinations of workers, and for the agent.
+//! Requests to a URL with `reqwest`: for KMS, the destinations of workers, and the agent.
 //!
-//! Invariant: it connects only to the host in the URL. It uses no proxy, and returns a redirect like any other response.
+//! Invariant: it connects only to the host in the URL or to an explicit proxy. It ignores the proxy variables, repeats no
+//! request, and returns a redirect like any other response.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use bytes::Bytes;
 use http::header::HOST;
 use http::request::Parts;
-use http::{HeaderValue, Request, Response, Uri};
-use http_body_util::Full;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
-use tokio::time::{Duration, timeout};
-use tokio_rustls::TlsConnector;
+use http::{HeaderValue, Request, Response};
+use reqwest::{Client, Proxy, Url, redirect};
+use rustls::ClientConfig;
 use tristream_boxed::boxed;
 
-use super::{Connection, Limits, collect, connect};
+use super::{Limits, collect, trust};
 
 const CONNECT_TIME: Duration = Duration::from_secs(10);
-/// Where Debian, Red Hat and Alpine or macOS keep the trusted authorities.
-const CA_BUNDLES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+
+/// How servers are reached. The default connects directly, and trusts what [`tls`](crate::tls) trusts.
+#[derive(Clone, Default)]
+pub struct Web {
+    tls: Option<Arc<ClientConfig>>,
+    proxy: Option<Url>,
+}
 
 /// Why a request has no response.
 #[derive(Debug, thiserror::Error)]
@@ -42,60 +44,83 @@ pub async fn fetch(
     body: Bytes,
     limits: Limits,
 ) -> Result<Response<Bytes>, FetchError> {
-    let host = parts.uri.authority().map(ToString::to_string).unwrap_or_default();
-    let opened = timeout(CONNECT_TIME, open(&parts.uri)).await;
-    let opened = opened.unwrap_or_else(|_| Err(anyhow!("timed out")));
-    let mut connection = opened.map_err(|error| FetchError::Unreachable(host.clone(), error))?;
-    let exchange = async {
-        parts.headers.insert(HOST, HeaderValue::from_str(&host)?);
-        parts.uri = parts.uri.path_and_query().map_or("/", |path| path.as_str()).parse()?;
-        let request = Request::from_parts(parts, Full::new(body));
-        connection.sender.ready().await?;
-        let (head, body) = connection.sender.send_request(request).await?.into_parts();
-        Ok(Response::from_parts(head, collect(body, limits.body_bytes).await?))
-    };
-    let response = limits.in_time(exchange).await;
-    response.map_err(|error| FetchError::Interrupted(host, error))
+    parts.headers.remove(HOST);
+    Web::default().fetch(parts, body, limits).await
 }
 
-async fn open(url: &Uri) -> anyhow::Result<Connection> {
-    let host = url.host().context("the URL has no host")?;
-    let is_tls = url.scheme_str() == Some("https");
-    ensure!(is_tls || url.scheme_str() == Some("http"), "the URL must use http or https");
-    let address = format!("{host}:{}", url.port_u16().unwrap_or(if is_tls { 443 } else { 80 }));
-    let stream = connect(&address).await?;
-    if !is_tls {
-        return Connection::over(Box::new(stream), &address).await;
+impl Web {
+    /// Trusts only the authorities in a PEM file.
+    pub fn trusting(path: &str) -> anyhow::Result<Web> {
+        Ok(Web { tls: Some(trust::only(&[path])?), proxy: None })
     }
-    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
-    Connection::over(Box::new(tls()?.connect(name, stream).await?), &address).await
-}
 
-/// Trusts the system's authorities, and those in `AWS_CA_BUNDLE`.
-pub fn tls() -> anyhow::Result<TlsConnector> {
-    static CONNECTOR: LazyLock<anyhow::Result<TlsConnector>> = LazyLock::new(|| {
-        let own = std::env::var("AWS_CA_BUNDLE").ok().filter(|path| !path.is_empty());
-        let mut roots = RootCertStore::empty();
-        for path in own.as_deref().into_iter().chain(system_bundle()) {
-            let file = std::fs::read(path).with_context(|| format!("cannot read {path}"))?;
-            roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&file).flatten());
+    /// Connects through a proxy. The error does not quote the URL, which may have a password.
+    pub fn through(proxy: &str) -> anyhow::Result<Web> {
+        let url = Url::parse(proxy).ok().filter(is_http);
+        Ok(Web { tls: None, proxy: Some(url.context("proxy must be an http or https URL")?) })
+    }
+
+    /// Sends a request on a connection of its own, because the failure of a reused one would leave its outcome unknown.
+    #[boxed]
+    pub async fn fetch(
+        &self,
+        parts: Parts,
+        body: Bytes,
+        limits: Limits,
+    ) -> Result<Response<Bytes>, FetchError> {
+        let authority = parts.uri.authority().map_or("", |it| it.as_str());
+        let mut host = authority.rsplit('@').next().unwrap_or_default().to_owned();
+        let prepared = self.prepare(Request::from_parts(parts, body), &host, limits);
+        if self.proxy.is_some() {
+            host += " through the proxy";
         }
-        ensure!(!roots.is_empty(), "no certificate authority is trusted: set AWS_CA_BUNDLE");
-        trusting(roots)
-    });
-    CONNECTOR.as_ref().cloned().map_err(|error| anyhow!("{error:#}"))
+        let (client, request) =
+            prepared.map_err(|error| FetchError::Unreachable(host.clone(), error))?;
+        let exchange = async {
+            // A query may hold a secret.
+            let response = client.execute(request).await.map_err(reqwest::Error::without_url)?;
+            let (head, body) = Response::<reqwest::Body>::from(response).into_parts();
+            Ok(Response::from_parts(head, collect(body, limits.body_bytes).await?))
+        };
+        limits.in_time(exchange).await.map_err(|error| {
+            let cause = anyhow::Error::msg(error.root_cause().to_string());
+            match error.downcast_ref().is_some_and(reqwest::Error::is_connect) {
+                true => FetchError::Unreachable(host, cause),
+                false => FetchError::Interrupted(host, cause),
+            }
+        })
+    }
+
+    fn prepare(
+        &self,
+        mut request: Request<Bytes>,
+        host: &str,
+        limits: Limits,
+    ) -> anyhow::Result<(Client, reqwest::Request)> {
+        // A signature covers the host as it is written, which `reqwest` would normalize.
+        request.headers_mut().entry(HOST).or_insert(HeaderValue::from_str(host)?);
+        let request = reqwest::Request::try_from(request)?;
+        ensure!(is_http(request.url()), "the URL must use http or https");
+        let is_tls = self.proxy.iter().chain([request.url()]).any(|url| url.scheme() == "https");
+        let tls = match &self.tls {
+            Some(tls) => tls.clone(),
+            None if is_tls => trust::shared()?,
+            None => trust::only(&[])?,
+        };
+        let mut client = Client::builder()
+            .tls_backend_preconfigured(ClientConfig::clone(&tls))
+            .no_proxy()
+            .redirect(redirect::Policy::none())
+            .pool_max_idle_per_host(0)
+            // It ends before the request's own time, so that the caller learns that nothing was sent.
+            .connect_timeout(CONNECT_TIME.min(limits.time / 4 * 3));
+        if let Some(proxy) = &self.proxy {
+            client = client.proxy(Proxy::all(proxy.clone())?);
+        }
+        Ok((client.build()?, request))
+    }
 }
 
-/// The file with the authorities that the system trusts.
-pub fn system_bundle() -> Option<&'static str> {
-    CA_BUNDLES.into_iter().find(|path| std::fs::exists(path).unwrap_or(false))
-}
-
-/// Trusts only `roots`.
-pub fn trusting(roots: RootCertStore) -> anyhow::Result<TlsConnector> {
-    #[allow(deprecated, reason = "it warns that `ring` has no post-quantum algorithms")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider);
-    let config = config.with_safe_default_protocol_versions()?.with_root_certificates(roots);
-    Ok(Arc::new(config.with_no_client_auth()).into())
+fn is_http(url: &Url) -> bool {
+    matches!(url.scheme(), "http" | "https")
 }

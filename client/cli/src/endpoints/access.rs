@@ -51,19 +51,24 @@ impl Endpoints {
         secrets::find(&dir)?.as_ref().map(root_access).transpose()
     }
 
-    /// The secrets directory of the cluster, which need not exist.
+    /// The secrets directory of the cluster, which need not exist. With `--ca`, that of `up` is not implied.
     pub(crate) fn secrets_dir(&self) -> Option<PathBuf> {
         path(self.flags.secrets.clone()).or_else(|| {
             let up = path(std::env::var_os("TRISTREAM_UP_DIR")).unwrap_or("tristream-data".into());
-            is_cluster_of(&up, &self.endpoints).then(|| up.join("secrets"))
+            (!self.has_ca() && is_cluster_of(&up, &self.endpoints)).then(|| up.join("secrets"))
         })
+    }
+
+    /// Whether the user has chosen an access key with `--ca`.
+    pub(crate) fn has_ca(&self) -> bool {
+        path(self.flags.ca.clone()).is_some()
     }
 
     /// What to do about a refused key, a denied call or a foreign certificate.
     pub(crate) fn access_advice(&self) -> String {
         let Ok(Some(access)) = self.access() else { return HOW.to_owned() };
         let id = &access.credentials().access_key_id;
-        match self.secrets_dir().filter(|_| path(self.flags.ca.clone()).is_none()) {
+        match self.secrets_dir().filter(|_| !self.has_ca()) {
             Some(dir) => format!("this command used the secret in {}; {HOW}", dir.display()),
             None => format!(
                 "this command used --ca and the key {id}; an administrator can run `tristream key \

@@ -3,25 +3,20 @@
 //! Invariant: it connects only to the configured endpoint, follows no redirect, and takes credentials only from
 //! environment variables. Must not cache anything.
 
-use std::io;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::uri::Authority;
 use http::{HeaderValue, Request, StatusCode};
-use rustls::RootCertStore;
-use rustls::pki_types::ServerName;
 use serde_json::{Value, json};
-use tokio_rustls::TlsConnector;
-use tristream_http::{Limits, request_over, sign_for, system_bundle, trusting};
+use tristream_http::{Limits, Web, sign_for, system_bundle};
 use tristream_proto::sigv4::Credentials;
 
 use super::{KeyError, Kms};
-use crate::net::{self, Stream};
 use crate::world::World;
 
 /// Shorter than a put waits for one attempt, so that the producer learns the reason.
@@ -32,7 +27,8 @@ const REASON_CHARS_MAX: usize = 500;
 
 pub(super) struct Client {
     authority: Authority,
-    tls: Option<TlsConnector>,
+    url: String,
+    web: Web,
     credentials: Credentials,
     session_token: Option<HeaderValue>,
     region: String,
@@ -59,8 +55,16 @@ impl Client {
         let session_token = session_token.context("AWS_SESSION_TOKEN is not valid")?;
         let named = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
         let region = named.unwrap_or_else(|| region.to_owned());
-        let tls = is_tls.then(|| connector(variable("AWS_CA_BUNDLE"))).transpose()?;
-        Ok(Client { authority, tls, credentials, session_token, region, world })
+        let web = if is_tls { trusting(variable("AWS_CA_BUNDLE"))? } else { Web::default() };
+        Ok(Client {
+            authority,
+            url: endpoint.to_owned(),
+            web,
+            credentials,
+            session_token,
+            region,
+            world,
+        })
     }
 
     /// Calls an operation, and returns the blob `member` of its response.
@@ -78,7 +82,7 @@ impl Client {
 
     async fn exchange(&self, operation: &str, body: String) -> anyhow::Result<(StatusCode, Bytes)> {
         let host = self.authority.as_str();
-        let mut head = Request::post("/")
+        let mut head = Request::post(&self.url)
             .header("content-type", "application/x-amz-json-1.1")
             .header("x-amz-target", format!("TrentService.{operation}"));
         if let Some(token) = &self.session_token {
@@ -87,16 +91,9 @@ impl Client {
         let (scope, now) = ((self.region.as_str(), "kms"), self.world.clock.now());
         let head = sign_for(scope, head, host, body.as_bytes(), &self.credentials, now)?;
         let limits = Limits::new(CALL_TIME, RESPONSE_BYTES_MAX);
-        request_over(self.connect(), host, head, body.into(), limits).await
-    }
-
-    async fn connect(&self) -> io::Result<Stream> {
-        let host = self.authority.host();
-        let port = self.authority.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-        let stream = self.world.net.connect(&format!("{host}:{port}")).await?;
-        let Some(tls) = &self.tls else { return Ok(stream) };
-        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
-        Ok(Stream::new(tls.connect(name.map_err(io::Error::other)?, stream).await?))
+        let (parts, ()) = head.body(())?.into_parts();
+        let response = self.web.fetch(parts, body.into(), limits).await?;
+        Ok((response.status(), response.into_body()))
     }
 }
 
@@ -127,14 +124,10 @@ fn context(stream: &str) -> Value {
 }
 
 /// As in the AWS SDKs, `bundle` replaces the authorities of the system.
-fn connector(bundle: Option<String>) -> anyhow::Result<TlsConnector> {
+fn trusting(bundle: Option<String>) -> anyhow::Result<Web> {
     let path = bundle.as_deref().or(system_bundle());
     let path = path.context("kms_endpoint needs trusted certificates: set AWS_CA_BUNDLE")?;
-    let file = std::fs::read(path).with_context(|| format!("cannot read {path}"))?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(net::certificates(&file).unwrap_or_default());
-    ensure!(!roots.is_empty(), "{path} holds no certificate in PEM format");
-    trusting(roots)
+    Web::trusting(path)
 }
 
 /// KMS's error as Kinesis names it. `None` if KMS itself has failed, or something else has responded.

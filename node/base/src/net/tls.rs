@@ -5,7 +5,6 @@
 //! connections carry.
 
 mod chain;
-mod pem;
 #[cfg(test)]
 mod tests;
 mod validity;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use tristream_http::pem::{self, Section};
 use tristream_proto::domain::Timestamp;
 
-use super::pem::{self, Section};
 use super::provider;
 use super::validity::{Validity, date};
 
@@ -119,7 +119,7 @@ pub fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String>
 fn key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let sections = pem::sections(file).map_err(|why| format!("the key file {why}"))?;
     let mut advice = "tls_key must name a file with a `BEGIN PRIVATE KEY` section";
-    for Section { label, der } in &sections {
+    for Section { label, der, .. } in &sections {
         match label.as_str() {
             "PRIVATE KEY" => return Ok(PrivateKeyDer::Pkcs8(der.clone().into())),
             "RSA PRIVATE KEY" => return Ok(PrivateKeyDer::Pkcs1(der.clone().into())),

@@ -167,7 +167,7 @@ fn unusable_files_are_explained() {
     };
     let version_1 = patched(&der, &[0xa0, 3, 2, 1, 2], &[0xa0, 3, 2, 1, 0]);
     // From the object identifier of P-256 to that of P-192.
-    let key_der = &pem::sections(key.as_bytes()).unwrap()[0].der;
+    let key_der = &tristream_http::pem::sections(key.as_bytes()).unwrap()[0].der;
     let other_curve = patched(key_der, &[0x3d, 3, 1, 7], &[0x3d, 3, 1, 1]);
     let old_encryption = key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES,00\n\n", 1);
     for (certificate, key, advice) in [

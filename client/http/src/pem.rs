@@ -15,14 +15,16 @@ const DER_SEQUENCE: u8 = 0x30;
 
 /// One section of a file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Section {
+#[non_exhaustive]
+pub struct Section {
     /// Such as `CERTIFICATE`. A key with OpenSSL's encryption header is an `ENCRYPTED PRIVATE KEY`.
-    pub(super) label: String,
-    pub(super) der: Vec<u8>,
+    pub label: String,
+    /// The decoded content.
+    pub der: Vec<u8>,
 }
 
 /// The sections of `file`, in order. An error is a predicate whose subject is the file.
-pub(super) fn sections(file: &[u8]) -> Result<Vec<Section>, String> {
+pub fn sections(file: &[u8]) -> Result<Vec<Section>, String> {
     let text = text(file);
     let mut pieces = text.split(BEGIN);
     let mut outside = vec![pieces.next().unwrap_or_default()];
