@@ -155,9 +155,9 @@ def minio(root):
         wait("MinIO", lambda: server.is_alive() and answers(f"{url}/minio/health/cluster"), 120)
         api = client("s3", url, *keys)
 
-        def bucket(name):
+        def bucket(name, **options):
             """Creates it, and returns its section."""
-            api.create_bucket(Bucket=name)
+            api.create_bucket(Bucket=name, **options)
             access = {"access_key_id": keys[0], "secret_access_key": keys[1]}
             return section(f"buckets.{name}", endpoint=url, **access)
 
@@ -184,6 +184,7 @@ def opensearch(root):
         f"network.host: 127.0.0.1\nhttp.port: {port}\ntransport.port: {port + 1}\n"
         f"discovery.type: single-node\npath.data: {home}/data\npath.logs: {home}/logs\n"
         "cluster.routing.allocation.disk.threshold_enabled: false\n"
+        "http.max_content_length: 512kb\n"
     )
     env = {**os.environ, "OPENSEARCH_JAVA_HOME": str(kit / "lib/jvm")}
     env.update(OPENSEARCH_PATH_CONF=str(home), OPENSEARCH_TMPDIR=str(home))

@@ -266,7 +266,7 @@ class Cluster:
             try:
                 return self.map("probe", probe, Enabled=False)
             except ClientError as error:
-                assert "worker.toml" in str(error)
+                assert "worker.toml" in str(error) or "No worker is running" in str(error)
 
         uuid = wait("a worker to publish its names", mapped).removeprefix("lambda.")
         self.functions.delete_event_source_mapping(UUID=uuid)

@@ -16,6 +16,8 @@ class Mock(ThreadingHTTPServer):
         self.socket.bind(self.server_address)
         self.port = self.socket.getsockname()[1]
         self.url, self.requests = f"http://127.0.0.1:{self.port}", []
+        # By the beginning of a path: a function from a request to a status, a body and any headers.
+        self.scripts = {}
 
     def open(self):
         self.server_activate()
@@ -38,7 +40,13 @@ class Handler(BaseHTTPRequestHandler):
             body = gzip.decompress(body)
         path = self.path.split("?")[0]
         earlier = len(self.server.seen(path))
-        self.server.requests.append(SimpleNamespace(path=path, headers=self.headers, body=body))
+        request = SimpleNamespace(path=path, headers=self.headers, body=body, earlier=earlier)
+        request.method, request.target = self.command, self.path
+        self.server.requests.append(request)
+        for prefix, script in list(self.server.scripts.items()):
+            if path.startswith(prefix):
+                self.respond(*script(request))
+                return
         status, answer = 200, {"requestId": self.headers.get("X-Amz-Firehose-Request-Id")}
         if "/redirect" in path:
             status = 307
@@ -50,16 +58,20 @@ class Handler(BaseHTTPRequestHandler):
             answer = {"acks": {str(ack): earlier > 0 for ack in json.loads(body)["acks"]}}
         elif "/collector/" in path:
             answer = {"text": "Success", "code": 0, "ackId": earlier}
-        data = json.dumps({"timestamp": 1, **answer}).encode()
+        headers = [("Location", f"{self.server.url}/http/elsewhere")] if status == 307 else []
+        self.respond(status, {"timestamp": 1, **answer}, *headers)
+
+    def respond(self, status: int, body: object, *headers: tuple[str, str]) -> None:
+        data = (body if isinstance(body, str) else json.dumps(body)).encode()
         self.send_response(status)
-        if status == 307:
-            self.send_header("Location", f"{self.server.url}/http/elsewhere")
+        for header in headers:
+            self.send_header(*header)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(data)))
         self.end_headers()
         self.wfile.write(data)
 
-    do_GET = do_POST
+    do_GET = do_HEAD = do_PUT = do_POST
 
     def log_message(self, *_):
         pass

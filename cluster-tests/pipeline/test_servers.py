@@ -79,6 +79,44 @@ def test_opensearch(c, opensearch):
     assert len(c.rows("elastic", 1, "elasticsearch-failed/")) == 1
 
 
+def test_s3_with_object_lock(c, minio):
+    c.allow(minio.bucket("locked", ObjectLockEnabledForBucket=True))
+    rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}
+    lock = {"ObjectLockEnabled": "Enabled", "Rule": rule}
+    minio.api.put_object_lock_configuration(Bucket="locked", ObjectLockConfiguration=lock)
+    group = c.deliver("locked", to_s3("locked", Prefix="100%/a%20b/#?*~[]/"))
+    c.put("locked", numbered(1))
+    c.counts(group, delivered=1)
+    (version,) = minio.api.list_object_versions(Bucket="locked")["Versions"]
+    assert version["Key"].startswith("100%/a%20b/#?*~[]/")
+
+
+def test_opensearch_errors_of_an_alias_a_pipeline_and_size(c, opensearch):
+    def call(path, body):
+        fetch(f"{opensearch.url}/{path}", body, "PUT")
+
+    def blocked_by(text):
+        job = c.job(group, text, lambda job: text in str(job.get("last_error")))
+        assert job["set_aside"] == 0
+
+    c.allow(opensearch.section.replace("urls.search", "urls.aliased"))
+    call("piped-1", {"aliases": {"piped": {"is_write_index": False}}})
+    settings = {"ClusterEndpoint": opensearch.url, "IndexRotationPeriod": "NoRotation"}
+    group = c.deliver("piped", to_search("piped", "piped", **settings))
+    c.put("piped", numbered(10))
+    blocked_by("no write index")
+    alias = {"piped": {"is_write_index": True}}
+    call("piped-2", {"aliases": alias, "settings": {"default_pipeline": "check"}})
+    blocked_by("pipeline with id [check]")
+    steps = [{"fail": {"if": "ctx.n == 3", "message": "three"}}, {"drop": {"if": "ctx.n == 4"}}]
+    steps.append({"script": {"source": "ctx.m = 1 / (ctx.n - 5)"}})
+    call("_ingest/pipeline/check", {"processors": steps})
+    c.counts(group, delivered=8, set_aside=2)
+    c.put("piped", [{"n": 10, "text": "x" * 600_000}, {"n": 11}])
+    c.counts(group, delivered=9, set_aside=3)
+    assert ns(documents(opensearch, "piped")) == all_but(12, 3, 4, 5, 10)
+
+
 def test_postgresql(c, postgresql):
     postgresql.sql("CREATE TABLE events (n int); CREATE TABLE pairs (n int, city text)")
     c.allow(postgresql.section)

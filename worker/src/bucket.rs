@@ -3,34 +3,35 @@
 //! Invariants: an object appears whole or not at all, and is durable when the write returns. An object that exists is left
 //! alone, so a repeated batch changes nothing.
 
+mod s3;
+
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, StatusCode};
-use tristream_cli::http::{Limits, fetch};
-use tristream_cli::{durable, when};
-use tristream_client::Credentials;
+use tristream_cli::durable;
 use tristream_jobs::prefix::is_key;
-use tristream_proto::sigv4;
 
+pub(crate) use self::s3::S3;
 use crate::progress::Trouble;
 
 /// The directory in which objects are written before they get their names.
 const PARTIAL: &str = ".partial";
 /// A file in it that is older was left by a worker that died.
 const PARTIAL_AGE_MAX: Duration = Duration::from_secs(3600);
-const LIMITS: Limits = Limits::new(Duration::from_secs(600), 1 << 20);
 
 /// A bucket.
 #[derive(Clone)]
 pub(crate) enum Bucket {
     /// Objects are files below `root`, with `prefix` before their keys. Only `root` may have symbolic links.
-    Directory { root: PathBuf, prefix: String, reserve_bytes: u64 },
-    /// `url` ends with the name of the bucket.
-    S3 { url: String, region: String, key: Credentials },
+    Directory {
+        root: PathBuf,
+        prefix: String,
+        reserve_bytes: u64,
+    },
+    S3(S3),
 }
 
 impl Bucket {
@@ -48,35 +49,9 @@ impl Bucket {
                 let written = write.await.unwrap_or_else(|panic| Err(panic.to_string()));
                 written.map_err(|why| Trouble::new("Directory.WriteFailed", why))
             }
-            Bucket::S3 { url, region, key: credentials } => {
-                let path: Vec<_> =
-                    key.split('/').map(|part| sigv4::escape(part.as_bytes())).collect();
-                let response =
-                    put_object(format!("{url}/{}", path.join("/")), &region, &credentials, body);
-                let response =
-                    response.await.map_err(|error| Trouble::new("S3.Unreachable", error))?;
-                match response.status() {
-                    StatusCode::OK | StatusCode::PRECONDITION_FAILED => Ok(()),
-                    _ => Err(Trouble::of_response("S3.Refused", &response)),
-                }
-            }
+            Bucket::S3(bucket) => bucket.put(key, body).await,
         }
     }
-}
-
-async fn put_object(
-    url: String,
-    region: &str,
-    key: &Credentials,
-    body: Bytes,
-) -> anyhow::Result<http::Response<Bytes>> {
-    let hashed = body.clone();
-    let hash = tokio::task::spawn_blocking(move || sigv4::payload_hash(&hashed)).await?;
-    let head = Request::put(url).header("if-none-match", "*").header("x-amz-content-sha256", &hash);
-    let (mut parts, ()) =
-        head.header("content-type", "application/octet-stream").body(())?.into_parts();
-    sigv4::sign(&mut parts, &hash, key, (region, "s3"), when::now())?;
-    Ok(fetch(parts, body, LIMITS).await?)
 }
 
 fn write_file(root: &Path, key: &str, body: &[u8], reserve_bytes: u64) -> io::Result<()> {

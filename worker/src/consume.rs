@@ -73,9 +73,9 @@ pub struct Args {
     /// Kill the handler if an invocation takes longer.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = when::span)]
     timeout: Duration,
-    /// The most processes of the handler. Each shard uses one at a time.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1_000))]
-    concurrency: u16,
+    /// The most processes of the handler, or `auto` for up to 32. Each shard uses one at a time.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = crate::function::concurrency)]
+    concurrency: usize,
     #[command(flatten)]
     endpoints: Endpoints,
     /// The handler's runtime, with its arguments.
@@ -90,7 +90,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (mut signals, client) = (StopSignals::listen()?, args.endpoints.client()?);
     let program = Program { command: args.command, directory: ".".into(), environment: None };
     let function =
-        Function::new(&args.group, Reach::Program(program), args.timeout, args.concurrency.into());
+        Function::new(&args.group, Reach::Program(program), args.timeout, args.concurrency);
     let (account, region) = args.stream.scope().unwrap_or(("000000000000", "us-east-1"));
     let source = Source {
         mapping: args.group.clone(),

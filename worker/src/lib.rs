@@ -18,6 +18,7 @@ mod function;
 mod job;
 mod mapping;
 mod progress;
+mod response;
 mod runner;
 mod settings;
 mod supervisor;
@@ -70,6 +71,12 @@ fn runs<T>(mut items: &[T], size_max: usize, size: impl Fn(&T) -> usize) -> Vec<
         items = rest;
     }
     runs
+}
+
+/// The halves of `items`, in the order in which they are pushed onto a stack.
+fn halves<T>(items: &[T]) -> [&[T]; 2] {
+    let (first, second) = items.split_at(items.len() / 2);
+    [second, first]
 }
 
 /// The configuration of property tests, which generate the same cases in every run.

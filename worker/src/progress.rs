@@ -18,6 +18,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const MESSAGE_BYTES_MAX: usize = 800;
 /// An error with the code of the previous one is logged at most this often.
 const LOG_PERIOD_MS: u64 = 10_000;
+/// Advice does not replace an error that is more recent.
+const RECENT_MS: u64 = 15 * 60_000;
 
 /// An error of a destination, a function or the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +101,22 @@ impl Progress {
         }
         let (code, message) = ((*code).to_owned(), message.clone());
         state.report.last_error = Some(JobError { time_ms, code, message });
+    }
+
+    /// Like `note`, but a recent error stays, and the advice is appended to it.
+    pub(crate) fn advise(&self, advice: &Trouble) {
+        if let Some(error) = &mut self.0.lock().report.last_error
+            && error.code != advice.code
+            && when::now().0.abs_diff(error.time_ms) < RECENT_MS
+        {
+            if !error.message.ends_with(&advice.message) {
+                error.message += &format!("; {}", advice.message);
+                // Nodes keep only an error that is newer than theirs.
+                error.time_ms += 1;
+            }
+            return;
+        }
+        self.note(advice);
     }
 
     /// Begins the work on a batch of this shard.

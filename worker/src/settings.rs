@@ -10,12 +10,12 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use http::HeaderValue;
 use serde::Deserialize;
-use tristream_client::Credentials;
+use tristream_http::Web;
 use tristream_jobs::catalog::{Catalog, parse_url};
 
-use crate::bucket::Bucket;
+use crate::bucket::{Bucket, S3};
 use crate::firehose::{Column, Database};
-use crate::function::{Function, Program, Reach};
+use crate::function::{Function, Program, Reach, Remote, concurrency};
 
 /// The default of `disk_reserve_mib`.
 pub(crate) const DISK_RESERVE_MIB: u64 = 256;
@@ -44,14 +44,52 @@ struct File {
     tables: BTreeMap<String, TableEntry>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct BucketEntry {
+/// A section `[buckets.NAME]`.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct BucketEntry {
     directory: Option<PathBuf>,
     endpoint: Option<String>,
-    region: Option<String>,
-    access_key_id: Option<String>,
-    secret_access_key: Option<String>,
+    pub(crate) region: Option<String>,
+    pub(crate) access_key_id: Option<String>,
+    pub(crate) secret_access_key: Option<String>,
+    pub(crate) session_token: Option<String>,
+    pub(crate) credentials: Option<CredentialSource>,
+    pub(crate) virtual_host: bool,
+    pub(crate) proxy: Option<Proxy>,
+}
+
+/// Where the key of a bucket comes from, if it is not in the file.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) enum CredentialSource {
+    Environment,
+    WebIdentity,
+}
+
+impl TryFrom<String> for CredentialSource {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        match text.as_str() {
+            "environment" => Ok(Self::Environment),
+            "web-identity" => Ok(Self::WebIdentity),
+            _ => Err("credentials must be `environment` or `web-identity`"),
+        }
+    }
+}
+
+/// The client for a section's `proxy`. The default connects directly.
+#[derive(Clone, Default, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Proxy(pub(crate) Web);
+
+impl TryFrom<String> for Proxy {
+    type Error = anyhow::Error;
+
+    fn try_from(url: String) -> anyhow::Result<Proxy> {
+        Web::through(&url).map(Proxy)
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -62,7 +100,8 @@ struct FunctionEntry {
     environment: BTreeMap<String, String>,
     url: Option<String>,
     timeout_seconds: Option<u64>,
-    concurrency: Option<usize>,
+    concurrency: Option<toml::Value>,
+    proxy: Option<Proxy>,
     role: Option<String>,
 }
 
@@ -74,6 +113,8 @@ pub(crate) struct Url {
     pub(crate) token: Option<String>,
     pub(crate) username: Option<String>,
     pub(crate) password: Option<String>,
+    #[serde(default)]
+    pub(crate) proxy: Proxy,
 }
 
 #[derive(Deserialize)]
@@ -158,20 +199,16 @@ fn section<A, B>(
 
 impl BucketEntry {
     fn open(self, name: &str, home: &Path, reserve_bytes: u64) -> anyhow::Result<Bucket> {
-        match (self.directory, self.endpoint, self.access_key_id.zip(self.secret_access_key)) {
-            (Some(directory), None, None) => Ok(Bucket::Directory {
+        let has_key = self.access_key_id.is_some() && self.secret_access_key.is_some();
+        let is_remote =
+            has_key || self.credentials.is_some() || self.proxy.is_some() || self.virtual_host;
+        match (&self.directory, &self.endpoint) {
+            (Some(directory), None) if !is_remote => Ok(Bucket::Directory {
                 root: home.join(directory),
                 prefix: String::new(),
                 reserve_bytes,
             }),
-            (None, Some(endpoint), Some((access_key_id, secret_access_key))) => {
-                parse_url(&endpoint).map_err(|why| anyhow!("endpoint {why}"))?;
-                Ok(Bucket::S3 {
-                    url: format!("{}/{name}", endpoint.trim_end_matches('/')),
-                    region: self.region.unwrap_or_else(|| "us-east-1".to_owned()),
-                    key: Credentials { access_key_id, secret_access_key },
-                })
-            }
+            (None, Some(endpoint)) => S3::new(name, endpoint, &self).map(Bucket::S3),
             _ => bail!("set either directory, or endpoint, access_key_id and secret_access_key"),
         }
     }
@@ -179,12 +216,20 @@ impl BucketEntry {
 
 impl FunctionEntry {
     fn open(self, name: &str, home: &Path) -> anyhow::Result<Arc<Function>> {
-        let (seconds, concurrency) =
-            (self.timeout_seconds.unwrap_or(60), self.concurrency.unwrap_or(1));
+        let seconds = self.timeout_seconds.unwrap_or(60);
         ensure!((1..=900).contains(&seconds), "timeout_seconds must be 1 to 900");
-        ensure!((1..=1_000).contains(&concurrency), "concurrency must be 1 to 1000");
+        let concurrency = match self.concurrency {
+            None => Ok(1),
+            Some(toml::Value::String(text)) => concurrency(&text),
+            Some(other) => concurrency(&other.as_integer().unwrap_or(0).to_string()),
+        };
+        let concurrency = concurrency.map_err(|why| anyhow!(why))?;
+        ensure!(self.proxy.is_none() || self.url.is_some(), "proxy applies only to url");
         let reach = match (self.url, self.command.is_empty()) {
-            (Some(url), true) => Reach::Url(url.parse().context("url is not a URL")?),
+            (Some(url), true) => Reach::Url(Box::new(Remote {
+                url: url.parse().context("url is not a URL")?,
+                web: self.proxy.unwrap_or_default().0,
+            })),
             (None, false) => Reach::Program(Program {
                 command: self.command,
                 directory: home.join(self.directory),
@@ -225,8 +270,19 @@ mod tests {
             "[databases.d]\nconnection = \"x\"\ntables = \"hunter2\"",
             "[databases.d]\nconnection = \"postgres://u:hunter2@h:x/d\"\ntables = []",
             "[urls.u]\nurl = \"http://u:hunter2@h/\"",
+            "[urls.u]\nurl = 'http://h/'\nproxy = 'socks5://u:hunter2@h/'",
+            "[buckets.b]\ncredentials = 'hunter2'",
         ] {
             assert!(!error(text).contains("hunter2"), "{text}");
+        }
+    }
+
+    /// `object_store` would ask the instance metadata service. Parsing opens no connection.
+    #[test]
+    fn a_bucket_without_complete_credentials_is_refused() {
+        for rest in ["", "access_key_id = 'a'", "session_token = 't'", "credentials = 'instance'"] {
+            let text = format!("[buckets.b]\nendpoint = 'http://127.0.0.1'\n{rest}");
+            assert!(error(&text).contains("credentials"), "{rest}");
         }
     }
 

@@ -6,11 +6,15 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use chrono::{Datelike, Days};
 use serde_json::Value;
+use tristream_proto::domain::Timestamp;
 
 use crate::catalog::{Name, is_bucket, parse_url};
-use crate::prefix::{EXTENSION_BYTES_MAX, Prefix};
+use crate::prefix::{EXTENSION_BYTES_MAX, Prefix, utc};
 use crate::{Fields, Invalid, copy, description, mapping, unsupported};
+
+const WEEKLY: &str = "-%G-w%V";
 
 /// A delivery.
 #[derive(Clone, Debug)]
@@ -98,7 +102,7 @@ pub struct Search {
     pub server: Name,
     /// The name of the index.
     pub index: String,
-    /// The `strftime` format that follows it.
+    /// The `strftime` format that follows it. [`Search::index_at`] replaces its ISO weeks by US weeks.
     pub rotation: &'static str,
     /// The type of its error objects.
     pub error_type: &'static str,
@@ -218,6 +222,18 @@ impl Bucket {
     }
 }
 
+impl Search {
+    /// The index of a record that arrived at `time`. As at AWS, a week begins on Sunday, and week 1 contains January 1.
+    pub fn index_at(&self, time: Timestamp) -> String {
+        let (index, time) = (&self.index, utc(time));
+        if self.rotation != WEEKLY {
+            return format!("{index}{}", time.format(self.rotation));
+        }
+        let saturday = time + Days::new(u64::from(6 - time.weekday().num_days_from_sunday()));
+        format!("{index}-{}-w{:02}", saturday.year(), saturday.ordinal0() / 7 + 1)
+    }
+}
+
 impl Target {
     fn new(kind: &str, fields: &Fields<'_>) -> Result<Target, Invalid> {
         let retry_time = seconds(&fields.at("RetryOptions").at("DurationInSeconds"), 7200, 300)?;
@@ -279,7 +295,7 @@ fn search(kind: &str, fields: &Fields<'_>) -> Result<Search, Invalid> {
     let rotation = match fields.at("IndexRotationPeriod").choice(&periods)? {
         "NoRotation" => "",
         "OneHour" => "-%Y-%m-%d-%H",
-        "OneWeek" => "-%G-w%V",
+        "OneWeek" => WEEKLY,
         "OneMonth" => "-%Y-%m",
         _ => "-%Y-%m-%d",
     };

@@ -24,6 +24,36 @@ const BUCKETS: [[&str; 3]; 2] = [
     ["S3Configuration", "S3Update", "S3DestinationDescription"],
     ["S3BackupConfiguration", "S3BackupUpdate", "S3BackupDescription"],
 ];
+/// The structures that an update changes member by member. Lists, maps and the structures of mappings are replaced.
+const MERGED: [&str; 19] = [
+    "BufferingHints",
+    "CloudWatchLoggingOptions",
+    "CopyCommand",
+    "DataFormatConversionConfiguration",
+    "DocumentIdOptions",
+    "DynamicPartitioningConfiguration",
+    "EndpointConfiguration",
+    "HiveJsonSerDe",
+    "InputFormatConfiguration",
+    "OpenXJsonSerDe",
+    "OutputFormatConfiguration",
+    "ParquetSerDe",
+    "ProcessingConfiguration",
+    "RequestConfiguration",
+    "RetryOptions",
+    "S3BackupConfiguration",
+    "S3Configuration",
+    "SchemaConfiguration",
+    "SecretsManagerConfiguration",
+];
+/// Structures that hold one of two alternatives, and are merged too.
+const CHOICES: [&str; 2] = ["Deserializer", "Serializer"];
+/// An update that sets one of these removes the other.
+const ALTERNATIVES: [[&str; 2]; 3] = [
+    ["ClusterEndpoint", "DomainARN"],
+    ["HiveJsonSerDe", "OpenXJsonSerDe"],
+    ["OrcSerDe", "ParquetSerDe"],
+];
 
 /// The one destination of a request, without secrets. `suffix` is `Configuration` or `Update`.
 pub fn destination(request: &Value, suffix: &str) -> Result<(String, Value), Invalid> {
@@ -48,8 +78,13 @@ pub fn destination(request: &Value, suffix: &str) -> Result<(String, Value), Inv
 /// Applies an update, which keeps the members that it does not name.
 pub fn update(configuration: &mut Value, update: Value) {
     let (Value::Object(members), Value::Object(changes)) = (configuration, update) else { return };
+    for (one, other) in ALTERNATIVES.into_iter().flat_map(|[a, b]| [(a, b), (b, a)]) {
+        if changes.get(one).is_some_and(|value| !value.is_null() && *value != "") {
+            members.remove(other);
+        }
+    }
     for (name, value) in changes.into_iter().filter(|(_, value)| !value.is_null()) {
-        let is_merged = name == "BufferingHints" || BUCKETS.iter().any(|it| it[0] == name);
+        let is_merged = value.is_object() && MERGED.iter().chain(&CHOICES).any(|it| *it == name);
         match members.get_mut(&name).filter(|old| is_merged && old.is_object()) {
             Some(old) => self::update(old, value),
             None => drop(members.insert(name, value)),

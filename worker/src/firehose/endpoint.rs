@@ -8,37 +8,46 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::request::Builder;
-use http::{Request, StatusCode};
+use http::{Request, Response, StatusCode};
 use serde_json::{Map, Value, json};
-use tokio::time::{Instant, sleep};
-use tristream_cli::http::{FetchError, Limits, fetch};
+use tokio::time::Instant;
+use tristream_cli::http::{FetchError, Limits};
 use tristream_cli::when;
 use tristream_client::{Batch, UserRecord};
 use tristream_jobs::delivery;
 use tristream_jobs::prefix::uuid;
 
 use super::{Rejected, compute, objects};
-use crate::progress::{Trouble, Turn};
+use crate::halves;
+use crate::progress::{Progress, Trouble, Turn};
 use crate::settings::Url;
 
 const LIMITS: Limits = Limits::new(Duration::from_secs(180), 1 << 20);
 const REQUEST_BYTES_MAX: usize = 32 << 20;
 const REQUEST_RECORDS_MAX: usize = 10_000;
-const ACK_PAUSE: Duration = Duration::from_millis(500);
 
 /// Why a request has not succeeded.
 pub(super) enum Refusal {
     Unreachable(Trouble),
     Failed(Trouble),
-    Final(Trouble),
+    TooLarge(Trouble),
+    /// The records before this index are delivered, the one at it is invalid, and the rest were ignored.
+    Invalid(usize, Trouble),
+    /// The records before this index are delivered, and the one at it must be sent alone.
+    Suspect(usize),
 }
 
 /// A protocol.
 pub(super) trait Post: Sync {
     /// How long failures are retried.
     fn retry_time(&self) -> Duration;
-    /// Makes one attempt.
-    fn post(&self, records: &[UserRecord]) -> impl Future<Output = Result<(), Refusal>> + Send;
+    /// Makes one attempt. `is_part` says that the records were split from a larger request.
+    fn post(
+        &self,
+        records: &[UserRecord],
+        is_part: bool,
+        progress: &Progress,
+    ) -> impl Future<Output = Result<(), Refusal>> + Send;
 }
 
 /// Returns the records that are rejected.
@@ -52,52 +61,87 @@ pub(super) async fn write(
         record.data.len().max(REQUEST_BYTES_MAX.div_ceil(REQUEST_RECORDS_MAX))
     };
     for run in crate::runs(records, REQUEST_BYTES_MAX, size) {
-        let mut first_failure = None;
-        for attempts in 1.. {
-            let trouble = match protocol.post(run).await {
-                Ok(()) => break,
-                Err(Refusal::Unreachable(trouble)) => {
-                    first_failure = None;
-                    trouble
+        // The next one is last.
+        let mut parts = vec![run];
+        while let Some(part) = parts.pop() {
+            let (outcome, attempts) = persist(protocol, part, part.len() < run.len(), turn).await;
+            let reject = |record, trouble| Rejected { attempts, ..Rejected::new(record, trouble) };
+            match outcome {
+                Ok(()) => {}
+                Err(Refusal::TooLarge(_)) if part.len() > 1 => parts.extend(halves(part)),
+                // The rest is halved, or many invalid records would cause quadratic traffic.
+                Err(Refusal::Invalid(at, trouble)) => {
+                    rejected.push(reject(&part[at], trouble));
+                    parts.extend(halves(&part[at + 1..]));
                 }
-                Err(Refusal::Failed(trouble))
-                    if first_failure.get_or_insert_with(Instant::now).elapsed()
-                        < protocol.retry_time() =>
-                {
-                    trouble
+                Err(Refusal::Suspect(at)) => {
+                    parts.extend(halves(&part[at + 1..]));
+                    parts.push(&part[at..=at]);
                 }
-                Err(Refusal::Failed(trouble) | Refusal::Final(trouble)) => {
-                    rejected.extend(
-                        run.iter()
-                            .map(|it| Rejected { attempts, ..Rejected::new(it, trouble.clone()) }),
-                    );
-                    break;
+                Err(
+                    Refusal::Failed(trouble)
+                    | Refusal::TooLarge(trouble)
+                    | Refusal::Unreachable(trouble),
+                ) => {
+                    rejected.extend(part.iter().map(|record| reject(record, trouble.clone())));
                 }
-            };
-            turn.back_off(run[0].sequence_number, &trouble).await;
+            }
+            parts.retain(|part| !part.is_empty());
         }
     }
     rejected
 }
 
-/// The JSON of a response with the status 200. `codes` are for no connection, and for any other failure.
-async fn exchange(
+/// Repeats a request while the state of the destination prevents it. Also returns the number of attempts.
+async fn persist(
+    protocol: &impl Post,
+    records: &[UserRecord],
+    is_part: bool,
+    turn: &mut Turn,
+) -> (Result<(), Refusal>, u32) {
+    let (mut first_failure, mut attempts) = (None, 0);
+    loop {
+        attempts += 1;
+        let trouble = match protocol.post(records, is_part, &turn.progress).await {
+            Err(Refusal::Unreachable(trouble)) => {
+                first_failure = None;
+                trouble
+            }
+            Err(Refusal::Failed(trouble))
+                if first_failure.get_or_insert_with(Instant::now).elapsed()
+                    < protocol.retry_time() =>
+            {
+                trouble
+            }
+            outcome => return (outcome, attempts),
+        };
+        turn.back_off(records[0].sequence_number, &trouble).await;
+    }
+}
+
+/// Sends a request. The codes are for no connection, and for any other failure.
+pub(super) async fn exchange(
+    server: &Url,
     head: Builder,
     body: Bytes,
     [unreachable, failed]: [&'static str; 2],
-) -> Result<Value, Refusal> {
+) -> Result<Response<Bytes>, Refusal> {
     let head =
         head.body(()).map_err(|error| Refusal::Unreachable(Trouble::new(unreachable, error)))?;
-    let response = fetch(head.into_parts().0, body, LIMITS).await.map_err(|error| match error {
+    server.proxy.0.fetch(head.into_parts().0, body, LIMITS).await.map_err(|error| match error {
         FetchError::Unreachable(..) => Refusal::Unreachable(Trouble::new(unreachable, error)),
         FetchError::Interrupted(..) => Refusal::Failed(Trouble::new(failed, error)),
-    })?;
+    })
+}
+
+/// The JSON of a response with the status 200.
+pub(super) fn accepted(response: &Response<Bytes>, code: &'static str) -> Result<Value, Refusal> {
+    let trouble = || Trouble::of_response(code, response);
     match response.status() {
-        StatusCode::OK => Ok(serde_json::from_slice(response.body()).unwrap_or_default()),
-        StatusCode::PAYLOAD_TOO_LARGE => {
-            Err(Refusal::Final(Trouble::of_response(failed, &response)))
-        }
-        _ => Err(Refusal::Failed(Trouble::of_response(failed, &response))),
+        StatusCode::OK => Ok(crate::response::parse(response.body()).unwrap_or_default()),
+        StatusCode::PAYLOAD_TOO_LARGE => Err(Refusal::TooLarge(trouble())),
+        StatusCode::PROXY_AUTHENTICATION_REQUIRED => Err(Refusal::Unreachable(trouble())),
+        _ => Err(Refusal::Failed(trouble())),
     }
 }
 
@@ -114,11 +158,18 @@ impl Post for Http<'_> {
         self.http.retry_time
     }
 
-    async fn post(&self, records: &[UserRecord]) -> Result<(), Refusal> {
+    async fn post(
+        &self,
+        records: &[UserRecord],
+        is_part: bool,
+        _: &Progress,
+    ) -> Result<(), Refusal> {
         const CODES: [&str; 2] = ["HttpEndpoint.Unreachable", "HttpEndpoint.InvalidResponse"];
         let UserRecord { sequence_number, subsequence_number, .. } = &records[0];
+        // A receiver that has stored a part must not take the whole, or another part, for its repeat.
+        let part = if is_part { format!(" {}", records.len()) } else { String::new() };
         let id = uuid(crate::digest(&format!(
-            "{} {sequence_number} {subsequence_number}",
+            "{} {sequence_number} {subsequence_number}{part}",
             self.batch.id
         )));
         let mut head = Request::post(&self.http.url)
@@ -147,60 +198,12 @@ impl Post for Http<'_> {
             let body = body.to_string().into_bytes();
             if is_gzip { objects::gzip(&body) } else { body }
         });
-        if exchange(head, body.await.into(), CODES).await?["requestId"] != id {
+        let response = exchange(self.server, head, body.await.into(), CODES).await?;
+        if accepted(&response, CODES[1])?["requestId"] != id {
             return Err(Refusal::Failed(Trouble::new(
                 CODES[1],
                 "the response does not repeat the requestId",
             )));
-        }
-        Ok(())
-    }
-}
-
-/// Splunk's HTTP event collector, with acknowledgments if its token has them.
-pub(super) struct Splunk<'a> {
-    pub(super) splunk: &'a delivery::Splunk,
-    pub(super) server: &'a Url,
-    pub(super) batch: &'a Batch,
-    pub(super) delimiter: &'a [u8],
-}
-
-impl Post for Splunk<'_> {
-    fn retry_time(&self) -> Duration {
-        self.splunk.retry_time
-    }
-
-    async fn post(&self, records: &[UserRecord]) -> Result<(), Refusal> {
-        let base = self.splunk.url.split("/services/collector").next().unwrap_or_default();
-        // Splunk keeps state for each channel, so all batches of a shard share one.
-        let channel =
-            uuid(crate::digest(&format!("{base} {} {}", std::process::id(), self.batch.shard)));
-        let token = self.server.token.as_deref().unwrap_or_default();
-        let post = |path: &str, body: Vec<u8>| {
-            let head =
-                Request::post(format!("{}/services/collector/{path}", base.trim_end_matches('/')))
-                    .header("authorization", format!("Splunk {token}"))
-                    .header("x-splunk-request-channel", &channel);
-            exchange(head, body.into(), ["Splunk.Unreachable", "Splunk.Refused"])
-        };
-        let path = if self.splunk.is_raw { "raw" } else { "event" };
-        let accepted = post(path, objects::join(records, self.delimiter)).await?;
-        let Some(ack) = accepted["ackId"].as_u64() else {
-            let other =
-                || Refusal::Failed(Trouble::new("Splunk.Refused", "the response is not Splunk's"));
-            return (accepted["code"] == 0).then_some(()).ok_or_else(other);
-        };
-        let until = Instant::now() + self.splunk.ack_time;
-        while post("ack", json!({"acks": [ack]}).to_string().into()).await?["acks"][ack.to_string()]
-            != true
-        {
-            if Instant::now() >= until {
-                return Err(Refusal::Failed(Trouble::new(
-                    "Splunk.AckTimeout",
-                    "the events were not acknowledged",
-                )));
-            }
-            sleep(ACK_PAUSE).await;
         }
         Ok(())
     }

@@ -9,12 +9,16 @@ mod parquet;
 mod postgres;
 mod rows;
 mod search;
+mod splunk;
 mod transform;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tristream_client::domain::ShardId;
 use tristream_client::{Batch, UserRecord};
 use tristream_jobs::Job;
 use tristream_jobs::catalog::Name;
@@ -42,6 +46,8 @@ pub(crate) struct Firehose {
     backup: Option<Objects>,
     transformer: Option<Transformer>,
     turns: Semaphore,
+    /// The epoch of each shard's last batch for a search index.
+    epochs: Mutex<BTreeMap<ShardId, u64>>,
 }
 
 enum Server {
@@ -109,6 +115,7 @@ impl Firehose {
             delimiter: delivery.delimiter,
             target: delivery.target,
             turns: Semaphore::new(BATCHES_MAX),
+            epochs: Mutex::default(),
         })
     }
 
@@ -152,7 +159,10 @@ impl Firehose {
                 count
             }
             (Target::Search(index), Server::Url(server)) => {
-                let rejected = search::write(index, server, &self.job, &records, turn).await;
+                let may_repeat =
+                    self.epochs.lock().insert(batch.shard, batch.epoch) != Some(batch.epoch);
+                let rejected =
+                    search::write(index, server, &self.job, &records, may_repeat, turn).await;
                 self.set_aside(batch, index.error_type, &rejected, turn).await
             }
             (Target::Database(_, command), Server::Database(database)) => {
@@ -161,7 +171,7 @@ impl Firehose {
                 report(&rejected, turn)
             }
             (Target::Splunk(splunk), Server::Url(server)) => {
-                let post = endpoint::Splunk { splunk, server, batch, delimiter: &self.delimiter };
+                let post = splunk::Splunk { splunk, server, batch, delimiter: &self.delimiter };
                 let rejected = endpoint::write(&post, &records, turn).await;
                 self.set_aside(batch, "splunk-failed", &rejected, turn).await
             }
@@ -206,7 +216,7 @@ fn report(rejected: &[Rejected], turn: &Turn) -> usize {
 }
 
 /// Runs a computation off the runtime's threads, which must keep the group's session alive.
-async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

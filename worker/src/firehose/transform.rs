@@ -64,11 +64,18 @@ impl Transformer {
                     if halvings == 0 || part.len() == 1 { self.transform.retries } else { 0 };
                 match self.invoke(batch, part, retries, turn).await {
                     Ok(response) => apply(part, &response, &mut kept, &mut rejected),
+                    Err(Failure::TooLarge(_)) if part.len() > 1 => {
+                        parts.extend(crate::halves(part))
+                    }
                     Err(_) if part.len() > 1 && halvings < HALVINGS_MAX => {
                         halvings += 1;
-                        parts.extend([&part[part.len() / 2..], &part[..part.len() / 2]]);
+                        parts.extend(crate::halves(part));
                     }
-                    Err(trouble) => rejected.extend(part.iter().map(|record| Rejected {
+                    Err(
+                        Failure::Error(trouble)
+                        | Failure::TooLarge(trouble)
+                        | Failure::Unavailable(trouble),
+                    ) => rejected.extend(part.iter().map(|record| Rejected {
                         attempts: self.transform.retries + 1,
                         ..Rejected::new(record, trouble.clone())
                     })),
@@ -84,7 +91,7 @@ impl Transformer {
         records: &[UserRecord],
         mut retries: u32,
         turn: &mut Turn,
-    ) -> Result<Bytes, Trouble> {
+    ) -> Result<Bytes, Failure> {
         let record = |record: &UserRecord| {
             let mut json = json!({
                 "recordId": record_id(record),
@@ -109,15 +116,17 @@ impl Transformer {
             (uuid(id).into(), records.iter().map(record).collect());
         let event = Bytes::from(event.to_string());
         loop {
-            let trouble = match self.function.invoke(&self.function_arn, event.clone()).await {
-                Ok(response) => return Ok(response),
-                Err(Failure::Unavailable(trouble)) => trouble,
-                Err(Failure::Error(trouble)) if retries == 0 => return Err(trouble),
-                Err(Failure::Error(trouble)) => {
-                    retries -= 1;
-                    trouble
-                }
-            };
+            let trouble =
+                match self.function.invoke(&self.function_arn, event.clone(), &turn.progress).await
+                {
+                    Ok(response) => return Ok(response),
+                    Err(Failure::Unavailable(trouble)) => trouble,
+                    Err(Failure::Error(trouble)) if retries > 0 => {
+                        retries -= 1;
+                        trouble
+                    }
+                    Err(failure) => return Err(failure),
+                };
             turn.back_off(records[0].sequence_number, &trouble).await;
         }
     }
@@ -134,7 +143,7 @@ fn apply(
     kept: &mut Vec<UserRecord>,
     rejected: &mut Vec<Rejected>,
 ) {
-    let response: Value = serde_json::from_slice(response).unwrap_or_default();
+    let response = crate::response::parse(response).unwrap_or_default();
     let mut results = HashMap::<&str, Vec<&Value>>::new();
     for result in response["records"].as_array().into_iter().flatten() {
         results.entry(result["recordId"].as_str().unwrap_or_default()).or_default().push(result);

@@ -3,29 +3,33 @@
 //! Invariant: only an invocation that the function has received can count as its failure.
 
 mod process;
+mod remote;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, StatusCode, Uri};
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::sync::Semaphore;
-use tristream_cli::http::{FetchError, Limits, fetch};
 
 use self::process::Process;
-use crate::progress::Trouble;
+pub(crate) use self::remote::Remote;
+use crate::progress::{Progress, Trouble};
 
 /// The largest event and the largest response, as at AWS.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 6 << 20;
+/// The bound of `concurrency = "auto"`. Processes start on demand, and a shard uses one at a time.
+const AUTO_CONCURRENCY: usize = 32;
+/// A shard that waits this long for a handler says so.
+const WAIT_NOTICE_TIME: Duration = Duration::from_secs(3);
 
 /// A function. All jobs of a worker share its processes.
 pub(crate) struct Function {
     name: String,
     reach: Reach,
     timeout: Duration,
+    concurrency: usize,
     turns: Semaphore,
     idle: Mutex<Vec<Process>>,
 }
@@ -33,7 +37,7 @@ pub(crate) struct Function {
 /// How a function is reached.
 pub(crate) enum Reach {
     Program(Program),
-    Url(Uri),
+    Url(Box<Remote>),
 }
 
 /// A runtime that fetches its events through the Runtime API.
@@ -51,12 +55,14 @@ pub(crate) enum Failure {
     Unavailable(Trouble),
     /// The function has failed.
     Error(Trouble),
+    /// The server refuses an event of this size.
+    TooLarge(Trouble),
 }
 
 impl Function {
     pub(crate) fn new(name: &str, reach: Reach, timeout: Duration, concurrency: usize) -> Function {
         let (turns, idle) = (Semaphore::new(concurrency), Mutex::default());
-        Function { name: name.to_owned(), reach, timeout, turns, idle }
+        Function { name: name.to_owned(), reach, timeout, concurrency, turns, idle }
     }
 
     /// Starts a process, and waits until it asks for an event.
@@ -69,11 +75,22 @@ impl Function {
     }
 
     /// Returns the function's response. `arn` is the name under which it is invoked.
-    pub(crate) async fn invoke(&self, arn: &str, event: Bytes) -> Result<Bytes, Failure> {
-        let _turn = self.turns.acquire().await;
+    pub(crate) async fn invoke(
+        &self,
+        arn: &str,
+        event: Bytes,
+        progress: &Progress,
+    ) -> Result<Bytes, Failure> {
+        let mut turn = std::pin::pin!(self.turns.acquire());
+        let _turn = loop {
+            match tokio::time::timeout(WAIT_NOTICE_TIME, &mut turn).await {
+                Ok(turn) => break turn,
+                Err(_) => progress.advise(&self.shortage()),
+            }
+        };
         let program = match &self.reach {
             Reach::Program(program) => program,
-            Reach::Url(url) => return self.post(url, event).await,
+            Reach::Url(remote) => return remote.invoke(event, self.timeout).await,
         };
         let idle = std::iter::from_fn(|| self.idle.lock().pop()).find_map(Process::if_alive);
         let mut process = match idle {
@@ -92,32 +109,24 @@ impl Function {
         result.map_err(|body| function_error(&body))
     }
 
-    async fn post(&self, url: &Uri, event: Bytes) -> Result<Bytes, Failure> {
-        let (mut parts, ()) = Request::new(()).into_parts();
-        (parts.method, parts.uri) = (http::Method::POST, url.clone());
-        let response = fetch(parts, event, Limits::new(self.timeout, PAYLOAD_BYTES_MAX)).await;
-        let response = response.map_err(|error| match error {
-            FetchError::Unreachable(..) => {
-                Failure::Unavailable(Trouble::new("Lambda.Unreachable", error))
-            }
-            FetchError::Interrupted(..) => Failure::Error(Trouble::new("Lambda.NoResponse", error)),
-        })?;
-        // Amazon's Runtime Interface Emulator omits the header, and reports a timeout as plain text.
-        let body = serde_json::from_slice::<Value>(response.body());
-        let is_error = response.headers().contains_key("x-amz-function-error")
-            || response.body().starts_with(b"Task timed out")
-            || body.is_ok_and(|body| body.get("errorType").is_some());
-        match response.status() {
-            _ if is_error => Err(function_error(response.body())),
-            status if status.is_success() => Ok(response.into_body()),
-            StatusCode::INTERNAL_SERVER_ERROR
-            | StatusCode::BAD_GATEWAY
-            | StatusCode::PAYLOAD_TOO_LARGE => {
-                Err(Failure::Error(Trouble::of_response("Lambda.FunctionError", &response)))
-            }
-            _ => Err(Failure::Unavailable(Trouble::of_response("Lambda.Refused", &response))),
-        }
+    fn shortage(&self) -> Trouble {
+        let remedy = match self.concurrency {
+            ..AUTO_CONCURRENCY => "set concurrency = \"auto\"",
+            _ => "raise concurrency",
+        };
+        let why = format!(
+            "shards wait for a handler: {remedy} in worker.toml, or use consume --concurrency"
+        );
+        Trouble::new("Lambda.HandlersBusy", why)
     }
+}
+
+/// Parses the setting `concurrency`.
+pub(crate) fn concurrency(text: &str) -> Result<usize, &'static str> {
+    let count = if text == "auto" { Some(AUTO_CONCURRENCY) } else { text.parse().ok() };
+    count
+        .filter(|count| (1..=1_000).contains(count))
+        .ok_or("concurrency must be 1 to 1000, or \"auto\"")
 }
 
 fn function_error(body: &[u8]) -> Failure {
@@ -126,7 +135,7 @@ fn function_error(body: &[u8]) -> Failure {
 
 /// The type and the message in the body of an error.
 fn describe(body: &[u8]) -> String {
-    let error: Value = serde_json::from_slice(body).unwrap_or_default();
+    let error = crate::response::parse(body).unwrap_or_default();
     match (error["errorType"].as_str(), error["errorMessage"].as_str()) {
         (Some(kind), Some(message)) => format!("{kind}: {message}"),
         _ => String::from_utf8_lossy(body).into_owned(),

@@ -66,11 +66,18 @@ impl Handler {
                 self.give_up(batch, &old, "RecordAgeExceeded", turn, &mut counts).await;
             }
             let Some(first) = chunk.records.first() else { continue };
-            let invoked =
-                self.function.invoke(&self.source.function_arn, self.source.event(chunk.records));
+            let invoked = self.function.invoke(
+                &self.source.function_arn,
+                self.source.event(chunk.records),
+                &turn.progress,
+            );
             let failure = match invoked.await {
                 Ok(response) => rules::first_failure(&self.rules, chunk.records, &response),
-                Err(Failure::Error(trouble)) => Some((0, trouble)),
+                Err(Failure::TooLarge(_)) if chunk.records.len() > 1 => {
+                    chunks.extend(crate::halves(chunk.records).map(Chunk::new));
+                    continue;
+                }
+                Err(Failure::Error(trouble) | Failure::TooLarge(trouble)) => Some((0, trouble)),
                 Err(Failure::Unavailable(trouble)) => {
                     turn.back_off(first.sequence_number, &trouble).await;
                     chunks.push(chunk);

@@ -1,7 +1,5 @@
 //! Decides which records a handler gets, and what follows a failure. Pure.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tristream_client::UserRecord;
 use tristream_client::domain::Timestamp;
@@ -60,15 +58,12 @@ pub(super) fn passes(rules: &Rules, record: &UserRecord) -> bool {
     if rules.filters.is_empty() {
         return true;
     }
-    let data = serde_json::from_slice(&record.data)
-        .unwrap_or_else(|_| json!(STANDARD.encode(&record.data)));
     let event = json!({
-        "data": data,
         "partitionKey": record.partition_key.as_str(),
         "sequenceNumber": record.sequence_number.to_string(),
         "approximateArrivalTimestamp": record.arrival.0 as f64 / 1e3,
     });
-    rules.filters.iter().any(|filter| filter.matches(&event))
+    tristream_jobs::filter::passes(&rules.filters, &event, &record.data)
 }
 
 /// The index of the first record that a response reports as failed. A malformed report fails all of them.
@@ -85,7 +80,7 @@ pub(super) fn first_failure(
             "the response is not {\"batchItemFailures\": [{\"itemIdentifier\": SEQUENCE_NUMBER}]}";
         Some((0, Trouble::new("Lambda.InvalidResponse", why)))
     };
-    let Ok(response) = serde_json::from_slice::<Value>(response) else { return malformed() };
+    let Some(response) = crate::response::parse(response) else { return malformed() };
     let items = match &response["batchItemFailures"] {
         Value::Null => return None,
         Value::Array(items) => items,
