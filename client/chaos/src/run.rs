@@ -120,6 +120,8 @@ impl<'a> Run<'a> {
         clients: Vec<(String, Box<dyn PutClient>)>,
     ) -> anyhow::Result<Report> {
         let (client, stream) = (&self.cluster.client, &load.stream);
+        // The report counts from its first note, and so shows the same times as the narration.
+        self.enter("start");
         let created = client.create_stream(stream, Some(load.shards.into())).await;
         created.with_context(|| format!("cannot create the stream {stream}"))?;
         self.stream = Some(stream.clone());
