@@ -9,6 +9,7 @@
 //!  description  the same configuration as the API describes and updates it
 //!  mapping      a mapping's configuration -> `Mapping`           filter
 //!  catalog      the names that a worker's operator allows
+//!  value        converts a record's values exactly, or refuses   json
 //! ```
 
 pub mod catalog;
@@ -16,8 +17,10 @@ pub mod copy;
 pub mod delivery;
 pub mod description;
 pub mod filter;
+pub mod json;
 pub mod mapping;
 pub mod prefix;
+pub mod value;
 
 mod fields;
 mod job;

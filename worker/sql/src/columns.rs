@@ -1,14 +1,15 @@
 //! Derives the columns of the table `records` from the fields of JSON records. Pure.
 //!
-//! Invariant: no value can make the table fail, and none vanishes. A column has the type of most of its values; a
-//! record with a value that fits no column is whole in `_data`. Must not know where the records are.
+//! Invariant: no value can make the table fail, and none changes or vanishes. A column has the type of most of its
+//! values; a record with a value that fits no column is whole in `_data`. Must not know where the records are.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use tristream_jobs::json::{Json, Kind, quote};
+use tristream_jobs::value::{Misfit, Type};
 
-use crate::duckdb::literal;
+use crate::types;
 
 /// The columns that every record has.
 const METADATA: [&str; 7] = [
@@ -25,91 +26,132 @@ const COLUMNS_MAX: usize = 500;
 const FIELD_BYTES_MAX: usize = 256;
 /// The numeric types, from narrow to wide.
 const NUMBERS: [&str; 3] = ["BIGINT", "HUGEINT", "DOUBLE"];
+/// The types for strings, nested values, booleans and numbers. Of two with as many values, the later one wins.
+const KINDS: [&str; 4] = ["VARCHAR", "JSON", "BOOLEAN", "BIGINT"];
+const NUMBER: usize = 3;
 
 /// A field of the records as a column.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Column {
     field: String,
     /// Differs from the field if that name is taken. SQL ignores the case of names.
     name: String,
-    /// The DuckDB type. `None` while all values were null.
+    /// The DuckDB type as declared or in the previous window. `None` while all values were null.
     sql_type: Option<String>,
+    /// How many values of each of `KINDS` the field had in earlier windows, and how many it has now.
+    #[serde(default)]
+    earlier: [u64; 4],
+    #[serde(skip)]
+    seen: [u64; 4],
+    /// The index in `NUMBERS` of the type for its numbers.
+    #[serde(skip)]
+    width: usize,
     #[serde(skip)]
     is_declared: bool,
+    /// Whether the query needs the type of the previous window.
     #[serde(skip)]
-    seen: Seen,
-}
-
-/// How many values of each kind a field had.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Seen {
-    numbers: u64,
-    booleans: u64,
-    strings: u64,
-    nested: u64,
-    /// The index in `NUMBERS` of the type that holds all numbers.
-    width: usize,
+    is_kept: bool,
+    #[serde(skip)]
+    misfits: BTreeSet<Misfit>,
 }
 
 impl Column {
-    /// Parses `NAME TYPE`. A name with spaces is in double quotes.
+    /// Parses `NAME TYPE`.
     pub(crate) fn declared(text: &str) -> Result<Column, String> {
-        let parts = match text.trim().strip_prefix('"') {
-            Some(rest) => rest.split_once('"'),
-            None => text.trim().split_once(char::is_whitespace),
-        };
-        let parts = parts.filter(|(field, rest)| !field.is_empty() && !rest.trim().is_empty());
-        let (field, rest) = parts.ok_or("expected a name and a type, such as 'amount DOUBLE'")?;
-        Ok(Column {
-            sql_type: Some(rest.trim().to_owned()),
-            is_declared: true,
-            ..Column::of(field)
-        })
+        let (field, sql) = types::declaration(text)
+            .ok_or("expected a name and a type, such as 'amount DOUBLE'")?;
+        Ok(Column { sql_type: Some(sql.to_owned()), is_declared: true, ..Column::of(field) })
     }
 
     fn of(field: &str) -> Column {
-        let (field, name) = (field.to_owned(), field.to_owned());
-        Column { field, name, sql_type: None, is_declared: false, seen: Seen::default() }
+        Column { field: field.to_owned(), name: field.to_owned(), ..Column::default() }
     }
 
-    /// The type, which only ever changes to a wider number once it is known.
+    fn observe(&mut self, value: Json<'_>) {
+        self.seen[match value.kind() {
+            Kind::Null => return,
+            Kind::String => 0,
+            Kind::Boolean => 2,
+            Kind::Number => NUMBER,
+            _ => 1,
+        }] += 1;
+        self.width = self.width.max(match number(value) {
+            Some(it) if !it.is_integer() => 2,
+            Some(it) => it.raw().parse::<i128>().is_ok_and(|it| i64::try_from(it).is_err()).into(),
+            None => 0,
+        });
+    }
+
+    /// The values of each kind in all windows. The note of an earlier version has only a type, which counts as one.
+    fn totals(&self) -> [u64; 4] {
+        let known = self.sql_type.as_deref().map(kind);
+        std::array::from_fn(|at| self.earlier[at].max((known == Some(at)).into()) + self.seen[at])
+    }
+
+    /// The type of most values so far. If most of the present values are numbers, they are never compared as text.
     fn current_type(&self) -> Option<&str> {
-        let Seen { numbers, booleans, strings, nested, width } = self.seen;
-        let counts =
-            [(strings, "VARCHAR"), (nested, "JSON"), (booleans, "BOOLEAN"), (numbers, "BIGINT")];
-        let most = counts.into_iter().filter(|(count, _)| *count > 0).max_by_key(|it| it.0);
-        let known = self.sql_type.as_deref().or(most.map(|it| it.1))?;
-        match NUMBERS.iter().position(|it| *it == known) {
-            Some(index) if !self.is_declared => Some(NUMBERS[index.max(width)]),
-            _ => Some(known),
-        }
-    }
-
-    /// Whether it has values of a kind that its inferred type may not hold.
-    fn is_mixed(&self) -> bool {
-        let Seen { numbers, booleans, strings, nested, .. } = self.seen;
-        match self.current_type() {
-            _ if self.is_declared => false,
-            Some("BOOLEAN") => numbers + strings + nested > 0,
-            Some(known) if NUMBERS.contains(&known) => booleans + strings + nested > 0,
-            _ => false,
-        }
-    }
-
-    /// The expressions for the field as text and as the column's value.
-    fn expressions(&self) -> (String, String) {
-        let pointer = literal(&format!("/{}", self.field.replace('~', "~0").replace('/', "~1")));
-        let text = format!("json_extract_string(fields, {pointer})");
-        let Some(known) = self.current_type() else { return (text, "NULL".to_owned()) };
-        let upper = known.to_ascii_uppercase();
-        let value = if ["JSON", "STRUCT", "MAP", "["].iter().any(|it| upper.contains(it)) {
-            let json = format!("json_extract(fields, {pointer})");
-            format!("CASE WHEN {text} IS NOT NULL THEN TRY_CAST({json} AS {known}) END")
-        } else {
-            format!("TRY_CAST({text} AS {known})")
+        let known = self.sql_type.as_deref();
+        let most =
+            |counts: [u64; 4]| (0..4).filter(|at| counts[*at] > 0).max_by_key(|at| counts[*at]);
+        let chosen = match most(self.seen) {
+            _ if self.is_declared => return known,
+            Some(NUMBER) if !self.is_kept => NUMBER,
+            Some(_) if !self.is_kept => most(self.totals())?,
+            _ => kind(known?),
         };
-        (text, value)
+        let width = NUMBERS.iter().position(|it| Some(*it) == known).unwrap_or(0).max(self.width);
+        Some(if chosen == NUMBER { NUMBERS[width] } else { KINDS[chosen] })
     }
+
+    fn rule(&self) -> Type {
+        match self.current_type().unwrap_or_default() {
+            "BOOLEAN" if !self.is_declared => Type::Boolean,
+            sql => types::rule(sql),
+        }
+    }
+
+    /// The JSON string that DuckDB casts to the value.
+    fn convert(&self, rule: &Type, value: Json<'_>) -> Result<String, Misfit> {
+        match rule {
+            // Nobody has said that text such as "007" is a number.
+            Type::Integer(_) | Type::Double if !self.is_declared => {
+                rule.for_database(number(value).ok_or(Misfit::Form)?)
+            }
+            Type::Other => Type::Text.for_database(value),
+            Type::JsonOfDoubles => rule.for_database(value).and_then(|json| match value.kind() {
+                Kind::String => Ok(quote(&json)),
+                _ => Type::Text.for_database(value),
+            }),
+            _ if is_nested(rule) => rule.for_database(value).map(|json| quote(&json)),
+            _ => rule.for_database(value),
+        }
+    }
+}
+
+/// The index of an inferred type in `KINDS`.
+fn kind(sql: &str) -> usize {
+    KINDS.iter().position(|it| *it == sql).unwrap_or(NUMBER)
+}
+
+/// A number, which may be in quotes.
+fn number(value: Json<'_>) -> Option<Json<'_>> {
+    if value.kind() == Kind::Number {
+        return Some(value);
+    }
+    let text = value.raw().trim_matches('"');
+    text.starts_with(|it: char| it == '-' || it.is_ascii_digit()).then(|| Json::parse(text).ok())?
+}
+
+fn is_nested(rule: &Type) -> bool {
+    matches!(rule, Type::List(_) | Type::Struct(_) | Type::Map(_))
+}
+
+/// Whether DuckDB may refuse a value that the rule accepts.
+fn is_uncertain(rule: &Type) -> bool {
+    !matches!(
+        rule,
+        Type::Text | Type::Boolean | Type::Integer(_) | Type::Double | Type::JsonOfDoubles
+    )
 }
 
 /// The columns of one run of a query.
@@ -134,47 +176,87 @@ impl Columns {
         columns
     }
 
-    /// Counts the values of a record. Returns whether each of its fields has a column.
-    pub(crate) fn observe(&mut self, record: &Map<String, Value>) -> bool {
+    /// Counts the values of an object. Returns whether each of its fields has a column.
+    pub(crate) fn observe(&mut self, object: Json<'_>) -> bool {
         let mut is_whole = true;
-        for (field, value) in record {
-            let index = match self.by_field.get(field) {
+        for (field, value) in BTreeMap::from_iter(object.members()) {
+            let index = match self.by_field.get(&*field) {
                 Some(index) => *index,
-                None if self.has_room_for(field) => self.add(Column::of(field)),
+                None if self.has_room_for(&field) => self.add(Column::of(&field)),
                 None => {
                     is_whole = false;
                     continue;
                 }
             };
-            let seen = &mut self.columns[index].seen;
-            match value {
-                Value::Null => {}
-                Value::Bool(_) => seen.booleans += 1,
-                Value::String(_) => seen.strings += 1,
-                Value::Array(_) | Value::Object(_) => seen.nested += 1,
-                Value::Number(number) => {
-                    let width = if number.is_i64() { 0 } else { 2 - usize::from(number.is_u64()) };
-                    (seen.numbers, seen.width) = (seen.numbers + 1, seen.width.max(width));
-                }
-            }
+            self.columns[index].observe(value);
         }
         is_whole
+    }
+
+    /// Returns to the types of the previous window. Returns whether that changes any.
+    pub(crate) fn keep_types(&mut self) -> bool {
+        let before = self.rules();
+        for column in &mut self.columns {
+            column.is_kept = column.sql_type.is_some();
+            column.misfits.clear();
+        }
+        before != self.rules()
+    }
+
+    /// The rule of each column, once all objects are observed.
+    pub(crate) fn rules(&self) -> Vec<Type> {
+        self.columns.iter().map(Column::rule).collect()
+    }
+
+    /// The members that an observed object adds to its line: `cN` for the column N, and the object itself as `data` if
+    /// a value does not fit, or as `spare` if only DuckDB can tell.
+    pub(crate) fn convert(&mut self, rules: &[Type], object: Json<'_>) -> String {
+        let (mut members, mut copy) = (String::new(), None);
+        for (field, value) in BTreeMap::from_iter(object.members()) {
+            match self.by_field.get(&*field) {
+                None => copy = Some("data"),
+                Some(_) if value.kind() == Kind::Null => {}
+                Some(&at) => match self.columns[at].convert(&rules[at], value) {
+                    Ok(text) => {
+                        members += &format!(r#","c{at}":{text}"#);
+                        copy = copy.or(is_uncertain(&rules[at]).then_some("spare"));
+                    }
+                    Err(misfit) => {
+                        self.columns[at].misfits.insert(misfit);
+                        copy = Some("data");
+                    }
+                },
+            }
+        }
+        members.extend(copy.map(|name| format!(r#","{name}":{}"#, quote(object.raw()))));
+        members
     }
 
     /// The select list over the columns of the spool file.
     pub(crate) fn select_list(&self) -> String {
         let (mut list, mut misfits) = (String::new(), String::new());
-        for column in &self.columns {
-            let (text, value) = column.expressions();
+        for (at, column) in self.columns.iter().enumerate() {
+            let value = match column.current_type() {
+                None => "NULL".to_owned(),
+                // The cast turns an item that it cannot read into one more null.
+                Some(sql) if is_nested(&column.rule()) => {
+                    let cast = format!("TRY_CAST(file.c{at}::JSON AS {sql})");
+                    format!(
+                        "CASE WHEN len(string_split(to_json({cast})::VARCHAR, 'null')) \
+                         <= len(string_split(file.c{at}, 'null')) THEN {cast} END"
+                    )
+                }
+                Some(sql) => format!("TRY_CAST(file.c{at} AS {sql})"),
+            };
             list += &format!("{value} AS \"{}\",\n", column.name.replace('"', "\"\""));
-            if column.is_declared || column.is_mixed() {
-                misfits += &format!(" OR ({text} IS NOT NULL AND {value} IS NULL)");
+            if column.is_declared {
+                misfits += &format!(" OR (file.c{at} IS NOT NULL AND {value} IS NULL)");
             }
         }
         format!(
             "{list}epoch_ms(arrival) AS _arrival, key AS _partition_key, shard AS _shard,\n\
              sequence AS _sequence_number, subsequence AS _subsequence_number,\n\
-             CASE WHEN data IS NOT NULL THEN data WHEN false{misfits} THEN fields::VARCHAR END\n\
+             CASE WHEN data IS NOT NULL THEN data WHEN false{misfits} THEN spare END\n\
              AS _data, base64 AS _data_base64"
         )
     }
@@ -187,10 +269,17 @@ impl Columns {
                 notices
                     .push(format!("the field {field:?} is the column {name:?}: its name is taken"));
             }
-            if let Some(known) = column.current_type().filter(|_| column.is_mixed()) {
+            let sql = column.current_type().unwrap_or_default();
+            notices.extend(column.misfits.iter().map(|misfit| {
+                format!(
+                    "a value of the {sql} column {name:?} is NULL because {misfit}: its record is \
+                     in _data, and --column chooses another type"
+                )
+            }));
+            if !column.is_declared && kind(sql) < 2 && column.seen[NUMBER] > 0 {
                 notices.push(format!(
-                    "the field {field:?} has mixed types: a value that is no {known} is NULL, \
-                     and its record is in _data"
+                    "the {sql} column {name:?} also has numbers, which are compared as text: \
+                     --column chooses another type"
                 ));
             }
         }
@@ -202,6 +291,7 @@ impl Columns {
         let settle = |column: &Column| Column {
             name: column.name.clone(),
             sql_type: column.current_type().map(str::to_owned),
+            earlier: column.totals(),
             ..Column::of(&column.field)
         };
         let inferred = self.columns.iter().filter(|it| !it.is_declared);

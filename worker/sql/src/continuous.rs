@@ -143,12 +143,13 @@ impl Effects for Live<'_> {
         let Some(mut spool) = self.spool.take().filter(|spool| spool.records > 0) else {
             return Ok(self.known.clone());
         };
+        let outcome = self.query_and_put(&mut spool, window).await;
         for text in spool.notices() {
             if self.said.len() < NOTICES_MAX && self.said.insert(text.clone()) {
                 notice(text);
             }
         }
-        self.query_and_put(&mut spool, window).await.with_context(|| {
+        outcome.with_context(|| {
             let start = when::show(Timestamp(window.start));
             format!("stopped at the window of {start}, which the next start repeats")
         })?;

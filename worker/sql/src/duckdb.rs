@@ -54,17 +54,25 @@ impl DuckDb {
         let path = spool.path("result.json");
         let target = literal(&path);
         let copy = format!("COPY (SELECT * FROM (\n{query}\n) {order}) TO {target} (FORMAT json);");
-        self.run(spool, &format!("{setting}\n{copy}"), Stdio::null()).await?;
+        let statements = format!("{setting}\n{copy}");
+        if let Err(error) = self.run(spool, &statements, Stdio::null()).await {
+            // A window whose values change a column's type must not stop a query that needs the previous type.
+            let is_of_types = ["Binder Error", "Conversion Error"]
+                .iter()
+                .any(|it| error.to_string().contains(it));
+            ensure!(is_of_types && spool.columns.keep_types(), error);
+            self.run(spool, &statements, Stdio::null()).await?;
+        }
         let file = File::open(&path).context("DuckDB wrote no result: is the query complete?")?;
         Ok(BufReader::new(file).lines().map(|line| line.map(finite)))
     }
 
     async fn run(&self, spool: &mut Spool, statements: &str, out: Stdio) -> anyhow::Result<()> {
         let (path, spill) = (spool.path("query.sql"), literal(&spool.path("spill")));
+        let view = spool.view().await?;
         let script = format!(
-            "SET autoinstall_known_extensions = false;\nSET temp_directory = {spill};\n{}\n\
-             {statements}\n",
-            spool.view()?
+            "SET autoinstall_known_extensions = false;\nSET temp_directory = {spill};\n{view}\n\
+             {statements}\n"
         );
         fs::write(&path, script).with_context(|| format!("cannot write {path}"))?;
         let mut command = Command::new(&self.0);

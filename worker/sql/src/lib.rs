@@ -6,7 +6,7 @@
 //!     |                        job       the order of a window's steps, and its note
 //!      \                       /
 //!       source  (shards)      reads all shards up to a limit
-//!       spool   (columns)     the records in a temporary file, and their table
+//!       spool   (columns)     the records in a temporary file, and their table  (types)
 //!       duckdb                runs the query on that file
 //! ```
 //!
@@ -21,6 +21,7 @@ mod results;
 mod shards;
 mod source;
 mod spool;
+mod types;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -39,8 +40,8 @@ use crate::duckdb::DuckDb;
 /// What `--help` adds to the flags.
 const HELP: &str = "\
 The query reads the table `records`. Its columns are the top-level fields of the JSON records, and
-_arrival, _partition_key, _shard, _sequence_number and _subsequence_number. A record that does not
-fit the columns is in _data, or in _data_base64 if it is not UTF-8.
+_arrival, _partition_key, _shard, _sequence_number and _subsequence_number. A value that its column
+cannot hold exactly is NULL. Its record is in _data, or in _data_base64 if it is not UTF-8.
 
 With --window, the query runs once per tumbling window of arrival time, over all shards. Each result
 row becomes a JSON record in the stream of --into, with window_id, window_start and window_end. After

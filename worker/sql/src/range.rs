@@ -39,11 +39,16 @@ pub(crate) async fn run(args: &Args, duckdb: DuckDb) -> anyhow::Result<()> {
     if spool.records == 0 {
         notice("the range has no records");
     }
+    let outcome = print(args, &duckdb, &mut spool).await;
     spool.notices().into_iter().for_each(notice);
+    outcome
+}
+
+async fn print(args: &Args, duckdb: &DuckDb, spool: &mut Spool) -> anyhow::Result<()> {
     if !args.json {
-        return duckdb.print(&mut spool, &args.query).await;
+        return duckdb.print(spool, &args.query).await;
     }
-    for row in duckdb.rows(&mut spool, &args.query, false).await? {
+    for row in duckdb.rows(spool, &args.query, false).await? {
         screen::line(row?)?;
         // Lets a stop signal through.
         tokio::task::consume_budget().await;

@@ -4,8 +4,9 @@
 //! shard recognizes a repeat. Must not know how records are put.
 
 use anyhow::{Context, bail};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use tristream_cli::when;
+use tristream_jobs::json::{Json, Kind};
 use tristream_proto::domain::limits::PARTITION_KEY_CHARS_MAX;
 use tristream_proto::domain::{CallId, Incarnation, Origin, PartitionKey, Record, Timestamp};
 
@@ -26,10 +27,9 @@ impl Results<'_> {
     /// The record for a row, which is a JSON object with at least one field.
     pub(crate) fn record(&self, window: Window, number: u64, row: &str) -> anyhow::Result<Record> {
         let Results { incarnation, group, instance, generation, key } = *self;
-        let fields: Map<String, Value> =
-            serde_json::from_str(row).context("cannot parse a row of the result")?;
+        let fields = Json::parse(row).context("cannot parse a row of the result")?.members();
         let added = ["window_id", "window_start", "window_end"];
-        if let Some(name) = added.iter().find(|name| fields.contains_key(**name)) {
+        if let Some(name) = added.iter().find(|name| fields.iter().any(|it| it.0 == **name)) {
             bail!("the result has a column {name}, which every record gets: rename the column");
         }
         let id = format!("{group}-{}", window.start);
@@ -40,9 +40,13 @@ impl Results<'_> {
                 .with_context(|| format!("the result has no column {key} for --key"))
         };
         let key = match key.map(value).transpose()? {
-            Some(Value::String(text)) if !text.is_empty() => text.clone(),
-            None | Some(Value::Null | Value::String(_)) => id.clone(),
-            Some(other) => other.to_string(),
+            Some(it) if matches!(it.raw(), "null" | r#""""#) => id.clone(),
+            Some(it) if it.kind() == Kind::String || it.is_integer() => it.lossy_text().into(),
+            // The key decides the shard, so its spelling must not depend on DuckDB's.
+            Some(it) => {
+                it.raw().parse::<Value>().map_or_else(|_| it.raw().into(), |it| it.to_string())
+            }
+            None => id.clone(),
         };
         let key: String = key.chars().take(PARTITION_KEY_CHARS_MAX).collect();
         let [start, end] = [window.start, window.end].map(|it| when::show(Timestamp(it)));
@@ -88,9 +92,13 @@ mod tests {
         let record = |row: &str| Results { key: Some("K"), ..JOB }.record(WINDOW, 0, row);
         let long = format!("\"{}\"", "é".repeat(300));
         let cut = "é".repeat(256);
-        for (value, key) in
-            [("\"a\"", "a"), ("7", "7"), ("null", "g-2000"), ("\"\"", "g-2000"), (&long, &cut)]
-        {
+        for (value, key) in [
+            ("\"a\"", "a"),
+            ("89014103211118510721", "89014103211118510721"),
+            ("null", "g-2000"),
+            ("\"\"", "g-2000"),
+            (&long, &cut),
+        ] {
             assert_eq!(record(&format!(r#"{{"k":{value}}}"#)).unwrap().partition_key.as_str(), key);
         }
         assert!(record(r#"{"other":1}"#).is_err());

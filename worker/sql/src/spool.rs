@@ -1,24 +1,27 @@
-//! Writes records as lines of JSON to a file in a private temporary directory, and defines the table on that file.
+//! Keeps records in a private temporary directory, and defines the table on them. The types depend on all records, so
+//! the records are first stored as they are, and then converted into the file that DuckDB reads.
 //!
-//! Invariant: every user record becomes one valid line, whatever its data, and the file leaves a reserve on its disk.
+//! Invariant: every user record becomes at least one row, whatever its data, and the files leave a reserve on the disk.
 //! Must not know where the records come from.
 
 use std::fs::{File, Permissions};
-use std::io::{BufWriter, Write};
+use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value};
 use tempfile::TempDir;
 use tristream_client::{Aggregate, UserRecord};
+use tristream_jobs::json::{Json, quote};
 use tristream_proto::domain::{HashKeyRange, StoredRecord};
 
 use crate::columns::Columns;
 use crate::duckdb::literal;
 use crate::source::Sink;
 
+/// Each line has the members that need no conversion, a tab, and the object if there is one.
+const RAW_FILE: &str = "records.raw";
 const FILE: &str = "records.json";
 /// The free space that must remain, and after how many bytes it is checked again.
 const RESERVE_BYTES: u64 = 256 << 20;
@@ -43,7 +46,7 @@ impl Spool {
         builder.prefix("tristream-sql-").permissions(Permissions::from_mode(0o700));
         let directory = builder.tempdir().context("cannot create a directory (check TMPDIR)")?;
         let root = directory.path().to_str().context("TMPDIR is not UTF-8")?.to_owned();
-        let file = File::create(directory.path().join(FILE)).context("cannot create a file")?;
+        let file = File::create(directory.path().join(RAW_FILE)).context("cannot create a file")?;
         let file = BufWriter::with_capacity(1 << 16, file);
         let (records, bytes, line_bytes_max, has_misfits) = (0, 0, 0, false);
         Ok(Spool { columns, records, bytes, root, file, directory, line_bytes_max, has_misfits })
@@ -54,23 +57,38 @@ impl Spool {
         format!("{}/{name}", self.root)
     }
 
-    /// Completes the file, and returns the statement that defines `records`.
-    pub(crate) fn view(&mut self) -> anyhow::Result<String> {
-        self.file.flush().with_context(|| format!("cannot write to {}", self.root))?;
+    /// Converts the records, and returns the statement that defines `records`. No record may follow.
+    pub(crate) async fn view(&mut self) -> anyhow::Result<String> {
+        let (rules, failure) = (self.columns.rules(), format!("cannot write to {}", self.root));
+        self.file.flush().context(failure.clone())?;
+        *self.file.get_mut() = File::create(self.path(FILE)).context(failure.clone())?;
+        for line in BufReader::new(File::open(self.path(RAW_FILE))?).lines() {
+            let line = line.context("cannot read the copy of the records")?;
+            let (head, values) = match line.split_once('\t') {
+                Some((head, object)) => (head, self.columns.convert(&rules, Json::parse(object)?)),
+                None => (line.as_str(), String::new()),
+            };
+            self.append(&format!("{{{head}{values}}}\n"))?;
+            // Lets a stop signal through.
+            tokio::task::consume_budget().await;
+        }
+        self.file.flush().context(failure)?;
+        let values =
+            Vec::from_iter((0..rules.len()).map(|at| format!(", c{at}: 'VARCHAR'"))).concat();
         // DuckDB reads the path as a glob pattern.
         let pattern = self.path(FILE).replace('[', "[[]").replace('*', "[*]").replace('?', "[?]");
         Ok(format!(
             "CREATE VIEW records AS SELECT {}\nFROM read_json({}, format = 'newline_delimited', \
              hive_partitioning = false, maximum_object_size = {}, columns = {{arrival: 'BIGINT', \
              key: 'VARCHAR', shard: 'VARCHAR', sequence: 'VARCHAR', subsequence: 'BIGINT', \
-             fields: 'JSON', data: 'VARCHAR', base64: 'VARCHAR'}});",
+             spare: 'VARCHAR', data: 'VARCHAR', base64: 'VARCHAR'{values}}}) AS file;",
             self.columns.select_list(),
             literal(&pattern),
             self.line_bytes_max.max(16 << 20),
         ))
     }
 
-    /// What the user should know about the records.
+    /// What the user should know about the records, once they are converted.
     pub(crate) fn notices(&self) -> Vec<String> {
         let misfits = "some records are not JSON objects, or have fields that cannot be columns: \
                        see _data and _data_base64";
@@ -79,34 +97,32 @@ impl Spool {
     }
 
     fn write(&mut self, record: &UserRecord) -> anyhow::Result<()> {
-        let mut line = format!(
-            r#"{{"arrival":{},"key":{},"shard":"{}","sequence":"{}","subsequence":{}"#,
+        let head = format!(
+            r#""arrival":{},"key":{},"shard":"{}","sequence":"{}","subsequence":{}"#,
             record.arrival.0,
-            Value::from(record.partition_key.as_str()),
+            quote(record.partition_key.as_str()),
             record.sequence_number.shard,
             record.sequence_number,
             record.subsequence_number,
         );
-        let mut is_whole = false;
-        if let Ok(text) = str::from_utf8(&record.data) {
-            let json = text.trim_start_matches('\u{feff}');
-            if let Ok(object) = serde_json::from_str::<Map<String, Value>>(json) {
-                is_whole = self.columns.observe(&object);
-                // The text keeps its numbers exact. In valid JSON, a line break is only ever white space.
-                line += r#","fields":"#;
-                line += &json.replace(['\n', '\r'], " ");
-            }
-            if !is_whole {
-                line += &format!(r#","data":{}"#, Value::from(text));
-            }
-        } else {
-            line += &format!(r#","base64":"{}""#, STANDARD.encode(&record.data));
+        self.records += 1;
+        for row in rows(&record.data) {
+            self.has_misfits |= !row.is_ok_and(|object| self.columns.observe(object));
+            let rest = match row.map_err(|data| (data, str::from_utf8(data))) {
+                // In valid JSON, a line break is only ever white space.
+                Ok(object) => format!("\t{}", object.raw().replace(['\n', '\r'], " ")),
+                Err((_, Ok(text))) => format!(r#","data":{}"#, quote(text)),
+                Err((data, _)) => format!(r#","base64":"{}""#, STANDARD.encode(data)),
+            };
+            self.append(&format!("{head}{rest}\n"))?;
         }
-        line += "}\n";
-        self.has_misfits |= !is_whole;
+        Ok(())
+    }
+
+    fn append(&mut self, line: &str) -> anyhow::Result<()> {
         self.line_bytes_max = self.line_bytes_max.max(line.len());
         let before = self.bytes;
-        (self.records, self.bytes) = (self.records + 1, before + line.len() as u64);
+        self.bytes += line.len() as u64;
         if before / CHECK_BYTES != self.bytes / CHECK_BYTES {
             self.check_disk(RESERVE_BYTES)?;
         }
@@ -136,4 +152,17 @@ impl Sink for Spool {
             Ok(None) | Err(_) => self.write(&UserRecord::from(record)),
         })
     }
+}
+
+/// The objects of a record. Among JSON lines, a malformed one is a row of its own. Any other record is one row.
+fn rows(data: &[u8]) -> Vec<Result<Json<'_>, &[u8]>> {
+    let objects = |data| Json::objects(data).map(|all| Vec::from_iter(all.into_iter().map(Ok)));
+    objects(data).unwrap_or_else(|_| {
+        let lines = data.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
+        let is_document = str::from_utf8(data).is_ok_and(|text| Json::parse(text).is_ok());
+        if is_document || !lines.clone().any(|line| line[0] == b'{' && objects(line).is_ok()) {
+            return vec![Err(data)];
+        }
+        lines.flat_map(|line| objects(line).unwrap_or_else(|_| vec![Err(line)])).collect()
+    })
 }

@@ -1,30 +1,38 @@
 //! Loads a batch into PostgreSQL, which stands in for Redshift.
 //!
 //! One transaction enters the batch's ID in a ledger and inserts its rows, so a repeat inserts nothing. Invariant: records
-//! reach the server only as a parameter, and names only as quoted identifiers.
+//! reach the server only as a parameter, and names only as quoted identifiers. No setting or prepared statement outlives
+//! a transaction, because a pooler may give the session to another client.
 
+mod table;
 mod tls;
 
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use tokio::time::timeout;
-use tokio_postgres::config::SslMode;
+use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Config};
+use tokio_postgres::{Client, Config, Error, NoTls};
 use tristream_client::{Batch, UserRecord};
 use tristream_jobs::copy::Command;
 
+use self::table::{Row, Table};
+use super::Rejected;
 use super::objects::Objects;
-use super::{Rejected, rows};
 use crate::progress::Trouble;
 
 const LOAD_TIME: Duration = Duration::from_secs(900);
 const INSERT_BYTES_MAX: usize = 1 << 20;
-/// The lock keeps concurrent workers from failing on each other's table. A worker that hangs must not keep its batch's row
-/// in the ledger locked.
+/// How many statements are sent ahead of their responses.
+const PIPELINE_MAX: usize = 32;
+/// A worker that hangs must not keep its batch's row in the ledger locked.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET CONSTRAINTS ALL IMMEDIATE;
+    SET LOCAL idle_in_transaction_session_timeout = '120s'";
+/// The lock keeps concurrent workers from failing on each other's table.
 const PREPARE: &str = "
-    SET idle_in_transaction_session_timeout = '120s';
     DO $$ BEGIN
         IF to_regclass('tristream_batches') IS NULL THEN
             PERFORM pg_advisory_xact_lock(hashtext('tristream_batches'));
@@ -32,23 +40,35 @@ const PREPARE: &str = "
         END IF;
     END $$";
 const ENTER: &str = "INSERT INTO tristream_batches (id) VALUES ($1) ON CONFLICT DO NOTHING";
+const KEEP: &str = "RELEASE part";
+const UNDO: &str = "ROLLBACK TO part; RELEASE part";
 /// No stream keeps a batch for longer.
 const PRUNE: &str = "DELETE FROM tristream_batches WHERE loaded < now() - interval '366 days'";
 
 /// A database.
 #[derive(Clone)]
-pub(crate) struct Database(Config);
+pub(crate) struct Database(Config, Option<tls::Tls>);
 
 impl Database {
     pub(crate) fn new(connection: &str) -> anyhow::Result<Database> {
-        let mut config: Config =
-            connection.parse().ok().context("connection is not a PostgreSQL URL")?;
-        // A certificate is always verified, so TLS cannot be merely preferred.
-        if config.get_ssl_mode() == SslMode::Prefer {
-            config.ssl_mode(SslMode::Disable);
-        }
+        let (mut config, tls) = tls::parse(connection)?;
         config.connect_timeout(Duration::from_secs(10)).application_name("tristream");
-        Ok(Database(config))
+        Ok(Database(config, tls))
+    }
+
+    async fn connect(&self) -> anyhow::Result<(Client, BoxFuture<'static, Result<(), Error>>)> {
+        let Some(tls) = &self.1 else {
+            let (client, connection) = self.0.connect(NoTls).await?;
+            return Ok((client, connection.boxed()));
+        };
+        let connected = self.0.connect(tls.connector()?).await.map_err(anyhow::Error::from);
+        let (client, connection) = connected.map_err(|error| match format!("{error:#}") {
+            why if why.contains("UnknownIssuer") => {
+                anyhow!("{why}: set sslrootcert to the certificate of the server or its authority")
+            }
+            _ => error,
+        })?;
+        Ok((client, connection.boxed()))
     }
 
     /// Returns the records that it has written to the error output.
@@ -60,17 +80,17 @@ impl Database {
         objects: &Objects,
     ) -> Result<Vec<Rejected>, Trouble> {
         let load = async {
-            let connected = self.0.connect(tls::Connector::default()).await;
-            let (client, connection) = connected
-                .map_err(|error| Trouble::new("Redshift.ConnectionFailed", anyhow!(error)))?;
+            let connected = Box::pin(self.connect()).await;
+            let (client, mut connection) =
+                connected.map_err(|error| Trouble::new("Redshift.ConnectionFailed", error))?;
             let transaction = async {
-                let rejected = insert(&client, command, batch, records).await.map_err(refused)?;
+                let rejected =
+                    insert(&client, command, batch, records).await.map_err(refused_with)?;
                 if !rejected.is_empty() {
                     objects.put_errors(batch, "redshift-failed", &rejected).await?;
                 }
                 client.batch_execute("COMMIT").await.map(|()| rejected).map_err(refused)
             };
-            let mut connection = std::pin::pin!(connection);
             let loaded = tokio::select! {
                 biased;
                 loaded = Box::pin(transaction) => loaded,
@@ -93,79 +113,126 @@ async fn insert(
     command: &Command,
     batch: &Batch,
     records: &[UserRecord],
-) -> Result<Vec<Rejected>, tokio_postgres::Error> {
+) -> anyhow::Result<Vec<Rejected>> {
     client.batch_execute(PREPARE).await?;
     if u128::from(batch.id).is_multiple_of(1_024) {
         client.batch_execute(PRUNE).await?;
     }
-    client
-        .batch_execute("BEGIN ISOLATION LEVEL READ COMMITTED; SET CONSTRAINTS ALL IMMEDIATE")
-        .await?;
-    if client.execute(ENTER, &[&batch.id.to_string()]).await? == 0 {
+    client.batch_execute(BEGIN).await?;
+    if client.execute_typed(ENTER, &[(&batch.id.to_string(), Type::TEXT)]).await? == 0 {
         return Ok(Vec::new());
     }
-    let table = quoted(command.table.split('.'), ".");
-    let listed =
-        Some(quoted(command.columns.iter().map(String::as_str), ", ")).filter(|it| !it.is_empty());
-    let probe = client
-        .prepare(&format!("SELECT {} FROM {table}", listed.as_deref().unwrap_or("*")))
-        .await?;
-    let is_text = |kind: &Type| [Type::TEXT, Type::VARCHAR, Type::BPCHAR].contains(kind);
-    let columns: Vec<_> =
-        probe.columns().iter().map(|it| (it.name().to_owned(), is_text(it.type_()))).collect();
-    let names = quoted(columns.iter().map(|(name, _)| name.as_str()), ", ");
-    let insert = format!(
-        "INSERT INTO {table} ({names}) SELECT {names} FROM json_populate_recordset(NULL::{table}, $1::text::json)"
-    );
-    let (insert, mut rejected) = (client.prepare(&insert).await?, Vec::new());
+    let (table, mut rejected) = (Table::read(client, command).await?, Vec::new());
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));
     for run in crate::runs(records, INSERT_BYTES_MAX, |record| record.data.len() + 100) {
         let mut rows = Vec::new();
         for record in run {
-            match rows::for_table(command, &columns, &record.data) {
-                Ok(json) => rows.push((record, json)),
+            match table.rows(&record.data) {
+                Ok(own) => rows.push((record, own)),
                 Err(why) => rejected.push(reject(record, why)),
             }
+            tokio::task::consume_budget().await;
         }
         // Rows that the table refuses are found by halving.
         let mut parts = vec![&rows[..]];
         while let Some(part) = parts.pop() {
-            let list = format!(
-                "[{}]",
-                Vec::from_iter(part.iter().map(|(_, json)| json.as_str())).join(",")
-            );
-            client.batch_execute("SAVEPOINT part").await?;
-            let Err(error) = client.execute(&insert, &[&list]).await else {
-                client.batch_execute("RELEASE part").await?;
-                continue;
-            };
-            // The classes of bad values, violated constraints and values that are too large, and a trigger's exception.
-            let is_of_row = |code: &str| {
-                ["22", "23", "54", "P0001"].iter().any(|class| code.starts_with(class))
-            };
-            let Some(cause) = error.as_db_error().filter(|it| is_of_row(it.code().code())) else {
-                return Err(error);
-            };
-            client.batch_execute("ROLLBACK TO part; RELEASE part").await?;
-            match part {
-                [] => return Err(error),
-                [(record, _)] => rejected.push(reject(record, cause.message().to_owned())),
-                _ => parts.extend([&part[part.len() / 2..], &part[..part.len() / 2]]),
+            let inserts = statements(part, |omitted| table.insert(omitted));
+            let Some(error) = attempt(client, &inserts, KEEP).await? else { continue };
+            match (fault(client, &table, part, &error).await?, part) {
+                (Fault::Record, [(record, _)]) => {
+                    rejected.push(reject(record, error.message().to_owned()))
+                }
+                (Fault::Record | Fault::Size, [_, _, ..]) => {
+                    parts.extend([&part[part.len() / 2..], &part[..part.len() / 2]]);
+                }
+                _ => return Err(error.into()),
             }
         }
     }
     Ok(rejected)
 }
 
-fn quoted<'a>(names: impl Iterator<Item = &'a str>, separator: &str) -> String {
-    names
-        .map(|name| format!("\"{}\"", name.replace('"', "\"\"")))
-        .collect::<Vec<_>>()
-        .join(separator)
+/// Records with their rows.
+type Part<'a> = [(&'a UserRecord, Vec<Row>)];
+/// SQL, and the JSON array that is its parameter.
+type Statement = (String, String);
+
+/// A statement for each run of rows that omit the same columns, which keeps the rows in order.
+fn statements(part: &Part<'_>, sql: impl Fn(&[usize]) -> String) -> Vec<Statement> {
+    let rows = Vec::from_iter(part.iter().flat_map(|(_, rows)| rows));
+    let statement = |run: &[&Row]| {
+        let list = Vec::from_iter(run.iter().map(|row| row.json.as_str())).join(",");
+        (sql(&run[0].omitted), format!("[{list}]"))
+    };
+    rows.chunk_by(|a, b| a.omitted == b.omitted).map(statement).collect()
 }
 
-fn refused(error: tokio_postgres::Error) -> Trouble {
+/// Runs statements in a savepoint, and then `end`. If the server refuses one, it undoes all and returns the reason.
+async fn attempt(
+    client: &Client,
+    statements: &[Statement],
+    end: &str,
+) -> Result<Option<DbError>, Error> {
+    client.batch_execute("SAVEPOINT part").await?;
+    let run = |at: usize| async move {
+        let (sql, rows) = &statements[at];
+        client.execute_typed(sql, &[(rows, Type::TEXT)]).await.map(drop)
+    };
+    let all = futures::stream::iter(0..statements.len()).map(run).buffered(PIPELINE_MAX);
+    let Err(error) = all.try_collect::<()>().await else {
+        return client.batch_execute(end).await.map(|()| None);
+    };
+    match (error.as_db_error(), client.batch_execute(UNDO).await) {
+        (Some(cause), Ok(())) => Ok(Some(cause.clone())),
+        _ => Err(error),
+    }
+}
+
+/// What an error is due to.
+enum Fault {
+    Record,
+    Size,
+    Destination,
+}
+
+async fn fault(
+    client: &Client,
+    table: &Table<'_>,
+    part: &Part<'_>,
+    error: &DbError,
+) -> Result<Fault, Error> {
+    // Sequences, connections, transactions, resources, locks, operators and the operating system.
+    const OF_DESTINATION: [&str; 8] = ["2200H", "08", "25", "40", "53", "55", "57", "58"];
+    // Values, constraints, the conditions of views, limits and triggers.
+    const OF_RECORD: [&str; 5] = ["22", "23", "44", "54", "P0"];
+    let is_in = |classes: &[&str]| classes.iter().any(|it| error.code().code().starts_with(it));
+    if [SqlState::QUERY_CANCELED, SqlState::OUT_OF_MEMORY].contains(error.code()) {
+        return Ok(Fault::Size);
+    }
+    if is_in(&OF_DESTINATION) {
+        return Ok(Fault::Destination);
+    }
+    // A trigger may raise any code, and a row security policy shares its code with a missing privilege.
+    let is_of_row = matches!(error.routine(), Some("exec_stmt_raise" | "ExecWithCheckOptions"));
+    if !is_in(&OF_RECORD) && !is_of_row {
+        // Types such as tsvector report a bad value as a syntax error. Then the conversion alone fails too.
+        let selects = statements(part, |omitted| table.select(omitted));
+        if attempt(client, &selects, UNDO).await?.is_none_or(|it| it.code() != error.code()) {
+            return Ok(Fault::Destination);
+        }
+    }
+    // What also fails without rows is not the record's fault.
+    if let [(_, rows)] = part {
+        let empty = [(table.insert(&rows[0].omitted), "[]".to_owned())];
+        if attempt(client, &empty, UNDO).await?.is_some() {
+            return Ok(Fault::Destination);
+        }
+    }
+    Ok(Fault::Record)
+}
+
+fn refused(error: Error) -> Trouble {
     refused_with(anyhow!(error))
 }
 

@@ -1,84 +1,120 @@
-//! Reads the rows in a record: JSON objects, CSV, or delimited lines. Pure.
+//! Finds the value for each column in a record: in JSON objects, CSV, or delimited lines. Pure.
 //!
 //! Invariant: each record is read by itself, so a malformed one cannot affect its neighbors.
 
-use serde_json::{Map, Value};
-use tristream_jobs::copy::{Command, Format};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-/// A row, by the names of its columns.
-pub(super) type Row = Map<String, Value>;
+use tristream_jobs::json::Json;
+use tristream_jobs::value::Misfit;
 
-/// The JSON objects that follow each other in a record.
-pub(super) fn objects(data: &[u8]) -> Result<Vec<Row>, String> {
-    let rows = serde_json::Deserializer::from_slice(without_mark(data)).into_iter();
-    let rows: Vec<Row> =
-        rows.collect::<Result<_, _>>().map_err(|error| format!("not a JSON object: {error}"))?;
-    if rows.is_empty() { Err("the record is empty".to_owned()) } else { Ok(rows) }
+/// Matches the keys of objects with columns.
+pub(super) struct Keys {
+    /// The positions of the columns by their keys, as written and in normal form.
+    exact: BTreeMap<String, Vec<usize>>,
+    similar: BTreeMap<String, Vec<usize>>,
+    count: usize,
+    ignores_case: bool,
+    converts_dots: bool,
 }
 
-/// The rows of a record as JSON, with commas between them. `columns` has the name of each, and whether it holds text.
-pub(super) fn for_table(
-    command: &Command,
-    columns: &[(String, bool)],
-    data: &[u8],
-) -> Result<String, String> {
-    let text = std::str::from_utf8(without_mark(data)).map_err(|_| "the record is not UTF-8")?;
-    let row = |fields: Vec<&str>| {
-        if fields.len() != columns.len() {
-            return Err(format!(
-                "the row has {} fields for {} columns",
-                fields.len(),
-                columns.len()
-            ));
+impl Keys {
+    pub(super) fn new<'a>(
+        names: impl Iterator<Item = &'a str>,
+        ignores_case: bool,
+        converts_dots: bool,
+    ) -> Keys {
+        let (exact, similar) = Default::default();
+        let mut keys = Keys { exact, similar, count: 0, ignores_case, converts_dots };
+        for name in names {
+            let normal = keys.normal(name);
+            keys.exact.entry(name.to_owned()).or_default().push(keys.count);
+            keys.similar.entry(normal).or_default().push(keys.count);
+            keys.count += 1;
         }
-        let cell = |(field, (name, is_text)): (&str, &(String, bool))| {
-            let is_null =
-                field == command.null || field.is_empty() && (command.is_empty_null || !is_text);
-            (name.clone(), if is_null { Value::Null } else { field.into() })
-        };
-        Ok(Value::from_iter(fields.into_iter().zip(columns).map(cell)).to_string())
-    };
-    let rows: Result<Vec<String>, String> = match command.format {
-        Format::Json { ignores_case: false } => {
-            // The database reads the original text, in which numbers keep all of their digits.
-            let mut objects = serde_json::Deserializer::from_str(text).into_iter::<Row>();
-            let mut start = 0;
-            let next = || {
-                let parsed = objects.next()?.map_err(|error| format!("not a JSON object: {error}"));
-                let from = std::mem::replace(&mut start, objects.byte_offset());
-                Some(parsed.map(|_| text[from..start].trim().to_owned()))
-            };
-            std::iter::from_fn(next).collect()
+        keys
+    }
+
+    /// The value of each column. The column's own spelling wins, and of a repeated key the last value counts.
+    pub(super) fn pick<'a>(&self, object: Json<'a>) -> Result<Vec<Option<Json<'a>>>, String> {
+        let (mut exact, mut others) = (vec![None; self.count], BTreeMap::new());
+        for (key, value) in object.members() {
+            if let Some(columns) = self.exact.get(&*key) {
+                columns.iter().for_each(|at| exact[*at] = Some(value));
+            } else if let Some(columns) = self.similar.get(&self.normal(&key)) {
+                others.insert(key, (columns, value));
+            }
         }
-        Format::Json { ignores_case: true } => {
-            let lower = |row: Row| {
-                Value::from_iter(row.into_iter().map(|(key, it)| (key.to_lowercase(), it)))
-            };
-            Ok(objects(data)?.into_iter().map(|row| lower(row).to_string()).collect())
+        let mut values = exact.clone();
+        for (key, (columns, value)) in others {
+            for at in columns.iter().filter(|at| exact[**at].is_none()) {
+                if values[*at].replace(value).is_some_and(|other| other != value) {
+                    return Err(format!(
+                        "the key {key:?} and a similar key give one column two values"
+                    ));
+                }
+            }
         }
-        Format::Delimited(delimiter) => {
-            text.lines().map(|line| row(line.split(char::from(delimiter)).collect())).collect()
-        }
-        Format::Csv(delimiter) => {
-            let mut reader = csv::ReaderBuilder::new();
-            let reader = reader
-                .has_headers(false)
-                .flexible(true)
-                .delimiter(delimiter)
-                .from_reader(text.as_bytes());
-            reader
-                .into_records()
-                .map(|line| row(line.map_err(|error| error.to_string())?.iter().collect()))
-                .collect()
-        }
-    };
-    Some(rows?.join(","))
-        .filter(|rows| !rows.is_empty())
-        .ok_or_else(|| "the record is empty".to_owned())
+        Ok(values)
+    }
+
+    fn normal(&self, key: &str) -> String {
+        let key = if self.converts_dots { key.replace('.', "_") } else { key.to_owned() };
+        if self.ignores_case { key.to_lowercase() } else { key }
+    }
 }
 
-fn without_mark(data: &[u8]) -> &[u8] {
-    data.strip_prefix("\u{feff}".as_bytes()).unwrap_or(data)
+/// Says why a record is set aside.
+pub(super) fn refusal(column: &str, kind: &str, value: Json<'_>, misfit: Misfit) -> String {
+    format!("the column {column} is of type {kind}, and cannot hold {value}: {misfit}")
+}
+
+/// A field of a line.
+pub(super) struct Field<'a> {
+    pub(super) text: Cow<'a, str>,
+    pub(super) is_quoted: bool,
+}
+
+impl<'a> Field<'a> {
+    fn plain(text: &'a str) -> Field<'a> {
+        Field { text: text.into(), is_quoted: false }
+    }
+}
+
+/// The lines of text in which quotes have no meaning.
+pub(super) fn delimited(text: &str, delimiter: char) -> Vec<Vec<Field<'_>>> {
+    text.lines().map(|line| line.split(delimiter).map(Field::plain).collect()).collect()
+}
+
+/// The lines of CSV. The crate `csv` would drop misplaced quotes, and does not tell `\N` from `"\N"`.
+pub(super) fn csv(text: &str, delimiter: char) -> Result<Vec<Vec<Field<'_>>>, &'static str> {
+    const BREAKS: [char; 2] = ['\r', '\n'];
+    let (mut lines, mut line, mut rest) = (Vec::new(), Vec::new(), text.trim_start_matches(BREAKS));
+    while !rest.is_empty() || !line.is_empty() {
+        let mut end = 0;
+        while rest[end..].starts_with('"') {
+            end += 2 + rest[end + 1..].find('"').ok_or("a quote is not closed")?;
+        }
+        if end > 0 {
+            line.push(Field {
+                text: rest[1..end - 1].replace("\"\"", "\"").into(),
+                is_quoted: true,
+            });
+        } else {
+            end = rest.find([delimiter, '\r', '\n']).unwrap_or(rest.len());
+            line.push(Field::plain(&rest[..end]));
+        }
+        rest = &rest[end..];
+        if let Some(after) = rest.strip_prefix(delimiter) {
+            rest = after;
+        } else if rest.is_empty() || rest.starts_with(BREAKS) {
+            lines.push(std::mem::take(&mut line));
+            rest = rest.trim_start_matches(BREAKS);
+        } else {
+            return Err("a field has text after its closing quote");
+        }
+    }
+    Ok(lines)
 }
 
 #[cfg(test)]
@@ -87,46 +123,19 @@ mod tests {
 
     use super::*;
 
-    fn read(format: Format, data: &str) -> Result<String, String> {
-        let command = Command {
-            table: String::new(),
-            columns: vec![],
-            format,
-            null: "\\N".into(),
-            is_empty_null: false,
-        };
-        for_table(&command, &[("a".into(), true), ("n".into(), false)], data.as_bytes())
-    }
-
-    #[test]
-    fn records_become_rows() {
-        let (exact, any_case) =
-            (Format::Json { ignores_case: false }, Format::Json { ignores_case: true });
-        for (format, data, rows) in [
-            (exact, "{\"n\":0.10000000000000000001}\n{}", r#"{"n":0.10000000000000000001},{}"#),
-            (any_case, "\u{feff}{\"A\":\"x\"}", r#"{"a":"x"}"#),
-            (Format::Delimited(b'|'), "|\r\n\\N|2\n", r#"{"a":"","n":null},{"a":null,"n":"2"}"#),
-            (Format::Csv(b','), "\"x,\"\"\n\",1\r\n", r#"{"a":"x,\"\n","n":"1"}"#),
-        ] {
-            assert_eq!(read(format, data).as_deref(), Ok(rows));
-        }
-        for (format, data) in
-            [(exact, "{}],[{}"), (exact, "[]"), (exact, " "), (Format::Csv(b','), "a,1,2")]
-        {
-            assert!(read(format, data).is_err(), "{data}");
-        }
-    }
-
     proptest! {
         #![proptest_config(crate::seeded())]
 
         #[test]
-        fn rows_are_always_a_list_of_objects(data in "(\\{\\}|\\{\"a\":1\\}|[\\[\\],|\"\\\\é\n ]|a){0,8}") {
-            for format in [Format::Json { ignores_case: false }, Format::Csv(b','), Format::Delimited(b'|')] {
-                if let Ok(rows) = read(format, &data) {
-                    let list = format!("[{rows}]");
-                    prop_assert!(serde_json::from_str::<Vec<Row>>(&list).is_ok(), "{}", list);
-                }
+        fn csv_is_read_as_a_library_reads_it_or_refused(text in r#"(([aé ]{0,2}|"([é,\n]|""){0,3}")(,|\n|\r\n)){0,6}"#, end in r#"[a",]{0,4}"#) {
+            prop_assert!(csv(&text, ',').is_ok());
+            let text = text + &end;
+            let mut reader = ::csv::ReaderBuilder::new();
+            let reader = reader.has_headers(false).flexible(true).from_reader(text.as_bytes());
+            let expected: Vec<_> = reader.into_records().map(Result::unwrap).collect();
+            if let Ok(lines) = csv(&text, ',') {
+                let lines = lines.iter().map(|line| ::csv::StringRecord::from_iter(line.iter().map(|it| &it.text)));
+                prop_assert_eq!(Vec::from_iter(lines), expected);
             }
         }
     }

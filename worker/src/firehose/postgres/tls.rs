@@ -1,75 +1,175 @@
-//! Gives the PostgreSQL client the TLS of all other destinations, for `sslmode=require`.
+//! The TLS options of a PostgreSQL connection string, and which certificates they trust.
+//!
+//! Invariant: with TLS, the server's certificate is always verified, so TLS is never merely preferred.
 
-use std::convert::Infallible;
-use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
 
-use futures::future::BoxFuture;
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_postgres::Socket;
-use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
+use anyhow::{Context, bail, ensure};
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
+use tokio_postgres::Config;
+use tokio_postgres::config::{ChannelBinding, SslMode};
+use tokio_postgres_rustls::MakeRustlsConnect;
+use tristream_cli::http::{authorities, system_bundle};
 
-/// Verifies that the server has this name.
-#[derive(Default)]
-pub(super) struct Connector(String);
+/// The options `sslmode` and `sslrootcert`.
+#[derive(Clone, Debug)]
+pub(super) struct Tls {
+    mode: String,
+    roots: Option<String>,
+}
 
-pub(super) struct Stream(tokio_rustls::client::TlsStream<Socket>);
+/// Reads a URL or `KEY=VALUE` pairs. No error quotes them, because they may hold a password.
+pub(super) fn parse(connection: &str) -> anyhow::Result<(Config, Option<Tls>)> {
+    // The library lacks these two options, so it reads them under the names of others that take any text.
+    let read = |aliases: &[(&str, &str)]| {
+        let mut text = format!(" {connection}");
+        let unused = ["sslmode", "sslrootcert"].map(|key| (key, "application_name"));
+        for (key, alias) in aliases.iter().chain(&unused) {
+            for mark in ['?', '&', ' '] {
+                text = text.replace(&format!("{mark}{key}="), &format!("{mark}{alias}="));
+            }
+        }
+        text[1..]
+            .parse::<Config>()
+            .ok()
+            .context("connection is not a PostgreSQL URL, or has an unknown option")
+    };
+    let option = |key: &str| {
+        let config = read(&[("options", "application_name"), (key, "options")])?;
+        anyhow::Ok(
+            config
+                .get_options()
+                .filter(|_| connection.contains(&format!("{key}=")))
+                .map(str::to_owned),
+        )
+    };
+    let mut config = read(&[])?;
+    let roots = option("sslrootcert")?;
+    let is_implied = roots.is_some()
+        || config.get_channel_binding() == ChannelBinding::Require
+        || config.get_ssl_mode() == SslMode::Require;
+    let mode = option("sslmode")?.unwrap_or_default();
+    let is_on = match mode.as_str() {
+        "disable" => false,
+        "" | "allow" | "prefer" => is_implied,
+        "require" | "verify-ca" | "verify-full" => true,
+        _ => bail!("sslmode must be disable, allow, prefer, require, verify-ca or verify-full"),
+    };
+    let roots = roots.filter(|path| path != "system");
+    ensure!(roots.iter().all(|path| path.starts_with('/')), "sslrootcert must be an absolute path");
+    config.ssl_mode(if is_on { SslMode::Require } else { SslMode::Disable });
+    Ok((config, is_on.then_some(Tls { mode, roots })))
+}
 
-impl MakeTlsConnect<Socket> for Connector {
-    type Stream = Stream;
-    type TlsConnect = Connector;
-    type Error = Infallible;
-
-    fn make_tls_connect(&mut self, host: &str) -> Result<Connector, Infallible> {
-        Ok(Connector(host.to_owned()))
+impl Tls {
+    /// Reads the trusted certificates, so a renewed file applies to the next connection.
+    pub(super) fn connector(&self) -> anyhow::Result<MakeRustlsConnect> {
+        let own = std::env::var("AWS_CA_BUNDLE").ok().filter(|path| !path.is_empty());
+        let paths = match self.roots.as_deref() {
+            None => [own.as_deref(), system_bundle()],
+            path => [path, None],
+        };
+        let (mut trusted, mut roots) = (Vec::new(), RootCertStore::empty());
+        for path in paths.into_iter().flatten() {
+            trusted.extend(authorities(path)?);
+        }
+        roots.add_parsable_certificates(trusted.iter().cloned());
+        ensure!(!roots.is_empty(), "no certificate is trusted: set sslrootcert to a PEM file");
+        #[allow(deprecated, reason = "it warns that `ring` has no post-quantum algorithms")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let chains =
+            WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone()).build()?;
+        let verifier = Arc::new(Verifier { chains, trusted, tls: self.clone() });
+        let config =
+            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        let mut config =
+            config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+        config.alpn_protocols = vec![b"postgresql".to_vec()];
+        Ok(MakeRustlsConnect::new(config))
     }
 }
 
-impl TlsConnect<Socket> for Connector {
-    type Stream = Stream;
-    type Error = anyhow::Error;
-    type Future = BoxFuture<'static, anyhow::Result<Stream>>;
+/// Verifies as rustls does, but also accepts a trusted certificate as the server's own. The recipe in PostgreSQL's
+/// manual makes one that is marked as an authority and has only a common name.
+#[derive(Debug)]
+struct Verifier {
+    chains: Arc<WebPkiServerVerifier>,
+    trusted: Vec<CertificateDer<'static>>,
+    tls: Tls,
+}
 
-    fn connect(self, socket: Socket) -> Self::Future {
-        Box::pin(async move {
-            let name = ServerName::try_from(self.0)?;
-            Ok(Stream(tristream_cli::http::tls()?.connect(name, socket).await?))
-        })
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let is_trusted = self.trusted.iter().any(|it| it[..] == own[..]);
+        let mut outcome = self.chains.verify_server_cert(own, chain, name, ocsp, now).map(drop);
+        // The dates are checked before this mark, and the name is checked last.
+        if let Err(Error::InvalidCertificate(CertificateError::Other(error))) = &outcome
+            && error.to_string().contains("CaUsedAsEndEntity")
+        {
+            if !is_trusted {
+                return Err(CertificateError::UnknownIssuer.into());
+            }
+            outcome = rustls::client::verify_server_name(&ParsedCertificate::try_from(own)?, name);
+        }
+        if let Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+            presented,
+            ..
+        })) = &outcome
+        {
+            let is_accepted = match self.tls.mode.as_str() {
+                "verify-full" => {
+                    is_trusted && presented.is_empty() && has_common_name(own, &name.to_str())
+                }
+                // Anyone can get a certificate from the system's authorities, so the name matters with them.
+                _ => is_trusted || self.tls.roots.is_some(),
+            };
+            if is_accepted {
+                outcome = Ok(());
+            }
+        }
+        outcome.map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains.verify_tls12_signature(message, own, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains.verify_tls13_signature(message, own, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.chains.supported_verify_schemes()
     }
 }
 
-impl TlsStream for Stream {
-    fn channel_binding(&self) -> ChannelBinding {
-        ChannelBinding::none()
-    }
-}
-
-impl AsyncRead for Stream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
-    }
-}
-
-impl AsyncWrite for Stream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
-    }
+/// Searches for the attribute 2.5.4.3, which is enough in a certificate that the operator has supplied.
+fn has_common_name(certificate: &[u8], host: &str) -> bool {
+    certificate.windows(7 + host.len()).any(|part| {
+        matches!(part, [6, 3, 0x55, 4, 3, _, length, name @ ..]
+            if usize::from(*length) == name.len() && name.eq_ignore_ascii_case(host.as_bytes()))
+    })
 }

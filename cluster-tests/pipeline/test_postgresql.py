@@ -1,0 +1,217 @@
+"""Ordinary tables, errors, TLS and poolers, with a real PostgreSQL."""
+
+import json
+import os
+import socket
+import struct
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from harness import numbered, run, section, to_database, wait
+
+pytestmark = pytest.mark.servers
+
+CSV, ANY_CASE = {"CopyOptions": "CSV"}, {"CopyOptions": "JSON 'auto ignorecase'"}
+LONG = "12345678901234567890.123456789"
+# The columns, the CopyCommand, the records, and the rows. A record without a row is set aside.
+TABLES = {
+    "camel": ('"userId" int', ANY_CASE, [{"userId": 1}, {"USERID": 2}], ["1", "2"]),
+    "listed": ('"userId" int', {"DataTableColumns": "userId"}, [{"userId": 1}], ["1"]),
+    "twice": ("id int", ANY_CASE, [{"Id": 1, "ID": 2}, {"id": 3, "ID": 4}], ["3"]),
+    "long": ("x numeric", ANY_CASE, [f'{{"X": {LONG}}}'], [LONG]),
+    "document": ("j jsonb", CSV, ['"{""a"":1.10}"', "{"], ['{"a": 1.10}']),
+    "quotes": ("t text", CSV, ['"Big" sale', '"open', r'"\N"'], [r"\N"]),
+    "serials": ("id bigserial, n int", {}, [{"n": 7}, {"id": 9}, {"n": 8}], ["1|7", "9|", "2|8"]),
+    "identities": ("id int GENERATED ALWAYS AS IDENTITY", {}, [{}, {"id": 9}], ["1", "9"]),
+    "counted": ("id serial, n int", CSV, ["7", "9,8", ",6"], ["1|7", "9|8", "2|6"]),
+    "computed": (
+        "n int DEFAULT 5, m int GENERATED ALWAYS AS (2 * n) STORED",
+        {},
+        [{"n": 1}, {}, {"n": None}],
+        ["1|2", "5|10", "|"],
+    ),
+    "vectors": ("v tsvector", {}, [{"v": "a"}, {"v": "'"}, {"v": "b"}], ["'a'", "'b'"]),
+    "arrays": (
+        "a cents[], t text[]",
+        {},
+        [{"a": [1.25], "t": ["a,b"]}, {"a": [1.255]}, {"a": "{1.255}"}, {"a": "{1,NULL}"}],
+        ['{1.25}|{"a,b"}', "{1.00,NULL}|"],
+    ),
+    "composite": ("p priced", {}, [{"p": {"c": 1.25}}, {"p": {"c": 1.255}}], ["(1.25)"]),
+    "spelled": (
+        "t timestamp",
+        {},
+        [{"t": "Feb 7, 2017 1:00 PM"}, {"t": "Feb 7, 2017 1:00 PST"}],
+        ["2017-02-07 13:00:00"],
+    ),
+}
+# The body of a trigger, what it is for, and whether its failure is the record's fault.
+TRIGGERS = {
+    "picky": ("IF NEW.n = 1 THEN RAISE SQLSTATE 'U0001'; END IF", "ROW", True),
+    "closed": ("RAISE 'maintenance'", "STATEMENT", False),
+    "broken": ("PERFORM FROM missing", "ROW", False),
+    "exhausted": ("PERFORM nextval('few') FROM generate_series(1, 3)", "ROW", False),
+}
+
+
+@pytest.fixture(scope="module")
+def db(c, postgresql):
+    (port,) = postgresql.sql("SHOW port")
+    url = f"postgres://tristream@127.0.0.1:{port}/postgres"
+    postgresql.sql("CREATE DOMAIN cents numeric(9, 2); CREATE TYPE priced AS (c cents)")
+    postgresql.sql("CREATE SEQUENCE few MAXVALUE 2; CREATE TABLE plain (n int)")
+    postgresql.sql("ALTER TABLE plain ADD later int DEFAULT 1")
+    hasty = f"{url}?options=-cstatement_timeout%3D500"
+    c.allow(
+        section("databases.own", connection=url, tables=[*TABLES, *TRIGGERS]),
+        section("databases.hasty", connection=hasty, tables=["slow"]),
+    )
+    return SimpleNamespace(sql=postgresql.sql, port=int(port))
+
+
+def load(c, table, records, database="own", **copy):
+    """Starts a delivery. Returns a function that waits for its end or an error of the server."""
+
+    def is_settled(job):
+        code = (job.get("last_error") or {}).get("code", "Redshift.LoadError")
+        done = job.get("delivered", 0) + job.get("set_aside", 0)
+        return done == len(records) or code != "Redshift.LoadError"
+
+    name = f"{database}-{table}"
+    group = c.deliver(name, to_database(name, table, database, **copy))
+    # One call makes one batch.
+    texts = [it if isinstance(it, str) else json.dumps(it) for it in records]
+    entries = [{"PartitionKey": "k", "Data": text} for text in texts]
+    c.kinesis.put_records(StreamName=name, Records=entries)
+    return lambda: c.job(group, "an outcome", is_settled)
+
+
+def with_trigger(db, table, body, each):
+    db.sql(f"""
+        CREATE TABLE {table} (n int);
+        CREATE FUNCTION {table}() RETURNS trigger LANGUAGE plpgsql
+            AS $$ BEGIN {body}; RETURN NULL; END $$;
+        CREATE TRIGGER own AFTER INSERT ON {table} REFERENCING NEW TABLE AS added
+            FOR EACH {each} EXECUTE FUNCTION {table}()""")
+
+
+@pytest.fixture(scope="module")
+def loads(c, db):
+    """The deliveries run side by side."""
+    started = {}
+    for table, (columns, copy, records, _) in TABLES.items():
+        db.sql(f"CREATE TABLE {table} ({columns})")
+        started[table] = load(c, table, records, **copy)
+    for table, (body, each, _) in TRIGGERS.items():
+        with_trigger(db, table, body, each)
+        started[table] = load(c, table, numbered(3))
+    yield started
+    for table in started:
+        c.firehose.delete_delivery_stream(DeliveryStreamName=f"own-{table}")
+
+
+@pytest.mark.parametrize("table", TABLES)
+def test_a_table_is_loaded(db, loads, table):
+    job, (_, _, records, rows) = loads[table](), TABLES[table]
+    assert db.sql(f"SELECT * FROM {table}") == rows, job.get("last_error")
+    assert job["set_aside"] == len(records) - len(rows)
+
+
+def test_only_a_record_at_fault_is_set_aside(c, db, loads):
+    expected = {table: int(is_of_record) for table, (_, _, is_of_record) in TRIGGERS.items()}
+    assert {table: loads[table]()["set_aside"] for table in TRIGGERS} == expected
+    db.sql(";".join(f"DROP TRIGGER own ON {table}" for table in TRIGGERS))
+    for table, count in expected.items():
+        c.counts(f"firehose.own-{table}", delivered=3 - count)
+
+
+def test_a_statement_that_times_out_is_halved(c, db):
+    with_trigger(db, "slow", "PERFORM pg_sleep(60) FROM added HAVING count(*) > 2", "STATEMENT")
+    load(c, "slow", numbered(4), "hasty")
+    c.counts("firehose.hasty-slow", delivered=4, set_aside=0)
+    assert db.sql("SELECT n FROM slow") == list("0123")
+
+
+def test_a_pooled_session_keeps_no_setting(c, db):
+    def pool():
+        """Relays one client, and then uses its session as a pooler's next client would."""
+        with listener.accept()[0] as client, client.makefile("rb") as requests:
+            responses, head = threads.submit(relay, client), requests.read(4)
+            while head[:1] != b"X":
+                server.sendall(head + requests.read(int.from_bytes(head[-4:], "big") - 4))
+                head = requests.read(5)
+            sql = b"INSERT INTO seen SELECT name FROM pg_settings WHERE source = 'session' "
+            sql += b"UNION SELECT 'asked'\0"
+            server.sendall(b"Q" + struct.pack("!i", 4 + len(sql)) + sql + head)
+            responses.exception()
+
+    def relay(client):
+        while data := server.recv(1 << 16):
+            client.sendall(data)
+
+    db.sql("CREATE TABLE seen (name text)")
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as threads:
+        listener.settimeout(60)
+        url = f"postgres://tristream@127.0.0.1:{listener.getsockname()[1]}/postgres"
+        c.allow(section("databases.pooled", connection=url, tables=["plain"]))
+        with socket.create_connection(("127.0.0.1", db.port), 60) as server:
+            pooled = threads.submit(pool)
+            assert load(c, "plain", numbered(1), "pooled")()["delivered"] == 1
+            pooled.result()
+    assert wait("the next client", lambda: db.sql("SELECT * FROM seen")) == ["asked"]
+
+
+def test_tls_verifies_the_server(c, db):
+    def certificate(name, *more):
+        """By the recipe in PostgreSQL's manual."""
+        files = ["-out", data / f"{name}.crt", "-keyout", data / f"{name}.key"]
+        run("openssl", "req", "-new", "-x509", "-nodes", "-subj", f"/CN={name}", *files, *more)
+        os.chown(files[3], data.stat().st_uid, -1)
+        return f"sslrootcert={files[1]}"
+
+    def serve(name):
+        for setting in [
+            f"ssl_cert_file = '{name}.crt'",
+            f"ssl_key_file = '{name}.key'",
+            "ssl = on",
+        ]:
+            db.sql(f"ALTER SYSTEM SET {setting}")
+        db.sql("SELECT pg_reload_conf()")
+        wait("the reload", lambda: db.sql("SHOW ssl_key_file") == [f"{name}.key"])
+
+    data = Path(db.sql("SHOW data_directory")[0])
+    own, authority = certificate("localhost"), certificate("authority")
+    signer = ["-CA", data / "authority.crt", "-CAkey", data / "authority.key"]
+    leaf = ["-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=DNS:localhost"]
+    certificate("signed", *signer, *leaf)
+    db.sql("CREATE ROLE careful SUPERUSER LOGIN PASSWORD 'secret'")
+    rules = "hostssl all careful all scram-sha-256\nhost all tristream all trust\n"
+    (data / "pg_hba.conf").write_text(rules)
+    name, address = (
+        f"postgres://careful:secret@{host}:{db.port}/postgres?hostaddr=127.0.0.1"
+        for host in ("localhost", "127.0.0.1")
+    )
+    pairs = f"host=127.0.0.1 port={db.port} user=careful password=secret dbname=postgres"
+    cases = [
+        ("localhost", f"{name}&sslmode=verify-full&channel_binding=require&{own}", None),
+        ("localhost", f"{address}&sslmode=verify-full&{own}", "not valid for name"),
+        ("localhost", f"{address}&sslmode=require&{own}", None),
+        ("localhost", f"{name}&sslmode=require&{authority}", "sslrootcert"),
+        ("signed", f"{name}&sslmode=verify-full&{authority}", None),
+        ("signed", f"{pairs} sslmode=verify-ca {authority}", None),
+        ("signed", f"{address}&sslmode=verify-full&{authority}", "not valid for name"),
+        ("signed", f"{name}&channel_binding=require", "sslrootcert"),
+    ]
+    urls = enumerate(case[1] for case in cases)
+    c.allow(*(section(f"databases.tls{n}", connection=url, tables=["plain"]) for n, url in urls))
+    for served in ("localhost", "signed"):
+        serve(served)
+        chosen = [n for n, case in enumerate(cases) if case[0] == served]
+        for n, outcome in [(n, load(c, "plain", numbered(1), f"tls{n}")) for n in chosen]:
+            job, (_, url, error) = outcome(), cases[n]
+            c.firehose.delete_delivery_stream(DeliveryStreamName=f"tls{n}-plain")
+            assert job["delivered"] == (not error), (url, job)
+            assert not error or error in job["last_error"]["message"], url

@@ -1,0 +1,243 @@
+//! Reads a table's columns from PostgreSQL's catalog, and turns records into its rows.
+//!
+//! Invariant: a column that a record lacks gets its default, and no value reaches a type that would round or cut it.
+
+use futures::future::BoxFuture;
+use tokio_postgres::types::{Kind as Shape, Oid, Type};
+use tokio_postgres::{Client, Error};
+use tristream_jobs::copy::{Command, Format};
+use tristream_jobs::json::{Json, Kind, quote};
+use tristream_jobs::value::Type as Rule;
+
+use crate::firehose::rows::{self, Field, Keys, refusal};
+
+/// Any column of a view may have a default in the table behind it.
+const COLUMNS: &str = "
+    SELECT attname::text, format_type(atttypid, atttypmod), atttypid, atttypmod,
+        atthasdef OR attidentity <> '' OR typdefault IS NOT NULL OR relkind = 'v',
+        attidentity <> '' OR coalesce(pg_get_expr(adbin, adrelid) LIKE 'nextval(%', false)
+    FROM pg_attribute a JOIN pg_class c ON c.oid = attrelid JOIN pg_type t ON t.oid = atttypid
+        LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
+    WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped
+        AND coalesce(to_jsonb(a) ->> 'attgenerated', '') = ''
+    ORDER BY attnum";
+const TYPE: &str = "
+    SELECT typcategory::text, typbasetype, typtypmod, coalesce(rngsubtype, typelem),
+        typrelid::regclass::text
+    FROM pg_type t LEFT JOIN pg_range ON rngtypid = t.oid WHERE t.oid = $1";
+
+/// The columns that a command loads.
+pub(super) struct Table<'a> {
+    command: &'a Command,
+    name: String,
+    columns: Vec<Column>,
+    keys: Keys,
+}
+
+#[derive(Clone)]
+struct Column {
+    name: String,
+    /// The type as the server spells it in SQL.
+    kind: String,
+    rule: Rule,
+    has_default: bool,
+    /// Whether it is a serial or identity column.
+    is_counter: bool,
+}
+
+/// A row that is ready to be inserted.
+pub(super) struct Row {
+    /// An object whose keys are the positions of columns.
+    pub(super) json: String,
+    /// The positions of the columns that get their defaults.
+    pub(super) omitted: Vec<usize>,
+}
+
+impl<'a> Table<'a> {
+    pub(super) async fn read(client: &Client, command: &'a Command) -> anyhow::Result<Table<'a>> {
+        let name = Vec::from_iter(command.table.split('.').map(identifier)).join(".");
+        let all = columns(client, &name).await?;
+        let find = |listed: &String| {
+            let similar = || all.iter().find(|it| it.name.eq_ignore_ascii_case(listed));
+            let found = all.iter().find(|it| it.name == *listed).or_else(similar).cloned();
+            found.ok_or_else(|| {
+                anyhow::anyhow!(
+                    "{name} has no writable column {listed}: add it, or correct DataTableColumns"
+                )
+            })
+        };
+        let listed: Vec<Column> = command.columns.iter().map(find).collect::<Result<_, _>>()?;
+        let columns = if listed.is_empty() { all } else { listed };
+        let ignores_case = command.format == Format::Json { ignores_case: true };
+        let keys = Keys::new(columns.iter().map(|it| it.name.as_str()), ignores_case, false);
+        Ok(Table { command, name, columns, keys })
+    }
+
+    /// The query that converts a JSON array of rows, its parameter, to the columns' types.
+    pub(super) fn select(&self, omitted: &[usize]) -> String {
+        match self.list(omitted, |at, column| format!("\"{at}\" {}", column.kind)).as_str() {
+            "" => "SELECT FROM json_array_elements($1::json)".to_owned(),
+            kinds => format!("SELECT * FROM json_to_recordset($1::json) AS given ({kinds})"),
+        }
+    }
+
+    /// The statement that inserts them. Like `COPY`, it stores a given value even in an identity column.
+    pub(super) fn insert(&self, omitted: &[usize]) -> String {
+        let (table, select) = (&self.name, self.select(omitted));
+        match self.list(omitted, |_, column| identifier(&column.name)).as_str() {
+            "" => format!("INSERT INTO {table} {select}"),
+            names => format!("INSERT INTO {table} ({names}) OVERRIDING SYSTEM VALUE {select}"),
+        }
+    }
+
+    /// The rows of a record. There is at least one.
+    pub(super) fn rows(&self, data: &[u8]) -> Result<Vec<Row>, String> {
+        let text = str::from_utf8(data).map_err(|_| "the record is not UTF-8")?;
+        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let lines = match self.command.format {
+            Format::Json { .. } => {
+                return Json::objects(data)?
+                    .into_iter()
+                    .map(|it| self.row(self.keys.pick(it)?))
+                    .collect();
+            }
+            Format::Csv(delimiter) => rows::csv(text, delimiter.into())?,
+            Format::Delimited(delimiter) => rows::delimited(text, delimiter.into()),
+        };
+        if lines.is_empty() {
+            return Err("the record is empty".to_owned());
+        }
+        lines.iter().map(|line| self.row_of_line(line)).collect()
+    }
+
+    /// A line has a field for every column, or for all but the counters.
+    fn row_of_line(&self, line: &[Field<'_>]) -> Result<Row, String> {
+        let (count, all) = (line.len(), self.columns.len());
+        let given =
+            self.columns.iter().enumerate().filter(|(_, it)| count == all || !it.is_counter);
+        if given.clone().count() != count {
+            return Err(format!("the row has {count} fields for {all} columns"));
+        }
+        let strings = Vec::from_iter(line.iter().map(|field| quote(&field.text)));
+        let mut values = vec![None; all];
+        for (((at, column), Field { text, is_quoted }), string) in given.zip(line).zip(&strings) {
+            let is_empty = text.is_empty() && (self.command.is_empty_null || !column.is_text());
+            let json: &str = match column.rule {
+                _ if is_empty || !is_quoted && *text == self.command.null => "null",
+                Rule::Json => text,
+                _ => string,
+            };
+            let invalid =
+                |error| format!("the field for the column {} is not JSON: {error}", column.name);
+            values[at] = Some(Json::parse(json).map_err(invalid)?);
+        }
+        self.row(values)
+    }
+
+    fn row(&self, values: Vec<Option<Json<'_>>>) -> Result<Row, String> {
+        let (mut members, mut omitted) = (Vec::new(), Vec::new());
+        for (at, (column, value)) in self.columns.iter().zip(values).enumerate() {
+            match value.filter(|it| !column.is_counter || it.kind() != Kind::Null) {
+                Some(value) => members.push(format!("\"{at}\":{}", column.convert(value)?)),
+                None if column.has_default => omitted.push(at),
+                None => {}
+            }
+        }
+        Ok(Row { json: format!("{{{}}}", members.join(",")), omitted })
+    }
+
+    fn list(&self, omitted: &[usize], show: impl Fn(usize, &Column) -> String) -> String {
+        let given =
+            self.columns.iter().enumerate().filter(|it| omitted.binary_search(&it.0).is_err());
+        Vec::from_iter(given.map(|(at, column)| show(at, column))).join(", ")
+    }
+}
+
+impl Column {
+    fn is_text(&self) -> bool {
+        matches!(self.rule, Rule::Text | Rule::Chars(_) | Rule::Bytes(_))
+    }
+
+    fn convert(&self, value: Json<'_>) -> Result<String, String> {
+        if self.is_text() && matches!(value.kind(), Kind::Array | Kind::Object) {
+            return Ok(quote(value.raw()));
+        }
+        self.rule
+            .for_database(value)
+            .map_err(|misfit| refusal(&self.name, &self.kind, value, misfit))
+    }
+}
+
+/// The columns of a table or composite type, except those that the server computes.
+async fn columns(client: &Client, relation: &str) -> Result<Vec<Column>, Error> {
+    let mut columns = Vec::new();
+    for row in client.query_typed(COLUMNS, &[(&relation, Type::TEXT)]).await? {
+        columns.push(Column {
+            name: row.try_get(0)?,
+            kind: row.try_get(1)?,
+            rule: rule(client, row.try_get(2)?, row.try_get(3)?).await?,
+            has_default: row.try_get(4)?,
+            is_counter: row.try_get(5)?,
+        });
+    }
+    Ok(columns)
+}
+
+/// The rule for a type, which may be a domain, an array, a range or a composite type of the user's.
+fn rule(client: &Client, oid: Oid, modifier: i32) -> BoxFuture<'_, Result<Rule, Error>> {
+    Box::pin(async move {
+        if let Some(kind) = Type::from_oid(oid) {
+            return Ok(built_in(&kind, modifier));
+        }
+        let row = client.query_typed_one(TYPE, &[(&oid, Type::OID)]).await?;
+        let (category, base): (&str, Oid) = (row.try_get(0)?, row.try_get(1)?);
+        let item: Oid = row.try_get(3)?;
+        Ok(match category {
+            _ if base != 0 => rule(client, base, row.try_get(2)?).await?,
+            "A" | "R" if item != 0 => list(rule(client, item, modifier).await?),
+            "C" => {
+                let columns = columns(client, row.try_get(4)?).await?;
+                Rule::Struct(columns.into_iter().map(|it| (it.name, it.rule)).collect())
+            }
+            "S" => Rule::Text,
+            _ => Rule::Other,
+        })
+    })
+}
+
+/// `modifier` is `atttypmod`: a length, a precision, or -1 for none.
+fn built_in(kind: &Type, modifier: i32) -> Rule {
+    if let Shape::Array(item) | Shape::Range(item) | Shape::Multirange(item) = kind.kind() {
+        return list(built_in(item, modifier));
+    }
+    let (digits, size) = ((modifier & 0xffff).min(6) as u8, modifier - 4);
+    match kind.name() {
+        "varchar" | "bpchar" if size >= 0 => Rule::Chars(size as usize),
+        "text" | "varchar" | "bpchar" => Rule::Text,
+        "name" => Rule::Bytes(63),
+        "char" => Rule::Bytes(1),
+        "int2" => Rule::Integer(16),
+        "int4" => Rule::Integer(32),
+        "int8" => Rule::Integer(64),
+        // The scale is a signed number of 11 bits.
+        "numeric" if size >= 0 => Rule::Decimal((size >> 16) as u16, ((size << 21) >> 21) as i16),
+        "money" => Rule::Fraction(2),
+        "float4" => Rule::Float,
+        "float8" => Rule::Double,
+        "date" => Rule::Date,
+        "timestamp" => Rule::Timestamp(digits),
+        "timestamptz" => Rule::ZonedTimestamp(digits),
+        "time" => Rule::Time(digits),
+        "timetz" | "interval" => Rule::Fraction(digits),
+        "json" | "jsonb" => Rule::Json,
+        _ => Rule::Other,
+    }
+}
+
+fn list(item: Rule) -> Rule {
+    if item == Rule::Text { Rule::Other } else { Rule::List(item.into()) }
+}
+
+fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
