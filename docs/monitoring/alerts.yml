@@ -149,6 +149,20 @@ groups:
         annotations:
           summary: "Records of {{ $labels.stream }} will expire before {{ $labels.consumer }} has processed them"
           description: "Its lag exceeds 75% of the retention period. Extend the retention, and see `tristream group show`."
+      - alert: TristreamJobBlocked
+        expr: max by (job, consumer, stream) (tristream_job_blocked_seconds) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.consumer }} keeps retrying records of {{ $labels.stream }}"
+          description: "Its destination or handler is failing. `tristream status` shows the error and the record."
+      - alert: TristreamJobFailing
+        expr: max by (job, consumer, stream) (tristream_job_workers) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "No worker runs {{ $labels.consumer }}"
+          description: "The workers are down, or cannot start the job. `tristream status` says why."
       - alert: TristreamConnectionsRefused
         expr: rate(tristream_refused_connections_total[5m]) > 0
         labels: { severity: warning }

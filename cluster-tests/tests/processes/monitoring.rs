@@ -28,6 +28,7 @@ async fn the_dashboard_and_the_alerts_ask_for_what_nodes_tell() -> anyhow::Resul
     let address = &cluster.addresses()[0];
     leases::create(address).await?;
     crate::lag::put_lease(address, "shardId-000000000000", "TRIM_HORIZON", "worker").await?;
+    create_delivery(address).await?;
     // Some metrics are renewed once a second.
     let told = admin::wait("all metrics", LIMIT, async || {
         let mut told = String::new();
@@ -48,6 +49,30 @@ async fn the_dashboard_and_the_alerts_ask_for_what_nodes_tell() -> anyhow::Resul
         ensure!(check(wrong, &told).is_err(), "{wrong} passes");
     }
     Ok(())
+}
+
+/// Creates the delivery `clicks`, as soon as the worker of `up` has reported.
+async fn create_delivery(address: &str) -> anyhow::Result<()> {
+    let bucket = json!({
+        "BucketARN": "arn:aws:s3:::lake",
+        "RoleARN": "arn:aws:iam::000000000000:role/job",
+        "BufferingHints": {"IntervalInSeconds": 0},
+    });
+    firehose(address, "CreateDeliveryStream", json!({"S3DestinationConfiguration": bucket})).await
+}
+
+/// Repeats an operation on that delivery until it succeeds.
+async fn firehose(address: &str, operation: &str, mut input: Value) -> anyhow::Result<()> {
+    input["DeliveryStreamName"] = "clicks".into();
+    let (target, body) = (format!("Firehose_20150804.{operation}"), input.to_string());
+    let headers = [("content-type", "application/x-amz-json-1.1"), ("x-amz-target", &target)];
+    admin::wait(operation, LIMIT, async || {
+        let response =
+            raw_http::send(address, "POST", "/", &headers, body.as_bytes(), LIMIT).await?;
+        ensure!(response.status == 200, "{}", String::from_utf8_lossy(&response.body));
+        Ok(Some(()))
+    })
+    .await
 }
 
 /// Only a node with a TLS port has the metric of its certificate, and the default ports may be in use.

@@ -54,6 +54,10 @@ workers:
   configSecret: ""
   # Required with workers and `clusterSecret`: a Secret with the files of `worker/` in the secrets directory.
   keySecret: ""
+  # A ConfigMap whose key `ca.crt` has certificate authorities that workers trust in addition to the system's.
+  caBundleConfigMap: ""
+  # An existing ServiceAccount, for buckets with `credentials = "web-identity"`.
+  serviceAccountName: ""
   resources:
     requests: { cpu: 250m, memory: 512Mi }
 

@@ -470,3 +470,20 @@ async fn a_certificate_that_nobody_renews() -> anyhow::Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delivery_that_is_blocked_and_then_cannot_start() -> anyhow::Result<()> {
+    if !has_promtool() {
+        return Ok(());
+    }
+    let cluster = processes::Cluster::start(processes::Options::default()).await?;
+    let (address, job) = (&cluster.addresses()[0], r#"consumer="firehose.clicks""#);
+    let mut prometheus = Prometheus::new(cluster.addresses().to_vec());
+    super::create_delivery(address).await?;
+    std::fs::create_dir_all(cluster.data_dir().join("buckets"))?;
+    std::fs::write(cluster.data_dir().join("buckets/lake"), "not a directory")?;
+    super::firehose(address, "PutRecord", json!({"Record": {"Data": "eA=="}})).await?;
+    prometheus.wait(&[Fires("TristreamJobBlocked", job), Silent("TristreamJobFailing")]).await?;
+    std::fs::write(cluster.data_dir().join("worker/worker.toml"), "# No bucket is listed.")?;
+    prometheus.wait(&[Fires("TristreamJobFailing", job), Silent("TristreamJobBlocked")]).await
+}

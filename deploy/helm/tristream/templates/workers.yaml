@@ -14,6 +14,9 @@ spec:
     spec:
       {{- include "tristream.pod" . | nindent 6 }}
       automountServiceAccountToken: false
+      {{- with .Values.workers.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       # The pod's own init process then reaps what handlers leave behind.
       shareProcessNamespace: true
       containers:
@@ -23,6 +26,9 @@ spec:
           env:
             - { name: TRISTREAM_ENDPOINTS, value: {{ include "tristream.endpoints" . | quote }} }
             - { name: TRISTREAM_WORKER_CONFIG, value: /etc/tristream/config/worker.toml }
+            {{- with .Values.workers.caBundleConfigMap }}
+            - { name: AWS_CA_BUNDLE, value: /etc/tristream/ca/ca.crt }
+            {{- end }}
             {{- if .Values.clusterSecret }}
             - { name: TRISTREAM_WORKER_KEY_DIR, value: /etc/tristream/key }
             {{- end }}
@@ -30,12 +36,18 @@ spec:
           {{- include "tristream.container" . | nindent 10 }}
           volumeMounts:
             - { name: tmp, mountPath: /tmp }
+            {{- with .Values.workers.caBundleConfigMap }}
+            - { name: ca, mountPath: /etc/tristream/ca, readOnly: true }
+            {{- end }}
             - { name: config, mountPath: /etc/tristream/config, readOnly: true }
             {{- if .Values.clusterSecret }}
             - { name: key, mountPath: /etc/tristream/key, readOnly: true }
             {{- end }}
       volumes:
         - { name: tmp, emptyDir: {} }
+        {{- with .Values.workers.caBundleConfigMap }}
+        - { name: ca, configMap: { name: {{ quote . }}, items: [{ key: ca.crt, path: ca.crt }] } }
+        {{- end }}
         - name: config
           {{ required "workers.configSecret is required: a Secret with the key worker.toml" .Values.workers.configSecret | include "tristream.secret" }}
         {{- if .Values.clusterSecret }}
