@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -15,8 +15,9 @@ use tristream_proto::domain::{PartitionKey, StreamName};
 use tristream_proto::sigv4::Credentials;
 
 use crate::batch::{self, BYTES_MAX, Keys, RECORD_BYTES_MAX, RECORDS_MAX};
-use crate::convert::{self, Step};
+use crate::convert::{self, Delimiter, Step};
 use crate::split::Splitter;
+use crate::syntax;
 
 /// The buffer age of the command line's flow.
 const SHORT_AGE_MILLIS: u64 = 200;
@@ -29,13 +30,20 @@ pub(crate) struct Config {
     pub(crate) credentials: Option<Credentials>,
     /// Keys that mean something only on AWS.
     pub(crate) ignored: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+    /// The state directory that `checkpointFile` implies. The file itself belongs to Amazon's agent.
+    pub(crate) state: Option<PathBuf>,
 }
 
 /// A set of files, and where their records go.
 #[derive(Clone, Debug)]
 pub(crate) struct Flow {
-    /// An absolute glob pattern.
+    /// An absolute pattern, and the glob patterns that it stands for.
     pub(crate) pattern: String,
+    pub(crate) globs: Vec<String>,
+    /// How long an unfinished line waits, in milliseconds, if the user has set it.
+    pub(crate) line_wait: Option<u64>,
+    warnings: Vec<String>,
     pub(crate) destination: Destination,
     pub(crate) position: Position,
     pub(crate) age_max: Duration,
@@ -73,7 +81,7 @@ pub(crate) enum KeyOption {
 impl Config {
     /// Parses `agent.json`. Relative patterns begin in the directory `here`.
     pub(crate) fn parse(text: &str, here: &Path) -> anyhow::Result<Config> {
-        let mut top = Object::new(serde_json::from_str(text)?)?;
+        let mut top = Object::new(serde_json::from_str(&syntax::without_comments(text)?)?)?;
         let is_ignored = |key: &&String| {
             ["cloudwatch.", "assumeRole", "sts.endpoint"].iter().any(|it| key.starts_with(it))
         };
@@ -88,15 +96,17 @@ impl Config {
         };
         let (kinesis, firehose) = (top.url("kinesis.endpoint")?, top.url("firehose.endpoint")?);
         let listed: Vec<Value> = top.take("flows")?.unwrap_or_default();
-        top.finish()?;
+        let state = top.text("checkpointFile")?.map(|it| here.join(format!("{it}.tristream")));
+        let mut warnings = Vec::from_iter(top.unknown());
         ensure!(!listed.is_empty(), "`flows` must list at least one flow");
         let (mut flows, mut names) = (vec![], BTreeSet::new());
         for (number, flow) in (1..).zip(listed) {
             let flow = Flow::parse(flow, here).with_context(|| format!("flow {number}"))?;
             ensure!(names.insert(flow.name()), "flow {number} repeats a pattern and destination");
+            warnings.extend(flow.warnings.iter().map(|it| format!("flow {number}: {it}")));
             flows.push(flow);
         }
-        Ok(Config { flows, kinesis, firehose, credentials, ignored })
+        Ok(Config { flows, kinesis, firehose, credentials, ignored, warnings, state })
     }
 }
 
@@ -127,14 +137,8 @@ impl Flow {
 
     pub(crate) fn parse(flow: Value, here: &Path) -> anyhow::Result<Flow> {
         let mut flow = Object::new(flow)?;
-        let mut pattern = flow.text("filePattern")?.context("filePattern is required")?;
-        if !pattern.starts_with('/') {
-            let here = glob::Pattern::escape(&here.to_string_lossy());
-            pattern =
-                format!("{}/{}", here.trim_end_matches('/'), pattern.trim_start_matches("./"));
-        }
-        glob::glob(&pattern)
-            .map_err(|error| anyhow!("invalid pattern {pattern}: {}", error.msg))?;
+        let globs = globs(&flow.text("filePattern")?.context("filePattern is required")?, here)?;
+        let (pattern, mut warnings) = (globs[0].clone(), vec![]);
         let destination = match (flow.text("kinesisStream")?, flow.text("deliveryStream")?) {
             (Some(name), None) => Destination::Stream(name.parse()?),
             (None, Some(name)) => Destination::Delivery(name),
@@ -158,7 +162,8 @@ impl Flow {
             record_bytes_max: RECORD_BYTES_MAX,
         };
         let steps: Vec<Value> = flow.take("dataProcessingOptions")?.unwrap_or_default();
-        let steps: anyhow::Result<_> = steps.into_iter().map(step).collect();
+        let steps: anyhow::Result<_> =
+            steps.into_iter().map(|it| step(it, &mut warnings)).collect();
         let steps = steps.context("dataProcessingOptions")?;
         let position = flow.take("initialPosition")?.unwrap_or(Position::End);
         let mut millis = |key, default| {
@@ -166,8 +171,22 @@ impl Flow {
         };
         let age_max = millis("maxBufferAgeMillis", 60_000)?;
         let poll = millis("minTimeBetweenFilePollsMillis", 100)?;
-        flow.finish()?;
-        Ok(Flow { pattern, destination, position, age_max, poll, splitter, steps, batch })
+        let line_wait = flow.number("unfinishedLineWaitMillis", 0, 1..=usize::MAX)?;
+        let line_wait = (line_wait > 0).then_some(line_wait as u64);
+        warnings.extend(flow.unknown());
+        Ok(Flow {
+            pattern,
+            globs,
+            line_wait,
+            warnings,
+            destination,
+            position,
+            age_max,
+            poll,
+            splitter,
+            steps,
+            batch,
+        })
     }
 }
 
@@ -178,6 +197,21 @@ impl std::fmt::Display for Destination {
             Destination::Delivery(name) => write!(f, "delivery {name}"),
         }
     }
+}
+
+/// The absolute form of a pattern, and then those of its alternatives.
+fn globs(pattern: &str, here: &Path) -> anyhow::Result<Vec<String>> {
+    let (here, mut globs) = (glob::Pattern::escape(&here.to_string_lossy()), vec![]);
+    for mut pattern in syntax::alternatives(pattern)? {
+        if !pattern.starts_with('/') {
+            pattern =
+                format!("{}/{}", here.trim_end_matches('/'), pattern.trim_start_matches("./"));
+        }
+        glob::glob(&pattern)
+            .map_err(|error| anyhow!("invalid pattern {pattern}: {}", error.msg))?;
+        globs.push(pattern);
+    }
+    Ok(globs)
 }
 
 fn keys(option: KeyOption, key: Option<String>, pattern: &str) -> anyhow::Result<Keys> {
@@ -191,26 +225,29 @@ fn keys(option: KeyOption, key: Option<String>, pattern: &str) -> anyhow::Result
     Ok(Keys::Fixed(key))
 }
 
-fn step(option: Value) -> anyhow::Result<Step> {
+fn step(option: Value, warnings: &mut Vec<String>) -> anyhow::Result<Step> {
     let mut option = Object::new(option)?;
     let step = match option.text("optionName")?.unwrap_or_default().as_str() {
         "SINGLELINE" => Step::SingleLine,
         "CSVTOJSON" => Step::Csv {
             names: option.take("customFieldNames")?.context("CSVTOJSON needs customFieldNames")?,
-            delimiter: match option.text("delimiter")?.as_deref() {
-                // The Kinesis Agent's manual writes a tab like this.
-                Some(r"\t") => "\t".to_owned(),
-                delimiter => delimiter.unwrap_or(",").to_owned(),
-            },
+            delimiter: Delimiter::new(option.text("delimiter")?.unwrap_or(",".into()), warnings),
+        },
+        "ADDMETADATA" => Step::Metadata {
+            metadata: option.take::<Value>("metadata")?.unwrap_or_default().to_string(),
+            has_time: option.flag("timestamp")?,
         },
         "LOGTOJSON" => Step::log(
             option.text("logFormat")?.as_deref(),
             option.text("matchPattern")?.as_deref(),
             option.take("customFieldNames")?,
         )?,
-        other => bail!("optionName must be SINGLELINE, CSVTOJSON or LOGTOJSON, not {other:?}"),
+        other => bail!(
+            "optionName must be SINGLELINE, CSVTOJSON, LOGTOJSON or ADDMETADATA, not {other:?}"
+        ),
     };
-    option.finish().map(|()| step)
+    warnings.extend(option.unknown().map(|it| format!("dataProcessingOptions: {it}")));
+    Ok(step)
 }
 
 /// A JSON object whose keys are taken one by one, so that an error can name its key.
@@ -255,8 +292,16 @@ impl Object {
         url.map(Some).with_context(|| format!("{key} must be a URL such as http://127.0.0.1:4567"))
     }
 
-    fn finish(self) -> anyhow::Result<()> {
-        self.0.keys().next().map_or(Ok(()), |key| Err(anyhow!("unknown key {key:?}")))
+    /// A Boolean may be quoted.
+    fn flag(&mut self, key: &str) -> anyhow::Result<bool> {
+        let Some(value) = self.take::<Value>(key)? else { return Ok(false) };
+        let flag = value.to_string().trim_matches('"').to_lowercase().parse().ok();
+        flag.with_context(|| format!("{key} must be true or false, not {value}"))
+    }
+
+    /// A warning for each key that was not taken.
+    fn unknown(self) -> impl Iterator<Item = String> {
+        self.0.into_iter().map(|(key, _)| format!("the unknown key {key:?} is ignored"))
     }
 }
 
@@ -286,10 +331,8 @@ mod tests {
     #[test]
     fn an_error_names_its_key() {
         for (top, flow, expected) in [
-            (r#""flow": 1,"#, "", r#"unknown key "flow""#),
             (r#""awsAccessKeyId": "a","#, "", "only one of"),
             (r#""firehose.endpoint": "ftp://a","#, "", "firehose.endpoint must"),
-            ("", r#""maxBufferAge": 1,"#, r#"flow 1: unknown key "maxBufferAge""#),
             ("", r#""maxBufferSizeRecords": 501,"#, "from 1 to 500"),
             ("", r#""deliveryStream": "d","#, "exactly one"),
             ("", r#""partitionKey": "","#, "1 to 256"),

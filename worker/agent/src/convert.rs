@@ -1,10 +1,13 @@
-//! The `dataProcessingOptions`: joins the lines of a record, and converts CSV and log lines to JSON.
+//! The `dataProcessingOptions`: joins the lines of a record, converts CSV and log lines to JSON, and adds metadata.
 //!
-//! Invariant: a record is converted whole or not at all, and the members of an object are in the order of their names.
+//! Invariant: the caller learns of every row that is padded or cut, and the members of an object are in the order of
+//! their names.
 
 use anyhow::{anyhow, bail, ensure};
 use regex_lite::Regex;
 use serde_json::json;
+use tristream_cli::when;
+use tristream_proto::domain::Timestamp;
 
 const ACCESS: &str = r#"^(\S+) (\S+) (.+?) \[([^\]]+)\] "((?:[^"\\]|\\.)*)" (\d{3}|-) (\d+|-)"#;
 const ACCESS_NAMES: &str = "host ident authuser datetime request response bytes";
@@ -20,8 +23,55 @@ const SYSLOG: &str =
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     SingleLine,
-    Csv { names: Vec<String>, delimiter: String },
-    Log { names: Vec<String>, pattern: Regex },
+    Csv {
+        names: Vec<String>,
+        delimiter: Delimiter,
+    },
+    /// The first pattern that matches is used. Each name has the number of its group.
+    Log {
+        names: Vec<(String, usize)>,
+        patterns: Vec<Regex>,
+    },
+    /// The metadata is JSON text.
+    Metadata {
+        metadata: String,
+        has_time: bool,
+    },
+}
+
+/// How a row was made to have one field for each name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fit {
+    Padded,
+    Cut,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Delimiter {
+    Text(String),
+    Pattern(Regex),
+}
+
+impl Delimiter {
+    pub(crate) fn new(text: String, warnings: &mut Vec<String>) -> Delimiter {
+        match text.contains(['\\', '[']).then(|| regex(&text)) {
+            Some(Ok(pattern)) => return Delimiter::Pattern(pattern),
+            Some(Err(error)) => warnings.push(format!("the delimiter is taken literally: {error}")),
+            None => {}
+        }
+        Delimiter::Text(text)
+    }
+
+    /// The text before and after the first delimiter.
+    fn split<'a>(&self, text: &'a str) -> Option<(&'a str, &'a str)> {
+        match self {
+            Delimiter::Text(delimiter) => text.split_once(delimiter.as_str()),
+            Delimiter::Pattern(pattern) => {
+                let found = pattern.find_iter(text).find(|it| !it.is_empty())?;
+                Some((&text[..found.start()], &text[found.end()..]))
+            }
+        }
+    }
 }
 
 impl Step {
@@ -39,7 +89,7 @@ impl Step {
             Some("APACHEERRORLOG") => {
                 (ERROR.into(), "timestamp module severity processid threadid client message".into())
             }
-            Some("SYSLOG") => {
+            Some("SYSLOG" | "RFC3339SYSLOG") => {
                 (SYSLOG.into(), "timestamp hostname program processid message".into())
             }
             None if pattern.is_some() => Default::default(),
@@ -47,29 +97,44 @@ impl Step {
                 "logFormat must be COMMONAPACHELOG, COMBINEDAPACHELOG, APACHEERRORLOG or SYSLOG"
             ),
         };
+        let whole = pattern.and_then(|it| Regex::new(&format!(r"\A(?:{it})\z")).ok());
+        let has_known_names = names.is_none();
         let pattern = regex(pattern.unwrap_or(&known))?;
         let names = names.unwrap_or(known_names.split_whitespace().map(Into::into).collect());
         let groups = pattern.captures_len() - 1;
         ensure!(groups == names.len(), "customFieldNames must have {groups} names, one per group");
-        Ok(Step::Log { names, pattern })
+        let mut names = Vec::from_iter(names.into_iter().zip(1..));
+        if has_known_names && let Some(at) = names.iter().position(|it| it.0 == "referrer") {
+            // This is the spelling of Amazon's agent.
+            names.insert(at + 1, ("referer".into(), at + 1));
+        }
+        Ok(Step::Log { names, patterns: whole.into_iter().chain([pattern]).collect() })
     }
 
     /// The converted record, or why it cannot be converted.
-    pub(crate) fn apply(&self, text: &str) -> Result<String, String> {
+    pub(crate) fn apply(
+        &self,
+        text: &str,
+        now: u64,
+    ) -> Result<(String, Option<Fit>), &'static str> {
         match self {
-            Step::SingleLine => Ok(text.lines().map(str::trim).collect()),
+            Step::SingleLine => Ok((text.lines().map(str::trim).collect(), None)),
             Step::Csv { names, delimiter } => {
                 let values = fields(text, delimiter).ok_or("its quotes are unbalanced")?;
-                let (found, expected) = (values.len(), names.len());
-                if found != expected {
-                    return Err(format!("it has {found} fields at {delimiter:?}, not {expected}"));
-                }
-                Ok(object(names, values.iter().map(|value| Some(value.as_str()))))
+                let fit = if values.len() < names.len() { Fit::Padded } else { Fit::Cut };
+                let padded = (0..).map(|at: usize| values.get(at).map(String::as_str));
+                Ok((object(names.iter().zip(padded)), (values.len() != names.len()).then_some(fit)))
             }
-            Step::Log { names, pattern } => {
-                let groups = pattern.captures(text).ok_or("it does not match the log format")?;
-                let values = groups.iter().skip(1).map(|group| group.map(|it| it.as_str()));
-                Ok(object(names, values.map(|value| value.filter(|value| *value != "-"))))
+            Step::Log { names, patterns } => {
+                let groups = patterns.iter().find_map(|pattern| pattern.captures(text));
+                let groups = groups.ok_or("it does not match the log format")?;
+                let value = |group| groups.get(group).map(|it| it.as_str()).filter(|it| *it != "-");
+                Ok((object(names.iter().map(|(name, group)| (name, value(*group)))), None))
+            }
+            Step::Metadata { metadata, has_time } => {
+                let time = has_time.then(|| format!(r#""ts":"{}","#, when::show(Timestamp(now))));
+                let (time, data) = (time.unwrap_or_default(), json!(text));
+                Ok((format!(r#"{{{time}"metadata":{metadata},"data":{data}}}"#), None))
             }
         }
     }
@@ -80,18 +145,19 @@ pub(crate) fn regex(pattern: &str) -> anyhow::Result<Regex> {
     Regex::new(pattern).map_err(|error| anyhow!("invalid regular expression {pattern:?}: {error}"))
 }
 
-fn object<'a>(names: &[String], values: impl Iterator<Item = Option<&'a str>>) -> String {
+fn object<'a>(members: impl Iterator<Item = (&'a String, Option<&'a str>)>) -> String {
     let member = |(name, value)| format!("{}:{}", json!(name), json!(value));
-    format!("{{{}}}", names.iter().zip(values).map(member).collect::<Vec<_>>().join(","))
+    format!("{{{}}}", members.map(member).collect::<Vec<_>>().join(","))
 }
 
-/// The fields of a row, without their quotes and the spaces around them. The delimiter may be any string.
-fn fields(mut rest: &str, delimiter: &str) -> Option<Vec<String>> {
+/// The fields of a row, without their quotes and the spaces around them. Quotes around a part of a field are text.
+fn fields(mut rest: &str, delimiter: &Delimiter) -> Option<Vec<String>> {
     let mut fields = vec![];
     loop {
         let mut quoted: Option<String> = None;
-        if !rest.starts_with(delimiter) && rest.trim_start_matches(' ').starts_with('"') {
-            rest = rest.trim_start_matches(' ');
+        let (field, trimmed) = (rest, rest.trim_start_matches(' '));
+        if trimmed.starts_with('"') && delimiter.split(rest).is_none_or(|it| !it.0.is_empty()) {
+            rest = trimmed;
         }
         // A doubled quote ends one quoted part and begins the next.
         while let Some(inside) = rest.strip_prefix('"') {
@@ -100,8 +166,10 @@ fn fields(mut rest: &str, delimiter: &str) -> Option<Vec<String>> {
             quoted.get_or_insert_default().push_str(part);
             rest = after;
         }
-        let (plain, after) = rest.split_once(delimiter).unzip();
-        fields.push(quoted.unwrap_or_default() + plain.unwrap_or(rest).trim());
+        let (plain, after) = delimiter.split(rest).unzip();
+        let plain = plain.unwrap_or(rest);
+        let whole = || field[..field.len() - rest.len() + plain.len()].trim().to_owned();
+        fields.push(quoted.filter(|_| plain.trim().is_empty()).unwrap_or_else(whole));
         let Some(after) = after else { return Some(fields) };
         rest = after;
     }
@@ -124,7 +192,7 @@ mod tests {
             (
                 "COMBINEDAPACHELOG",
                 r#"h - - [t] "" 400 0 "-" "curl/8""#,
-                r#"{"host":"h","ident":null,"authuser":null,"datetime":"t","request":"","response":"400","bytes":"0","referrer":null,"agent":"curl/8"}"#,
+                r#"{"host":"h","ident":null,"authuser":null,"datetime":"t","request":"","response":"400","bytes":"0","referrer":null,"referer":null,"agent":"curl/8"}"#,
             ),
             (
                 "APACHEERRORLOG",
@@ -138,18 +206,19 @@ mod tests {
             ),
         ] {
             let step = Step::log(Some(format), None, None).unwrap();
-            assert_eq!(step.apply(line).as_deref(), Ok(expected));
-            assert!(step.apply("something else").is_err());
+            assert_eq!(step.apply(line, 0).unwrap().0, expected);
+            assert!(step.apply("something else", 0).is_err());
         }
         assert!(Step::log(Some("SYSLOG"), Some("(a)"), None).is_err());
     }
 
     #[test]
     fn rows_and_lines_are_trimmed() {
-        let csv = Step::Csv { names: vec!["b".into(), "a".into()], delimiter: ",".into() };
-        assert_eq!(csv.apply(r#"v1, "v,2" "#).as_deref(), Ok(r#"{"b":"v1","a":"v,2"}"#));
-        assert!(["a", "a,b,c", "a,\"b"].iter().all(|row| csv.apply(row).is_err()));
-        assert_eq!(Step::SingleLine.apply(" {\n  a b\n} ").as_deref(), Ok("{a b}"));
+        let delimiter = Delimiter::Text(",".into());
+        let csv = Step::Csv { names: vec!["b".into(), "a".into()], delimiter };
+        assert_eq!(csv.apply(r#"v1, "v,2" "#, 0).unwrap().0, r#"{"b":"v1","a":"v,2"}"#);
+        assert!(csv.apply("a,\"b", 0).is_err());
+        assert_eq!(Step::SingleLine.apply(" {\n  a b\n} ", 0).unwrap().0, "{a b}");
     }
 
     proptest! {
@@ -160,13 +229,23 @@ mod tests {
             delimiter in ",|\t| |\\|\\|",
         ) {
             let row: Vec<_> = values.iter().map(|it| format!("\"{}\"", it.replace('"', "\"\""))).collect();
-            prop_assert_eq!(fields(&row.join(&delimiter), &delimiter), Some(values));
+            let pattern = Delimiter::Pattern(regex(&regex_lite::escape(&delimiter)).unwrap());
+            for form in [pattern, Delimiter::Text(delimiter.clone())] {
+                prop_assert_eq!(fields(&row.join(&delimiter), &form), Some(values.clone()));
+            }
+        }
+
+        #[test]
+        fn partly_quoted_fields_survive(
+            values in prop::collection::vec(r#"("[a, ]{0,3}" ?)?é([a" ]{0,3}a)?"#, 1..5),
+        ) {
+            prop_assert_eq!(fields(&values.join(","), &Delimiter::Text(",".into())), Some(values));
         }
 
         #[test]
         fn any_message_gives_valid_json(message in "[^-].{0,20}") {
             let step = Step::log(Some("SYSLOG"), None, None).unwrap();
-            let text = step.apply(&format!("Mar 2 12:00:01 h p[1]: {message}")).unwrap();
+            let text = step.apply(&format!("Mar 2 12:00:01 h p[1]: {message}"), 0).unwrap().0;
             let object: serde_json::Value = serde_json::from_str(&text).unwrap();
             prop_assert_eq!(&object["message"], &json!(message));
         }

@@ -6,16 +6,20 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use crate::metrics::Metrics;
+use crate::copies::{self, Index, Tails};
+use crate::listing::{Listing, Renames};
+use crate::metrics::{self, Metrics};
 use crate::split::Splitter;
-use crate::tail::{self, Cursor, Identity, QUIET_MILLIS, Read, Tail, Take};
-use crate::{notice, state};
+use crate::state::{Changes, State};
+use crate::tail::{self, Cursor, Identity, Patience, QUIET_MILLIS, Rank, Read, Stamp, Tail, Take};
+use crate::writers::Writers;
+use crate::{config, notice};
 
 /// Files that are kept open. The others are opened for each read.
 const OPEN_MAX: usize = 128;
-/// How long a file is still followed after it left the pattern and last grew.
+/// How long a file without a writer is still followed after it left the pattern and last grew.
 const LINGER_MILLIS: u64 = 30_000;
 /// How long a missing file is remembered while a directory cannot be read.
 const HIDDEN_MILLIS: u64 = 24 * 3_600_000;
@@ -39,58 +43,86 @@ pub(crate) enum Pass {
     Waiting,
 }
 
-/// The files that match, with their lengths and modification times.
-type Listing = BTreeMap<Identity, (PathBuf, (u64, u64))>;
-
 pub(crate) struct Files {
-    pattern: String,
-    /// Oldest first.
-    tails: Vec<Tail>,
+    tails: Tails,
+    ranks: BTreeMap<Identity, Rank>,
+    next: Rank,
+    /// The files that may have something to read, and those whose cursors may differ from the checkpoint.
+    active: BTreeSet<Rank>,
+    touched: BTreeSet<Rank>,
+    /// The unread files that may be copies, with their originals once these are found.
+    suspects: BTreeMap<Rank, Option<Rank>>,
     listing: Listing,
-    /// A new file was renamed before it could be opened.
+    /// A file was renamed or truncated after the listing.
     is_stale: bool,
-    /// What could not be read in the last scan and pass, and what has been reported.
+    pub(crate) patience: Patience,
+    /// What could not be read since the last listing, and what has been reported.
     errors: BTreeSet<String>,
     reported: BTreeSet<String>,
     metrics: Metrics,
 }
 
 impl Files {
-    pub(crate) fn new(pattern: String, cursors: &[Cursor], metrics: Metrics, now: u64) -> Files {
-        let tails = cursors.iter().map(|cursor| Tail::resume(cursor.clone(), now)).collect();
-        let (listing, errors, reported) = Default::default();
-        Files { pattern, tails, listing, is_stale: false, errors, reported, metrics }
+    pub(crate) fn new(settings: &config::Flow, state: &State, metrics: Metrics, now: u64) -> Files {
+        let cursors = state.cursors.iter();
+        let tails: Tails =
+            cursors.map(|(rank, it)| (*rank, Tail::resume(it.clone(), now))).collect();
+        let copies = tails.iter().filter(|(_, it)| it.cursor.copied.is_some());
+        Files {
+            ranks: BTreeMap::new(),
+            next: tails.keys().next_back().map_or(0, |last| last + 1),
+            active: BTreeSet::new(),
+            touched: BTreeSet::new(),
+            suspects: copies.map(|(rank, _)| (*rank, None)).collect(),
+            listing: Listing::new(settings.globs.clone(), state.since, metrics.file_checks.clone()),
+            is_stale: true,
+            patience: Patience { wait: settings.line_wait, writers: Writers::new() },
+            errors: BTreeSet::new(),
+            reported: BTreeSet::new(),
+            tails,
+            metrics,
+        }
     }
 
     pub(crate) fn cursors(&self) -> impl Iterator<Item = &Cursor> {
-        self.tails.iter().map(|tail| &tail.cursor)
+        self.tails.values().map(|tail| &tail.cursor)
+    }
+
+    /// The files whose last line is waiting for its end.
+    pub(crate) fn unfinished(&self) -> impl Iterator<Item = &Cursor> {
+        self.tails.values().filter(|tail| tail.is_unfinished).map(|tail| &tail.cursor)
+    }
+
+    /// The cursors that differ from the checkpoint. The caller must save them.
+    pub(crate) fn take_changes(&mut self, state: &State) -> Changes {
+        (std::mem::take(&mut self.touched).into_iter())
+            .map(|rank| (rank, self.tails.get(&rank).map(|tail| &tail.cursor)))
+            .filter(|(rank, cursor)| state.cursors.get(rank) != *cursor)
+            .map(|(rank, cursor)| (rank, cursor.cloned()))
+            .collect()
     }
 
     pub(crate) fn has_errors(&self) -> bool {
         !self.errors.is_empty()
     }
 
-    /// Finds new, renamed and deleted files. With `at_end`, the present content of new files is passed over.
+    /// Finds new, changed, renamed and deleted files. With `at_end`, the present content of new files is passed over.
     pub(crate) fn scan(&mut self, at_end: bool, now: u64) {
-        self.reported = std::mem::take(&mut self.errors);
-        self.list();
-        self.locate(now);
-        self.discover(at_end, now);
-        while let Some(at) = self.tails.iter().position(|tail| tail.is_truncated) {
-            self.replace_truncated(at);
-            self.discover(false, now);
+        self.is_stale = self.is_stale || !self.suspects.is_empty() || !self.listing.refresh(now);
+        for identity in self.listing.recent.clone() {
+            if let Some(rank) = self.ranks.get(&identity).filter(|_| !self.is_stale) {
+                self.observe(*rank, self.listing.files[&identity].1, now);
+            }
         }
-        // A file that has left the pattern cannot be opened again, so it keeps its handle first.
-        let mut ranked: Vec<&mut Tail> = self.tails.iter_mut().collect();
-        ranked.sort_by_key(|it| Reverse((it.gone.is_some() && it.cursor.unread() > 0, it.changed)));
-        for (rank, tail) in ranked.into_iter().enumerate().rev() {
-            tail.handle = (rank < OPEN_MAX).then(|| tail.file().ok()).flatten();
+        if self.is_stale {
+            self.scan_all(at_end, now);
         }
+        let active = self.active.iter().filter_map(|rank| self.tails.get(rank));
+        self.metrics.unread_bytes.set(active.map(|it| it.cursor.unread()).sum::<u64>() as i64);
         self.metrics.files.set(self.tails.len() as i64);
-        self.metrics.unread_bytes.set(self.cursors().map(Cursor::unread).sum::<u64>() as i64);
     }
 
-    /// Offers the unread records to `take`, in order. With `is_last`, incomplete records count as complete.
+    /// Offers the unread records to `take`, in order. With `is_last`, only a visible writer is waited for.
     pub(crate) fn read(
         &mut self,
         splitter: &Splitter,
@@ -98,36 +130,44 @@ impl Files {
         is_last: bool,
         take: Take,
     ) -> Pass {
-        let (mut at, mut windows) = (0, 0);
-        while let Some(tail) = self.tails.get(at) {
-            let listed = self.listing.get(&tail.cursor.identity).map(|(_, stamp)| *stamp);
-            if tail.handle.is_none() && (listed.is_none() || listed == tail.drained) {
-                at += 1;
-                continue;
-            }
-            match self.original_of(at, now) {
-                Some(original) if original < at => return Pass::Waiting,
-                // Both were found at the same time. The copy must wait behind its original.
-                Some(original) => {
-                    self.tails[at..=original].rotate_right(1);
+        if self.is_stale {
+            return Pass::Waiting;
+        }
+        let (mut from, mut windows, mut ending) = (0, 0, Pass::Done);
+        while let Some(&rank) = self.active.range(from..).next() {
+            from = rank + 1;
+            let Some(tail) = self.tails.get_mut(&rank) else { continue };
+            self.touched.insert(rank);
+            match self.suspects.get(&rank) {
+                // Both were found at the same time. The copy must not hold back its original.
+                Some(original) if may_be_copying(tail, now) && *original > Some(rank) => {
+                    ending = Pass::Waiting;
                     continue;
+                }
+                Some(_) if may_be_copying(tail, now) => return Pass::Waiting,
+                Some(_) => {
+                    tail.cursor.copied = None;
+                    self.suspects.remove(&rank);
                 }
                 None => {}
             }
-            let tail = &mut self.tails[at];
             let just_rotated = tail.rotated.is_some_and(|it| now < it + ROTATED_WAIT_MILLIS);
-            match tail.read(splitter, (now, is_last), take) {
+            let read = tail.read((splitter, &mut self.patience), (now, is_last), take);
+            if matches!(read, Ok(Read::Drained | Read::Unended | Read::Skipped(_))) {
+                self.active.remove(&rank);
+            }
+            match read {
                 Ok(Read::Refused) => return Pass::Full,
                 Ok(Read::Advanced) if windows == WINDOWS_MAX => return Pass::More,
-                Ok(Read::Advanced) => {
-                    windows += 1;
-                    continue;
-                }
+                Ok(Read::Advanced) => (from, windows) = (rank, windows + 1),
                 Ok(Read::Incomplete) if just_rotated => return Pass::Waiting,
                 Ok(Read::Drained | Read::Incomplete) => {}
+                Ok(Read::Unended) => {
+                    let what = "the last line has no line ending, and is sent as it is";
+                    metrics::report(&self.metrics.unended_lines, &tail.path, what);
+                }
                 Ok(Read::Truncated) => {
-                    // Only a listing from after the truncation is sure to show the copy.
-                    tail.is_truncated = true;
+                    (tail.is_truncated, self.is_stale) = (true, true);
                     return Pass::More;
                 }
                 Ok(Read::Skipped(why)) => {
@@ -136,88 +176,121 @@ impl Files {
                         notice(format!("{} is skipped: {why}", tail.path.display()));
                     }
                 }
-                Err(error) if error.kind() == ErrorKind::NotFound => return Pass::Waiting,
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    self.is_stale = true;
+                    return Pass::Waiting;
+                }
                 Err(error) => {
                     let path = tail.path.clone();
                     self.report(&path, &error);
                 }
             }
-            at += 1;
         }
-        if self.is_stale { Pass::Waiting } else { Pass::Done }
+        ending
     }
 
-    /// A rename can hide a file from a listing, so this lists until two listings agree.
-    fn list(&mut self) {
-        for _ in 0..8 {
-            let mut listing = Listing::new();
-            for found in glob::glob(&self.pattern).into_iter().flatten() {
-                match found.map(|path| (path.metadata(), path)) {
-                    Ok((Ok(file), path)) if file.is_file() && !state::is_own(&path) => {
-                        listing.insert(Identity::of(&file), (path, tail::stamp(&file)));
-                    }
-                    Ok((Err(error), path)) => self.report(&path, &error),
-                    Ok(_) => {}
-                    Err(error) => self.report(error.path(), error.error()),
-                }
+    fn scan_all(&mut self, at_end: bool, now: u64) {
+        self.reported = std::mem::take(&mut self.errors);
+        self.touched.extend(self.tails.keys());
+        let earlier = self.listing.listed.min(now);
+        // Only a listing from after a truncation is sure to show the copy. Files that never rest must not stop the
+        // others, so the last round goes on regardless.
+        for rounds_left in (0..8).rev() {
+            self.is_stale = false;
+            self.listing.list(now);
+            let errors = std::mem::take(&mut self.listing.errors);
+            errors.iter().for_each(|(path, error)| self.report(path, error));
+            self.locate(now);
+            if !self.is_stale || rounds_left == 0 {
+                self.discover(at_end, earlier, now);
             }
-            let is_stable = names(&listing).eq(names(&self.listing));
-            self.listing = listing;
-            if is_stable {
-                return;
+            if !self.is_stale || rounds_left == 0 {
+                self.is_stale = false;
+                self.hand_over(now);
+                self.forget(!errors.iter().all(|it| it.1.kind() == ErrorKind::NotFound), now);
+                self.find_originals(now);
+            }
+            if !self.is_stale {
+                break;
+            }
+        }
+        self.ranks = self.tails.iter().map(|(rank, it)| (it.cursor.identity, *rank)).collect();
+        self.active.retain(|rank| self.tails.contains_key(rank));
+        // A deleted file cannot be opened again, so a file that has left the pattern keeps its handle first.
+        let mut ranked: Vec<&mut Tail> = self.tails.values_mut().collect();
+        ranked.sort_by_key(|it| Reverse((it.gone.is_some() && it.cursor.unread() > 0, it.changed)));
+        for (rank, tail) in ranked.into_iter().enumerate().rev() {
+            tail.handle = (rank < OPEN_MAX).then(|| tail.file().ok()).flatten();
+        }
+    }
+
+    fn observe(&mut self, rank: Rank, seen: Stamp, now: u64) {
+        let Some(tail) = self.tails.get_mut(&rank) else { return };
+        match tail.observe(seen, now) {
+            Ok(false) if tail.cursor.unread() == 0 => {}
+            Ok(_) => {
+                self.is_stale |= tail.is_truncated;
+                self.active.insert(rank);
+                self.touched.insert(rank);
+            }
+            Err(error) => {
+                let path = tail.path.clone();
+                self.is_stale |= error.kind() == ErrorKind::NotFound;
+                self.report(&path, &error);
             }
         }
     }
 
-    /// Updates the paths of the known files, and forgets those that are finished or lost.
+    /// Updates the paths and lengths of the known files.
     fn locate(&mut self, now: u64) {
-        let may_be_hidden = self.has_errors();
-        self.tails.retain_mut(|tail| {
-            if let Some((path, stamp)) = self.listing.get(&tail.cursor.identity) {
-                (tail.path, tail.gone) = (path.clone(), None);
-                tail.observe(*stamp, now);
-                if path.to_string_lossy() != tail.cursor.name || generation(path) > 0 {
-                    tail.rotated.get_or_insert(now);
-                }
-                return true;
+        let mut renames = Renames::default();
+        for rank in Vec::from_iter(self.tails.keys().copied()) {
+            let Some(tail) = self.tails.get_mut(&rank).filter(|it| !it.is_truncated) else {
+                continue;
+            };
+            let identity = tail.cursor.identity;
+            if let Some((path, seen)) = self.listing.files.get(&identity) {
+                tail.move_to(path, now);
+                tail.gone = None;
+                self.observe(rank, *seen, now);
+                continue;
             }
-            tail.rotated.get_or_insert(now);
-            if tail.gone.is_none() && tail.handle.is_none() {
-                tail.path = renamed(&tail.path, tail.cursor.identity).unwrap_or(tail.path.clone());
-                tail.handle = tail.file().ok();
+            let is_wanted = tail.gone.is_none() || self.active.contains(&rank);
+            if is_wanted
+                && tail.file().is_err()
+                && let Some(path) = renames.find(&tail.path, identity)
+            {
+                tail.move_to(&path, now);
             }
-            let since = tail.changed.max(*tail.gone.get_or_insert(now));
-            let is_lingering = now < since + LINGER_MILLIS;
-            if tail.handle.is_some() {
-                return is_lingering || tail.drained.is_none();
+            tail.gone.get_or_insert(now);
+            if let Ok(file) = tail.file().and_then(|it| it.metadata()) {
+                tail.rotate(now);
+                self.observe(rank, tail::stamp(&file), now);
+            } else {
+                self.active.remove(&rank);
             }
-            // The file may return, as when its file system is mounted late.
-            let is_kept = (may_be_hidden && now < since + HIDDEN_MILLIS)
-                || (is_lingering && tail.cursor.unread() == 0);
-            if !is_kept {
-                lose(&self.metrics, &tail.cursor, "has disappeared");
-            }
-            is_kept
-        });
+        }
     }
 
-    /// Appends the files that are new and have content, oldest first.
-    fn discover(&mut self, at_end: bool, now: u64) {
-        let known: BTreeSet<Identity> = self.cursors().map(|cursor| cursor.identity).collect();
-        let mut new: Vec<_> = (self.listing.iter())
+    /// Appends the new and the truncated files that have content, oldest first. They appeared after `earlier`.
+    fn discover(&mut self, at_end: bool, earlier: u64, now: u64) {
+        let intact = self.tails.values().filter(|tail| !tail.is_truncated);
+        let known: BTreeSet<Identity> = intact.map(|tail| tail.cursor.identity).collect();
+        let mut new: Vec<_> = (self.listing.files.iter())
             .filter(|(identity, (_, (length, _)))| *length > 0 && !known.contains(identity))
-            .map(|(id, (path, stamp))| {
-                (stamp.1, Reverse(generation(path)), *id, path.clone(), *stamp)
-            })
+            .map(|(id, (path, seen))| (seen.1, Reverse(generation(path)), *id, path.clone(), *seen))
             .collect();
         new.sort();
-        self.is_stale = false;
-        for (_, _, identity, path, stamp) in new {
-            match Tail::new(&path, identity, at_end, now) {
+        for (_, _, identity, path, seen) in new {
+            match Tail::new((identity, &path, seen), at_end, now) {
                 Ok(mut tail) => {
-                    tail.observe(stamp, now);
-                    tail.rotated = (generation(&path) > 0).then_some(now);
-                    self.tails.push(tail);
+                    tail.changed = tail.changed.max(earlier);
+                    if generation(&path) > 0 {
+                        tail.rotate(now);
+                    }
+                    self.suspects.insert(self.next, None);
+                    self.insert(self.next, tail);
+                    self.next += 1;
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     self.is_stale = true;
@@ -228,30 +301,107 @@ impl Files {
         }
     }
 
-    /// Forgets a truncated file, which is then found as a new one. Its copy, if any, takes its rank and its place.
-    fn replace_truncated(&mut self, at: usize) {
-        let original = self.tails.remove(at).cursor;
-        let copy = self.tails[at..].iter().position(|tail| tail.is_copy_of(&original));
-        if let Some(copy) = copy.filter(|it| self.tails[at + it].inherit(&original).is_ok()) {
-            self.tails[at..=at + copy].rotate_right(1);
-            return;
-        }
-        self.metrics.truncated_files.inc();
-        notice(format!("{} was truncated or replaced; reading it from its start", original.name));
-        lose(&self.metrics, &original, "was truncated");
+    fn insert(&mut self, rank: Rank, tail: Tail) {
+        self.tails.insert(rank, tail);
+        self.active.insert(rank);
+        self.touched.insert(rank);
     }
 
-    /// The rank of the original, if a file may be the copy that `copytruncate` makes before it truncates.
-    fn original_of(&self, at: usize, now: u64) -> Option<usize> {
-        let tail = &self.tails[at];
-        let until = (tail.changed + QUIET_MILLIS).min(tail.found + COPY_WAIT_MILLIS);
-        if tail.cursor.place.offset > 0 || now >= until {
-            return None;
+    /// Lets copies continue the files that were truncated or deleted, and forgets the truncated ones.
+    fn hand_over(&mut self, now: u64) {
+        let ended = self.tails.iter().filter(|(_, it)| it.is_truncated || it.is_deleted());
+        // The more is known of a file, the better is its claim to a copy.
+        let ended = BTreeSet::from_iter(ended.map(|(rank, it)| (Reverse(it.cursor.length), *rank)));
+        let mut index = None;
+        for (_, rank) in ended {
+            let Some(old) = self.tails.remove(&rank) else { continue };
+            if old.cursor.copied.is_some() && old.is_unread() && copies::is_hidden(&old.path) {
+                // This was a temporary file, and its original is still followed.
+                continue;
+            }
+            let index = index.get_or_insert_with(|| Index::new(&self.tails, Tail::is_unread));
+            if let Some((other, shared)) = index.successor(&self.tails, &old)
+                && self
+                    .tails
+                    .get_mut(&other)
+                    .is_some_and(|it| it.inherit(&old, shared, now).is_ok())
+                && let Some(copy) = self.tails.remove(&other)
+            {
+                if !old.is_truncated {
+                    let what = "it is a copy of a deleted file, so only its unread part is sent";
+                    metrics::report(&self.metrics.replaced_files, &copy.path, what);
+                }
+                self.lose(&old.cursor, shared, "was truncated or replaced");
+                self.suspects.remove(&other);
+                self.suspects.remove(&rank);
+                self.insert(if copy.path == old.path { other } else { rank.min(other) }, copy);
+            } else if old.is_truncated {
+                self.metrics.truncated_files.inc();
+                let name = &old.cursor.name;
+                notice(format!("{name} was truncated or replaced; reading it from its start"));
+                self.lose(&old.cursor, 0, "was truncated");
+            } else {
+                self.tails.insert(rank, old);
+            }
         }
-        self.tails.iter().enumerate().position(|(rank, other)| {
-            let is_older = rank < at || other.cursor.identity < tail.cursor.identity;
-            is_older && other.rotated.is_none() && tail.is_copy_of(&other.cursor)
-        })
+    }
+
+    /// Forgets the files that have left the pattern and are finished or lost.
+    fn forget(&mut self, may_be_hidden: bool, now: u64) {
+        let ended = self.tails.extract_if(.., |rank, tail| {
+            let Some(since) = tail.gone.map(|it| it.max(tail.changed)) else { return false };
+            let is_lingering = now < since + LINGER_MILLIS;
+            if tail.file().is_ok() {
+                let is_kept = is_lingering || self.active.contains(rank);
+                return !(is_kept || tail.has_writer(&mut self.patience.writers, now));
+            }
+            if tail.changed == 0 && !may_be_hidden && !tail.cursor.is_skipped {
+                let what =
+                    "it vanished while the agent was stopped; any lines added to it are lost";
+                metrics::report(&self.metrics.missing_files, &tail.path, what);
+                tail.changed = 1;
+            }
+            // The file may return, as when its file system is mounted late.
+            let is_hidden = may_be_hidden && now < since + HIDDEN_MILLIS;
+            !(is_hidden || (is_lingering && tail.cursor.unread() == 0))
+        });
+        for (_, tail) in Vec::from_iter(ended) {
+            self.lose(&tail.cursor, 0, "has disappeared");
+        }
+    }
+
+    /// Compares the files that may be copies with their originals, while these still have their content.
+    fn find_originals(&mut self, now: u64) {
+        let mut index = None;
+        for rank in std::mem::take(&mut self.suspects).into_keys() {
+            let is_suspect = |it: &Tail| it.cursor.copied.is_some() || may_be_copying(it, now);
+            if !self.tails.get(&rank).is_some_and(|it| it.is_unread() && is_suspect(it)) {
+                continue;
+            }
+            let index = index.get_or_insert_with(|| Index::new(&self.tails, |_| true));
+            match index.original(&self.tails, rank) {
+                Ok(original) => {
+                    let length = self.tails[&rank].cursor.length;
+                    let copied = original.map(|it| (self.tails[&it].cursor.identity, length));
+                    self.tails.entry(rank).and_modify(|it| it.cursor.copied = copied);
+                    self.suspects.extend(original.map(|_| (rank, original)));
+                }
+                Err(truncated) => {
+                    self.tails.entry(truncated).and_modify(|it| it.is_truncated = true);
+                    self.suspects.insert(rank, None);
+                    self.is_stale = true;
+                }
+            }
+        }
+    }
+
+    /// Reports the unread bytes of a file, except for those among its first `saved` bytes.
+    fn lose(&self, cursor: &Cursor, saved: u64, what: &str) {
+        let (name, lost) = (&cursor.name, cursor.unread().min(cursor.length.saturating_sub(saved)));
+        if lost > 0 {
+            self.metrics.lost_bytes.inc_by(lost);
+            notice(format!("{name} {what} with at least {lost} unread bytes, which are lost"));
+        }
     }
 
     fn report(&mut self, path: &Path, error: &io::Error) {
@@ -264,26 +414,13 @@ impl Files {
     }
 }
 
-fn names(listing: &Listing) -> impl Iterator<Item = (&Identity, &PathBuf, bool)> {
-    listing.iter().map(|(identity, (path, (length, _)))| (identity, path, *length > 0))
+/// Whether a file is so new that its original, if it has one, may be about to be truncated or replaced.
+fn may_be_copying(tail: &Tail, now: u64) -> bool {
+    now < (tail.changed + QUIET_MILLIS).min(tail.found + COPY_WAIT_MILLIS)
 }
 
 /// The number of rotations that a name such as `app.log.2` shows.
 fn generation(path: &Path) -> u16 {
     let suffix = path.extension().and_then(|it| it.to_str()).filter(|it| it.len() <= 3);
     suffix.and_then(|it| it.parse().ok()).unwrap_or(0)
-}
-
-/// The present path of a file that was renamed within its directory.
-fn renamed(path: &Path, identity: Identity) -> Option<PathBuf> {
-    let mut paths = path.parent()?.read_dir().ok()?.flatten().map(|entry| entry.path());
-    paths.find(|path| path.metadata().is_ok_and(|file| Identity::of(&file) == identity))
-}
-
-fn lose(metrics: &Metrics, cursor: &Cursor, what: &str) {
-    let (name, unread) = (&cursor.name, cursor.unread());
-    if unread > 0 {
-        metrics.lost_bytes.inc_by(unread);
-        notice(format!("{name} {what} with at least {unread} unread bytes, which are lost"));
-    }
 }

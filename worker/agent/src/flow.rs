@@ -18,8 +18,9 @@ use tristream_cli::when;
 
 use crate::batch::{Buffer, RECORD_BYTES_MAX};
 use crate::config::{self, Position};
+use crate::convert::Fit;
 use crate::files::{Files, Pass};
-use crate::metrics::Metrics;
+use crate::metrics::{self, Metrics};
 use crate::notice;
 use crate::sink::Sink;
 use crate::state::{Directory, State};
@@ -39,16 +40,16 @@ impl Flow {
         settings: config::Flow,
         directory: &Directory,
         metrics: Metrics,
+        now: u64,
     ) -> anyhow::Result<Flow> {
-        let (checkpoint, now) = (directory.file(&settings.name()), when::now().0);
+        let checkpoint = directory.file(&settings.name());
         let loaded = State::load(&checkpoint)?;
         let is_first = loaded.is_none();
-        let mut state = loaded.map_or_else(State::new, Ok)?;
-        let mut files = Files::new(settings.pattern.clone(), &state.cursors, metrics.clone(), now);
+        let mut state = loaded.map_or_else(|| State::new(now), Ok)?;
+        let mut files = Files::new(&settings, &state, metrics.clone(), now);
         files.scan(is_first && settings.position == Position::End, now);
         if is_first {
-            state.cursors = files.cursors().cloned().collect();
-            state.save(&checkpoint)?;
+            state.save(&checkpoint, files.take_changes(&state), None)?;
         }
         Ok(Flow { settings, files, buffer: Buffer::default(), state, checkpoint, metrics })
     }
@@ -91,6 +92,14 @@ impl Flow {
                 let _ = timeout(pause, stop.changed()).await;
             }
         }
+        if once {
+            for cursor in self.files.unfinished() {
+                let name = &cursor.name;
+                notice(format!("{name} is being written; its last line is left for the next run"));
+            }
+        } else {
+            self.state.compact(&self.checkpoint)?;
+        }
         let name = self.settings.name();
         notice(format!("{name}: {}", self.metrics.summary()));
         ensure!(!once || !self.files.has_errors(), "{name}: some files could not be read");
@@ -103,17 +112,13 @@ impl Flow {
         let mut take = |mut data: Vec<u8>, path: &Path, range: Range<u64>| {
             let start = range.start;
             let report = |counter: &Counter, what: &str| {
-                let count = counter.inc() + 1;
-                if count <= 10 || count.is_power_of_two() {
-                    let path = path.display();
-                    notice(format!("{path}: the record at byte {start} {what} ({count} so far)"));
-                }
+                metrics::report(counter, path, &format!("the record at byte {start} {what}"));
             };
-            let mut is_repaired = false;
+            let (mut is_repaired, mut fit) = (false, None);
             for step in &settings.steps {
                 is_repaired |= std::str::from_utf8(&data).is_err();
-                match step.apply(&String::from_utf8_lossy(&data)) {
-                    Ok(text) => data = text.into_bytes(),
+                match step.apply(&String::from_utf8_lossy(&data), now) {
+                    Ok((text, fitted)) => (data, fit) = (text.into_bytes(), fit.or(fitted)),
                     Err(why) => {
                         report(&metrics.skipped_records, &format!("is skipped: {why}"));
                         return true;
@@ -128,6 +133,15 @@ impl Flow {
             if is_taken && is_repaired {
                 report(&metrics.repaired_records, "is not UTF-8; the invalid bytes are replaced");
             }
+            match fit.filter(|_| is_taken) {
+                Some(Fit::Padded) => {
+                    report(&metrics.padded_rows, "has too few fields; the missing ones are null");
+                }
+                Some(Fit::Cut) => {
+                    report(&metrics.cut_rows, "has too many fields; the last ones are dropped");
+                }
+                None => {}
+            }
             is_taken
         };
         files.scan(false, now);
@@ -137,19 +151,15 @@ impl Flow {
     /// Fixes the bounds of the next batch. The one before it must be stored.
     fn seal(&mut self) -> anyhow::Result<()> {
         let batch = std::mem::take(&mut self.buffer).seal(&self.settings.batch, self.state.last);
-        self.state.cursors = self.files.cursors().cloned().collect();
-        (self.state.last, self.state.pending) = (batch.id, Some(batch));
-        self.state.save(&self.checkpoint)
+        self.state.save(&self.checkpoint, self.files.take_changes(&self.state), Some(batch))
     }
 
     /// Removes the batch, which must be stored, from the checkpoint, and notes progress that yielded no record.
     fn settle(&mut self) -> anyhow::Result<()> {
-        let has_moved = self.buffer.is_empty() && !self.files.cursors().eq(&self.state.cursors);
-        if has_moved {
-            self.state.cursors = self.files.cursors().cloned().collect();
-        }
-        if self.state.pending.take().is_some() || has_moved {
-            self.state.save(&self.checkpoint)?;
+        let changes =
+            if self.buffer.is_empty() { self.files.take_changes(&self.state) } else { vec![] };
+        if self.state.pending.is_some() || !changes.is_empty() {
+            self.state.save(&self.checkpoint, changes, None)?;
         }
         Ok(())
     }

@@ -11,13 +11,17 @@
 mod batch;
 mod config;
 mod convert;
+mod copies;
 mod files;
 mod flow;
+mod listing;
 mod metrics;
 mod sink;
 mod split;
 mod state;
+mod syntax;
 mod tail;
+mod writers;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -31,7 +35,7 @@ use tokio::task::JoinSet;
 use tristream_boxed::boxed;
 use tristream_cli::endpoints::Endpoints;
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{screen, text_file};
+use tristream_cli::{screen, text_file, when};
 use tristream_proto::domain::StreamName;
 
 use config::{Config, KeyOption, Position};
@@ -59,14 +63,14 @@ pub struct Args {
     /// Name of the stream.
     #[arg(required_unless_present = "config")]
     stream: Option<StreamName>,
-    /// The files to follow, as a quoted pattern with *, ?, [...] or **.
+    /// The files to follow, as a quoted pattern with *, ?, [...], {a,b} or **.
     #[arg(required_unless_present = "config")]
     glob: Option<String>,
     /// Read the flows from a file in the format of the Kinesis Agent's agent.json.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["stream", "from", "partition_key", "key"])]
     config: Option<PathBuf>,
-    /// Directory for checkpoints. By default, one in ~/.local/state/tristream/agent for this stream
-    /// and pattern, or for this configuration file.
+    /// Directory for checkpoints. By default, one beside the checkpointFile, or one in
+    /// ~/.local/state/tristream/agent for this stream and pattern, or for this configuration file.
     #[arg(long, value_name = "DIR", env = "TRISTREAM_AGENT_STATE")]
     state: Option<PathBuf>,
     /// Where to begin in the files that exist at the first start.
@@ -78,6 +82,10 @@ pub struct Args {
     /// Partition key of every record, which keeps all lines in order.
     #[arg(long)]
     key: Option<String>,
+    /// Send a last line without a line ending once its file has not grown for this time, such as
+    /// 30s or 1d. By default, it waits while the file seems to have a writer.
+    #[arg(long, value_name = "TIME", value_parser = when::span)]
+    line_wait: Option<Duration>,
     /// Serve /metrics at this address (host:port).
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<String>,
@@ -89,14 +97,18 @@ pub struct Args {
 /// Runs the agent until a signal arrives or, with `--once`, until everything is sent.
 #[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let (config, name) = args.configuration()?;
-    let directory = state::Directory::lock(args.state_directory(&name)?).await?;
+    let (mut config, name) = args.configuration()?;
+    if let Some(wait) = args.line_wait {
+        let millis = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        config.flows.iter_mut().for_each(|flow| flow.line_wait = Some(millis));
+    }
+    let directory = state::Directory::lock(args.state_directory(&config, &name)?).await?;
     let mut signals = StopSignals::listen()?;
     let (stop, stopped) = watch::channel(false);
     let ((registry, metrics), mut flows) = (metrics::register(&config.flows), vec![]);
     for (settings, metrics) in config.flows.iter().zip(metrics) {
         let sink = sink::Sink::new(&config, &settings.destination, &args.endpoints)?;
-        flows.push((flow::Flow::open(settings.clone(), &directory, metrics)?, sink));
+        flows.push((flow::Flow::open(settings.clone(), &directory, metrics, when::now().0)?, sink));
     }
     let mut server = JoinSet::new();
     if let Some(address) = &args.metrics {
@@ -137,6 +149,7 @@ impl Args {
             let config = Config::parse(&text_file::read(path)?, &here);
             let config = config.with_context(|| format!("cannot use {}", path.display()))?;
             config.ignored.iter().for_each(|key| notice(format!("the setting {key} is ignored")));
+            config.warnings.iter().for_each(notice);
             return Ok((config, here.join(path).display().to_string()));
         }
         let (stream, glob) = self.stream.as_ref().zip(self.glob.as_ref()).context("no pattern")?;
@@ -150,8 +163,8 @@ impl Args {
         Ok((Config { flows: vec![flow], ..Config::default() }, name))
     }
 
-    fn state_directory(&self, name: &str) -> anyhow::Result<PathBuf> {
-        if let Some(path) = &self.state {
+    fn state_directory(&self, config: &Config, name: &str) -> anyhow::Result<PathBuf> {
+        if let Some(path) = self.state.as_ref().or(config.state.as_ref()) {
             return Ok(std::path::absolute(path)?);
         }
         let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
@@ -169,7 +182,8 @@ fn notice(text: impl AsRef<str>) {
 
 /// The first 64 bits of SHA-256, in hexadecimal.
 fn short_hash(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    let digest = Sha256::digest(bytes);
+    format!("{:016x}", u64::from_be_bytes(std::array::from_fn(|at| digest[at])))
 }
 
 /// The configuration of property tests, which generate the same cases in every run.

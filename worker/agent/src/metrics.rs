@@ -3,6 +3,7 @@
 //! Invariant: the number of connections and the duration of each are bounded.
 
 use std::convert::Infallible;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::config;
+use crate::{config, notice};
 
 const CONNECTIONS_MAX: usize = 16;
 const CONNECTION_TIME: Duration = Duration::from_secs(10);
@@ -65,6 +66,12 @@ metrics! {
     skipped_records: Counter = "Records that could not be converted",
     truncated_records: Counter = "Records that were too long",
     repaired_records: Counter = "Converted records in which invalid UTF-8 was replaced",
+    padded_rows: Counter = "CSV rows with too few fields",
+    cut_rows: Counter = "CSV rows with too many fields",
+    unended_lines: Counter = "Last lines that were sent without a line ending, and may be incomplete",
+    replaced_files: Counter = "Deleted files that were continued in a copy",
+    missing_files: Counter = "Files that disappeared while the agent was stopped",
+    file_checks: Counter = "Times that a file was checked for changes",
     skipped_files: Counter = "Files that are compressed or not text",
     truncated_files: Counter = "Files that were truncated without a recognized copy",
     lost_bytes: Counter = "Bytes that were seen, but disappeared before they were read",
@@ -85,6 +92,14 @@ pub(crate) fn register(flows: &[config::Flow]) -> (Registry, Vec<Metrics>) {
     (registry, metrics.collect())
 }
 
+/// Counts an event in a file. The first ten get a notice, and then ever fewer.
+pub(crate) fn report(counter: &Counter, path: &Path, what: &str) {
+    let count = counter.inc() + 1;
+    if count <= 10 || count.is_power_of_two() {
+        notice(format!("{}: {what} ({count} so far)", path.display()));
+    }
+}
+
 impl Metrics {
     /// The totals, for the end of a run.
     pub(crate) fn summary(&self) -> String {
@@ -92,6 +107,10 @@ impl Metrics {
         for (what, count) in [
             ("records skipped", self.skipped_records.get()),
             ("records truncated", self.truncated_records.get()),
+            ("rows padded", self.padded_rows.get()),
+            ("rows cut", self.cut_rows.get()),
+            ("lines without an ending", self.unended_lines.get()),
+            ("files missing", self.missing_files.get()),
             ("files skipped", self.skipped_files.get()),
             ("bytes lost", self.lost_bytes.get()),
         ] {

@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST};
-use http::{Request, Uri};
+use http::{HeaderValue, Request, Uri};
 use serde_json::{Value, json};
 use tristream_cli::endpoints::{Endpoints, explain};
 use tristream_cli::http::{Limits, fetch};
@@ -41,6 +41,7 @@ pub(crate) struct Http {
     url: Uri,
     destination: Destination,
     key: Credentials,
+    token: Option<String>,
     region: String,
 }
 
@@ -65,16 +66,21 @@ impl Sink {
             (Destination::Stream(_), Some(url)) => url.clone(),
             _ => config.firehose.clone().unwrap_or(Uri::from_static(FIREHOSE_DEFAULT)),
         };
-        let key = config.credentials.clone().unwrap_or_else(|| {
-            credentials::find(|name| std::env::var_os(name)).unwrap_or_else(|error| {
+        if url.scheme_str() == Some("https") {
+            // No retry would repair a bad AWS_CA_BUNDLE.
+            tristream_cli::http::tls()?;
+        }
+        let (key, token) = match config.credentials.clone() {
+            Some(key) => (key, None),
+            None => credentials::session(|name| std::env::var_os(name)).unwrap_or_else(|error| {
                 notice(format!("no access key is used, as for an open cluster ({error:#})"));
-                Credentials { access_key_id: "agent".into(), secret_access_key: "agent".into() }
-            })
-        });
-        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
+                let (access_key_id, secret_access_key) = ("agent".into(), "agent".into());
+                (Credentials { access_key_id, secret_access_key }, None)
+            }),
+        };
+        let region = credentials::region(|name| std::env::var_os(name));
         let region = region.unwrap_or(sigv4::OWN_REGION.into());
-        Ok(Sink::Http(Http { url, destination: destination.clone(), key, region }))
+        Ok(Sink::Http(Http { url, destination: destination.clone(), key, token, region }))
     }
 
     /// Returns when the batch is stored. It retries forever, except after a lasting failure if `may_fail`.
@@ -202,6 +208,11 @@ impl Http {
             .header("amz-sdk-invocation-id", id)
             .body(Bytes::from(serde_json::to_vec(&body)?))?
             .into_parts();
+        if let Some(token) = &self.token {
+            let token = HeaderValue::from_str(token)
+                .context("the session token is not a valid header value")?;
+            parts.headers.insert("x-amz-security-token", token);
+        }
         let payload = sigv4::payload_hash(&body);
         sigv4::sign(&mut parts, &payload, &self.key, (&self.region, service), when::now())?;
         Ok(Request::from_parts(parts, body))

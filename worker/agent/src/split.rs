@@ -26,8 +26,19 @@ pub(crate) enum Encoding {
     Utf16Be,
 }
 
-/// The encoding of a file that begins with `head` and the length of its byte-order mark, or why it has no lines.
-pub(crate) fn detect(head: &[u8]) -> Result<(Encoding, u64), &'static str> {
+/// The encoding of a file and the length of its byte-order mark, or why it has no lines.
+pub(crate) type Detected = Result<(Encoding, u64), &'static str>;
+
+/// Whether the bytes end with a whole line of text, or with one and the beginning of another.
+pub(crate) fn ends_in_text(bytes: &[u8]) -> bool {
+    let mut runs = bytes.rsplit(|it| *it < b' ' && !b"\t\n\r\x1b".contains(it));
+    let mut lines = runs.next().unwrap_or_default().split(|it| *it == b'\n');
+    lines.next_back();
+    lines.skip(1).any(|line| !line.is_empty())
+}
+
+/// Judges a file that begins with `head`. With `is_text`, its first line may look like anything.
+pub(crate) fn detect(head: &[u8], is_text: bool) -> Detected {
     let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
     // A hole at the start is not part of the line.
     let line = &line[line.iter().take_while(|byte| **byte == 0).count()..];
@@ -36,10 +47,10 @@ pub(crate) fn detect(head: &[u8]) -> Result<(Encoding, u64), &'static str> {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err("it is UTF-32"),
         [0xff, 0xfe, ..] => Ok((Encoding::Utf16Le, 2)),
         [0xfe, 0xff, ..] => Ok((Encoding::Utf16Be, 2)),
-        _ if line.iter().filter(|byte| **byte == 0).count() * 4 > line.len() => {
+        _ if !is_text && line.iter().filter(|byte| **byte == 0).count() * 4 > line.len() => {
             Err("it is binary data, or UTF-16 without a byte-order mark")
         }
-        _ if !head.contains(&b'\n') && line.trim_ascii_end().contains(&b'\r') => {
+        _ if !is_text && !head.contains(&b'\n') && line.trim_ascii_end().contains(&b'\r') => {
             Err("its lines end with carriage returns alone")
         }
         [0xef, 0xbb, 0xbf, ..] => Ok((Encoding::Bytes, 3)),
@@ -48,7 +59,7 @@ pub(crate) fn detect(head: &[u8]) -> Result<(Encoding, u64), &'static str> {
 }
 
 impl Encoding {
-    fn newline(self) -> &'static [u8] {
+    pub(crate) fn newline(self) -> &'static [u8] {
         match self {
             Encoding::Bytes => b"\n",
             Encoding::Utf16Le => b"\n\0",
@@ -88,6 +99,10 @@ enum Within {
 }
 
 impl Place {
+    pub(crate) fn is_unended(self) -> bool {
+        self.within == Within::Taken
+    }
+
     /// The place from which only the lines that begin after `length` are read.
     pub(crate) fn end(length: u64, encoding: Encoding, mark: u64) -> Place {
         let unit = encoding.newline().len() as u64;
@@ -196,7 +211,7 @@ mod tests {
 
     /// The records of a file that grows by `step` bytes at a time.
     fn records(splitter: &Splitter, file: &[u8], step: usize) -> Vec<String> {
-        let (encoding, offset) = detect(file).unwrap();
+        let (encoding, offset) = detect(file, false).unwrap();
         let (mut place, mut records) = (Place { offset, ..Place::default() }, vec![]);
         for length in (offset as usize..file.len()).step_by(step).chain([file.len()]) {
             let is_final = length == file.len();
@@ -234,7 +249,7 @@ mod tests {
         for head in
             [&b"\x1f\x8b\x08\n"[..], b"a\0b\0\n\0", b"\0a\0b\0\n", b"a\rb\r", b"\xff\xfe\0\0"]
         {
-            assert!(detect(head).is_err(), "{head:?}");
+            assert!(detect(head, ends_in_text(head)).is_err(), "{head:?}");
         }
     }
 

@@ -1,10 +1,14 @@
 //! The checkpoints: a locked directory with one file for each flow.
 //!
-//! Invariant: a file is replaced atomically and durably. It holds the positions *after* the unacknowledged batch, and
+//! Invariant: a checkpoint changes atomically and durably. It holds the positions *after* the unacknowledged batch, and
 //! that batch itself, so a repeat is identical even if the log files or the configuration have changed.
+//!
+//! The first line of a file is a snapshot, which is all that release 0.7.0 reads and writes. Each further line is an
+//! update. A new snapshot replaces them when they are about as large, so the cost of a batch does not depend on idle files.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,9 +17,13 @@ use serde::{Deserialize, Serialize};
 use tristream_cli::durable;
 
 use crate::batch::{Batch, Id};
-use crate::tail::Cursor;
+use crate::tail::{self, Cursor, Rank};
 
 const VERSION: u32 = 1;
+/// With up to this many files, every change is written as a snapshot.
+const FEW_FILES: usize = 8;
+/// The bytes of updates that may follow a snapshot, for each file.
+const UPDATE_BYTES_PER_FILE: usize = 2048;
 
 /// The state directory, which no other agent uses while this value exists.
 pub(crate) struct Directory {
@@ -25,7 +33,7 @@ pub(crate) struct Directory {
 
 impl Directory {
     pub(crate) async fn lock(path: PathBuf) -> anyhow::Result<Directory> {
-        let context = || format!("cannot use the state directory {}", path.display());
+        let context = || format!("cannot use the state directory {} (see --state)", path.display());
         durable::create_dir_all(&path, 0o700).with_context(context)?;
         let lock = File::create(path.join("agent.lock")).with_context(context)?;
         // An agent that was just killed may still hold the lock.
@@ -52,42 +60,138 @@ pub(crate) fn is_own(path: &Path) -> bool {
     path.extension().is_some_and(|it| it == "checkpoint" || it == "checkpoint-new")
 }
 
+/// New and changed cursors, and `None` for each file that is forgotten.
+pub(crate) type Changes = Vec<(Rank, Option<Cursor>)>;
+
 /// The checkpoint of one flow.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug)]
 pub(crate) struct State {
-    version: u32,
     /// The id of the newest batch. It is random at first, so that no two flows share an id.
     pub(crate) last: Id,
-    /// The files, oldest first.
-    pub(crate) cursors: Vec<Cursor>,
+    pub(crate) cursors: BTreeMap<Rank, Cursor>,
     pub(crate) pending: Option<Batch>,
+    /// The time of the first start, in milliseconds. After release 0.7.0, that of its last checkpoint.
+    pub(crate) since: u64,
+    /// The bytes of the updates in the file; `None` if nothing can be appended to it.
+    appended: Option<usize>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Snapshot<C, B> {
+    version: u32,
+    last: Id,
+    /// The files, oldest first.
+    cursors: Vec<C>,
+    pending: Option<B>,
+    ranks: Option<Vec<Rank>>,
+    since: Option<u64>,
 }
 
 impl State {
-    pub(crate) fn new() -> anyhow::Result<State> {
+    pub(crate) fn new(now: u64) -> anyhow::Result<State> {
         let mut last = Id::default();
         let read = File::open("/dev/urandom").and_then(|mut it| it.read_exact(&mut last));
         read.context("cannot read /dev/urandom")?;
-        Ok(State { version: VERSION, last, cursors: vec![], pending: None })
+        Ok(State { last, cursors: BTreeMap::new(), pending: None, since: now, appended: None })
     }
 
     pub(crate) fn load(path: &Path) -> anyhow::Result<Option<State>> {
-        let name = path.display();
-        let bytes = match fs::read(path) {
+        let (name, mut bytes) = (path.display(), vec![]);
+        let read = File::open(path).and_then(|mut file| {
+            // An agent may have been killed before it synced its last update.
+            file.sync_data()?;
+            file.read_to_end(&mut bytes)?;
+            file.metadata()
+        });
+        let file = match read {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("cannot read {name}"))?,
         };
-        let state: State = serde_json::from_slice(&bytes).with_context(|| {
-            format!("{name} is corrupt; without it, the flow starts over and may repeat lines")
-        })?;
-        ensure!(state.version == VERSION, "{name} was written by another version of the agent");
+        let corrupt =
+            || format!("{name} is corrupt; without it, the flow starts over and may repeat lines");
+        let mut values = serde_json::Deserializer::from_slice(&bytes).into_iter();
+        let Snapshot::<Cursor, Batch> { version, last, cursors, pending, ranks, since } =
+            values.next().with_context(corrupt)?.with_context(corrupt)?;
+        ensure!(version == VERSION, "{name} was written by another version of the agent");
+        let mut rest = &bytes[values.byte_offset()..];
+        let ranks = ranks.unwrap_or_else(|| (0..cursors.len() as Rank).collect());
+        let mut state = State {
+            last,
+            cursors: ranks.into_iter().zip(cursors).collect(),
+            pending,
+            since: since.unwrap_or(tail::stamp(&file).1 / 1_000_000),
+            appended: since.map(|_| rest.len()),
+        };
+        while !rest.is_empty() {
+            let mut values = serde_json::Deserializer::from_slice(rest).into_iter();
+            let Some(Ok((changes, pending))) = values.next() else {
+                // A crash can tear only the last update, whose batch was not sent.
+                ensure!(!rest[1..].contains(&b'\n'), corrupt());
+                state.appended = None;
+                break;
+            };
+            state.apply(changes, pending);
+            rest = &rest[values.byte_offset()..];
+        }
         Ok(Some(state))
     }
 
-    pub(crate) fn save(&self, path: &Path) -> anyhow::Result<()> {
-        let (draft, content) = (path.with_extension("checkpoint-new"), serde_json::to_vec(self)?);
+    /// Changes cursors and replaces the batch, here and in the file.
+    pub(crate) fn save(
+        &mut self,
+        path: &Path,
+        changes: Changes,
+        pending: Option<Batch>,
+    ) -> anyhow::Result<()> {
+        let (files, mut update) = (self.cursors.len(), vec![b'\n']);
+        let entries = pending.iter().flat_map(|batch| &batch.entries);
+        let data: usize = entries.map(|entry| entry.data.len()).sum();
+        let has_room = |it: &usize| files > FEW_FILES && it + data < files * UPDATE_BYTES_PER_FILE;
+        let appended = self.appended.take().filter(has_room);
+        if appended.is_some() {
+            serde_json::to_writer(&mut update, &(&changes, &pending))?;
+        }
+        self.apply(changes, pending);
+        let append = |mut file: File| file.write_all(&update).and_then(|()| file.sync_data());
+        match appended {
+            Some(bytes) if File::options().append(true).open(path).and_then(append).is_ok() => {
+                self.appended = Some(bytes + update.len());
+                Ok(())
+            }
+            // A snapshot also repairs a failed update, or else reports the cause.
+            _ => self.compact(path),
+        }
+    }
+
+    /// Replaces the file by a snapshot, unless it is one.
+    pub(crate) fn compact(&mut self, path: &Path) -> anyhow::Result<()> {
+        if self.appended == Some(0) {
+            return Ok(());
+        }
+        let content = serde_json::to_vec(&Snapshot {
+            version: VERSION,
+            last: self.last,
+            cursors: self.cursors.values().collect(),
+            pending: self.pending.as_ref(),
+            ranks: Some(self.cursors.keys().copied().collect()),
+            since: Some(self.since),
+        })?;
+        let draft = path.with_extension("checkpoint-new");
         durable::write_via(&draft, path, &content, 0o600, |from, to| fs::rename(from, to))
-            .with_context(|| format!("cannot write the checkpoint {}", path.display()))
+            .with_context(|| format!("cannot write the checkpoint {}", path.display()))?;
+        self.appended = Some(0);
+        Ok(())
+    }
+
+    fn apply(&mut self, changes: Changes, pending: Option<Batch>) {
+        for (rank, cursor) in changes {
+            match cursor {
+                Some(cursor) => self.cursors.insert(rank, cursor),
+                None => self.cursors.remove(&rank),
+            };
+        }
+        self.last = pending.as_ref().map_or(self.last, |batch| batch.id);
+        self.pending = pending;
     }
 }
 

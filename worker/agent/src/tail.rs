@@ -1,7 +1,8 @@
 //! One followed file: what identifies it, how far it has been read, and reading on from there.
 //!
 //! Invariant: bytes are used only if the file, after they were read, still has the same beginning and the same bytes
-//! before the cursor. That reveals truncation and a reused inode. Must not know the other files.
+//! before the cursor and before its known end. That reveals truncation and a reused inode. Must not
+//! know the other files.
 
 use std::fs::{File, Metadata};
 use std::io;
@@ -15,15 +16,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::short_hash;
 use crate::split::{self, Place, Splitter, Window};
+use crate::writers::{self, Writers};
 
 const HEAD_BYTES: u64 = 256;
 const BEFORE_BYTES: u64 = 1024;
 const DETECT_BYTES: u64 = 4096;
 const WINDOW_BYTES_MIN: u64 = 64 << 10;
-/// A last record without an end is sent when its file has not grown for this time.
+/// A last record without an end is sent when its file has no writer and has not grown for this time.
 pub(crate) const QUIET_MILLIS: u64 = 5_000;
 /// The same for a file that was rotated.
 pub(crate) const ROTATED_QUIET_MILLIS: u64 = 1_000;
+/// The same for an unfinished line in a file that seems to have a writer which is not visible.
+const UNSEEN_QUIET_MILLIS: u64 = 300_000;
+/// Buffered writers flush multiples of this size.
+const BLOCK_BYTES: u64 = 4096;
+
+/// The position of a file in the order of reading.
+pub(crate) type Rank = u64;
+/// The length of a file, and its modification time in nanoseconds.
+pub(crate) type Stamp = (u64, u64);
 
 /// A file, whatever its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,6 +48,10 @@ impl Identity {
     pub(crate) fn of(file: &Metadata) -> Identity {
         Identity { origin: file.created().map_or(file.dev(), nanos), inode: file.ino() }
     }
+
+    pub(crate) fn is_at(self, path: &Path) -> bool {
+        path.metadata().is_ok_and(|file| Identity::of(&file) == self)
+    }
 }
 
 pub(crate) fn nanos(time: SystemTime) -> u64 {
@@ -47,21 +62,46 @@ pub(crate) fn nanos(time: SystemTime) -> u64 {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursor {
     pub(crate) identity: Identity,
-    /// The path under which the file was found.
+    /// The path under which the file was last seen.
     pub(crate) name: String,
     pub(crate) place: Place,
     /// The greatest length that was seen.
     pub(crate) length: u64,
     pub(crate) is_skipped: bool,
     #[serde(with = "crate::state::base64_text")]
-    head: Vec<u8>,
+    pub(crate) head: Vec<u8>,
     /// A hash of the bytes just before the place.
     before: String,
+    /// A hash of the bytes just before the length. Release 0.7.0 wrote neither this field nor those below.
+    end: Option<String>,
+    /// The file of which this one was found to be a copy, and its own length at that time.
+    pub(crate) copied: Option<(Identity, u64)>,
+    #[serde(default)]
+    has_grown: bool,
+    #[serde(default)]
+    is_rotated: bool,
 }
 
 impl Cursor {
     pub(crate) fn unread(&self) -> u64 {
         if self.is_skipped { 0 } else { self.length.saturating_sub(self.place.offset) }
+    }
+
+    /// Whether a file begins with everything that was seen.
+    pub(crate) fn is_in(&self, file: &File) -> io::Result<bool> {
+        let has_end = match &self.end {
+            Some(end) => before(file, self.length)? == *end,
+            None => file.metadata()?.len() >= self.length,
+        };
+        Ok(has_end
+            && read(file, 0..self.head.len() as u64)? == self.head
+            && before(file, self.place.offset)? == self.before)
+    }
+
+    /// Whether a file begins with everything that was read.
+    pub(crate) fn is_read_part_in(&self, file: &File) -> io::Result<bool> {
+        let head = read(file, 0..self.place.offset.min(self.head.len() as u64))?;
+        Ok(self.head.starts_with(&head) && before(file, self.place.offset)? == self.before)
     }
 }
 
@@ -70,6 +110,8 @@ impl Cursor {
 pub(crate) enum Read {
     /// Nothing is left.
     Drained,
+    /// Nothing is left, and the last line was taken without a line ending.
+    Unended,
     /// Some was read, and more may be left.
     Advanced,
     /// The last record is not complete yet.
@@ -96,8 +138,21 @@ pub(crate) struct Tail {
     pub(crate) rotated: Option<u64>,
     pub(crate) gone: Option<u64>,
     pub(crate) is_truncated: bool,
-    /// The length and modification time at which nothing was left to read.
-    pub(crate) drained: Option<(u64, u64)>,
+    /// The stamp for which the cursor was last checked.
+    checked: Option<Stamp>,
+    /// What is left cannot be taken before its last line is finished.
+    pub(crate) is_unfinished: bool,
+    /// The descriptor of the last writer that was seen.
+    writer: Option<PathBuf>,
+    /// A search since the last change found no writer.
+    is_closed: bool,
+}
+
+/// Decides when an unfinished line is taken.
+pub(crate) struct Patience {
+    /// The user's setting in milliseconds, which replaces all other rules.
+    pub(crate) wait: Option<u64>,
+    pub(crate) writers: Writers,
 }
 
 impl Tail {
@@ -105,30 +160,49 @@ impl Tail {
     pub(crate) fn resume(cursor: Cursor, now: u64) -> Tail {
         Tail {
             path: cursor.name.clone().into(),
-            cursor,
             handle: None,
             changed: 0,
             found: now,
-            rotated: None,
+            rotated: cursor.is_rotated.then_some(now),
             gone: None,
             is_truncated: false,
-            drained: None,
+            checked: None,
+            is_unfinished: false,
+            writer: None,
+            is_closed: false,
+            cursor,
         }
     }
 
-    /// A new file, to be read from its start or only after its present end.
-    pub(crate) fn new(path: &Path, identity: Identity, at_end: bool, now: u64) -> io::Result<Tail> {
-        let file = open(path, identity)?;
-        let length = file.metadata()?.len();
-        let mut head = read(&file, 0..DETECT_BYTES)?;
-        let place = match split::detect(&head) {
-            Ok((encoding, mark)) if at_end => Place::end(length, encoding, mark),
+    /// A new file, to be read from its start or only after its end. `NotFound` if the listing is out of date.
+    pub(crate) fn new(
+        (identity, path, seen): (Identity, &Path, Stamp),
+        at_end: bool,
+        now: u64,
+    ) -> io::Result<Tail> {
+        let (file, length) = (open(path, identity)?, seen.0);
+        let place = match at_end.then(|| detect(&file, length, false)).transpose()? {
+            Some(Ok((encoding, mark))) => Place::end(length, encoding, mark),
             _ => Place::default(),
         };
-        head.truncate(HEAD_BYTES as usize);
-        let (name, before) = (path.to_string_lossy().into(), before(&file, place.offset)?);
-        let cursor = Cursor { identity, name, place, length, is_skipped: false, head, before };
-        Ok(Tail { path: path.into(), ..Tail::resume(cursor, now) })
+        let cursor = Cursor {
+            identity,
+            name: path.to_string_lossy().into(),
+            place,
+            length,
+            is_skipped: false,
+            head: read(&file, 0..length.min(HEAD_BYTES))?,
+            before: before(&file, place.offset)?,
+            end: Some(before(&file, length)?),
+            copied: None,
+            has_grown: false,
+            is_rotated: false,
+        };
+        if file.metadata()?.len() < length {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let (changed, checked) = ((seen.1 / 1_000_000).clamp(1, now), Some(seen));
+        Ok(Tail { path: path.into(), changed, checked, ..Tail::resume(cursor, now) })
     }
 
     /// The open file. `NotFound` if it has been renamed since the last scan.
@@ -136,84 +210,150 @@ impl Tail {
         self.handle.clone().map_or_else(|| open(&self.path, self.cursor.identity).map(Arc::new), Ok)
     }
 
-    /// Notes the present length and modification time in nanoseconds.
-    pub(crate) fn observe(&mut self, (length, modified): (u64, u64), now: u64) {
+    pub(crate) fn is_unread(&self) -> bool {
+        self.cursor.place.offset == 0 && !self.cursor.is_skipped
+    }
+
+    /// Whether the file has no name any more, or cannot be found.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.gone.is_some()
+            && !self.file().and_then(|it| it.metadata()).is_ok_and(|it| it.nlink() > 0)
+    }
+
+    /// Whether the first bytes of the file are more than a header line.
+    pub(crate) fn has_two_lines_within(&self, bytes: u64) -> bool {
+        let has_two = |text: Vec<u8>| text.split(|it| *it == b'\n').nth(2).is_some();
+        bytes > WINDOW_BYTES_MIN
+            || self.file().and_then(|it| read(&it, 0..bytes)).is_ok_and(has_two)
+    }
+
+    /// Notes the present path of the file. A second name is not a rotation.
+    pub(crate) fn move_to(&mut self, path: &Path, now: u64) {
+        if self.path != path {
+            if !self.cursor.identity.is_at(&self.path) {
+                self.rotate(now);
+            }
+            (self.path, self.cursor.name) = (path.into(), path.to_string_lossy().into());
+        }
+    }
+
+    pub(crate) fn rotate(&mut self, now: u64) {
+        self.rotated.get_or_insert(now);
+        self.cursor.is_rotated = true;
+    }
+
+    /// Notes that the file has grown or was truncated. Returns whether its stamp is new.
+    pub(crate) fn observe(&mut self, seen: Stamp, now: u64) -> io::Result<bool> {
+        if self.checked == Some(seen) {
+            return Ok(false);
+        }
+        let (file, length) = (self.file()?, seen.0.max(self.cursor.length));
+        let (head, end) = (read(&file, 0..length.min(HEAD_BYTES))?, before(&file, length)?);
+        if !self.cursor.is_in(&file)? || file.metadata()?.len() < length {
+            self.is_truncated = true;
+            return Ok(true);
+        }
+        let (has_grown, cursor) = (length > self.cursor.length, &mut self.cursor);
         if self.changed == 0 {
-            self.changed = (modified / 1_000_000).clamp(1, now);
-        } else if length > self.cursor.length {
+            self.changed = (seen.1 / 1_000_000).clamp(1, now);
+        } else if has_grown {
             self.changed = now;
         }
-        self.cursor.length = self.cursor.length.max(length);
+        if has_grown && cursor.place.offset > 0 && cursor.copied.take().is_some() {
+            // A copy does not grow after its original was truncated, so this file only began like one.
+            (cursor.place, cursor.before) = (Place::default(), short_hash(&[]));
+        }
+        (cursor.head, cursor.end, cursor.length) = (head, Some(end), length);
+        cursor.has_grown |= has_grown;
+        (self.checked, self.is_unfinished, self.is_closed) = (Some(seen), false, false);
+        Ok(true)
     }
 
-    /// Whether this file has the content that `original` has read, as far as both go.
-    pub(crate) fn is_copy_of(&self, original: &Cursor) -> bool {
-        let (mine, offset) = (&self.cursor, original.place.offset);
-        let same_before =
-            |file: Arc<File>| before(&file, offset).is_ok_and(|it| it == original.before);
-        mine.identity != original.identity
-            && mine.place.offset == 0
-            && mine.head.iter().zip(&original.head).all(|(a, b)| a == b)
-            && (mine.length < offset || self.file().is_ok_and(same_before))
-    }
-
-    /// Continues where the reading of the original ended.
-    pub(crate) fn inherit(&mut self, original: &Cursor) -> io::Result<()> {
-        let (file, mut place) = (self.file()?, original.place);
-        place.offset = place.offset.min(file.metadata()?.len());
+    /// Continues where the reading of the original ended. The files have `shared` bytes in common.
+    pub(crate) fn inherit(&mut self, original: &Tail, shared: u64, now: u64) -> io::Result<()> {
+        let (file, mut place) = (self.file()?, original.cursor.place);
+        self.observe(stamp(&file.metadata()?), now)?;
+        self.cursor.copied.take_if(|_| shared >= place.offset);
+        place.offset = place.offset.min(shared);
         (self.cursor.before, self.cursor.place) = (before(&file, place.offset)?, place);
+        if self.path == original.path {
+            (self.rotated, self.cursor.is_rotated, self.cursor.has_grown) = (None, false, true);
+        } else {
+            self.rotate(now);
+        }
         Ok(())
     }
 
-    /// Offers the records of one window to `take`. With `is_last`, an incomplete record is not waited for.
+    /// Whether a visible process has the file open for writing.
+    pub(crate) fn has_writer(&mut self, writers: &mut Writers, now: u64) -> bool {
+        let is_open = |it: &PathBuf| writers::writes(it, self.cursor.identity);
+        if !self.is_closed && !self.writer.as_ref().is_some_and(is_open) {
+            match self.file().ok().and_then(|file| writers.find(&file, &self.path, now)) {
+                None => self.is_closed = true,
+                writer => self.writer = writer,
+            }
+        }
+        !self.is_closed
+    }
+
+    fn is_quiet(&self, (now, is_last): (u64, bool)) -> bool {
+        let quiet = if self.rotated.is_some() { ROTATED_QUIET_MILLIS } else { QUIET_MILLIS };
+        is_last || now.saturating_sub(self.changed) >= quiet
+    }
+
+    /// Whether nobody is expected to continue the last line.
+    fn is_finished(&mut self, patience: &mut Patience, (now, is_last): (u64, bool)) -> bool {
+        let quiet = now.saturating_sub(self.changed);
+        if let Some(wait) = patience.wait {
+            return is_last || quiet >= wait;
+        }
+        let seems_written = self.cursor.length.is_multiple_of(BLOCK_BYTES)
+            || (self.cursor.has_grown && self.rotated.is_none());
+        self.is_quiet((now, is_last))
+            && !self.has_writer(&mut patience.writers, now)
+            && (is_last || self.writer.is_some() || !seems_written || quiet >= UNSEEN_QUIET_MILLIS)
+    }
+
+    /// Offers the records of one window to `take`, up to the observed length. `time` also says whether the run is ending.
     pub(crate) fn read(
         &mut self,
-        splitter: &Splitter,
-        (now, is_last): (u64, bool),
+        (splitter, patience): (&Splitter, &mut Patience),
+        time: (u64, bool),
         take: Take,
     ) -> io::Result<Read> {
-        let file = self.file()?;
-        let seen = stamp(&file.metadata()?);
-        if seen.0 < self.cursor.length {
+        let (length, offset) = (self.cursor.length, self.cursor.place.offset);
+        if self.is_truncated {
             return Ok(Read::Truncated);
+        } else if self.is_unfinished && !self.is_finished(patience, time) {
+            return Ok(Read::Incomplete);
         }
-        self.observe(seen, now);
-        if self.drained == Some(seen) {
-            return Ok(Read::Drained);
-        }
-        let quiet = if self.rotated.is_some() { ROTATED_QUIET_MILLIS } else { QUIET_MILLIS };
-        let is_quiet = is_last || now.saturating_sub(self.changed) >= quiet;
-        let (length, offset) = (seen.0, self.cursor.place.offset);
-        let mut size = WINDOW_BYTES_MIN;
-        self.drained = None;
+        let (file, mut size) = (self.file()?, WINDOW_BYTES_MIN);
+        self.is_unfinished = false;
         loop {
             let start = offset.saturating_sub(BEFORE_BYTES);
             let bytes = read(&file, start..length.min(offset + size))?;
-            let head = read(&file, 0..DETECT_BYTES)?;
+            let detected = detect(&file, length, offset > 0)?;
             let is_whole = start + bytes.len() as u64 == length.min(offset + size);
-            if !is_whole
-                || length < offset
-                || !head.starts_with(&self.cursor.head)
-                || before(&file, offset)? != self.cursor.before
-            {
+            if !is_whole || length < offset || !self.cursor.is_in(&file)? {
                 return Ok(Read::Truncated);
             }
-            self.cursor.head = head[..head.len().min(HEAD_BYTES as usize)].to_vec();
-            let (encoding, mark) = match split::detect(&head) {
+            let (encoding, mark) = match detected {
                 Ok(detected) => detected,
-                Err(why) => {
-                    self.drained = Some(seen);
-                    return Ok(Read::Skipped(why));
-                }
+                Err(why) => return Ok(Read::Skipped(why)),
             };
             self.cursor.is_skipped = false;
             let is_all = offset + size >= length;
+            let is_ended = offset == length || bytes.ends_with(encoding.newline());
+            // A writer may have added its last bytes and closed the file since it was observed.
+            let is_final = is_all
+                && (if is_ended { self.is_quiet(time) } else { self.is_finished(patience, time) })
+                && file.metadata()?.len() == length;
             let at = |offset: u64| ((offset - start) as usize).min(bytes.len());
             let mut place = self.cursor.place;
             place.offset = offset.max(mark.min(length));
             let mut is_refused = false;
             loop {
-                let (bytes, is_final) = (&bytes[at(place.offset)..], is_all && is_quiet);
+                let bytes = &bytes[at(place.offset)..];
                 let piece = splitter.next(Window { bytes, encoding, is_final }, place);
                 let Some((next, record)) = piece else { break };
                 is_refused =
@@ -227,10 +367,12 @@ impl Tail {
             (self.cursor.before, self.cursor.place) = (short_hash(&bytes[hashed]), place);
             if is_refused {
                 return Ok(Read::Refused);
-            } else if is_all && (is_quiet || place.offset == length) {
-                self.drained = Some(seen);
+            } else if place.offset > offset && place.is_unended() && is_final {
+                return Ok(Read::Unended);
+            } else if is_final || place.offset == length {
                 return Ok(Read::Drained);
             } else if is_all {
+                self.is_unfinished = !is_ended;
                 return Ok(Read::Incomplete);
             } else if place.offset > offset {
                 return Ok(Read::Advanced);
@@ -240,8 +382,18 @@ impl Tail {
     }
 }
 
-/// The length of a file, and its modification time in nanoseconds.
-pub(crate) fn stamp(file: &Metadata) -> (u64, u64) {
+/// A file with an odd beginning is text all the same if it was before, or if its first or last bytes look like it.
+fn detect(file: &File, length: u64, was_text: bool) -> io::Result<split::Detected> {
+    let head = read(file, 0..length.min(DETECT_BYTES))?;
+    let detected = split::detect(&head, was_text);
+    if detected.is_ok() {
+        return Ok(detected);
+    }
+    let end = read(file, length.saturating_sub(DETECT_BYTES)..length)?;
+    Ok(split::detect(&head, split::ends_in_text(&head) || split::ends_in_text(&end)))
+}
+
+pub(crate) fn stamp(file: &Metadata) -> Stamp {
     (file.len(), file.modified().map_or(0, nanos))
 }
 

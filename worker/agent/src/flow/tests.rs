@@ -1,8 +1,14 @@
 //! Flows on real files, with a clock that the test sets and a destination that deduplicates as the cluster does.
 
+mod checkpoints;
+mod examples;
+mod formats;
+mod model;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::symlink;
 use std::time::UNIX_EPOCH;
 
 use proptest::prelude::*;
@@ -19,28 +25,36 @@ struct World {
     directory: Directory,
     settings: config::Flow,
     now: u64,
+    /// The processes among which the flow looks for writers.
+    processes: &'static str,
     seen: BTreeSet<Id>,
     stored: Vec<String>,
 }
 
 impl World {
     fn new(pattern: &str) -> World {
+        World::with(pattern, json!({}))
+    }
+
+    fn with(pattern: &str, mut settings: Value) -> World {
         // The tests write many checkpoints, which need not reach a disk.
         let root = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let directory = runtime.block_on(Directory::lock(root.path().join("state"))).unwrap();
-        let flow = json!({
+        let mut flow = json!({
             "filePattern": pattern,
             "kinesisStream": "s",
             "initialPosition": "START_OF_FILE",
             "maxBufferSizeRecords": 3,
         });
+        flow.as_object_mut().unwrap().append(settings.as_object_mut().unwrap());
         let settings = config::Flow::parse(flow, root.path()).unwrap();
         World {
             root,
             directory,
             settings,
             now: when::now().0,
+            processes: "self",
             seen: BTreeSet::new(),
             stored: vec![],
         }
@@ -51,7 +65,17 @@ impl World {
     }
 
     fn append(&mut self, name: &str, text: impl AsRef<[u8]>) {
-        let mut file = File::options().append(true).create(true).open(self.path(name)).unwrap();
+        let file = File::options().append(true).create(true).open(self.path(name)).unwrap();
+        self.write(&file, text);
+    }
+
+    /// Lets the last change of a directory be a second ago.
+    fn backdate(&self, name: &str) {
+        let time = UNIX_EPOCH + Duration::from_millis(self.now - 1_000);
+        File::open(self.path(name)).unwrap().set_modified(time).unwrap();
+    }
+
+    fn write(&mut self, mut file: &File, text: impl AsRef<[u8]>) {
         file.write_all(text.as_ref()).unwrap();
         self.now = self.now.max(when::now().0) + 1;
         file.set_modified(UNIX_EPOCH + Duration::from_millis(self.now)).unwrap();
@@ -72,9 +96,18 @@ impl World {
     }
 
     fn start(&mut self) -> Flow {
-        let flow = Flow::open(self.settings.clone(), &self.directory, Metrics::default()).unwrap();
+        let mut flow =
+            Flow::open(self.settings.clone(), &self.directory, Metrics::default(), self.now)
+                .unwrap();
+        flow.files.patience.writers.processes = self.processes;
         self.receive(&flow);
         flow
+    }
+
+    /// What a flow stores that starts now and runs for ten seconds.
+    fn restart(&mut self) -> Vec<String> {
+        let mut flow = self.start();
+        self.drain(&mut flow, 10_000)
     }
 
     fn receive(&mut self, flow: &Flow) {
@@ -241,7 +274,7 @@ fn more_files_than_may_be_open_are_read() {
     let mut flow = world.start();
     assert_eq!(world.drain(&mut flow, 0), lines);
     world.append("log line 0", "more\n");
-    assert_eq!(world.drain(&mut flow, 0), ["more"]);
+    assert_eq!(world.drain(&mut flow, 100), ["more"]);
 }
 
 /// Answers one request, and returns its invocation id and body.

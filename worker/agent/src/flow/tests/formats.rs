@@ -1,0 +1,96 @@
+//! Configurations that were written for Amazon's agent, and the records that they yield.
+
+use super::*;
+
+/// The records that an option makes of a file, and the summary.
+fn convert(option: &Value, text: &str) -> (Value, String) {
+    let mut world = World::with("log", json!({"dataProcessingOptions": [option]}));
+    world.append("log", format!("{text}\n"));
+    let mut flow = world.start();
+    let records = world.drain(&mut flow, 0);
+    let records = records.iter().map(|it| serde_json::from_str::<Value>(it).unwrap());
+    (records.collect(), flow.metrics.summary())
+}
+
+fn csv(delimiter: &str) -> Value {
+    json!({"optionName": "CSVTOJSON", "customFieldNames": ["a", "b"], "delimiter": delimiter})
+}
+
+#[test]
+fn a_delimiter_with_a_backslash_or_bracket_is_a_regular_expression() {
+    let patterns =
+        [(r"\|", "|"), ("[;|]", ";"), (r"\s*", " \t"), (r"\t", "\t"), (r"\u0001", "\x01")];
+    let literals = ["|", ".", "||", "^", r"\", "]["].map(|it| (it, it));
+    for (delimiter, text) in patterns.into_iter().chain(literals) {
+        let (records, _) = convert(&csv(delimiter), &format!("12{text}\"3{text}4\""));
+        assert_eq!(records, json!([{"a": "12", "b": format!("3{text}4")}]), "{delimiter}");
+    }
+}
+
+#[test]
+fn short_and_long_rows_are_fitted_and_counted_once() {
+    // The fourth row is offered twice, because the batch is full.
+    let (records, summary) = convert(&csv(","), "1\n1,2\n1,2,3\n1");
+    let (short, full) = (json!({"a": "1", "b": null}), json!({"a": "1", "b": "2"}));
+    assert_eq!(records, json!([short, full, full, short]));
+    assert_eq!(summary, "records sent: 0, rows padded: 2, rows cut: 1");
+}
+
+#[test]
+fn quotes_around_a_part_of_a_field_are_text() {
+    let (records, _) = convert(&csv(","), r#""Big" sale,a 5" nail"#);
+    assert_eq!(records, json!([{"a": "\"Big\" sale", "b": "a 5\" nail"}]));
+}
+
+#[test]
+fn a_pattern_matches_the_whole_line_if_it_can() {
+    for (pattern, b) in [(r"^(\d+) (.*?)", "disk full"), (r"(\d+) (\w+)", "disk")] {
+        let names = ["a", "b"];
+        let option =
+            json!({"optionName": "LOGTOJSON", "matchPattern": pattern, "customFieldNames": names});
+        assert_eq!(convert(&option, "12 disk full").0, json!([{"a": "12", "b": b}]));
+    }
+}
+
+#[test]
+fn the_referrer_has_both_spellings() {
+    let option = json!({"optionName": "LOGTOJSON", "logFormat": "COMBINEDAPACHELOG"});
+    let (records, _) = convert(&option, r#"h - - [t] "GET /" 200 0 "/from" "curl/8""#);
+    assert_eq!([&records[0]["referer"], &records[0]["referrer"]], ["/from"; 2]);
+}
+
+#[test]
+fn metadata_is_added() {
+    let metadata = json!({"host": {"name": "web-1"}});
+    let option = |it| json!({"optionName": "ADDMETADATA", "metadata": metadata, "timestamp": it});
+    let (records, _) = convert(&option(json!("false")), "a \"b\"");
+    assert_eq!(records, json!([{"metadata": metadata, "data": "a \"b\""}]));
+    for timestamp in [json!("true"), json!(true)] {
+        let (before, (records, _)) = (when::now(), convert(&option(timestamp), "a"));
+        assert!(when::parse(records[0]["ts"].as_str().unwrap(), before).unwrap().0 >= before.0);
+    }
+}
+
+#[test]
+fn braces_list_alternatives() {
+    let mut world = World::new("{a,b}.log");
+    ["a", "b", "c", "{a,b}"].iter().for_each(|it| world.append(&format!("{it}.log"), it));
+    assert_eq!(world.restart(), ["a", "b", "{a,b}"]);
+}
+
+#[test]
+fn comments_and_unknown_keys_are_accepted() {
+    let text = r#"{ // The "first" comment
+        "checkpointFile": "run/checkpoints", "log.level": "INFO", /* another */
+        "flows": [{"filePattern": "/a/*/b/*", "kinesisStream": "s", "initialPostion": 1,
+            "dataProcessingOptions": [{"optionName": "SINGLELINE", "x": 1}]}]}"#;
+    let config = config::Config::parse(text, Path::new("/here")).unwrap();
+    assert_eq!(config.flows[0].pattern, "/a/*/b/*");
+    assert_eq!(config.state, Some("/here/run/checkpoints.tristream".into()));
+    let warnings = [
+        r#"the unknown key "log.level" is ignored"#,
+        r#"flow 1: dataProcessingOptions: the unknown key "x" is ignored"#,
+        r#"flow 1: the unknown key "initialPostion" is ignored"#,
+    ];
+    assert_eq!(config.warnings, warnings);
+}

@@ -1,0 +1,275 @@
+//! Writes, rotates, copies and destroys logs at random while the agent runs, crashes and restarts.
+//!
+//! The model knows only which lines were written and which were destroyed. Every line must arrive once, whole and in
+//! order. A destroyed line may be missing, but if the agent had the chance to see it, its bytes must be reported as lost.
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+
+/// The pattern reaches the last one only through a symbolic link.
+const LOGS: [&str; 3] = ["east.log", "west.log", "pods/0.log"];
+
+#[test]
+fn every_line_arrives_once_and_whole_or_is_reported_as_lost() {
+    let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
+    let all = 0..number("TRISTREAM_AGENT_SEEDS").unwrap_or(100);
+    let seeds = number("TRISTREAM_SEED").map_or(all, |seed| seed..seed + 1);
+    let fails = |seed: &u64| std::panic::catch_unwind(|| Model::new(*seed).run()).is_err();
+    let failed: Vec<u64> = seeds.filter(fails).collect();
+    assert!(failed.is_empty(), "repeat one of these with TRISTREAM_SEED: {failed:?}");
+}
+
+struct Line {
+    log: usize,
+    text: String,
+    /// It is in the file that is being written.
+    is_current: bool,
+    is_seen: bool,
+    is_destroyed: bool,
+}
+
+struct Model {
+    world: World,
+    random: StdRng,
+    flow: Option<Flow>,
+    header: String,
+    /// The open file of each log, and what its writer has not flushed yet.
+    writers: [(Option<File>, String); 3],
+    lines: Vec<Line>,
+    /// A truncation leaves no trace if the file then begins with all that was seen of it, so its copy is read late.
+    may_be_unordered: [bool; 3],
+    bytes_lost: u64,
+    unended: u64,
+    has_destroyed: bool,
+    history: Vec<String>,
+}
+
+impl Model {
+    fn new(seed: u64) -> Model {
+        let (mut world, mut random) = (World::new("*.log*"), StdRng::seed_from_u64(seed));
+        // The real clock never catches up, so it has no influence.
+        world.now += 86_400_000;
+        fs::create_dir(world.path("pods")).unwrap();
+        symlink(LOGS[2], world.path("pod.log")).unwrap();
+        for number in 0..if seed % 25 == 24 { 130 } else { 0 } {
+            File::create(world.path(&format!("idle-{number}.log"))).unwrap();
+        }
+        Model {
+            header: "h".repeat([0, 10, 300, 1100][random.random_range(0..4_usize)]),
+            flow: Some(world.start()),
+            world,
+            random,
+            writers: Default::default(),
+            lines: vec![],
+            may_be_unordered: [false; 3],
+            bytes_lost: 0,
+            unended: 0,
+            has_destroyed: false,
+            history: vec![format!("seed {seed}")],
+        }
+    }
+
+    fn run(mut self) {
+        (0..3).for_each(|log| self.begin(log));
+        for number in 0..self.random.random_range(5..30) {
+            let log = self.random.random_range(0..LOGS.len());
+            let rotated = format!("{}.{}", LOGS[log], 20_260_100 + number);
+            match self.random.random_range(0..13) {
+                0..=4 => self.write(log),
+                5 => self.rename(log, &rotated),
+                6 => self.copy_and_truncate(log, &rotated),
+                7 => self.replace_by_copy(log),
+                8 => self.destroy(log),
+                9 => self.link(log),
+                10 => self.stop(),
+                _ => {
+                    let millis =
+                        [1_500, 6_000, 40_000, 900_000][self.random.random_range(0..4_usize)];
+                    self.history.push(format!("wait {millis}"));
+                    self.world.now += millis;
+                }
+            }
+            self.let_agent_act();
+        }
+        for log in 0..3 {
+            // The last line has no line ending.
+            self.writers[log].1.pop();
+            self.flush(log);
+            self.writers[log].0 = None;
+        }
+        let mut flow = self.flow.take().unwrap_or_else(|| self.world.start());
+        let stored = [0, 900_000, 900_000].map(|it| self.world.drain(&mut flow, it)).concat();
+        self.flow = Some(flow);
+        self.stop();
+        self.check(stored);
+    }
+
+    fn check(&self, mut stored: Vec<String>) {
+        let (history, mut bytes_missing) = (self.history.join(", "), 0);
+        stored.retain(|text| self.header.is_empty() || *text != self.header);
+        // The beginning of a destroyed line may be left in a replaced file.
+        let pieces = stored.extract_if(.., |text| {
+            let is_piece = |it: &Line| it.text != *text && it.text.starts_with(text.as_str());
+            self.lines.iter().any(|line| line.is_destroyed && is_piece(line))
+        });
+        assert!(pieces.count() as u64 <= self.unended, "a piece is not reported: {history}");
+        let mut expected = vec![];
+        for line in &self.lines {
+            if !line.is_destroyed || stored.contains(&line.text) {
+                expected.push(line.text.clone());
+            } else if line.is_seen {
+                bytes_missing += line.text.len() as u64 + 1;
+            }
+        }
+        // A line ends with the number of its log, and the sort is stable.
+        let key = |text: &String| {
+            let log = usize::from(text.bytes().next_back().unwrap_or(0) % 3);
+            (log, self.may_be_unordered[log].then(|| text.clone()))
+        };
+        stored.sort_by_key(key);
+        expected.sort_by_key(key);
+        assert_eq!(stored, expected, "{history}");
+        assert!(self.bytes_lost >= bytes_missing, "a loss is not reported: {history}");
+        assert!(self.has_destroyed || self.bytes_lost == 0, "a false alarm: {history}");
+    }
+
+    fn let_agent_act(&mut self) {
+        if !self.random.random_bool(if self.flow.is_some() { 0.6 } else { 0.2 }) {
+            return;
+        }
+        let mut flow = self.flow.take().unwrap_or_else(|| self.world.start());
+        let stages = self.random.random_range(1..20_u8).min(4);
+        self.history.push(format!("agent {stages}"));
+        self.world.step(&mut flow, stages);
+        self.flow = Some(flow);
+        if stages < 4 {
+            return self.stop();
+        }
+        let mut is_unfinished = self.writers.each_ref().map(|(_, rest)| !rest.is_empty());
+        for line in self.lines.iter_mut().rev() {
+            line.is_seen |= !std::mem::take(&mut is_unfinished[line.log]) && !line.is_destroyed;
+        }
+    }
+
+    fn stop(&mut self) {
+        self.history.push("stop".into());
+        if let Some(flow) = self.flow.take() {
+            self.bytes_lost += flow.metrics.lost_bytes.get();
+            self.unended += flow.metrics.unended_lines.get();
+        }
+    }
+
+    /// Records an action that changes the directories.
+    fn note(&mut self, action: &str, log: usize) {
+        self.history.push(format!("{action} {log}"));
+        self.world.now += 1;
+        ["", "pods"].iter().for_each(|name| self.world.backdate(name));
+    }
+
+    /// Creates or truncates the file of a log.
+    fn begin(&mut self, log: usize) {
+        self.lines.iter_mut().filter(|it| it.log == log).for_each(|it| it.is_current = false);
+        let header = if self.header.is_empty() { "".into() } else { format!("{}\n", self.header) };
+        self.writers[log] = (Some(File::create(self.world.path(LOGS[log])).unwrap()), header);
+        self.flush(log);
+        self.note("begin", log);
+    }
+
+    fn flush(&mut self, log: usize) {
+        let (file, text) = &mut self.writers[log];
+        self.world.write(file.as_ref().unwrap(), std::mem::take(text));
+    }
+
+    /// Writes some lines, of which the last may be unfinished.
+    fn write(&mut self, log: usize) {
+        let buffer = &mut self.writers[log].1;
+        for _ in 0..self.random.random_range(1..4) {
+            let padding = ".".repeat([0, 0, 7, 400][self.random.random_range(0..4_usize)]);
+            let text = format!("line {}{padding} of {log}", self.lines.len());
+            *buffer += &format!("{text}\n");
+            let (is_current, is_seen, is_destroyed) = (true, false, false);
+            self.lines.push(Line { log, text, is_current, is_seen, is_destroyed });
+        }
+        let held = self.random.random_range(0..24_usize).saturating_sub(12);
+        let rest = buffer.split_off(buffer.len() - held);
+        self.flush(log);
+        self.writers[log].1 = rest;
+        self.history.push(format!("write {log} to line {} less {held}", self.lines.len() - 1));
+    }
+
+    fn rename(&mut self, log: usize, rotated: &str) {
+        fs::rename(self.world.path(LOGS[log]), self.world.path(rotated)).unwrap();
+        self.note("rename", log);
+        // The writer notices late.
+        self.world.now += self.random.random_range(0..8_000_u64);
+        self.let_agent_act();
+        self.flush(log);
+        self.begin(log);
+    }
+
+    /// Copies a log in two parts, and returns the copy.
+    fn copy(&mut self, log: usize, name: &str) -> File {
+        let content = fs::read(self.world.path(LOGS[log])).unwrap();
+        let (first, second) = content.split_at(self.random.random_range(0..=content.len()));
+        let copy = File::create(self.world.path(name)).unwrap();
+        self.note(&format!("copy {}+{} to {name} from", first.len(), second.len()), log);
+        for part in [first, second] {
+            self.world.write(&copy, part);
+            self.history.push("part".into());
+            self.let_agent_act();
+        }
+        copy
+    }
+
+    fn copy_and_truncate(&mut self, log: usize, rotated: &str) {
+        self.flush(log);
+        self.copy(log, rotated);
+        let is_known = self.lines.iter().any(|it| it.log == log && it.is_current && it.is_seen);
+        self.may_be_unordered[log] |= !is_known;
+        if self.random.random_bool(0.3) {
+            let copied = self.lines.len();
+            self.write(log);
+            self.let_agent_act();
+            self.lines[copied..].iter_mut().for_each(|line| line.is_destroyed = true);
+            self.has_destroyed = true;
+        }
+        self.begin(log);
+    }
+
+    /// Does what rsync does. The pattern may match the temporary file.
+    fn replace_by_copy(&mut self, log: usize) {
+        let name = [".east.log.tmp", ".west.log.tmp", "pods/.0.log.tmp"][log];
+        let name = if self.random.random() { name } else { "tmp" };
+        let copy = self.copy(log, name);
+        self.writers[log].0 = Some(copy);
+        self.write(log);
+        fs::rename(self.world.path(name), self.world.path(LOGS[log])).unwrap();
+        self.note("replace", log);
+    }
+
+    fn destroy(&mut self, log: usize) {
+        if self.random.random() {
+            self.flush(log);
+            fs::remove_file(self.world.path(LOGS[log])).unwrap();
+            self.note("delete", log);
+        }
+        let current = self.lines.iter_mut().filter(|it| it.log == log && it.is_current);
+        current.for_each(|line| line.is_destroyed = true);
+        self.has_destroyed = true;
+        self.begin(log);
+    }
+
+    /// Gives a log a second name for a while.
+    fn link(&mut self, log: usize) {
+        let (target, link) = (self.world.path(LOGS[log]), self.world.path("within.log"));
+        let is_hard = self.random.random();
+        if is_hard { fs::hard_link(target, &link) } else { symlink(target, &link) }.unwrap();
+        self.note("link", log);
+        self.write(log);
+        self.let_agent_act();
+        fs::remove_file(link).unwrap();
+        self.note("unlink", log);
+    }
+}

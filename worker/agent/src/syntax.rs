@@ -1,0 +1,82 @@
+//! What `agent.json` may contain beyond JSON and glob patterns: comments, and alternatives in braces.
+
+use anyhow::ensure;
+use regex_lite::{Captures, Regex};
+
+const PATTERNS_MAX: usize = 1024;
+
+/// Replaces comments by spaces, so that the positions in error messages stay right.
+pub(crate) fn without_comments(text: &str) -> anyhow::Result<String> {
+    let tokens = Regex::new(r#"(?s)("(?:[^"\\]|\\.)*")|//[^\n]*|/\*.*?\*/"#)?;
+    let replace = |token: &Captures| match token.get(1) {
+        Some(string) => string.as_str().to_owned(),
+        None => token[0].replace(|it: char| it != '\n', " "),
+    };
+    Ok(tokens.replace_all(text, replace).into())
+}
+
+/// The patterns that one with `{a,b}` stands for. The first is the pattern itself, because a name may contain braces.
+pub(crate) fn alternatives(pattern: &str) -> anyhow::Result<Vec<String>> {
+    // Braces and commas within a character class are literal.
+    let tokens = Regex::new(r"(?s)\[!?.[^\]]*\]|[{,}]")?;
+    let (mut done, mut open) = (vec![pattern.to_owned()], vec![pattern.to_owned()]);
+    let mut count = 1;
+    while let Some(text) = open.pop() {
+        // The positions of the first group's braces and commas.
+        let (mut marks, mut depth) = (Vec::<usize>::new(), 0_usize);
+        let is_closed = tokens.find_iter(&text).any(|token| {
+            depth += usize::from(token.as_str() == "{");
+            marks.extend((depth == 1 && token.len() == 1).then_some(token.start()));
+            depth = depth.saturating_sub(usize::from(token.as_str() == "}"));
+            depth == 0 && !marks.is_empty()
+        });
+        if is_closed {
+            let (before, after) = (&text[..marks[0]], &text[marks[marks.len() - 1] + 1..]);
+            let parts = marks.windows(2).rev().map(|it| &text[it[0] + 1..it[1]]);
+            open.extend(parts.map(|part| format!("{before}{part}{after}")));
+            count += marks.len() - 2;
+            ensure!(count <= PATTERNS_MAX, "{pattern} has more than {PATTERNS_MAX} alternatives");
+        } else if text != pattern {
+            done.push(text);
+        }
+    }
+    Ok(done)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn braces_nest_and_are_limited() {
+        assert_eq!(alternatives("}{a,{b,}c}{").unwrap()[1..], ["}a{", "}bc{", "}c{"]);
+        assert!(alternatives(&"{a,b}".repeat(11)).is_err());
+    }
+
+    proptest! {
+        #![proptest_config(crate::seeded(128))]
+        #[test]
+        fn comments_vanish_and_strings_stay(text in r#"[é/*"\\\n]{0,8}"#, note in r#"[é/"\\]{0,5}"#) {
+            let file = format!("/*{note}\n**/[{0}, //{note}\n{0}]//{note}", json!(text));
+            let plain = without_comments(&file).unwrap();
+            prop_assert_eq!(serde_json::from_str::<Value>(&plain).unwrap(), json!([text, text]));
+            prop_assert_eq!(plain.lines().count(), 3);
+        }
+
+        #[test]
+        fn groups_multiply(
+            groups in prop::collection::vec(prop::collection::vec(r"([aé*]|\[[{,}\]]\]){0,2}", 1..4), 1..4),
+        ) {
+            let (mut pattern, mut expected) = (String::new(), vec![String::new()]);
+            for group in groups {
+                pattern += &format!("{{{}}},", group.join(","));
+                let longer = expected.iter().flat_map(|a| group.iter().map(move |b| format!("{a}{b},")));
+                expected = longer.collect();
+            }
+            prop_assert_eq!(&alternatives(&pattern).unwrap()[1..], &expected[..]);
+        }
+    }
+}
