@@ -207,6 +207,22 @@ class Release:
         self.processes.run(*self.helm("install", *self.values))
         for node in self.nodes:
             self.placed(node)
+        self.set_guard(ready=True)
+
+    def set_guard(self, ready):
+        """Lets an outdated guard stop, and reports the state of the current one."""
+        def current():
+            wanted = self.kubernetes.find(self.path("deployments/ts-guard", "apps"))["spec"]
+            for pod in self.pods("guard"):
+                name, [container] = pod["metadata"]["name"], pod["spec"]["containers"]
+                if "deletionTimestamp" in pod["metadata"]:
+                    self.kubernetes.call("DELETE", self.path(f"pods/{name}?gracePeriodSeconds=0"))
+                elif container["image"] == wanted["template"]["spec"]["containers"][0]["image"]:
+                    return name
+            return None
+
+        conditions = [{"type": "Ready", "status": str(ready)}]
+        self.report(until("the guard exists", current), {"phase": "Running", "conditions": conditions})
 
     def pod(self, node):
         return self.kubernetes.find(self.path(f"pods/{pod_name(node)}"))

@@ -6,7 +6,7 @@ import re
 import threading
 
 from kubernetes import SECURED, SIX, WORKERS, ZONE_LABEL, ZONES, pod_name
-from processes import until
+from processes import free_port, until
 
 ALERTS = pathlib.Path(__file__).resolve().parents[3] / "docs/monitoring/alerts.yml"
 RULES = {"prometheusRule": {"enabled": True, "labels": {"release": "monitoring"}}}
@@ -51,6 +51,16 @@ def test_no_field_is_unknown_and_all_pods_are_restricted(release):
                 spec["volumes"] = [*spec.get("volumes", []), {"name": "data", "emptyDir": {}}]
                 pod = {"metadata": {"name": "trial"}, "spec": spec}
                 release.kubernetes.create(release.path("pods?dryRun=All"), pod)
+
+
+def test_workers_get_a_ca_bundle_and_a_service_account(release):
+    values = WORKERS["workers"] | {"caBundleConfigMap": "roots", "serviceAccountName": "loader"}
+    pod = release.render({"workers": values})["Deployment", "ts-worker"]["spec"]["template"]["spec"]
+    [worker] = pod["containers"]
+    [volume] = [it for it in pod["volumes"] if it.get("configMap", {}).get("name") == "roots"]
+    [mount] = [it["mountPath"] for it in worker["volumeMounts"] if it["name"] == volume["name"]]
+    assert {"name": "AWS_CA_BUNDLE", "value": f"{mount}/ca.crt"} in worker["env"]
+    assert pod["serviceAccountName"] == "loader"
 
 
 def test_the_alerts_are_those_of_the_manual(release):
@@ -104,27 +114,57 @@ def test_a_second_eviction_is_refused(release):
     ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
     release.report(worker["metadata"]["name"], ready)
     release.set_ready(*ZONES)
-    budget_counts(release, currentHealthy=3, expectedPods=3)
+    budget_counts(release, currentHealthy=4, expectedPods=4)
     assert release.evict("ts-az-a-0") == 201
     assert release.evict("ts-az-b-0") == 429
 
     release.finish_stop("az-a")
     release.placed("az-a")
     release.set_ready("az-a", ready=False)
-    budget_counts(release, currentHealthy=2, expectedPods=3)
+    budget_counts(release, currentHealthy=3, expectedPods=4)
     assert release.evict("ts-az-b-0") == 429
 
     release.set_ready("az-a")
-    budget_counts(release, currentHealthy=3)
+    budget_counts(release, currentHealthy=4)
     assert release.evict("ts-az-b-0") == 201
 
 
 def test_a_second_eviction_is_refused_among_six_nodes(release):
     release.install(SIX)
     release.set_ready(*release.nodes)
-    budget_counts(release, currentHealthy=6, expectedPods=6)
+    budget_counts(release, currentHealthy=7, expectedPods=7)
     assert release.evict("ts-az-a-1") == 201
     assert release.evict("ts-az-b-0") == 429
+
+
+def test_no_node_is_evicted_while_a_ready_one_lags(release):
+    release.install()
+    release.set_ready(*ZONES)
+    [guard] = release.pods("guard")[0]["spec"]["containers"]
+    command = guard["readinessProbe"]["exec"]["command"]
+    assert command[4:] == [f"ts-{az}-0.ts-nodes.{release.namespace}.svc:4567" for az in ZONES]
+
+    def node(*healthy):
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_GET(self):
+                self.send_response_only(200 if self.path in healthy else 503)
+                self.end_headers()
+
+        return serve(Handler)
+
+    def probe(*addresses):
+        return release.processes.run(*command[:4], *addresses, check=False).returncode == 0
+
+    whole, lagging = node("/readyz", "/readyz?whole"), node("/readyz")
+    assert probe(whole, node(), f"127.0.0.1:{free_port()}"), "the budget counts these itself"
+    budget_counts(release, disruptionsAllowed=1)
+    release.set_guard(probe(whole, lagging, whole))
+    budget_counts(release, disruptionsAllowed=0)
+    assert release.evict("ts-az-a-0") == 429
+
+    release.set_guard(probe(whole, whole, whole))
+    budget_counts(release, disruptionsAllowed=1)
+    assert release.evict("ts-az-a-0") == 201
 
 
 def test_more_nodes_outdate_no_pod(release):
@@ -162,9 +202,13 @@ def serve_nodes(release, lagging):
             self.send_response_only(503 if lags else 200)
             self.end_headers()
 
-    server = http.server.HTTPServer(("127.0.0.1", 0), Handler)
+    return f"http://{serve(Handler)}"
+
+
+def serve(handler):
+    server = http.server.HTTPServer(("127.0.0.1", 0), handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    return f"http://127.0.0.1:{server.server_port}"
+    return f"127.0.0.1:{server.server_port}"
 
 
 class Upgrade:
@@ -188,6 +232,7 @@ class Upgrade:
                 == it["metadata"]["generation"]
             ))
         assert uids(release) == before and not release.stopping(), "helm alone stopped a pod"
+        release.set_guard(ready=True)
         account = self.pod["spec"]["serviceAccountName"]
         token = kubernetes.create(release.path(f"serviceaccounts/{account}/token"), {})
         self.token = token["status"]["token"]

@@ -157,14 +157,3 @@ spec:
           requests: { storage: {{ .Values.storage.size }} }
 {{- end }}
 {{- end }}
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "tristream.labels" (list . "node") | nindent 4 }}
-spec:
-  # `maxUnavailable: 1` would not count a StatefulSet whose pod is missing, and then allow a second eviction.
-  minAvailable: {{ sub (mul 3 $count) 1 }}
-  selector:
-    matchLabels: {{- include "tristream.labels" (list . "node") | nindent 6 }}
