@@ -8,6 +8,7 @@ mod inheritance;
 mod jobs;
 mod policies;
 mod requests;
+mod restarts;
 mod secret;
 
 use anyhow::Result;

@@ -152,6 +152,18 @@ impl ConsumerGroups {
         term.seat(self.key(&member)?, member.id, Seat::new(instance, start))
     }
 
+    /// The error for a stream that this node did not know. It is only "not found" if a quorum confirms that.
+    #[boxed]
+    pub async fn unknown_stream(&self, name: StreamName, incarnation: Incarnation) -> Error {
+        match self.inner.router.confirmed_view().await {
+            Ok(view) if view.streams.values().any(|stream| stream.incarnation == incarnation) => {
+                Error::Unavailable("this node had not caught up with the metadata".to_owned())
+            }
+            Ok(_) => Error::StreamNotFound(name),
+            Err(error) => error,
+        }
+    }
+
     /// Takes a step on a shard that `member` holds in `epoch`. Returns `false` if the member is fenced.
     #[boxed]
     pub async fn step(

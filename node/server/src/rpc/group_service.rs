@@ -173,7 +173,8 @@ pub(super) async fn permit(
     );
     grant.permit(|| need.clone()).await?;
     if !is_known {
-        return Err(status::stream_not_found(&name));
+        let groups = groups.map_err(|it| refusal_of(&it))?;
+        return Err(refusal_of(&groups.unknown_stream(name, Incarnation(incarnation)).await));
     }
     let is_worker =
         || member.is_some_and(is_worker_id) && grant.call().is_none_or(Call::may_run_jobs);
