@@ -73,6 +73,8 @@ impl Cluster {
             self.recovery.lost.push((node, id, self.places[node].disk().snapshot()));
             self.growth.standings[node] = Standing::Absent;
             self.swap_disk(node, SimulatedDisk::new(), 0);
+            // A process that was started in this very step does not run yet, so the power loss has missed it.
+            self.sim.crash(name(node));
         }
         (self.recovery.stage, self.recovery.survivors) =
             (Stage::Lost, self.growth.present().collect());
