@@ -53,7 +53,7 @@ impl Index {
                 (Share::All, old.length)
             } else if !original.is_truncated && original.handle.is_some() {
                 return None;
-            } else if original.is_truncated && tail.cursor.copied == Some((old.identity, length)) {
+            } else if !is_in_place && tail.cursor.copied == Some((old.identity, length)) {
                 (Share::Beginning, length)
             } else if is_in_place && old.place.offset > 0 && old.is_read_part_in(&file).ok()? {
                 (Share::Read, old.place.offset)
@@ -61,7 +61,9 @@ impl Index {
                 return None;
             };
             let merit = (share, bytes, is_in_place, is_named, Reverse(rank));
-            (is_named || tail.has_two_lines_within(bytes)).then_some(merit)
+            // A header and the first bytes of a line are too little to begin in the middle of that line.
+            let is_safe = is_named && !(old.place.is_unended() && length > bytes);
+            (is_safe || tail.has_two_lines_within(bytes)).then_some(merit)
         });
         candidates.max().map(|(_, bytes, _, _, Reverse(rank))| (rank, bytes))
     }

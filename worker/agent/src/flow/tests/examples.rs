@@ -130,6 +130,17 @@ fn a_file_that_is_deleted_while_the_agent_is_stopped_is_reported() {
 }
 
 #[test]
+fn a_copy_is_not_sent_again_if_its_original_grew_and_was_deleted() {
+    let mut world = World::new("log*");
+    world.append("log", "a\nb\n");
+    let mut flow = world.start();
+    world.append("log.1", "a\n");
+    assert_eq!(world.drain(&mut flow, 0), ["a", "b"]);
+    fs::remove_file(world.path("log")).unwrap();
+    assert!(world.restart().is_empty());
+}
+
+#[test]
 fn text_after_an_odd_beginning_is_sent() {
     for odd in ["x\0\0\0".to_owned(), "x\0".repeat(5_000), "12%\r".repeat(2_000)] {
         let mut world = World::new("log");

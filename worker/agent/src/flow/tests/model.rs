@@ -10,6 +10,8 @@ use super::*;
 
 /// The pattern reaches the last one only through a symbolic link.
 const LOGS: [&str; 3] = ["east.log", "west.log", "pods/0.log"];
+/// Seeds that have found rare faults.
+const PINNED: [u64; 2] = [2059, 2335];
 
 #[test]
 fn every_line_arrives_once_and_whole_or_is_reported_as_lost() {
@@ -17,7 +19,7 @@ fn every_line_arrives_once_and_whole_or_is_reported_as_lost() {
     let all = 0..number("TRISTREAM_AGENT_SEEDS").unwrap_or(100);
     let seeds = number("TRISTREAM_SEED").map_or(all, |seed| seed..seed + 1);
     let fails = |seed: &u64| std::panic::catch_unwind(|| Model::new(*seed).run()).is_err();
-    let failed: Vec<u64> = seeds.filter(fails).collect();
+    let failed: Vec<u64> = seeds.chain(PINNED).filter(fails).collect();
     assert!(failed.is_empty(), "repeat one of these with TRISTREAM_SEED: {failed:?}");
 }
 
