@@ -55,7 +55,11 @@ impl Index {
                 return None;
             } else if !is_in_place && tail.cursor.copied == Some((old.identity, length)) {
                 (Share::Beginning, length)
-            } else if is_in_place && old.place.offset > 0 && old.is_read_part_in(&file).ok()? {
+            } else if old.place.offset > 0
+                && old.is_read_part_in(&file).ok()?
+                && (is_in_place || (is_named && tail.has_two_lines_within(old.place.offset)))
+            {
+                // The original may have been truncated before its copy could be compared with it.
                 (Share::Read, old.place.offset)
             } else {
                 return None;
