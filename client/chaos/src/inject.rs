@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use futures::future::{join_all, try_join_all};
 use serde::Serialize;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tristream_checker::history::with;
 use tristream_checker::recording::FaultNote;
 use tristream_client::domain::ShardId;
@@ -174,7 +174,13 @@ impl Run<'_> {
                         sleep(POLL_PAUSE).await;
                         hit = self.cluster.has_hit(node, id).await;
                     }
-                    sleep_until(end).await;
+                    // The fault also ends with the node's process.
+                    let gone = async {
+                        while node.port.health("/healthz", GRACE).await != Health::Gone {
+                            sleep(POLL_PAUSE).await;
+                        }
+                    };
+                    let _ = timeout_at(end, gone).await;
                 };
                 self.stop.run_until_cancelled(lasting).await;
                 // A node that does not respond has lost the fault with its process, or lets it expire.

@@ -178,7 +178,11 @@ impl Report {
     pub fn print(&self, as_json: bool) -> anyhow::Result<()> {
         let mut json = serde_json::to_value(self)?;
         json["clean"] = self.is_clean().into();
-        Ok(screen::line(if as_json { json.to_string() } else { self.to_string() })?)
+        match screen::line(if as_json { json.to_string() } else { self.to_string() }) {
+            // The exit status must still give the verdict.
+            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
+            printed => Ok(printed?),
+        }
     }
 
     /// Adds what the history shows, and writes the files. `is_read` says whether every zone was read to its end.
@@ -228,14 +232,13 @@ impl Report {
     }
 
     fn write(&mut self, run: &Run<'_>, load: &Load, is_read: bool) -> anyhow::Result<()> {
-        let (files, stream) = ([load.history.clone()], load.stream.to_string());
-        let file = File::create(&files[0]).with_context(|| files[0].display().to_string())?;
-        let (mut file, begun_ms) = (BufWriter::new(file), when::now().0 - run.now_ms());
-        with(&run.history, |history| {
-            recording::write_with_faults(history, &run.notes.borrow(), &stream, begun_ms, &mut file)
-        })?;
-        file.flush()?;
-        self.history = Some(load.history.clone());
+        let mut files = [load.history.clone()];
+        if let Err(error) = record(run, load, &files[0]) {
+            self.failures.push(format!("{error:#}"));
+            files[0] = std::env::temp_dir().join(format!("{}.jsonl", load.stream));
+            record(run, load, &files[0])?;
+        }
+        self.history = Some(files[0].clone());
         let recording = Recording::read(&files)?;
         let judged = recording.judge(&Settings { all_puts: true, ..Settings::default() })?;
         if !is_read {
@@ -268,6 +271,21 @@ impl Report {
             false => "FAILED: the test could not be completed.".into(),
         }
     }
+}
+
+/// Writes the whole recording or nothing, because a part could pass `verify`.
+fn record(run: &Run<'_>, load: &Load, path: &std::path::Path) -> anyhow::Result<()> {
+    let cause = || format!("cannot write the recording to {}", path.display());
+    let mut file = BufWriter::new(File::create(path).with_context(cause)?);
+    let (stream, begun_ms) = (load.stream.to_string(), when::now().0 - run.now_ms());
+    let written = with(&run.history, |history| {
+        recording::write_with_faults(history, &run.notes.borrow(), &stream, begun_ms, &mut file)?;
+        anyhow::Ok(file.flush()?)
+    });
+    if written.is_err() {
+        let _ = file.into_parts().0.set_len(0);
+    }
+    written.with_context(cause)
 }
 
 impl fmt::Display for Report {

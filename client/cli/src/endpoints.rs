@@ -12,6 +12,8 @@ use tristream_proto::domain::Effect;
 
 pub(super) use self::access::{root_access, root_key};
 
+/// The peer ports of `tristream up`.
+pub(crate) const DEFAULT: &str = "127.0.0.1:5567,127.0.0.1:5568,127.0.0.1:5569";
 /// Deadline of commands that only show something, such as `status`.
 const PICTURE_MAX: Duration = Duration::from_secs(4);
 /// The same if an endpoint is a host name, whose lookup may take seconds.
@@ -26,7 +28,7 @@ pub struct Endpoints {
         long = "endpoint",
         env = "TRISTREAM_ENDPOINTS",
         value_delimiter = ',',
-        default_value = "127.0.0.1:5567,127.0.0.1:5568,127.0.0.1:5569",
+        default_value = DEFAULT,
         global = true
     )]
     pub endpoints: Vec<String>,

@@ -108,11 +108,7 @@ fn is_spare(status: &Status, node: &NodeStatus) -> bool {
 
 /// Why a node is not whole, as a sentence; `None` if all are. The nodes in the zone `except` do not count, nor do dead
 /// ones that hold nothing.
-pub fn first_shortfall(
-    earlier: &Status,
-    now: &Status,
-    except: Option<&str>,
-) -> Option<String> {
+pub fn first_shortfall(earlier: &Status, now: &Status, except: Option<&str>) -> Option<String> {
     let counts =
         |node: &&NodeStatus| Some(&*node.az) != except && (node.alive || !is_spare(now, node));
     let mut nodes: Vec<_> = now.nodes.iter().filter(counts).collect();

@@ -69,8 +69,10 @@ async fn a_failed_sync_stops_its_node_and_loses_nothing() -> anyhow::Result<()> 
     let leader = cluster.leader(&[0, 1, 2], STREAM).await?;
     let follower = (leader + 1) % 3;
     for (seat, seed) in [(follower, 1), (leader, 2)] {
-        cluster.disk(seat).fail_syncs(1);
+        // The syncs of the watermark and other small files may come first, and the node tolerates their failure.
+        cluster.disk(seat).fail_syncs(8);
         let reason = cluster.failure(seat).await?;
+        cluster.disk(seat).fail_syncs(0);
         ensure!(reason.contains("Committer"), "{reason}");
         load.wait_acked(50).await.context("two nodes go on")?;
         // What the failed sync did not store is still readable from the page cache, so the machine loses power next.

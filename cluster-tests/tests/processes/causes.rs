@@ -197,10 +197,15 @@ async fn a_node_outside_a_cluster_says_what_it_waits_for() -> anyhow::Result<()>
     let up_arguments = ["--secure", "--no-worker"].map(str::to_owned).into();
     let mut cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
     cluster.wipe("az-b").await?;
+    // With any other data directory than its own, the node does not look for the secret of `up`.
+    let file = cluster.data_dir().join("az-b/node.toml");
+    let settings = std::fs::read_to_string(&file)?;
+    std::fs::write(file, settings.replace(r#"data_dir = ".""#, r#"data_dir = "data""#))?;
     cluster.join("az-b")?;
     readiness(&cluster, "az-b", &["waiting to join", "another cluster secret or none"]).await?;
 
     cluster.kill_all().await?;
+    std::fs::remove_dir_all(cluster.data_dir().join("secrets"))?;
     cluster.restart("az-b")?;
     readiness(&cluster, "az-b", &["waiting to found a cluster", "az-a does not respond"]).await?;
     prints(&cluster, "status", &["see /readyz"]).await

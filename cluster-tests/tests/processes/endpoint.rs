@@ -59,11 +59,10 @@ async fn no_put_fails_or_is_stored_twice_while_each_node_fails_in_turn() -> anyh
     let mut calls = 0;
     for (fault, zone) in ["partition", "pause", "kill"].into_iter().zip(ZONES) {
         let mut idle = connection_to(&endpoint, zone).await?;
-        command::stdout(
-            &mut cluster.tristream(&format!("fault {fault} --az {zone} --for 5m")),
-            LIMIT,
-        )
-        .await?;
+        // With a time, a local pause or kill would keep the command running.
+        let time = if fault == "partition" { " --for 5m" } else { "" };
+        command::stdout(&mut cluster.tristream(&format!("fault {fault} --az {zone}{time}")), LIMIT)
+            .await?;
         // Concurrent calls use several connections, and thus every node.
         futures::future::try_join_all((calls..calls + 9).map(&put)).await.context(fault)?;
         calls += 9;

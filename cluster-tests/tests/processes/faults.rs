@@ -175,3 +175,29 @@ async fn a_cluster_that_does_not_allow_faults_says_how_to() -> anyhow::Result<()
     wait_hears(&cluster, "az-b", &ZONES).await?;
     cluster.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn local_faults_reach_only_what_was_named_and_outlast_no_command() -> anyhow::Result<()> {
+    let cluster = start(&["--no-worker"]).await?;
+    let local = |line: &str| {
+        let mut command = tokio::process::Command::new(cluster.binary());
+        command.args(line.split(' ')).env("TRISTREAM_UP_DIR", cluster.data_dir());
+        command.env("TRISTREAM_ENDPOINTS", cluster.peers().join(",")).kill_on_drop(true);
+        command
+    };
+    let elsewhere = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let line = format!("fault kill --az az-c --endpoint {}", elsewhere.local_addr()?);
+    let output = command::output(&mut local(&line), LIMIT).await?;
+    ensure!(!output.status.success() && cluster.is_running("az-c"), "the wrong cluster was hit");
+
+    let mut pause = local("fault pause --az az-b --for 10m").spawn()?;
+    admin::wait("the pause", LIMIT, async || Ok(cluster.is_paused("az-b").then_some(()))).await?;
+    pause.kill().await?;
+    admin::wait("its end", LIMIT, async || Ok((!cluster.is_paused("az-b")).then_some(()))).await?;
+
+    command::stdout(&mut local("fault kill --az az-b,az-c"), LIMIT).await?;
+    command::output(&mut local("fault heal --az az-b"), LIMIT).await?;
+    cluster.wait_ready("az-b").await?;
+    ensure!(!cluster.is_running("az-c"), "az-c was healed too");
+    Ok(())
+}

@@ -107,3 +107,14 @@ async fn one_full_disk_stops_no_puts_and_its_node_starts_with_no_byte_free() -> 
     deleting_frees(&cluster, &["az-c"]).await?;
     cluster.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn up_starts_although_one_disk_has_filled_while_it_was_stopped() -> anyhow::Result<()> {
+    let Some((mut cluster, disks)) = start(&["az-c"]).await? else { return Ok(()) };
+    cluster.stop().await?;
+    ensure!(std::fs::write(disks[0].0.join("other"), vec![1; 32 << 20]).is_err());
+    cluster.up().await?;
+    store(&cluster, "kept", 3).await?;
+    ensure!(read_whole(&cluster.kinesis("az-b")?, "kept").await?.records.len() == 2);
+    cluster.stop().await
+}

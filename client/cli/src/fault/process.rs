@@ -5,11 +5,12 @@
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
 use super::{Done, Halt, Nodes, own_halt, unknown_node};
@@ -65,10 +66,14 @@ impl Folder {
         let settings = |name| std::fs::read_to_string(dir.join(name).join("node.toml")).ok();
         let settings: String = folder.names.iter().filter_map(settings).collect();
         let is_here = |endpoint: &String| {
-            ["127.", "localhost:", "[::1]"].iter().any(|it| endpoint.starts_with(it))
-                || settings.contains(endpoint)
+            let endpoint = endpoint.trim_start_matches("http://");
+            let is_loopback =
+                ["127.", "localhost:", "[::1]"].iter().any(|it| endpoint.starts_with(it));
+            let from = endpoint.rfind(':').filter(|_| is_loopback).unwrap_or(0);
+            settings.contains(&format!("{}\"", &endpoint[from..]))
         };
-        !folder.is_stopped() && endpoints.iter().any(is_here)
+        let is_default = endpoints.join(",") == crate::endpoints::DEFAULT;
+        !folder.is_stopped() && (is_default || endpoints.iter().any(is_here))
     }
 
     pub(super) fn check(&self, names: &[String]) -> anyhow::Result<()> {
@@ -176,6 +181,8 @@ pub(super) async fn pause(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> 
     let folder = Folder::open(&data_dir)?;
     folder.check(&az)?;
     let last = last.map(Last::begin).transpose()?;
+    let pids = az.iter().filter_map(|name| folder.node(name));
+    let _resumer = last.as_ref().and_then(|_| resume_if_killed(pids));
     for name in &az {
         let pid = folder.must_run(name)?;
         signal(name, pid, Signal::STOP)?;
@@ -198,6 +205,15 @@ pub(super) async fn pause(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> 
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A process that resumes these if this one dies without dropping it.
+fn resume_if_killed(pids: impl Iterator<Item = Pid>) -> Option<Child> {
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"read -r _; kill -CONT "$@""#, "sh"]);
+    command.args(pids.map(|pid| pid.as_raw_nonzero().to_string()));
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.process_group(0).kill_on_drop(true).spawn().ok()
 }
 
 pub(super) async fn resume(folder: &Folder, names: &[String]) -> anyhow::Result<Vec<Done>> {
@@ -309,6 +325,9 @@ pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> 
              {start_command}"
         );
     };
+    // Without this file, `up` starts every dead node.
+    let request = folder.dir.join(format!("{name}.revive"));
+    let _ = File::create(&request);
     kill_process(up, Signal::USR1).context("cannot signal `tristream up`")?;
     // `up` passes over a node whose end it has not seen yet, so it is reminded, ever more seldom.
     let remind = async {
@@ -323,6 +342,7 @@ pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> 
         back = wait_until(&what, || folder.node(name).is_some()) => back,
         never = remind => never,
     };
+    let _ = std::fs::remove_file(request);
     back.with_context(|| format!("`tristream up` did not start it; try {start_command}"))?;
     Ok(Done::new(name, format!("{name}: restarted"), "revived"))
 }

@@ -105,3 +105,17 @@ async fn ctrl_c_heals_the_faults_of_a_script_and_no_others() -> anyhow::Result<(
     ensure!(left.lines().count() == 1 && left.contains("1 ms longer"), "{left}");
     has_only_the_users_stream(&cluster).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_ends_a_partition_and_a_full_disk_keeps_the_report() -> anyhow::Result<()> {
+    let cluster = start("--enable-faults --no-worker").await?;
+    let script = r#"[{"at": 0, "fault": "isolate", "node": 1, "lasts": 300000},
+        {"at": 2000, "fault": "process_crash", "node": 1, "back_after": 1000}]"#;
+    std::fs::write(cluster.data_dir().join("both.json"), script)?;
+    let mut chaos = tristream(&cluster, "chaos --scenario both.json --seed 1 --history /dev/full");
+    let output = command::output(chaos.env("TMPDIR", cluster.data_dir()), LIMIT).await?;
+    let said = String::from_utf8(output.stdout)?;
+    ensure!(said.contains("cannot write the recording to /dev/full"), "{said}");
+    ensure!(cluster.data_dir().join("reports/chaos-1.html").exists(), "{said}");
+    Ok(())
+}

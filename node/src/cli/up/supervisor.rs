@@ -25,6 +25,8 @@ use crate::cli::halts::STOPPED;
 /// Longest wait until three nodes are ready, and what each additional node adds to it.
 const READY_MAX: Duration = Duration::from_secs(60);
 const READY_PER_NODE: Duration = Duration::from_secs(5);
+/// A node may be unable to start with less free space.
+const FULL_BELOW_BYTES: u64 = 1 << 20;
 /// Longest wait for a graceful shutdown. After it the nodes are killed.
 const STOP_MAX: Duration = Duration::from_secs(15);
 /// Pause before a node is started again. It doubles while the node keeps dying early.
@@ -180,9 +182,16 @@ impl Up {
         }
     }
 
-    /// Starts every dead node, except one that was removed or that the user started with `tristream node`.
+    /// Starts every dead node, except one that was removed or that the user started with `tristream node`. While
+    /// `tristream fault` asks for certain nodes, it starts only those.
     fn revive(&mut self) {
-        for at in 0..self.nodes.len() {
+        let is_asked = |at: &usize| {
+            let request = self.layout.dir.join(format!("{}.revive", self.layout.places[*at].name));
+            let made = request.metadata().and_then(|it| it.modified());
+            made.is_ok_and(|it| it.elapsed().unwrap_or_default() < READY_MAX)
+        };
+        let asked = Vec::from_iter((0..self.nodes.len()).filter(is_asked));
+        for at in (0..self.nodes.len()).filter(|at| asked.is_empty() || asked.contains(at)) {
             let place = &self.layout.places[at];
             if self.nodes[at].pid.is_some() || self.nodes[at].is_removed || place.is_taken() {
                 continue;
@@ -203,9 +212,10 @@ impl Up {
         let limit = READY_MAX + READY_PER_NODE * u32::from(self.layout.ports - 3);
         let mut until = Instant::now() + limit;
         loop {
+            let running = || self.members().filter(|(at, _)| self.nodes[*at].pid.is_some());
             let (indexes, addresses): (Vec<usize>, Vec<String>) =
-                self.members().map(|(at, place)| (at, place.kinesis.clone())).unzip();
-            let secured = self.members().filter(|_| self.is_secure);
+                running().map(|(at, place)| (at, place.kinesis.clone())).unzip();
+            let secured = running().filter(|_| self.is_secure);
             let secured: Vec<PathBuf> = secured.map(|(_, place)| place.dir.clone()).collect();
             let event = tokio::select! {
                 () = probe::all_ready(&addresses, &secured) => return Ok(()),
@@ -231,6 +241,17 @@ impl Up {
             let Some(Event::Ended(at, status)) = event else { bail!("the nodes have exited") };
             let Some(tail) = self.record_end(at) else { continue };
             let place = &self.layout.places[at];
+            // The node could not log this cause.
+            let is_full = rustix::fs::statvfs(&place.dir)
+                .is_ok_and(|it| it.f_bavail.saturating_mul(it.f_frsize) < FULL_BELOW_BYTES);
+            if is_full && indexes.len() == self.members().count() {
+                screen::say(format!(
+                    "tristream: node {} cannot start, because its disk is full; continuing without it. Free some \
+                     space, and run `tristream fault heal`",
+                    place.name
+                ));
+                continue;
+            }
             let advice = rejoin_advice(place, &tail).unwrap_or_default();
             bail!(
                 "node {} exited ({}) before it was ready:\n{tail}{advice}",
