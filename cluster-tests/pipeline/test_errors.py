@@ -32,7 +32,7 @@ def names(c, mock):
     c.allow(
         section("urls.scripted", url=f"{mock.url}/search/"),
         section("functions.scripted", url=f"{mock.url}/invoke"),
-        *(section(f"buckets.{it}", endpoint=mock.url, **KEY) for it in ("plain", "busy")),
+        *(section(f"buckets.{it}", endpoint=mock.url, **KEY) for it in ("basic", "busy")),
     )
 
 
@@ -177,8 +177,8 @@ def test_s3_without_conditions_gets_a_checksum_and_one_copy(c, mock):
         stored.append(request)
         return 504, "the response was lost"
 
-    mock.scripts["/plain/"] = store
-    deliver(c, "unconditional", to_s3("plain"), numbered(1))
+    mock.scripts["/basic/"] = store
+    deliver(c, "unconditional", to_s3("basic"), numbered(1))
     (request,) = stored
     assert base64.b64decode(request.headers["Content-MD5"]) == hashlib.md5(request.body).digest()
 

@@ -77,12 +77,15 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// A call is not repeated, so a busy survivor must have time to accept it.
+const CONNECT_TIME: Duration = Duration::from_secs(5);
+
 /// The first endpoint that responds, and a client that makes one long attempt for each call.
 async fn survivor(args: &Args) -> anyhow::Result<(&String, Client)> {
     let (access, mut errors) = (args.endpoints.access()?, Vec::new());
     for address in &args.endpoints.endpoints {
         let client = |deadline| {
-            let options = Options { deadline, ..Options::default() };
+            let options = Options { deadline, connect_timeout: CONNECT_TIME, ..Options::default() };
             connect(std::slice::from_ref(address), options, access.clone())
         };
         match client(Options::default().deadline)?.recover(&[], false).await {

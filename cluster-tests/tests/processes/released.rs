@@ -89,7 +89,10 @@ type Lines = BTreeSet<String>;
 
 async fn run(binary: &Path, peers: &[String], words: &str) -> anyhow::Result<String> {
     let mut tristream = Command::new(binary);
-    tristream.args(words.split_whitespace()).env("TRISTREAM_ENDPOINTS", peers.join(","));
+    tristream.args(words.split_whitespace());
+    if !peers.is_empty() {
+        tristream.env("TRISTREAM_ENDPOINTS", peers.join(","));
+    }
     command::stdout(&mut tristream, LIMIT).await
 }
 

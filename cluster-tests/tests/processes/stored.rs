@@ -25,7 +25,7 @@ use tristream_cluster_tests::clusters::processes::{Cluster, Options, ZONES};
 use tristream_cluster_tests::command;
 
 /// What a node's folder holds besides its settings.
-const STORED: [&str; 5] = ["identity.toml", "log", "state", "ages", "marks"];
+const STORED: [&str; 6] = ["identity.toml", "log", "state", "ages", "marks", "watermark"];
 /// Records expire by the wall clock: these are to stay for good.
 const RETENTION_SECONDS: i64 = 10 * 365 * 24 * 3600;
 /// For one request.
