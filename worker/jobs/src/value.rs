@@ -138,7 +138,7 @@ impl Type {
                 for item in value.items() {
                     let is_dimension = item.kind() == Kind::Array
                         && !matches!(**inner, Type::List(_) | Type::Text);
-                    parts.push(if is_dimension { self } else { &**inner }.for_database(item)?);
+                    parts.push(if is_dimension { self } else { inner }.for_database(item)?);
                 }
                 return Ok(format!("[{}]", parts.join(",")));
             }
