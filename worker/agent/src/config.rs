@@ -225,12 +225,27 @@ fn keys(option: KeyOption, key: Option<String>, pattern: &str) -> anyhow::Result
     Ok(Keys::Fixed(key))
 }
 
+fn field_names(
+    option: &mut Object,
+    warnings: &mut Vec<String>,
+) -> anyhow::Result<Option<Vec<String>>> {
+    let names: Option<Vec<String>> = option.take("customFieldNames")?;
+    let mut seen = std::collections::BTreeSet::new();
+    for name in names.iter().flatten().filter(|it| !seen.insert(String::clone(it))) {
+        warnings.push(format!(
+            "customFieldNames repeats {name:?}; most JSON readers keep only its last value"
+        ));
+    }
+    Ok(names)
+}
+
 fn step(option: Value, warnings: &mut Vec<String>) -> anyhow::Result<Step> {
     let mut option = Object::new(option)?;
     let step = match option.text("optionName")?.unwrap_or_default().as_str() {
         "SINGLELINE" => Step::SingleLine,
         "CSVTOJSON" => Step::Csv {
-            names: option.take("customFieldNames")?.context("CSVTOJSON needs customFieldNames")?,
+            names: field_names(&mut option, warnings)?
+                .context("CSVTOJSON needs customFieldNames")?,
             delimiter: Delimiter::new(option.text("delimiter")?.unwrap_or(",".into()), warnings),
         },
         "ADDMETADATA" => Step::Metadata {
@@ -240,7 +255,7 @@ fn step(option: Value, warnings: &mut Vec<String>) -> anyhow::Result<Step> {
         "LOGTOJSON" => Step::log(
             option.text("logFormat")?.as_deref(),
             option.text("matchPattern")?.as_deref(),
-            option.take("customFieldNames")?,
+            field_names(&mut option, warnings)?,
         )?,
         other => bail!(
             "optionName must be SINGLELINE, CSVTOJSON, LOGTOJSON or ADDMETADATA, not {other:?}"

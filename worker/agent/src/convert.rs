@@ -19,6 +19,9 @@ const ERROR: &str = concat!(
 const SYSLOG: &str =
     r"(?s)^(\w{3} +\d+ \d\d:\d\d:\d\d|\d{4}-\d\d-\d\dT\S+) (\S+) ([^\s:\[]+)(?:\[(\d+)\])?: ?(.*)";
 
+pub(crate) const UNBALANCED: &str =
+    "its quotes are unbalanced; a field with line breaks needs a multiLineStartPattern";
+
 /// One processing option.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
@@ -39,11 +42,13 @@ pub(crate) enum Step {
     },
 }
 
-/// How a row was made to have one field for each name.
+/// How a record was changed to fit its format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fit {
     Padded,
     Cut,
+    Trimmed,
+    PartlyMatched,
 }
 
 #[derive(Clone, Debug)]
@@ -120,16 +125,22 @@ impl Step {
         match self {
             Step::SingleLine => Ok((text.lines().map(str::trim).collect(), None)),
             Step::Csv { names, delimiter } => {
-                let values = fields(text, delimiter).ok_or("its quotes are unbalanced")?;
+                let (values, is_trimmed) = fields(text, delimiter).ok_or(UNBALANCED)?;
                 let fit = if values.len() < names.len() { Fit::Padded } else { Fit::Cut };
                 let padded = (0..).map(|at: usize| values.get(at).map(String::as_str));
-                Ok((object(names.iter().zip(padded)), (values.len() != names.len()).then_some(fit)))
+                let fit = if values.len() == names.len() {
+                    is_trimmed.then_some(Fit::Trimmed)
+                } else {
+                    Some(fit)
+                };
+                Ok((object(names.iter().zip(padded)), fit))
             }
             Step::Log { names, patterns } => {
                 let groups = patterns.iter().find_map(|pattern| pattern.captures(text));
                 let groups = groups.ok_or("it does not match the log format")?;
                 let value = |group| groups.get(group).map(|it| it.as_str()).filter(|it| *it != "-");
-                Ok((object(names.iter().map(|(name, group)| (name, value(*group)))), None))
+                let fit = (groups[0].trim() != text.trim()).then_some(Fit::PartlyMatched);
+                Ok((object(names.iter().map(|(name, group)| (name, value(*group)))), fit))
             }
             Step::Metadata { metadata, has_time } => {
                 let time = has_time.then(|| format!(r#""ts":"{}","#, when::show(Timestamp(now))));
@@ -151,8 +162,9 @@ fn object<'a>(members: impl Iterator<Item = (&'a String, Option<&'a str>)>) -> S
 }
 
 /// The fields of a row, without their quotes and the spaces around them. Quotes around a part of a field are text.
-fn fields(mut rest: &str, delimiter: &Delimiter) -> Option<Vec<String>> {
-    let mut fields = vec![];
+/// Also returns whether an unquoted field lost spaces.
+fn fields(mut rest: &str, delimiter: &Delimiter) -> Option<(Vec<String>, bool)> {
+    let (mut fields, mut is_trimmed) = (vec![], false);
     loop {
         let mut quoted: Option<String> = None;
         let (field, trimmed) = (rest, rest.trim_start_matches(' '));
@@ -168,9 +180,11 @@ fn fields(mut rest: &str, delimiter: &Delimiter) -> Option<Vec<String>> {
         }
         let (plain, after) = delimiter.split(rest).unzip();
         let plain = plain.unwrap_or(rest);
-        let whole = || field[..field.len() - rest.len() + plain.len()].trim().to_owned();
-        fields.push(quoted.filter(|_| plain.trim().is_empty()).unwrap_or_else(whole));
-        let Some(after) = after else { return Some(fields) };
+        let whole = &field[..field.len() - rest.len() + plain.len()];
+        let quoted = quoted.filter(|_| plain.trim().is_empty());
+        is_trimmed |= quoted.is_none() && whole.trim() != whole;
+        fields.push(quoted.unwrap_or_else(|| whole.trim().to_owned()));
+        let Some(after) = after else { return Some((fields, is_trimmed)) };
         rest = after;
     }
 }
@@ -231,7 +245,7 @@ mod tests {
             let row: Vec<_> = values.iter().map(|it| format!("\"{}\"", it.replace('"', "\"\""))).collect();
             let pattern = Delimiter::Pattern(regex(&regex_lite::escape(&delimiter)).unwrap());
             for form in [pattern, Delimiter::Text(delimiter.clone())] {
-                prop_assert_eq!(fields(&row.join(&delimiter), &form), Some(values.clone()));
+                prop_assert_eq!(fields(&row.join(&delimiter), &form), Some((values.clone(), false)));
             }
         }
 
@@ -239,7 +253,7 @@ mod tests {
         fn partly_quoted_fields_survive(
             values in prop::collection::vec(r#"("[a, ]{0,3}" ?)?é([a" ]{0,3}a)?"#, 1..5),
         ) {
-            prop_assert_eq!(fields(&values.join(","), &Delimiter::Text(",".into())), Some(values));
+            prop_assert_eq!(fields(&values.join(","), &Delimiter::Text(",".into())), Some((values, false)));
         }
 
         #[test]

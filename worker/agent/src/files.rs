@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use crate::copies::{self, Index, Tails};
-use crate::listing::{Listing, Renames};
+use crate::listing::{self, Listing, Renames};
 use crate::metrics::{self, Metrics};
 use crate::split::Splitter;
 use crate::state::{Changes, State};
@@ -21,6 +21,8 @@ use crate::{config, notice};
 const OPEN_MAX: usize = 128;
 /// How long a file without a writer is still followed after it left the pattern and last grew.
 const LINGER_MILLIS: u64 = 30_000;
+/// Files that are remembered after that, in case they return.
+const DEPARTED_MAX: usize = 1024;
 /// How long a missing file is remembered while a directory cannot be read.
 const HIDDEN_MILLIS: u64 = 24 * 3_600_000;
 /// How long newer files wait for the last record of a rotated one.
@@ -45,6 +47,8 @@ pub(crate) enum Pass {
 
 pub(crate) struct Files {
     tails: Tails,
+    departed: BTreeMap<Rank, Cursor>,
+    header_lines: usize,
     ranks: BTreeMap<Identity, Rank>,
     next: Rank,
     /// The files that may have something to read, and those whose cursors may differ from the checkpoint.
@@ -64,13 +68,16 @@ pub(crate) struct Files {
 
 impl Files {
     pub(crate) fn new(settings: &config::Flow, state: &State, metrics: Metrics, now: u64) -> Files {
-        let cursors = state.cursors.iter();
+        let (departed, cursors): (BTreeMap<Rank, Cursor>, _) =
+            state.cursors.clone().into_iter().partition(|it| it.1.has_departed);
         let tails: Tails =
-            cursors.map(|(rank, it)| (*rank, Tail::resume(it.clone(), now))).collect();
+            cursors.into_iter().map(|(rank, it)| (rank, Tail::resume(it, now))).collect();
         let copies = tails.iter().filter(|(_, it)| it.cursor.copied.is_some());
         Files {
             ranks: BTreeMap::new(),
-            next: tails.keys().next_back().map_or(0, |last| last + 1),
+            departed,
+            header_lines: settings.splitter.header_lines,
+            next: state.cursors.keys().next_back().map_or(0, |last| last + 1),
             active: BTreeSet::new(),
             touched: BTreeSet::new(),
             suspects: copies.map(|(rank, _)| (*rank, None)).collect(),
@@ -96,7 +103,15 @@ impl Files {
     /// The cursors that differ from the checkpoint. The caller must save them.
     pub(crate) fn take_changes(&mut self, state: &State) -> Changes {
         (std::mem::take(&mut self.touched).into_iter())
-            .map(|rank| (rank, self.tails.get(&rank).map(|tail| &tail.cursor)))
+            .map(|rank| {
+                (
+                    rank,
+                    self.tails
+                        .get(&rank)
+                        .map(|tail| &tail.cursor)
+                        .or_else(|| self.departed.get(&rank)),
+                )
+            })
             .filter(|(rank, cursor)| state.cursors.get(rank) != *cursor)
             .map(|(rank, cursor)| (rank, cursor.cloned()))
             .collect()
@@ -146,7 +161,11 @@ impl Files {
                 }
                 Some(_) if may_be_copying(tail, now) => return Pass::Waiting,
                 Some(_) => {
-                    tail.cursor.copied = None;
+                    if tail.cursor.copied.take().is_some() && tail.is_unread() {
+                        let what =
+                            "it looks like a copy, but its original remains, so it is sent whole";
+                        metrics::report(&self.metrics.repeated_files, &tail.path, what);
+                    }
                     self.suspects.remove(&rank);
                 }
                 None => {}
@@ -243,7 +262,7 @@ impl Files {
 
     /// Updates the paths and lengths of the known files.
     fn locate(&mut self, now: u64) {
-        let mut renames = Renames::default();
+        let (mut renames, mut rotated) = (Renames::default(), vec![]);
         for rank in Vec::from_iter(self.tails.keys().copied()) {
             let Some(tail) = self.tails.get_mut(&rank).filter(|it| !it.is_truncated) else {
                 continue;
@@ -255,6 +274,8 @@ impl Files {
                 self.observe(rank, *seen, now);
                 continue;
             }
+            let left_while_stopped =
+                (tail.changed == 0 && tail.rotated.is_none()).then(|| tail.path.clone());
             let is_wanted = tail.gone.is_none() || self.active.contains(&rank);
             if is_wanted
                 && tail.file().is_err()
@@ -265,9 +286,19 @@ impl Files {
             tail.gone.get_or_insert(now);
             if let Ok(file) = tail.file().and_then(|it| it.metadata()) {
                 tail.rotate(now);
+                rotated.extend(left_while_stopped.map(|path| (path, tail::stamp(&file).1)));
                 self.observe(rank, tail::stamp(&file), now);
             } else {
                 self.active.remove(&rank);
+            }
+        }
+        for (identity, path) in listing::later_rotations(&rotated) {
+            let mut known = self.cursors().chain(self.departed.values());
+            if !self.listing.files.contains_key(&identity)
+                && !known.any(|it| it.identity == identity)
+            {
+                let what = "it seems to have been rotated while the agent was stopped, and is not sent because the pattern does not match it";
+                metrics::report(&self.metrics.missing_files, &path, what);
             }
         }
     }
@@ -288,6 +319,7 @@ impl Files {
                     if generation(&path) > 0 {
                         tail.rotate(now);
                     }
+                    self.recall(&mut tail, now);
                     self.suspects.insert(self.next, None);
                     self.insert(self.next, tail);
                     self.next += 1;
@@ -298,6 +330,19 @@ impl Files {
                 }
                 Err(error) => self.report(&path, &error),
             }
+        }
+    }
+
+    /// Lets a file that has returned to the pattern continue where it was left.
+    fn recall(&mut self, tail: &mut Tail, now: u64) {
+        let found =
+            self.departed.extract_if(.., |_, it| it.identity == tail.cursor.identity).next();
+        let Some((rank, cursor)) = found else { return };
+        self.touched.insert(rank);
+        let old = Tail::resume(cursor, now);
+        if !tail.continues(&old.cursor) || tail.inherit(&old, old.cursor.length, now).is_err() {
+            let what = "it has returned but may have changed, so it is sent whole";
+            metrics::report(&self.metrics.repeated_files, &tail.path, what);
         }
     }
 
@@ -314,7 +359,11 @@ impl Files {
         let ended = BTreeSet::from_iter(ended.map(|(rank, it)| (Reverse(it.cursor.length), *rank)));
         let mut index = None;
         for (_, rank) in ended {
-            let Some(old) = self.tails.remove(&rank) else { continue };
+            let Some(mut old) = self.tails.remove(&rank) else { continue };
+            if old.is_truncated && self.header_lines > 0 && !old.repeats_header(self.header_lines) {
+                let what = "it was truncated and has not repeated its header so far; skipHeaderLines drops its first lines even if they are data";
+                metrics::report(&self.metrics.doubtful_headers, &old.path, what);
+            }
             if old.cursor.copied.is_some() && old.is_unread() && copies::is_hidden(&old.path) {
                 // This was a temporary file, and its original is still followed.
                 continue;
@@ -341,6 +390,16 @@ impl Files {
                 notice(format!("{name} was truncated or replaced; reading it from its start"));
                 self.lose(&old.cursor, 0, "was truncated");
             } else {
+                if !old.is_replaced
+                    && old
+                        .path
+                        .metadata()
+                        .is_ok_and(|it| it.len() > 0 && Identity::of(&it) != old.cursor.identity)
+                {
+                    old.is_replaced = true;
+                    let what = "it was replaced by a different file, which is sent whole";
+                    metrics::report(&self.metrics.repeated_files, &old.path, what);
+                }
                 self.tails.insert(rank, old);
             }
         }
@@ -365,8 +424,16 @@ impl Files {
             let is_hidden = may_be_hidden && now < since + HIDDEN_MILLIS;
             !(is_hidden || (is_lingering && tail.cursor.unread() == 0))
         });
-        for (_, tail) in Vec::from_iter(ended) {
+        for (rank, mut tail) in Vec::from_iter(ended) {
             self.lose(&tail.cursor, 0, "has disappeared");
+            // Without a handle, a deleted file cannot be told from one that was moved.
+            if tail.handle.is_none() || !tail.is_deleted() {
+                tail.cursor.has_departed = true;
+                self.departed.insert(rank, tail.cursor);
+            }
+        }
+        while self.departed.len() > DEPARTED_MAX {
+            self.touched.extend(self.departed.pop_first().map(|it| it.0));
         }
     }
 

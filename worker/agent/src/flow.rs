@@ -18,17 +18,22 @@ use tristream_cli::when;
 
 use crate::batch::{Buffer, RECORD_BYTES_MAX};
 use crate::config::{self, Position};
-use crate::convert::Fit;
+use crate::convert::{Fit, UNBALANCED};
 use crate::files::{Files, Pass};
 use crate::metrics::{self, Metrics};
 use crate::notice;
 use crate::sink::Sink;
 use crate::state::{Directory, State};
 
+/// How far after an unclosed quote a CSV row is suspected of continuing that field.
+const QUOTED_BYTES_MAX: u64 = 64 << 10;
+
 pub(crate) struct Flow {
     settings: config::Flow,
     files: Files,
     buffer: Buffer,
+    /// The part of a file that may belong to a quoted field of a skipped row.
+    quoted: Option<(PathBuf, Range<u64>)>,
     /// What the checkpoint file holds.
     state: State,
     checkpoint: PathBuf,
@@ -51,7 +56,15 @@ impl Flow {
         if is_first {
             state.save(&checkpoint, files.take_changes(&state), None)?;
         }
-        Ok(Flow { settings, files, buffer: Buffer::default(), state, checkpoint, metrics })
+        Ok(Flow {
+            settings,
+            files,
+            buffer: Buffer::default(),
+            quoted: None,
+            state,
+            checkpoint,
+            metrics,
+        })
     }
 
     /// Runs until `stop` is set or, with `once`, until everything is stored.
@@ -108,18 +121,30 @@ impl Flow {
 
     /// Moves records from the files into the buffer.
     fn fill(&mut self, now: u64, is_last: bool) -> Pass {
-        let Flow { settings, files, buffer, metrics, .. } = self;
+        let Flow { settings, files, buffer, quoted, metrics, .. } = self;
         let mut take = |mut data: Vec<u8>, path: &Path, range: Range<u64>| {
             let start = range.start;
             let report = |counter: &Counter, what: &str| {
                 metrics::report(counter, path, &format!("the record at byte {start} {what}"));
             };
+            let is_quoted = quoted.as_ref().is_some_and(|it| it.0 == path && it.1.contains(&start));
+            if is_quoted && data.iter().fold(false, |is_odd, it| is_odd ^ (*it == b'"')) {
+                *quoted = None;
+                report(
+                    &metrics.skipped_records,
+                    "is skipped: it ends a quoted field of a skipped row",
+                );
+                return true;
+            }
             let (mut is_repaired, mut fit) = (false, None);
             for step in &settings.steps {
                 is_repaired |= std::str::from_utf8(&data).is_err();
                 match step.apply(&String::from_utf8_lossy(&data), now) {
                     Ok((text, fitted)) => (data, fit) = (text.into_bytes(), fit.or(fitted)),
                     Err(why) => {
+                        if why == UNBALANCED {
+                            *quoted = Some((path.into(), range.end..range.end + QUOTED_BYTES_MAX));
+                        }
                         report(&metrics.skipped_records, &format!("is skipped: {why}"));
                         return true;
                     }
@@ -133,12 +158,22 @@ impl Flow {
             if is_taken && is_repaired {
                 report(&metrics.repaired_records, "is not UTF-8; the invalid bytes are replaced");
             }
+            if is_taken && is_quoted {
+                report(&metrics.doubtful_rows, "may be part of a quoted field of a skipped row");
+            }
             match fit.filter(|_| is_taken) {
                 Some(Fit::Padded) => {
                     report(&metrics.padded_rows, "has too few fields; the missing ones are null");
                 }
                 Some(Fit::Cut) => {
                     report(&metrics.cut_rows, "has too many fields; the last ones are dropped");
+                }
+                Some(Fit::Trimmed) => {
+                    report(&metrics.trimmed_rows, "has spaces around a field, which are removed");
+                }
+                Some(Fit::PartlyMatched) => {
+                    let what = "matches the log format only in part; the rest is dropped";
+                    report(&metrics.partly_matched_records, what);
                 }
                 None => {}
             }
@@ -168,12 +203,26 @@ impl Flow {
     async fn send(&mut self, sink: &Sink, once: bool) -> anyhow::Result<()> {
         let Some(batch) = &self.state.pending else { return Ok(()) };
         let mut sending = Box::pin(sink.store(batch, once, &self.metrics));
-        loop {
+        let era = loop {
             tokio::select! {
                 biased;
-                sent = &mut sending => return sent,
+                sent = &mut sending => break sent?,
                 () = sleep(self.settings.poll) => self.files.scan(false, when::now().0),
             }
+        };
+        drop(sending);
+        self.note_era(era);
+        Ok(())
+    }
+
+    fn note_era(&mut self, era: Option<u64>) {
+        if era.is_some_and(|it| self.state.enter(it)) {
+            self.metrics.stream_restores.inc();
+            let (name, checkpoint) = (self.settings.name(), self.checkpoint.display());
+            notice(format!(
+                "{name}: the stream was restored or replaced, so lines sent after its backup may be missing. \
+                 To send all files again, stop the agent, delete {checkpoint}, and read them from their start"
+            ));
         }
     }
 }

@@ -32,6 +32,9 @@ const LIMITS: Limits = Limits::new(Duration::from_secs(60), 1 << 20);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
+/// A restore lets the IDs of new shards begin at the next multiple of this number.
+const SHARDS_PER_ERA: u64 = 1_000_000;
+
 pub(crate) enum Sink {
     Native { client: Client, endpoints: Endpoints, stream: StreamName },
     Http(Http),
@@ -83,15 +86,15 @@ impl Sink {
         Ok(Sink::Http(Http { url, destination: destination.clone(), key, token, region }))
     }
 
-    /// Returns when the batch is stored. It retries forever, except after a lasting failure if `may_fail`.
+    /// Stores the batch, and returns the [`era_of`] its shards. It retries forever, except after a lasting failure if `may_fail`.
     pub(crate) async fn store(
         &self,
         batch: &Batch,
         may_fail: bool,
         metrics: &Metrics,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Option<u64>> {
         let (mut unsent, mut failures) = (records(batch)?, 0_u32);
-        loop {
+        let era = loop {
             let attempt = match self {
                 Sink::Native { client, endpoints, stream } => {
                     put(client, stream, &mut unsent).await.map_err(|error| {
@@ -103,7 +106,7 @@ impl Sink {
                 Sink::Http(http) => http.call(batch).await,
             };
             let error = match attempt {
-                Ok(()) => break,
+                Ok(era) => break era,
                 Err(Failure::Lasting(error)) if may_fail => return Err(error),
                 Err(Failure::Lasting(error) | Failure::Passing(error)) => error,
             };
@@ -113,14 +116,19 @@ impl Sink {
             }
             tokio::time::sleep(PAUSE_MAX.min(PAUSE_MIN * (1 << failures.min(8)))).await;
             failures += 1;
-        }
+        };
         if failures > 0 {
             notice("sending works again");
         }
         metrics.sent_records.inc_by(batch.entries.len() as u64);
         metrics.sent_bytes.inc_by(batch.entries.iter().map(|it| it.data.len() as u64).sum());
-        Ok(())
+        Ok(era)
     }
+}
+
+/// The number of restores that a shard's ID shows.
+pub(crate) fn era_of(shard: &str) -> Option<u64> {
+    Some(shard.strip_prefix("shardId-")?.parse::<u64>().ok()? / SHARDS_PER_ERA)
 }
 
 fn records(batch: &Batch) -> anyhow::Result<Vec<Record>> {
@@ -136,7 +144,12 @@ fn records(batch: &Batch) -> anyhow::Result<Vec<Record>> {
 }
 
 /// Stores records and removes them from `unsent`, until one fails.
-async fn put(client: &Client, stream: &StreamName, unsent: &mut Vec<Record>) -> Result<(), Error> {
+async fn put(
+    client: &Client,
+    stream: &StreamName,
+    unsent: &mut Vec<Record>,
+) -> Result<Option<u64>, Error> {
+    let mut era = None;
     while !unsent.is_empty() {
         // More would take two requests to a shard, and the client sends the second even if the first has failed.
         let mut bytes = BATCH_OVERHEAD_BYTES_MAX;
@@ -146,18 +159,19 @@ async fn put(client: &Client, stream: &StreamName, unsent: &mut Vec<Record>) -> 
         };
         let count = unsent.iter().take_while(fits).count().max(1);
         let outcomes = client.put_batch(stream, unsent[..count].to_vec()).await;
+        era = outcomes.iter().flatten().next().and_then(|it| era_of(&it.shard.to_string()));
         let mut stored = outcomes.iter().map(Result::is_ok);
         unsent.retain(|_| stored.next() != Some(true));
         if let Some(error) = outcomes.into_iter().find_map(Result::err) {
             return Err(error);
         }
     }
-    Ok(())
+    Ok(era)
 }
 
 impl Http {
     /// Sends the whole batch. The cluster recognizes the call by its id and body, and stores only what is missing.
-    async fn call(&self, batch: &Batch) -> Result<(), Failure> {
+    async fn call(&self, batch: &Batch) -> Result<Option<u64>, Failure> {
         let (parts, body) = self.request(batch).map_err(Failure::Lasting)?.into_parts();
         let response =
             fetch(parts, body, LIMITS).await.map_err(|it| Failure::Passing(it.into()))?;
@@ -178,7 +192,8 @@ impl Http {
         let Some(results) = results.filter(|it| it.len() == batch.entries.len()) else {
             return Err(Failure::Lasting(anyhow!("{url} did not return a result for each record")));
         };
-        results.iter().find(|it| !text(&it["ErrorCode"]).is_empty()).map_or(Ok(()), |failed| {
+        let era = results.first().and_then(|it| era_of(it["ShardId"].as_str()?));
+        results.iter().find(|it| !text(&it["ErrorCode"]).is_empty()).map_or(Ok(era), |failed| {
             let (code, message) = (text(&failed["ErrorCode"]), text(&failed["ErrorMessage"]));
             Err(Failure::Passing(anyhow!("{url} refused a record: {code} {message}")))
         })

@@ -72,6 +72,8 @@ pub(crate) struct State {
     pub(crate) pending: Option<Batch>,
     /// The time of the first start, in milliseconds. After release 0.7.0, that of its last checkpoint.
     pub(crate) since: u64,
+    /// The number of restores that the stream last showed.
+    era: Option<u64>,
     /// The bytes of the updates in the file; `None` if nothing can be appended to it.
     appended: Option<usize>,
 }
@@ -85,6 +87,7 @@ struct Snapshot<C, B> {
     pending: Option<B>,
     ranks: Option<Vec<Rank>>,
     since: Option<u64>,
+    era: Option<u64>,
 }
 
 impl State {
@@ -92,7 +95,14 @@ impl State {
         let mut last = Id::default();
         let read = File::open("/dev/urandom").and_then(|mut it| it.read_exact(&mut last));
         read.context("cannot read /dev/urandom")?;
-        Ok(State { last, cursors: BTreeMap::new(), pending: None, since: now, appended: None })
+        Ok(State {
+            last,
+            cursors: BTreeMap::new(),
+            pending: None,
+            since: now,
+            era: None,
+            appended: None,
+        })
     }
 
     pub(crate) fn load(path: &Path) -> anyhow::Result<Option<State>> {
@@ -110,7 +120,7 @@ impl State {
         let corrupt =
             || format!("{name} is corrupt; without it, the flow starts over and may repeat lines");
         let mut values = serde_json::Deserializer::from_slice(&bytes).into_iter();
-        let Snapshot::<Cursor, Batch> { version, last, cursors, pending, ranks, since } =
+        let Snapshot::<Cursor, Batch> { version, last, cursors, pending, ranks, since, era } =
             values.next().with_context(corrupt)?.with_context(corrupt)?;
         ensure!(version == VERSION, "{name} was written by another version of the agent");
         let mut rest = &bytes[values.byte_offset()..];
@@ -120,6 +130,7 @@ impl State {
             cursors: ranks.into_iter().zip(cursors).collect(),
             pending,
             since: since.unwrap_or(tail::stamp(&file).1 / 1_000_000),
+            era,
             appended: since.map(|_| rest.len()),
         };
         while !rest.is_empty() {
@@ -163,6 +174,15 @@ impl State {
         }
     }
 
+    /// Notes the era for the next save, and returns whether it differs from a known one.
+    pub(crate) fn enter(&mut self, era: u64) -> bool {
+        if self.era == Some(era) {
+            return false;
+        }
+        self.appended = None;
+        self.era.replace(era).is_some()
+    }
+
     /// Replaces the file by a snapshot, unless it is one.
     pub(crate) fn compact(&mut self, path: &Path) -> anyhow::Result<()> {
         if self.appended == Some(0) {
@@ -175,6 +195,7 @@ impl State {
             pending: self.pending.as_ref(),
             ranks: Some(self.cursors.keys().copied().collect()),
             since: Some(self.since),
+            era: self.era,
         })?;
         let draft = path.with_extension("checkpoint-new");
         durable::write_via(&draft, path, &content, 0o600, |from, to| fs::rename(from, to))

@@ -80,6 +80,9 @@ pub(crate) struct Cursor {
     has_grown: bool,
     #[serde(default)]
     is_rotated: bool,
+    /// The file is no longer followed, and is remembered in case it returns.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_departed: bool,
 }
 
 impl Cursor {
@@ -138,6 +141,8 @@ pub(crate) struct Tail {
     pub(crate) rotated: Option<u64>,
     pub(crate) gone: Option<u64>,
     pub(crate) is_truncated: bool,
+    /// It has been reported that another file took its name.
+    pub(crate) is_replaced: bool,
     /// The stamp for which the cursor was last checked.
     checked: Option<Stamp>,
     /// What is left cannot be taken before its last line is finished.
@@ -166,6 +171,7 @@ impl Tail {
             rotated: cursor.is_rotated.then_some(now),
             gone: None,
             is_truncated: false,
+            is_replaced: false,
             checked: None,
             is_unfinished: false,
             writer: None,
@@ -180,7 +186,8 @@ impl Tail {
         at_end: bool,
         now: u64,
     ) -> io::Result<Tail> {
-        let (file, length) = (open(path, identity)?, seen.0);
+        let file = open(path, identity)?;
+        let length = written(&file, 0..seen.0)?;
         let place = match at_end.then(|| detect(&file, length, false)).transpose()? {
             Some(Ok((encoding, mark))) => Place::end(length, encoding, mark),
             _ => Place::default(),
@@ -197,6 +204,7 @@ impl Tail {
             copied: None,
             has_grown: false,
             is_rotated: false,
+            has_departed: false,
         };
         if file.metadata()?.len() < length {
             return Err(io::ErrorKind::NotFound.into());
@@ -227,6 +235,22 @@ impl Tail {
             || self.file().and_then(|it| read(&it, 0..bytes)).is_ok_and(has_two)
     }
 
+    /// Whether a truncated file begins with the same lines again, as far as they are known.
+    pub(crate) fn repeats_header(&self, lines: usize) -> bool {
+        let header = self.cursor.head.split_inclusive(|it| *it == b'\n').take(lines);
+        let header = Vec::from_iter(header).concat();
+        self.file().and_then(|it| read(&it, 0..header.len() as u64)).is_ok_and(|it| it == header)
+    }
+
+    /// Whether this is the file of an earlier cursor. Without a time of creation, its inode may have been reused.
+    pub(crate) fn continues(&self, earlier: &Cursor) -> bool {
+        self.file().is_ok_and(|file| {
+            let is_dated = file.metadata().and_then(|it| it.created()).is_ok();
+            earlier.is_in(&file).unwrap_or(false)
+                && (is_dated || self.has_two_lines_within(earlier.length))
+        })
+    }
+
     /// Notes the present path of the file. A second name is not a rotation.
     pub(crate) fn move_to(&mut self, path: &Path, now: u64) {
         if self.path != path {
@@ -244,10 +268,15 @@ impl Tail {
 
     /// Notes that the file has grown or was truncated. Returns whether its stamp is new.
     pub(crate) fn observe(&mut self, seen: Stamp, now: u64) -> io::Result<bool> {
-        if self.checked == Some(seen) {
+        let known = self.cursor.length;
+        // A write to mapped memory need not change the stamp.
+        if self.checked == Some(seen)
+            && (seen.0 <= known || read(&*self.file()?, known..known + 1)? == [0])
+        {
             return Ok(false);
         }
-        let (file, length) = (self.file()?, seen.0.max(self.cursor.length));
+        let file = self.file()?;
+        let length = written(&file, known..seen.0.max(known))?;
         let (head, end) = (read(&file, 0..length.min(HEAD_BYTES))?, before(&file, length)?);
         if !self.cursor.is_in(&file)? || file.metadata()?.len() < length {
             self.is_truncated = true;
@@ -346,8 +375,9 @@ impl Tail {
             let is_ended = offset == length || bytes.ends_with(encoding.newline());
             // A writer may have added its last bytes and closed the file since it was observed.
             let is_final = is_all
-                && (if is_ended { self.is_quiet(time) } else { self.is_finished(patience, time) })
-                && file.metadata()?.len() == length;
+                && (!is_ended || self.is_quiet(time))
+                && ((is_ended && patience.wait.is_none()) || self.is_finished(patience, time))
+                && written(&file, length..file.metadata()?.len())? == length;
             let at = |offset: u64| ((offset - start) as usize).min(bytes.len());
             let mut place = self.cursor.place;
             place.offset = offset.max(mark.min(length));
@@ -391,6 +421,24 @@ fn detect(file: &File, length: u64, was_text: bool) -> io::Result<split::Detecte
     }
     let end = read(file, length.saturating_sub(DETECT_BYTES)..length)?;
     Ok(split::detect(&head, split::ends_in_text(&head) || split::ends_in_text(&end)))
+}
+
+/// The end of a range without the NUL bytes that pad a preallocated file. In UTF-16, they may belong to a character.
+fn written(file: &File, Range { start, mut end }: Range<u64>) -> io::Result<u64> {
+    if end <= start
+        || read(file, end - 1..end)? != [0]
+        || matches!(read(file, 0..2)?[..], [0xff, 0xfe] | [0xfe, 0xff])
+    {
+        return Ok(end);
+    }
+    while end > start {
+        let from = end.saturating_sub(WINDOW_BYTES_MIN).max(start);
+        if let Some(last) = read(file, from..end)?.iter().rposition(|it| *it != 0) {
+            return Ok(from + last as u64 + 1);
+        }
+        end = from;
+    }
+    Ok(end)
 }
 
 pub(crate) fn stamp(file: &Metadata) -> Stamp {

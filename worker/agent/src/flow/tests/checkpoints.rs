@@ -59,3 +59,15 @@ fn only_the_last_update_may_be_torn_and_updates_do_not_pile_up() {
     fs::write(&path, [&whole[..synced - 1], &whole[synced..]].concat()).unwrap();
     assert!(State::load(&path).unwrap_err().to_string().contains("corrupt"));
 }
+
+#[test]
+fn a_restore_of_the_stream_is_reported_once() {
+    let mut world = World::new("log");
+    for (shard, count) in [(0, 0), (7, 0), (1_000_000, 1), (1_000_001, 0)] {
+        let mut flow = world.start();
+        flow.note_era(crate::sink::era_of(&format!("shardId-{shard:012}")));
+        assert_eq!(flow.metrics.stream_restores.get(), count);
+        world.append("log", "a\n");
+        world.drain(&mut flow, 0);
+    }
+}

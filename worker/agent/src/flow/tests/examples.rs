@@ -151,6 +151,100 @@ fn text_after_an_odd_beginning_is_sent() {
     }
 }
 
+/// A flow that has read `text` from the file `log`.
+fn after_reading(pattern: &str, settings: Value, text: &str) -> (World, Flow) {
+    let mut world = World::with(pattern, settings);
+    world.append("log", text);
+    let mut flow = world.start();
+    world.drain(&mut flow, 0);
+    (world, flow)
+}
+
+#[test]
+fn a_file_that_returns_to_the_pattern_is_continued() {
+    let (mut world, mut flow) = after_reading("log", json!({}), "a\nb\n");
+    for restarts in [false, true] {
+        fs::rename(world.path("log"), world.path("away")).unwrap();
+        assert!([0, HOUR].map(|it| world.drain(&mut flow, it)).concat().is_empty());
+        assert_eq!(flow.files.cursors().count(), 0);
+        if restarts {
+            flow = world.start();
+        }
+        fs::rename(world.path("away"), world.path("log")).unwrap();
+        world.append("log", "c\n");
+        assert_eq!(world.drain(&mut flow, 0), ["c"]);
+    }
+}
+
+#[test]
+fn a_header_that_is_not_repeated_after_a_truncation_is_reported() {
+    for (text, count) in [("h\n3\n", 0), ("2\n3\n", 1)] {
+        let (mut world, mut flow) = after_reading("log*", json!({"skipHeaderLines": 1}), "h\n1\n");
+        world.rotate(true);
+        world.append("log", text);
+        assert_eq!(world.drain(&mut flow, HOUR), ["3"]);
+        assert_eq!(flow.metrics.doubtful_headers.get(), count);
+    }
+}
+
+#[test]
+fn the_wait_also_applies_to_a_record_of_many_lines() {
+    let settings = json!({"multiLineStartPattern": "^S", "unfinishedLineWaitMillis": 60_000});
+    let (mut world, mut flow) = after_reading("log", settings, "S1\n a\n");
+    assert!(world.drain(&mut flow, 8_000).is_empty());
+    world.append("log", " b\nS2\n");
+    assert_eq!([0, 60_000].map(|it| world.drain(&mut flow, it)), [["S1\n a\n b"], ["S2"]]);
+}
+
+#[test]
+fn a_preallocated_file_is_read_up_to_its_padding() {
+    let (mut world, mut flow) = after_reading("log", json!({}), &"\0".repeat(100_000));
+    let mut file = File::options().write(true).open(world.path("log")).unwrap();
+    let time = file.metadata().unwrap().modified().unwrap();
+    for (text, line) in [("a\n", "a"), ("b\nhal", "b"), ("f\n", "half")] {
+        file.write_all(text.as_bytes()).unwrap();
+        file.set_modified(time).unwrap();
+        assert_eq!(world.drain(&mut flow, 0), [line]);
+    }
+    file.set_len(9).unwrap();
+    assert!(world.drain(&mut flow, HOUR).is_empty());
+}
+
+#[test]
+fn a_file_that_passed_through_the_pattern_while_the_agent_was_stopped_is_reported() {
+    let (mut world, _) = after_reading("log", json!({}), "a\n");
+    world.append("log.1", "older\n");
+    for line in ["b\n", "c\n"] {
+        world.append("log", line);
+        world.rotate(false);
+    }
+    world.append("log", "d\n");
+    let mut flow = world.start();
+    assert_eq!(world.drain(&mut flow, HOUR), ["b", "d"]);
+    assert_eq!(flow.metrics.missing_files.get(), 1);
+}
+
+#[test]
+fn a_copy_or_replacement_that_is_sent_whole_is_reported() {
+    for (name, line) in [("log.1", "a"), ("log", "b")] {
+        let (mut world, mut flow) = after_reading("log*", json!({}), "a\nb\n");
+        world.append("tmp", format!("{line}\n"));
+        fs::rename(world.path("tmp"), world.path(name)).unwrap();
+        assert_eq!([0, 8_000].map(|it| world.drain(&mut flow, it)).concat(), [line]);
+        assert_eq!(flow.metrics.repeated_files.get(), 1);
+    }
+}
+
+#[test]
+fn a_short_copy_that_was_never_compared_with_its_original_is_continued() {
+    let (mut world, mut flow) = after_reading("log*", json!({}), "a\nb\n");
+    world.append("log", "c\nlost\n");
+    flow.files.scan(false, world.now);
+    world.append("log.1", "a\nb\nc\n");
+    File::create(world.path("log")).unwrap();
+    assert_eq!(world.drain(&mut flow, HOUR), ["c"]);
+}
+
 /// The bytes that this thread has written, the reads that it has made, and the files that the flow has checked.
 fn costs(flow: Option<&Flow>) -> [u64; 3] {
     let text = fs::read_to_string("/proc/thread-self/io").unwrap();

@@ -94,3 +94,27 @@ fn comments_and_unknown_keys_are_accepted() {
     ];
     assert_eq!(config.warnings, warnings);
 }
+
+#[test]
+fn text_outside_the_log_format_is_counted() {
+    let (pattern, names) = (r"(\w+) (\d+)", ["a", "b"]);
+    let option =
+        json!({"optionName": "LOGTOJSON", "matchPattern": pattern, "customFieldNames": names});
+    let (_, summary) = convert(&option, "price 19.99\nprice 19\nthe price 19");
+    assert_eq!(summary, "records sent: 0, records partly matched: 2");
+}
+
+#[test]
+fn trimmed_fields_and_quoted_line_breaks_are_counted() {
+    let (records, summary) = convert(&csv(","), "1,\"x\nm,n\ny,z\"\n\" a \", b ");
+    assert_eq!(records, json!([{"a": "m", "b": "n"}, {"a": " a ", "b": "b"}]));
+    assert_eq!(summary, "records sent: 0, records skipped: 2, rows trimmed: 1, rows in doubt: 1");
+}
+
+#[test]
+fn a_repeated_field_name_gets_a_warning() {
+    let text = r#"{"flows": [{"filePattern": "/a", "kinesisStream": "s", "dataProcessingOptions":
+        [{"optionName": "CSVTOJSON", "customFieldNames": ["a", "b", "a"]}]}]}"#;
+    let config = config::Config::parse(text, Path::new("/here")).unwrap();
+    assert!(config.warnings.concat().contains(r#"repeats "a""#));
+}
