@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness import numbered, run, section, to_database, wait
+from harness import LOGS, numbered, run, section, to_database, wait
 
 pytestmark = pytest.mark.servers
 
@@ -47,6 +47,27 @@ TABLES = {
         [{"t": "Feb 7, 2017 1:00 PM"}, {"t": "Feb 7, 2017 1:00 PST"}],
         ["2017-02-07 13:00:00"],
     ),
+    "zones": (
+        "t timestamptz",
+        CSV,
+        [
+            "Tue Feb 07 10:00:00 +0200 2017",
+            "Tue Feb 07 10:00:00 GMT+02:00 2017",
+            *(f"2017-02-07 10:00:00 {it}" for it in ("Europe/Berlin", "UTC+02:00", "GMT+2", "IST")),
+            "2017-02-07T10:30.5",
+            "01-02-03",
+        ],
+        ["2017-02-07 08:00:00+00", "2017-02-07 09:00:00+00"],
+    ),
+    "clocks": ("t timetz", CSV, ["10:00+02", "10:00 GMT+2", "10:30.5"], ["10:00:00+02"]),
+    "amounts": ("m money", {}, [{"m": it} for it in ("", "1,50", "-$1,234.5")], ["-$1,234.50"]),
+    "oids": ("o oid", CSV, ["-1", "4294967295"], ["4294967295"]),
+    "spans": (
+        "i interval",
+        CSV,
+        ["1.01 years", "1.5 microseconds", "1.5 years", "PT1M0.5S"],
+        ["1 year 6 mons", "00:01:00.5"],
+    ),
 }
 # The body of a trigger, what it is for, and whether its failure is the record's fault.
 TRIGGERS = {
@@ -61,12 +82,13 @@ TRIGGERS = {
 def db(c, postgresql):
     (port,) = postgresql.sql("SHOW port")
     url = f"postgres://tristream@127.0.0.1:{port}/postgres"
+    postgresql.sql("ALTER ROLE tristream SET TimeZone = 'UTC'")
     postgresql.sql("CREATE DOMAIN cents numeric(9, 2); CREATE TYPE priced AS (c cents)")
     postgresql.sql("CREATE SEQUENCE few MAXVALUE 2; CREATE TABLE plain (n int)")
     postgresql.sql("ALTER TABLE plain ADD later int DEFAULT 1")
     hasty = f"{url}?options=-cstatement_timeout%3D500"
     c.allow(
-        section("databases.own", connection=url, tables=[*TABLES, *TRIGGERS]),
+        section("databases.own", connection=url, tables=[*TABLES, *TRIGGERS, "sieve"]),
         section("databases.hasty", connection=hasty, tables=["slow"]),
     )
     return SimpleNamespace(sql=postgresql.sql, port=int(port))
@@ -126,6 +148,18 @@ def test_only_a_record_at_fault_is_set_aside(c, db, loads):
     db.sql(";".join(f"DROP TRIGGER own ON {table}" for table in TRIGGERS))
     for table, count in expected.items():
         c.counts(f"firehose.own-{table}", delivered=3 - count)
+
+
+def test_rows_that_a_trigger_drops_are_logged(c, db):
+    db.sql("""
+        CREATE TABLE sieve (n int);
+        CREATE FUNCTION sieve() RETURNS trigger LANGUAGE plpgsql
+            AS $$ BEGIN IF NEW.n = 1 THEN RETURN NULL; END IF; RETURN NEW; END $$;
+        CREATE TRIGGER own BEFORE INSERT ON sieve FOR EACH ROW EXECUTE FUNCTION sieve()""")
+    assert load(c, "sieve", numbered(3))()["delivered"] == 3
+    assert db.sql("SELECT n FROM sieve") == ["0", "2"]
+    warning = b"sieve dropped or redirected 1 of the rows"
+    assert any(warning in log.read_bytes() for log in set(LOGS) if log.exists())
 
 
 def test_a_statement_that_times_out_is_halved(c, db):

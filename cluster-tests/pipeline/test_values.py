@@ -127,6 +127,7 @@ def test_generated_values_in_sql(c, types):
 
 
 DOUBLES = [random.Random(seed).random() * 1000 for seed in range(400)]
+ZONES, INSTANTS = ["Europe/Berlin", "BST", "PST", "IST"], ["2017-02-07 09:00:00+00", *[None] * 3]
 
 
 @pytest.mark.parametrize(
@@ -153,6 +154,10 @@ def test_parquet_keeps(c, field, values, expected):
         ("bytes", "UTINYINT[]", [[255], [256]], [[255], None]),
         ("struct", "STRUCT(a INT, b TEXT)", [{"a": 1}, {"a": 1.5}], [{"a": 1, "b": None}, None]),
         ("map", "MAP(TEXT, INT)", [{"a": 1}, {"a": 1.5}], [{"a": 1}, None]),
+        ("zones", "TIMESTAMPTZ", [f"2017-02-07 10:00:00 {it}" for it in ZONES], INSTANTS),
+        ("century", "TIMESTAMPTZ", ["17-02-07", "07/Feb/17:10:00:00 +0200"], [None, None]),
+        ("spans", "INTERVAL", ["1.5 hours", "1.01 years", "1.5 us"], ["01:30:00", None, None]),
+        ("reals", "FLOAT", ["NaN", "-inf"], ["NaN", "-Infinity"]),
     ],
 )
 def test_sql_keeps(c, name, kind, values, expected):
@@ -160,6 +165,13 @@ def test_sql_keeps(c, name, kind, values, expected):
     rows = query(c, f"sql-{name}", "SELECT v, _data FROM records", *[f"v {kind}"] if kind else [])
     assert [row["v"] for row in rows] == expected
     assert all((row["v"] is None) != (row["_data"] is None) for row in rows)
+
+
+def test_sql_keeps_a_record_with_keys_that_a_struct_lacks(c):
+    fill(c, "strays", [{"v": [it]} for it in ({"x": 1}, {"x": 1, "y": 2}, {"X": 1})])
+    text = "SELECT v[1].x, _data IS NOT NULL FROM records"
+    rows = query(c, "strays", text, "v STRUCT(x INT)[]")
+    assert [tuple(row.values()) for row in rows] == [(1, False), (1, True), (None, True)]
 
 
 def test_sql_reads_several_lines_in_a_record(c):

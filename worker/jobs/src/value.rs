@@ -41,8 +41,14 @@ pub enum Type {
     ZonedTimestamp(u8),
     /// A time of day without a zone, with this many digits after the second.
     Time(u8),
-    /// Another type that keeps this many digits after the point, such as an interval or money.
+    /// Another type that keeps this many digits after the point, such as a time of day with a zone.
     Fraction(u8),
+    /// An interval with this many digits after the second.
+    Interval(u8),
+    /// An amount with two decimal places.
+    Money,
+    /// An unsigned integer with this many bits, from 1 to 127.
+    Unsigned(u8),
     /// JSON that keeps all digits.
     Json,
     /// JSON that keeps integers, and stores other numbers as doubles.
@@ -93,6 +99,9 @@ pub enum Misfit {
     /// A number such as 20170207 is meant for a timestamp.
     #[error("it could be a calendar date or a time since 1970")]
     Ambiguous,
+    /// A year lacks its century, or a fraction may be of a minute or of a second.
+    #[error("it has no single meaning without a four-digit year and a time as HH:MM:SS")]
+    Abbreviated,
     /// A string is not Unicode.
     #[error("it has half a surrogate pair, which UTF-8 cannot represent")]
     Surrogate,
@@ -179,7 +188,12 @@ impl Type {
             Type::Decimal(precision, scale) => {
                 number(text).and_then(|it| it.decimal(precision, scale))
             }
-            Type::Fraction(digits) => number(text).and_then(|it| it.decimal(39, digits.into())),
+            Type::Unsigned(bits) => integer(text, bits.saturating_add(1))
+                .and_then(|it| if it < 0 { Err(Misfit::Range) } else { Ok(it.to_string()) }),
+            Type::Money => money(text),
+            Type::Fraction(digits) | Type::Interval(digits) => {
+                number(text).and_then(|it| it.decimal(39, digits.into()))
+            }
             Type::Float => real::<f32>(text).map(|it| format!("{it:e}")),
             Type::Double => real::<f64>(text).map(|it| format!("{it:e}")),
             Type::Date => date(text).and_then(|it| show(it, "%F")),
@@ -207,7 +221,11 @@ impl Type {
         match *self {
             Type::Struct(_) => Ok(()),
             Type::Decimal(..) if lower == "nan" => Ok(()),
-            Type::Fraction(digits) => time::check_fraction(text, digits),
+            _ if has_fraction_of_minute(text) => Err(Misfit::Abbreviated),
+            Type::Interval(digits) => check_interval(&lower, digits),
+            Type::Date | Type::Timestamp(_) | Type::ZonedTimestamp(_) if lacks_century(text) => {
+                Err(Misfit::Abbreviated)
+            }
             _ if ["now", "today", "tomorrow", "yesterday"].iter().any(|it| lower.contains(it)) => {
                 Err(Misfit::Form)
             }
@@ -215,11 +233,17 @@ impl Type {
             Type::Date if !clock.trim_matches(['0', ':', '.']).is_empty() => Err(Misfit::TimeOfDay),
             Type::Date => time::check_no_zone(text),
             // The date before a time of day would be dropped.
-            Type::Time(_) if !text.trim_start_matches('T').starts_with(clock) => Err(Misfit::Form),
+            Type::Time(_) | Type::Fraction(_)
+                if !text.trim_start_matches('T').starts_with(clock) =>
+            {
+                Err(Misfit::Form)
+            }
             Type::Timestamp(digits) | Type::Time(digits) => {
                 time::check_no_zone(text).and(time::check_fraction(text, digits))
             }
-            Type::ZonedTimestamp(digits) => time::check_fraction(text, digits),
+            Type::ZonedTimestamp(digits) | Type::Fraction(digits) => {
+                time::check_fraction(text, digits).and(check_zone(&lower))
+            }
             _ => Err(Misfit::Form),
         }
     }
@@ -257,15 +281,90 @@ fn integer(text: &str, bits: u8) -> Result<i128, Misfit> {
     if matches!(whole >> (bits.clamp(1, 128) - 1), -1 | 0) { Ok(whole) } else { Err(Misfit::Range) }
 }
 
+/// Reads a number, or an amount such as `-$1,234.50`.
+fn money(text: &str) -> Result<String, Misfit> {
+    let (sign, rest) = text.split_at(usize::from(text.starts_with('-')));
+    let rest = rest.strip_prefix('$').unwrap_or(rest);
+    let (whole, fraction) = rest.split_at(rest.find('.').unwrap_or(rest.len()));
+    // Without a dollar sign or a point, the comma in 1,500 may be a decimal comma.
+    let is_grouped = text.contains(['$', '.']) && whole.split(',').skip(1).all(|it| it.len() == 3);
+    let whole = if is_grouped { whole.replace(',', "") } else { whole.to_owned() };
+    number(&format!("{sign}{whole}{fraction}"))?.decimal(39, 2)
+}
+
+/// Refuses an interval, in lower case, with a part that is no whole number of months or ticks.
+fn check_interval(mut text: &str, digits: u8) -> Result<(), Misfit> {
+    let is_numeric = |it: char| it == '.' || it.is_ascii_digit();
+    let per_second = 10_i128.pow(digits.min(9).into());
+    while let Some(start) = text.find(is_numeric) {
+        let rest = text[start..].trim_start_matches(is_numeric);
+        let millionths = number(&text[start..text.len() - rest.len()])?.scaled(6)?;
+        let unit = rest.trim_start().split(|it: char| !it.is_alphabetic()).next();
+        let (times, over) = match unit.unwrap_or_default().trim_end_matches('s') {
+            "e" => return Err(Misfit::Form),
+            it if it.starts_with('u') || it.starts_with("micro") => (per_second, 1_000_000),
+            it if unit == Some("ms") || it.starts_with("mse") || it.starts_with("millis") => {
+                (per_second, 1_000)
+            }
+            "" | "sec" | "second" | "ago" => (per_second, 1),
+            "min" | "minute" => (per_second * 60, 1),
+            "h" | "hr" | "hour" => (per_second * 3_600, 1),
+            "d" | "day" => (per_second * 86_400, 1),
+            "y" | "yr" | "year" => (12, 1),
+            _ => (1, 1),
+        };
+        if millionths.checked_mul(times).ok_or(Misfit::Range)? % (over * 1_000_000) != 0 {
+            return Err(Misfit::Rounded);
+        }
+        text = rest;
+    }
+    Ok(())
+}
+
+/// Accepts only UTC, an offset right after the clock, or a region such as `europe/berlin`. Databases disagree on
+/// abbreviations, and read `gmt+2` as west of Greenwich.
+fn check_zone(lower: &str) -> Result<(), Misfit> {
+    let is_clock = |it: char| it.is_ascii_digit() || matches!(it, ':' | '.');
+    let is_region = |word: &str| word.contains('/') && !word.contains(is_clock);
+    let text = Vec::from_iter(lower.split(' ').filter(|it| !is_region(it))).join(" ");
+    let Some((day, rest)) = text.split_once(':') else { return time::check_no_zone(&text) };
+    let rest = rest.trim_start_matches(|it| is_clock(it) || it == ' ');
+    let rest = rest.trim_start_matches("am").trim_start_matches("pm").trim_start();
+    let rest = rest.strip_prefix(['+', '-']).map_or(rest, |it| it.trim_start_matches(is_clock));
+    time::check_no_zone(&format!("{day}:{rest}"))
+}
+
+/// PostgreSQL reads `10:30.5` as minutes and seconds, and ISO 8601 as hours and minutes.
+fn has_fraction_of_minute(text: &str) -> bool {
+    text.split(|it: char| !it.is_ascii_digit() && !matches!(it, ':' | '.'))
+        .filter_map(|it| it.split_once(':'))
+        .any(|(_, rest)| rest.contains('.') && !rest.contains(':'))
+}
+
+/// Whether a date has digits, but no full year outside its clock and offset.
+fn lacks_century(text: &str) -> bool {
+    let words = text.split(' ').filter(|it| !it.starts_with(['+', '-']));
+    let days = words.filter_map(|it| it.split(':').next());
+    let mut numbers = days.flat_map(|day| day.split(|it: char| !it.is_ascii_digit()));
+    text.contains(|it: char| it.is_ascii_digit())
+        && !numbers.any(|it| matches!(it.len(), 4 | 5 | 8))
+}
+
+fn instant(text: &str, is_text: bool) -> Result<(NaiveDateTime, bool), Misfit> {
+    let time = time::parse(text, is_text)?;
+    let is_short = time.0.year() < 1_000 && number(text).is_err() && lacks_century(text);
+    if is_short { Err(Misfit::Abbreviated) } else { Ok(time) }
+}
+
 fn date(text: &str) -> Result<NaiveDateTime, Misfit> {
     // No calendar date is also a whole number of days since 1970.
     let is_day = text.parse::<i64>().is_ok_and(|seconds| seconds % 86_400 == 0);
-    let (time, _) = time::parse(text, !is_day)?;
+    let (time, _) = instant(text, !is_day)?;
     if time.time() == NaiveTime::MIN { Ok(time) } else { Err(Misfit::TimeOfDay) }
 }
 
 fn timestamp(text: &str, kind: Kind, digits: u8) -> Result<(NaiveDateTime, bool), Misfit> {
-    let time = time::parse(text, kind == Kind::String)?;
+    let time = instant(text, kind == Kind::String)?;
     if time.0.nanosecond().is_multiple_of(tick(digits)) { Ok(time) } else { Err(Misfit::Rounded) }
 }
 

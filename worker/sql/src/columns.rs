@@ -146,6 +146,20 @@ fn is_nested(rule: &Type) -> bool {
     matches!(rule, Type::List(_) | Type::Struct(_) | Type::Map(_))
 }
 
+/// Whether an object in the value has a key that its struct lacks.
+fn loses_keys(rule: &Type, value: Json<'_>) -> bool {
+    match (rule, value.kind()) {
+        (Type::Struct(fields), Kind::Object) => value.members().iter().any(|(key, member)| {
+            fields.iter().find(|it| *key == it.0).is_none_or(|it| loses_keys(&it.1, *member))
+        }),
+        (Type::Map(kinds), Kind::Object) => {
+            value.members().iter().any(|it| loses_keys(&kinds.1, it.1))
+        }
+        (Type::List(item), Kind::Array) => value.items().into_iter().any(|it| loses_keys(item, it)),
+        _ => false,
+    }
+}
+
 /// Whether DuckDB may refuse a value that the rule accepts.
 fn is_uncertain(rule: &Type) -> bool {
     !matches!(
@@ -219,6 +233,9 @@ impl Columns {
                 Some(&at) => match self.columns[at].convert(&rules[at], value) {
                     Ok(text) => {
                         members += &format!(r#","c{at}":{text}"#);
+                        if loses_keys(&rules[at], value) {
+                            copy = Some("data");
+                        }
                         copy = copy.or(is_uncertain(&rules[at]).then_some("spare"));
                     }
                     Err(misfit) => {

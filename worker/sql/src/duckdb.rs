@@ -99,7 +99,7 @@ pub(crate) fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-/// Replaces the `NaN` and `Infinity` that DuckDB writes, which are not JSON, with null.
+/// Quotes the `NaN` and `Infinity` that DuckDB writes, which are not JSON.
 fn finite(row: String) -> String {
     if !row.contains("NaN") && !row.contains("Infinity") {
         return row;
@@ -109,7 +109,7 @@ fn finite(row: String) -> String {
     while let Some(next) = rest.chars().next() {
         let word = ["NaN", "Infinity", "-Infinity"].iter().find_map(|it| rest.strip_prefix(it));
         if let Some(after) = word.filter(|_| !is_quoted) {
-            result += "null";
+            result.extend(["\"", &rest[..rest.len() - after.len()], "\""]);
             rest = after;
             continue;
         }

@@ -40,7 +40,8 @@ pub(crate) fn rule(sql: &str) -> Type {
         "TIMESTAMP_NS" => Type::Timestamp(9),
         "TIME" if !is_zoned => Type::Time(6),
         "TIME_NS" => Type::Time(9),
-        "TIME" | "TIMETZ" | "INTERVAL" => Type::Fraction(6),
+        "TIME" | "TIMETZ" => Type::Fraction(6),
+        "INTERVAL" => Type::Interval(6),
         "JSON" => Type::JsonOfDoubles,
         "MAP" if arguments.len() == 2 => Type::Map((rule(arguments[0]), rule(arguments[1])).into()),
         "STRUCT" | "ROW" => {

@@ -123,6 +123,7 @@ async fn insert(
         return Ok(Vec::new());
     }
     let (table, mut rejected) = (Table::read(client, command).await?, Vec::new());
+    let mut skipped = 0_u64;
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));
     for run in crate::runs(records, INSERT_BYTES_MAX, |record| record.data.len() + 100) {
@@ -138,7 +139,14 @@ async fn insert(
         let mut parts = vec![&rows[..]];
         while let Some(part) = parts.pop() {
             let inserts = statements(part, |omitted| table.insert(omitted));
-            let Some(error) = attempt(client, &inserts, KEEP).await? else { continue };
+            let error = match attempt(client, &inserts, KEEP).await? {
+                Ok(inserted) => {
+                    let sent: usize = part.iter().map(|(_, rows)| rows.len()).sum();
+                    skipped += (sent as u64).saturating_sub(inserted);
+                    continue;
+                }
+                Err(error) => error,
+            };
             match (fault(client, &table, part, &error).await?, part) {
                 (Fault::Record, [(record, _)]) => {
                     rejected.push(reject(record, error.message().to_owned()))
@@ -149,6 +157,16 @@ async fn insert(
                 _ => return Err(error.into()),
             }
         }
+    }
+    // A trigger that routes rows to other tables looks the same, so they are neither set aside nor repeated.
+    if skipped > 0 {
+        tracing::warn!(
+            code = "Redshift.RowsSkipped",
+            "a trigger or rule of {} dropped or redirected {skipped} of the rows of batch {}; they \
+             count as delivered, so raise an exception in the trigger to set them aside",
+            command.table,
+            batch.id
+        );
     }
     Ok(rejected)
 }
@@ -168,23 +186,25 @@ fn statements(part: &Part<'_>, sql: impl Fn(&[usize]) -> String) -> Vec<Statemen
     rows.chunk_by(|a, b| a.omitted == b.omitted).map(statement).collect()
 }
 
-/// Runs statements in a savepoint, and then `end`. If the server refuses one, it undoes all and returns the reason.
+/// Runs statements in a savepoint, and then `end`. Returns the number of rows. If the server refuses a statement, it
+/// undoes all and returns the reason.
 async fn attempt(
     client: &Client,
     statements: &[Statement],
     end: &str,
-) -> Result<Option<DbError>, Error> {
+) -> Result<Result<u64, DbError>, Error> {
     client.batch_execute("SAVEPOINT part").await?;
     let run = |at: usize| async move {
         let (sql, rows) = &statements[at];
-        client.execute_typed(sql, &[(rows, Type::TEXT)]).await.map(drop)
+        client.execute_typed(sql, &[(rows, Type::TEXT)]).await
     };
     let all = futures::stream::iter(0..statements.len()).map(run).buffered(PIPELINE_MAX);
-    let Err(error) = all.try_collect::<()>().await else {
-        return client.batch_execute(end).await.map(|()| None);
+    let error = match all.try_collect::<Vec<u64>>().await {
+        Ok(counts) => return client.batch_execute(end).await.map(|()| Ok(counts.iter().sum())),
+        Err(error) => error,
     };
     match (error.as_db_error(), client.batch_execute(UNDO).await) {
-        (Some(cause), Ok(())) => Ok(Some(cause.clone())),
+        (Some(cause), Ok(())) => Ok(Err(cause.clone())),
         _ => Err(error),
     }
 }
@@ -218,14 +238,14 @@ async fn fault(
     if !is_in(&OF_RECORD) && !is_of_row {
         // Types such as tsvector report a bad value as a syntax error. Then the conversion alone fails too.
         let selects = statements(part, |omitted| table.select(omitted));
-        if attempt(client, &selects, UNDO).await?.is_none_or(|it| it.code() != error.code()) {
+        if attempt(client, &selects, UNDO).await?.err().is_none_or(|it| it.code() != error.code()) {
             return Ok(Fault::Destination);
         }
     }
     // What also fails without rows is not the record's fault.
     if let [(_, rows)] = part {
         let empty = [(table.insert(&rows[0].omitted), "[]".to_owned())];
-        if attempt(client, &empty, UNDO).await?.is_some() {
+        if attempt(client, &empty, UNDO).await?.is_err() {
             return Ok(Fault::Destination);
         }
     }
