@@ -200,7 +200,10 @@ async fn attempt(
     };
     let all = futures::stream::iter(0..statements.len()).map(run).buffered(PIPELINE_MAX);
     let error = match all.try_collect::<Vec<u64>>().await {
-        Ok(counts) => return client.batch_execute(end).await.map(|()| Ok(counts.iter().sum())),
+        Ok(counts) => {
+            client.batch_execute(end).await?;
+            return Ok(Ok(counts.iter().sum()));
+        }
         Err(error) => error,
     };
     match (error.as_db_error(), client.batch_execute(UNDO).await) {
