@@ -9,7 +9,7 @@ WORKDIR /src
 COPY . .
 RUN find . -type f ! -name 'Cargo.*' ! -name lib.rs ! -name main.rs ! -name build.rs ! -path '*/benches/*' -delete \
     && find . -type d -empty -delete \
-    && find . -name '*.rs' -exec sh -c 'echo "pub fn main() {}" | tee "$@" >/dev/null' sh {} +
+    && find . -name '*.rs' -exec sh -c 'echo "fn main() { }" | tee "$@" >/dev/null' sh {} +
 
 FROM rust:1.95-bookworm AS builder
 ARG PROFILE=release
