@@ -4,7 +4,7 @@
 #   guard.sh HOST:PORT...
 set -u
 
-# The image has no curl.
+# The images of releases up to 0.7.0 have no curl.
 succeeds() (
     exec 3<>"/dev/tcp/${1%:*}/${1##*:}" \
         && printf 'GET %s HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n' "$2" >&3 \
