@@ -1,8 +1,8 @@
 //! Counts the work of a put in three nodes that run under callgrind: instructions, system calls, allocations and messages.
 //!
-//! Invariant: the counts do not depend on the speed of the machine. Calls are sequential, the nodes' timers are slowed
-//! more than callgrind slows the nodes, and the remaining idle work is measured and subtracted. Must not know how a put
-//! is stored.
+//! Invariant: the counts depend little on the speed of the machine. Calls come one at a time or in waves, the nodes'
+//! timers are slowed more than callgrind slows the nodes, and the remaining idle work is measured and subtracted. Must
+//! not know how a put is stored.
 
 mod callgrind;
 mod counts;
@@ -19,10 +19,12 @@ use self::callgrind::{Callgrind, Profile};
 pub use self::counts::{Counts, RISE_PERCENT_MAX};
 use self::workloads::{WORKLOADS, Workload};
 use crate::clusters::processes::{Cluster, Options, ZONES};
-use crate::clusters::{admin, binary};
+use crate::clusters::{admin, binary, secured};
 
 /// The factor by which the timers of consensus are slowed.
 const SLOWDOWN: i64 = 100;
+/// A wave takes seconds under callgrind, and must not time out or be retried.
+const PUT_DEADLINE_MS: i64 = 100_000;
 /// Every measurement lasts a multiple of this, which the periods of the nodes' own passes divide.
 const PERIOD: Duration = Duration::from_secs(5);
 /// For how many of them idle work is observed.
@@ -39,6 +41,8 @@ pub struct Settings {
     pub binary: Option<PathBuf>,
     /// Where to keep callgrind's files.
     pub profiles: Option<PathBuf>,
+    /// Some of the [`workload_names`]; all if it is empty.
+    pub workloads: Vec<String>,
 }
 
 /// The cost of one call of a workload.
@@ -57,17 +61,38 @@ pub struct Cost {
     pub functions: Vec<(String, f64)>,
 }
 
-/// Measures every workload, and calls `progress` before each step.
+/// The names of all workloads.
+pub fn workload_names() -> impl Iterator<Item = &'static str> {
+    WORKLOADS.iter().map(|workload| workload.name)
+}
+
+/// Measures the workloads, and calls `progress` before each step.
 pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result<Vec<Cost>> {
     let binary = match &settings.binary {
         Some(path) => std::path::absolute(path)?,
         None => tokio::task::spawn_blocking(binary::tristream).await??,
     };
-    let callgrind = Callgrind::new(&binary, settings.profiles.as_deref())?;
-    progress("starting three nodes under callgrind");
-    let cluster = start(&binary, &callgrind).await?;
-    let nodes = cluster.addresses();
-    workloads::create_stream(&nodes).await.with_context(|| cluster.last_words())?;
+    let (mut chosen, names) = (WORKLOADS.to_vec(), &settings.workloads);
+    chosen.retain(|workload| names.is_empty() || names.iter().any(|name| name == workload.name));
+    let mut costs = Vec::new();
+    for group in chosen.chunk_by(|a, b| (a.shards, a.is_secured) == (b.shards, b.is_secured)) {
+        let callgrind = Callgrind::new(&binary, settings.profiles.as_deref())?;
+        progress("starting three nodes under callgrind");
+        let cluster = start(&binary, &callgrind, group[0].is_secured).await?;
+        let measured = measure(group, &cluster, &callgrind, progress).await;
+        costs.extend(measured.with_context(|| cluster.last_words())?);
+    }
+    Ok(costs)
+}
+
+/// Measures workloads that share a cluster and its stream.
+async fn measure(
+    group: &[Workload],
+    cluster: &Cluster,
+    callgrind: &Callgrind,
+    progress: &dyn Fn(&str),
+) -> anyhow::Result<Vec<Cost>> {
+    group[0].create_stream(cluster).await?;
     let pids = ZONES.iter().map(|zone| cluster.pid(zone)).collect::<anyhow::Result<Vec<_>>>()?;
     callgrind.begin(&pids).await?;
     progress("measuring idle work");
@@ -77,14 +102,14 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     sleep_until(began + PERIOD * IDLE_PERIODS).await;
     let idle = callgrind.take(&pids, None).await?;
     let mut costs = Vec::new();
-    for workload in &WORKLOADS {
+    for workload in group {
         progress(&format!("measuring {}", workload.name));
-        let mut producer = workload.warm_up(&nodes).await?;
+        let mut producer = workload.warm_up(cluster).await?;
         sleep(SETTLE_TIME).await;
         let began = Instant::now();
         callgrind.take(&pids, None).await?;
-        for _ in 0..workload.calls {
-            producer.put().await?;
+        for _ in 0..workload.waves {
+            producer.wave().await?;
         }
         let periods = (began.elapsed() + SETTLE_TIME).div_duration_f64(PERIOD).ceil();
         sleep_until(began + PERIOD.mul_f64(periods)).await;
@@ -96,8 +121,8 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
 }
 
 /// `tristream up` writes the settings. The nodes then found a new cluster, which needs no election timeout.
-async fn start(binary: &Path, callgrind: &Callgrind) -> anyhow::Result<Cluster> {
-    let options = Options { binary: Some(binary.to_owned()), ..Options::default() };
+async fn start(binary: &Path, callgrind: &Callgrind, is_secured: bool) -> anyhow::Result<Cluster> {
+    let options = Options { binary: Some(binary.to_owned()), ..secured::options(is_secured) };
     let mut cluster = Cluster::start(options).await?;
     cluster.stop().await?;
     cluster.use_binary(callgrind.program());
@@ -111,6 +136,7 @@ async fn start(binary: &Path, callgrind: &Callgrind) -> anyhow::Result<Cluster> 
         let path = dir.join("node.toml");
         let mut settings: toml::Table = toml::from_str(&std::fs::read_to_string(&path)?)?;
         settings.insert("raft".to_owned(), raft.clone().into());
+        settings.insert("put_deadline_ms".to_owned(), PUT_DEADLINE_MS.into());
         std::fs::remove_dir_all(&dir)?;
         std::fs::create_dir(&dir)?;
         std::fs::write(path, toml::to_string(&settings)?)?;
@@ -126,7 +152,7 @@ async fn start(binary: &Path, callgrind: &Callgrind) -> anyhow::Result<Cluster> 
 
 fn cost(workload: &Workload, total: &Profile) -> Cost {
     let mut each = Profile::default();
-    each.add(total, 1.0 / f64::from(workload.calls));
+    each.add(total, 1.0 / (workload.waves * workload.connections) as f64);
     let largest = |mut parts: Vec<(String, f64)>| {
         parts.sort_by(|a, b| b.1.total_cmp(&a.1));
         parts.into_iter().take(CONTRIBUTORS).map(|(name, count)| (name, count.round())).collect()

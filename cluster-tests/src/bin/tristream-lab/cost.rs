@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Args;
+use tristream_cluster_tests::command::interruptible;
 use tristream_cluster_tests::runs::cost::{self, Cost, Counts, Settings};
 
 use super::simulate::complain;
@@ -13,7 +14,11 @@ pub(super) struct Arguments {
     /// The `tristream` to run, such as a release build; by default the one of this build.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Fail if a count exceeds the one in this earlier JSON report by more than 10 %.
+    /// Measure only this workload. Repeat the flag, or separate names with commas.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', conflicts_with = "check")]
+    #[arg(value_parser = clap::builder::PossibleValuesParser::new(cost::workload_names()))]
+    workload: Vec<String>,
+    /// Measure the workloads of this earlier JSON report, and fail if one of its counts has risen by more than 10 %.
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
     /// Keep callgrind's profiles in this directory, for callgrind_annotate or KCachegrind.
@@ -27,9 +32,14 @@ pub(super) struct Arguments {
 /// Runs it. Returns whether every count is within its recorded value.
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let recorded = arguments.check.as_deref().map(read).transpose()?.unwrap_or_default();
-    let settings =
-        Settings { binary: arguments.binary.clone(), profiles: arguments.profiles.clone() };
-    let costs = tokio::runtime::Runtime::new()?.block_on(cost::run(&settings, &complain))?;
+    let workloads = recorded.iter().map(|cost| &cost.workload).chain(&arguments.workload);
+    let settings = Settings {
+        binary: arguments.binary.clone(),
+        profiles: arguments.profiles.clone(),
+        workloads: workloads.cloned().collect(),
+    };
+    let work = interruptible(Box::pin(cost::run(&settings, &complain)));
+    let costs = tokio::runtime::Runtime::new()?.block_on(work)?;
     super::print(arguments.json, &costs, |costs| in_words(costs))?;
     let mut is_clean = true;
     for Cost { workload, counts, .. } in &recorded {
@@ -44,7 +54,18 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<Cost>> {
-    let parse = || anyhow::Ok(serde_json::from_slice(&std::fs::read(path)?)?);
+    let parse = || {
+        let costs: Vec<Cost> = serde_json::from_slice(&std::fs::read(path)?)?;
+        for Cost { workload, counts, .. } in &costs {
+            ensure!(
+                cost::workload_names().any(|name| name == workload),
+                "there is no workload {workload}"
+            );
+            let sum = counts.instructions + counts.allocations + counts.messages;
+            ensure!(sum > 0.0, "{workload} has no instructions, allocations or messages");
+        }
+        Ok(costs)
+    };
     parse().with_context(|| format!("cannot read the report {}", path.display()))
 }
 
@@ -57,12 +78,13 @@ fn in_words(costs: &[Cost]) -> String {
         }
         lines.push(String::new());
     }
-    lines
-        .push("one call, in 3 nodes  instructions  system calls  allocations  messages".to_owned());
+    lines.push(
+        "one call, in 3 nodes    instructions  system calls  allocations  messages".to_owned(),
+    );
     for Cost { workload, counts, .. } in costs {
         let Counts { instructions, system_calls, allocations, messages } = counts;
         lines.push(format!(
-            "{workload:<20} {instructions:>13.0} {system_calls:>13.0} {allocations:>12.0} {messages:>9.1}"
+            "{workload:<22} {instructions:>13.0} {system_calls:>13.1} {allocations:>12.0} {messages:>9.2}"
         ));
     }
     lines.join("\n")

@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 /// A count may exceed its recorded value by this much.
 pub const RISE_PERCENT_MAX: f64 = 10.0;
 
-/// The work of the nodes.
+/// The work of the nodes. A count that a report omits is zero, and is not compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Counts {
     /// Instructions in user space.
     pub instructions: f64,
     /// System calls. Threads sleep more or less often on a busy machine, so this count is not compared.
-    #[serde(default)]
     pub system_calls: f64,
     /// Calls of the allocator, without those that free memory.
     pub allocations: f64,
@@ -38,17 +38,24 @@ impl Counts {
             let rise = (now / before - 1.0) * 100.0;
             match now > 0.0 {
                 true => (rise > RISE_PERCENT_MAX)
-                    .then(|| format!("{name} rose by {rise:.0} %, from {before:.0} to {now:.0}")),
+                    .then(|| format!("{name} rose by {rise:.0} %, from {before:.1} to {now:.1}")),
                 false => Some(format!("no {name} were counted: the program may lack its symbols")),
             }
         };
-        pairs.into_iter().filter_map(judge).collect()
+        pairs.into_iter().filter(|(_, _, before)| *before > 0.0).filter_map(judge).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_recorded_counts_are_compared() {
+        let recorded: Counts = serde_json::from_str(r#"{"allocations": 100}"#).unwrap();
+        let now = Counts { instructions: 1000.0, allocations: 120.0, ..Counts::default() };
+        assert_eq!(now.regressions(&recorded), ["allocations rose by 20 %, from 100.0 to 120.0"]);
+    }
 
     #[test]
     fn a_count_fails_above_a_tenth_more_and_when_it_is_missing() {
@@ -60,7 +67,7 @@ mod tests {
         assert_eq!(
             beyond.regressions(&recorded),
             [
-                "instructions rose by 11 %, from 1000 to 1110",
+                "instructions rose by 11 %, from 1000.0 to 1110.0",
                 "no messages were counted: the program may lack its symbols"
             ]
         );
