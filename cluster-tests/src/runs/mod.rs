@@ -14,6 +14,7 @@
 //! | slow readers of large pages, and the nodes' peak memory | `slow_readers.rs` |
 //! | shards are offered more than their limit per second | `overload.rs` |
 //! | the work of a put is counted under callgrind | `cost.rs` |
+//! | the same loads are measured on Tristream and on NATS | `compare.rs` |
 //! | the memory that used shards keep at rest | `idle_memory.rs` |
 //! | nodes get a newer program, one after the other | `upgrade.rs` |
 //! | nodes are drained and restarted, or lose their disks and are replaced | `replace.rs` |
@@ -23,6 +24,7 @@
 pub mod chaos;
 pub mod churn;
 pub mod client_walks;
+pub mod compare;
 pub mod cost;
 pub mod expiry;
 pub mod group_members;

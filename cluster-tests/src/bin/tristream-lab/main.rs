@@ -3,6 +3,7 @@
 mod calm;
 mod chaos;
 mod clients;
+mod compare;
 mod cost;
 mod expiry;
 mod group_members;
@@ -65,6 +66,8 @@ enum Command {
     Clients(clients::Arguments),
     /// Count the instructions, system calls, allocations and messages of a put. Needs valgrind.
     Cost(cost::Arguments),
+    /// Measure the rate, CPU time and latency of puts, in turns with NATS JetStream. Needs Go.
+    Compare(compare::Arguments),
     /// Give many shards many entries, and measure the memory that their replicas keep at rest.
     Rest(rest::Arguments),
     /// Offer shards more than their limit per second, and just less, and count what they take.
@@ -116,6 +119,7 @@ fn main() -> ExitCode {
         Command::Calm(arguments) => calm::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),
         Command::Cost(arguments) => cost::run(&arguments),
+        Command::Compare(arguments) => compare::run(arguments),
         Command::Rest(arguments) => rest::run(&arguments),
         Command::Overload(arguments) => overload::run(&arguments),
         Command::Subscribers(arguments) => subscribers::run(&arguments),

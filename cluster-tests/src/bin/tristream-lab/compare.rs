@@ -1,0 +1,69 @@
+//! `compare`: options and table of a run of `tristream_cluster_tests::runs::compare`.
+
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::Args;
+use tristream_cluster_tests::command::interruptible;
+use tristream_cluster_tests::runs::compare::{self, Figures, Load, Row, Settings, TABLE};
+
+use super::simulate::complain;
+
+const NOTES: &str = "
+Records have 1 KiB, and are acknowledged once two of three servers have synced them to disk.
+CPU is the time of all three servers per record. A put-records call carries 500 records.
+NATS has one stream for each shard. It multiplexes all calls on one connection, so its equal is
+the native client: in the other rows, Tristream serves HTTP with one connection for each call.";
+
+#[derive(Args)]
+pub(super) struct Arguments {
+    /// A release build of `tristream`. Repeat the flag to compare builds; the first one generates the load for all.
+    #[arg(long, value_name = "PATH", default_value = "target/release/tristream")]
+    binary: Vec<PathBuf>,
+    /// The `nats-server` to run; by default NATS 2.15 is built in target/compare. Go is needed either way.
+    #[arg(long, value_name = "PATH")]
+    nats: Option<PathBuf>,
+    /// Measure only this row. Repeat the flag, or separate names with commas.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = TABLE.map(|load| load.name))]
+    workload: Vec<String>,
+    /// Report the medians of this many runs.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
+    runs: u32,
+    /// Seconds of each measurement, after a two-second warm-up. Its records are kept in TMPDIR until it ends.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=3600))]
+    seconds: u32,
+    /// Measure single puts at several concurrencies instead, and draw the first binary and NATS in this SVG file.
+    #[arg(long, value_name = "FILE", conflicts_with = "workload")]
+    chart: Option<PathBuf>,
+    /// Print one JSON report, which includes every run; progress goes to standard error.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs it. A put that fails is an error.
+pub(super) fn run(arguments: Arguments) -> anyhow::Result<bool> {
+    let Arguments { binary, nats, workload, runs, seconds, chart, json } = arguments;
+    let mut loads = if chart.is_some() { compare::chart_loads() } else { TABLE.to_vec() };
+    loads.retain(|load| workload.is_empty() || workload.iter().any(|name| name == load.name));
+    let settings = Settings { binaries: binary, nats, loads, runs, seconds };
+    let work = interruptible(Box::pin(compare::run(&settings, &complain)));
+    let rows = tokio::runtime::Runtime::new()?.block_on(work)?;
+    let printed = super::print(json, &rows, |rows| in_words(rows));
+    if let Some(path) = chart {
+        let written = std::fs::write(&path, compare::chart(&rows));
+        written.with_context(|| format!("cannot write the chart to {}", path.display()))?;
+    }
+    printed.map(|()| true)
+}
+
+fn in_words(rows: &[Row]) -> String {
+    let mut text =
+        "workload            calls  shards  records/s   CPU µs  median ms  system\n".to_owned();
+    for Row { load: Load { name, calls, shards, .. }, system, median, .. } in rows {
+        let Figures { records_per_second: rate, cpu_us, p50_ms } = median;
+        text += &format!(
+            "{name:<18} {calls:>6} {shards:>7} {rate:>10.0} {cpu_us:>8.1} {p50_ms:>10.2}  {system}\n"
+        );
+    }
+    text + NOTES
+}

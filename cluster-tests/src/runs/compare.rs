@@ -1,0 +1,244 @@
+//! Measures the same loads on Tristream and on NATS JetStream, with the same durability.
+//!
+//! Invariant: every measurement has a new cluster to itself, and the systems take turns within each load, so that a
+//! change in the machine's speed affects them alike. This process generates no load, so its own build does not matter.
+
+mod chart;
+mod nats;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use serde::Serialize;
+use serde_json::Value;
+use tokio::process::Command;
+
+pub use self::chart::chart;
+use self::nats::Nats;
+use crate::clusters::processes::{Cluster, Options};
+use crate::clusters::secured;
+use crate::command;
+
+/// The time that a load generator may take in addition to its measurement.
+const SETUP_LIMIT: Duration = Duration::from_secs(300);
+
+/// A load of 1 KiB records.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Load {
+    /// The name of its row.
+    pub name: &'static str,
+    /// Concurrent calls.
+    pub calls: u32,
+    /// Shards, or streams of NATS.
+    pub shards: u32,
+    batch: u32,
+    rate: Option<u32>,
+    http: bool,
+    secured: bool,
+    #[serde(skip)]
+    on_nats: bool,
+}
+
+const PUT_RECORD: Load = Load {
+    name: "put-record",
+    calls: 256,
+    shards: 4,
+    batch: 1,
+    rate: None,
+    http: true,
+    secured: false,
+    on_nats: false,
+};
+const NATIVE: Load =
+    Load { name: "native", calls: 1_024, http: false, on_nats: true, ..PUT_RECORD };
+const PUT_RECORDS: Load = Load { name: "put-records", calls: 8, batch: 500, ..PUT_RECORD };
+
+/// The loads of the table. Batches come last, because the disk may stay busy after them.
+pub const TABLE: [Load; 8] = [
+    Load { name: "put-record-alone", calls: 1, on_nats: true, ..PUT_RECORD },
+    Load { name: "put-record-steady", calls: 64, rate: Some(1_000), ..PUT_RECORD },
+    Load { on_nats: true, ..PUT_RECORD },
+    Load { name: "put-record-secured", secured: true, ..PUT_RECORD },
+    Load { name: "put-record-128", shards: 128, on_nats: true, ..PUT_RECORD },
+    NATIVE,
+    PUT_RECORDS,
+    Load { name: "put-records-128", shards: 128, ..PUT_RECORDS },
+];
+
+/// The loads of the [`chart()`]. PutRecord stays within the usual limit of 1,024 open files.
+pub fn chart_loads() -> Vec<Load> {
+    let both = |calls| [Load { calls, ..PUT_RECORD }, Load { calls, ..NATIVE }];
+    [1, 16, 64, 256].into_iter().flat_map(both).chain([NATIVE]).collect()
+}
+
+/// What to measure.
+pub struct Settings {
+    /// The `tristream` binaries. The first generates the load for all of them.
+    pub binaries: Vec<PathBuf>,
+    /// The `nats-server` to run; by default it is built.
+    pub nats: Option<PathBuf>,
+    /// The loads.
+    pub loads: Vec<Load>,
+    /// How often each is measured.
+    pub runs: u32,
+    /// The length of a measurement.
+    pub seconds: u32,
+}
+
+/// The result of a measurement.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub struct Figures {
+    /// Acknowledged records per second.
+    pub records_per_second: f64,
+    /// The CPU time of all servers per record, in microseconds.
+    pub cpu_us: f64,
+    /// The median latency of a call.
+    pub p50_ms: f64,
+}
+
+/// One load on one system.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Row {
+    /// The load.
+    pub load: Load,
+    /// The path of a `tristream`, or the version of NATS.
+    pub system: String,
+    /// The median of each figure.
+    pub median: Figures,
+    runs: Vec<Figures>,
+    /// The index of the binary; none for NATS.
+    #[serde(skip)]
+    binary: Option<usize>,
+}
+
+/// Measures every load on every system, and calls `progress` after each measurement.
+pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result<Vec<Row>> {
+    let Settings { binaries, loads, runs, seconds, .. } = settings;
+    for binary in binaries {
+        ensure!(binary.is_file(), "{} is missing: run `cargo build --release`", binary.display());
+    }
+    progress("building NATS and its load generator, which takes a few minutes the first time");
+    let nats = Nats::install(settings.nats.as_deref()).await?;
+    let mut table: Vec<Vec<Row>> = Vec::new();
+    for &load in loads {
+        let row = |binary: Option<usize>| {
+            let system =
+                binary.map_or(nats.version.clone(), |at| binaries[at].display().to_string());
+            Row { load, system, median: Figures::default(), runs: Vec::new(), binary }
+        };
+        table.push(
+            (0..binaries.len()).map(Some).chain(load.on_nats.then_some(None)).map(row).collect(),
+        );
+    }
+    let (total, mut done) = (table.iter().flatten().count() * *runs as usize, 0);
+    for rows in &mut table {
+        let count = rows.len();
+        for turn in 0..count * *runs as usize {
+            // Each run begins with another system.
+            let row = &mut rows[(turn + turn / count) % count];
+            let what = format!("{} on {}", row.load.name, row.system);
+            let figures = match row.binary {
+                Some(at) => measure(&binaries[at], &binaries[0], &row.load, *seconds).await,
+                None => nats.measure(&row.load, *seconds).await,
+            };
+            let figures = figures.with_context(|| format!("cannot measure {what}"))?;
+            row.runs.push(figures);
+            row.median = Figures::median(&row.runs);
+            done += 1;
+            let Figures { records_per_second: rate, cpu_us, p50_ms } = figures;
+            progress(&format!(
+                "{done}/{total} {what}: {rate:.0}/s, {cpu_us:.0} µs, {p50_ms:.2} ms"
+            ));
+        }
+    }
+    Ok(table.into_iter().flatten().collect())
+}
+
+async fn measure(
+    binary: &Path,
+    generator: &Path,
+    load: &Load,
+    seconds: u32,
+) -> anyhow::Result<Figures> {
+    let variables = vec![("TRISTREAM_DURABILITY", "quorum-fsync"), ("TRISTREAM_QUOTAS", "off")];
+    let options =
+        Options { binary: Some(binary.into()), variables, ..secured::options(load.secured) };
+    let mut cluster = Cluster::start(options).await?;
+    cluster.use_binary(std::path::absolute(generator)?);
+    let mut bench = cluster.tristream(&format!("bench put --json --batch {}", load.batch));
+    bench.args(load.http.then_some("--http"));
+    bench.args(load.rate.map(|rate| format!("--rate={rate}")));
+    bench.envs(secured::secrets_dir(&cluster).map(|dir| ("TRISTREAM_SECRETS", dir)));
+    load.generate(&mut bench, seconds).await
+}
+
+impl Load {
+    /// Runs either load generator. They share these flags and the format of the report.
+    async fn generate(&self, generator: &mut Command, seconds: u32) -> anyhow::Result<Figures> {
+        let flags = [("calls", self.calls), ("shards", self.shards), ("seconds", seconds)];
+        generator.args(flags.map(|(flag, value)| format!("--{flag}={value}")));
+        let output =
+            command::output(generator, SETUP_LIMIT + Duration::from_secs(seconds.into())).await?;
+        let [report, errors] =
+            [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+        ensure!(output.status.success(), "the load generator failed: {report}{errors}");
+        let report: Value = serde_json::from_str(&report)?;
+        let figure = |path: &str| {
+            let figure =
+                report.pointer(path).and_then(Value::as_f64).filter(|figure| *figure > 0.0);
+            figure.with_context(|| format!("{path} was not measured; try more --seconds: {report}"))
+        };
+        Ok(Figures {
+            records_per_second: figure("/records_per_second")?,
+            cpu_us: figure("/core_seconds_per_million/nodes")?,
+            p50_ms: figure("/p50_ms")?,
+        })
+    }
+}
+
+impl Figures {
+    fn median(runs: &[Figures]) -> Figures {
+        let median = |figure: fn(&Figures) -> f64| {
+            let mut values: Vec<f64> = runs.iter().map(figure).collect();
+            values.sort_by(f64::total_cmp);
+            values[(values.len() - 1) / 2].midpoint(values[values.len() / 2])
+        };
+        Figures {
+            records_per_second: median(|run| run.records_per_second),
+            cpu_us: median(|run| run.cpu_us),
+            p50_ms: median(|run| run.p50_ms),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn figures([records_per_second, cpu_us, p50_ms]: [f64; 3]) -> Figures {
+        Figures { records_per_second, cpu_us, p50_ms }
+    }
+
+    #[test]
+    fn each_figure_has_its_own_median() {
+        let runs = [[9.0, 20.0, 1.0], [1.0, 90.0, 3.0], [2.0, 10.0, 8.0]].map(figures);
+        assert_eq!(Figures::median(&runs), figures([2.0, 20.0, 3.0]));
+        assert_eq!(Figures::median(&runs[..2]), figures([5.0, 55.0, 2.0]));
+    }
+
+    #[tokio::test]
+    async fn a_run_with_failed_puts_or_without_cpu_time_has_no_figures() {
+        let generate = async |cpu: &str, status: u8| {
+            let script = format!(
+                r#"echo '{{"records_per_second":1,"p50_ms":3,"core_seconds_per_million":{{"nodes":{cpu}}}}}'; exit {status}"#
+            );
+            NATIVE.generate(Command::new("sh").args(["-c", &script]), 1).await.ok()
+        };
+        assert_eq!(generate("2", 0).await, Some(figures([1.0, 2.0, 3.0])));
+        assert_eq!(generate("2", 1).await, None);
+        assert_eq!(generate("null", 0).await, None);
+    }
+}
