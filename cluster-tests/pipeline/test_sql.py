@@ -1,9 +1,10 @@
 """SQL, the agent, and the guide that joins them with Firehose."""
 
 import json
+import os
 import re
 
-from harness import HERE, Process, ns, numbered, parse, to_s3, wait
+from harness import HERE, Cluster, Process, ns, numbered, parse, to_s3, wait
 
 
 def test_sql_queries_what_the_agent_read(c):
@@ -28,6 +29,38 @@ def test_the_agent_feeds_a_delivery(c):
     c.cli("agent", "--config", "fed.json", "--state", "fed", "--once")
     rows = c.rows("fed", 2)
     assert ns(rows) == ["1", "2"] and {"n": "1", "city": "Zürich"} in rows
+
+
+def test_the_agent_reports_a_restore_until_it_resends(root):
+    def agent(cluster, numbers, *flags):
+        with log.open("a") as file:
+            file.writelines(f'{{"n": {n}}}\n' for n in numbers)
+        words = ["agent", "logs", log, "--state", root / "resent", "--once", *flags]
+        with cluster.spawn("agent", *words) as process:
+            assert process.child.wait(60) == 0, process.log.read_text()
+        output = process.log.read_text()
+        process.log.unlink()
+        return output
+
+    log = root / "resent.log"
+    with Cluster(root / "lost") as old:
+        old.stream("logs")
+        agent(old, [0])
+        os.utime(log.rename(f"{log}.2"), (1, 1))
+        agent(old, [1])
+        old.cli("backup", root / "backup")
+        agent(old, [2])
+        log.rename(f"{log}.1")
+        assert "was restored" not in agent(old, [3])
+    # The second restore gives its shards the same IDs as the first.
+    for n in (4, 5):
+        old.cli("restore", root / "backup", "--data-dir", root / f"new{n}/tristream-data")
+        with Cluster(root / f"new{n}") as new:
+            assert "was restored" in agent(new, [n])
+            assert "--resend" in agent(new, [])
+            assert "files possibly repeated: 2" in agent(new, [], "--resend", "1h")
+            assert "was restored" not in agent(new, [])
+            assert [row["n"] for row in new.read("logs")] == [0, 1, n, *range(1, n + 1)]
 
 
 def test_windows_are_written_once_across_a_split_and_a_kill(c):

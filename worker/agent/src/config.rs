@@ -247,15 +247,17 @@ fn step(option: Value, warnings: &mut Vec<String>) -> anyhow::Result<Step> {
             names: field_names(&mut option, warnings)?
                 .context("CSVTOJSON needs customFieldNames")?,
             delimiter: Delimiter::new(option.text("delimiter")?.unwrap_or(",".into()), warnings),
+            trims: option.flag("trimFields", true)?,
         },
         "ADDMETADATA" => Step::Metadata {
             metadata: option.take::<Value>("metadata")?.unwrap_or_default().to_string(),
-            has_time: option.flag("timestamp")?,
+            has_time: option.flag("timestamp", false)?,
         },
         "LOGTOJSON" => Step::log(
             option.text("logFormat")?.as_deref(),
             option.text("matchPattern")?.as_deref(),
             field_names(&mut option, warnings)?,
+            option.text("unmatchedFieldName")?,
         )?,
         other => bail!(
             "optionName must be SINGLELINE, CSVTOJSON, LOGTOJSON or ADDMETADATA, not {other:?}"
@@ -308,8 +310,8 @@ impl Object {
     }
 
     /// A Boolean may be quoted.
-    fn flag(&mut self, key: &str) -> anyhow::Result<bool> {
-        let Some(value) = self.take::<Value>(key)? else { return Ok(false) };
+    fn flag(&mut self, key: &str, default: bool) -> anyhow::Result<bool> {
+        let Some(value) = self.take::<Value>(key)? else { return Ok(default) };
         let flag = value.to_string().trim_matches('"').to_lowercase().parse().ok();
         flag.with_context(|| format!("{key} must be true or false, not {value}"))
     }

@@ -29,11 +29,14 @@ pub(crate) enum Step {
     Csv {
         names: Vec<String>,
         delimiter: Delimiter,
+        trims: bool,
     },
     /// The first pattern that matches is used. Each name has the number of its group.
     Log {
         names: Vec<(String, usize)>,
         patterns: Vec<Regex>,
+        /// The field that keeps a line which does not match whole.
+        unmatched: Option<String>,
     },
     /// The metadata is JSON text.
     Metadata {
@@ -85,6 +88,7 @@ impl Step {
         format: Option<&str>,
         pattern: Option<&str>,
         names: Option<Vec<String>>,
+        unmatched: Option<String>,
     ) -> anyhow::Result<Step> {
         let (known, known_names): (String, String) = match format {
             Some("COMMONAPACHELOG") => (ACCESS.into(), ACCESS_NAMES.into()),
@@ -102,7 +106,7 @@ impl Step {
                 "logFormat must be COMMONAPACHELOG, COMBINEDAPACHELOG, APACHEERRORLOG or SYSLOG"
             ),
         };
-        let whole = pattern.and_then(|it| Regex::new(&format!(r"\A(?:{it})\z")).ok());
+        let whole = pattern.and_then(|it| regex(&format!(r"\A(?:{it})\z")).ok());
         let has_known_names = names.is_none();
         let pattern = regex(pattern.unwrap_or(&known))?;
         let names = names.unwrap_or(known_names.split_whitespace().map(Into::into).collect());
@@ -113,7 +117,9 @@ impl Step {
             // This is the spelling of Amazon's agent.
             names.insert(at + 1, ("referer".into(), at + 1));
         }
-        Ok(Step::Log { names, patterns: whole.into_iter().chain([pattern]).collect() })
+        let is_taken = names.iter().any(|it| Some(&it.0) == unmatched.as_ref());
+        ensure!(!is_taken, "unmatchedFieldName must differ from the names of the other fields");
+        Ok(Step::Log { names, patterns: whole.into_iter().chain([pattern]).collect(), unmatched })
     }
 
     /// The converted record, or why it cannot be converted.
@@ -124,8 +130,8 @@ impl Step {
     ) -> Result<(String, Option<Fit>), &'static str> {
         match self {
             Step::SingleLine => Ok((text.lines().map(str::trim).collect(), None)),
-            Step::Csv { names, delimiter } => {
-                let (values, is_trimmed) = fields(text, delimiter).ok_or(UNBALANCED)?;
+            Step::Csv { names, delimiter, trims } => {
+                let (values, is_trimmed) = fields(text, delimiter, *trims).ok_or(UNBALANCED)?;
                 let fit = if values.len() < names.len() { Fit::Padded } else { Fit::Cut };
                 let padded = (0..).map(|at: usize| values.get(at).map(String::as_str));
                 let fit = if values.len() == names.len() {
@@ -135,12 +141,20 @@ impl Step {
                 };
                 Ok((object(names.iter().zip(padded)), fit))
             }
-            Step::Log { names, patterns } => {
+            Step::Log { names, patterns, unmatched } => {
                 let groups = patterns.iter().find_map(|pattern| pattern.captures(text));
-                let groups = groups.ok_or("it does not match the log format")?;
-                let value = |group| groups.get(group).map(|it| it.as_str()).filter(|it| *it != "-");
-                let fit = (groups[0].trim() != text.trim()).then_some(Fit::PartlyMatched);
-                Ok((object(names.iter().map(|(name, group)| (name, value(*group)))), fit))
+                if groups.is_none() && unmatched.is_none() {
+                    return Err("it does not match the log format (see unmatchedFieldName)");
+                }
+                let value =
+                    |group| Some(groups.as_ref()?.get(group)?.as_str()).filter(|it| *it != "-");
+                let is_whole = groups.as_ref().is_some_and(|it| it[0].trim() == text.trim());
+                let kept = unmatched.as_ref().filter(|_| !is_whole).map(|name| (name, Some(text)));
+                let fit = (!is_whole && kept.is_none()).then_some(Fit::PartlyMatched);
+                Ok((
+                    object(names.iter().map(|(name, group)| (name, value(*group))).chain(kept)),
+                    fit,
+                ))
             }
             Step::Metadata { metadata, has_time } => {
                 let time = has_time.then(|| format!(r#""ts":"{}","#, when::show(Timestamp(now))));
@@ -153,7 +167,11 @@ impl Step {
 
 /// Compiles a pattern of the configuration.
 pub(crate) fn regex(pattern: &str) -> anyhow::Result<Regex> {
-    Regex::new(pattern).map_err(|error| anyhow!("invalid regular expression {pattern:?}: {error}"))
+    // In Java, the hyphen of `[\w-.]` is literal. Escaped backslashes are matched only to be passed over.
+    let escaped = Regex::new(r"(\\\\)|((\\)[dswDSW])(-)")?.replace_all(pattern, "$1$2$3$4");
+    Regex::new(pattern)
+        .or_else(|_| Regex::new(&escaped))
+        .map_err(|error| anyhow!("invalid regular expression {pattern:?}: {error}"))
 }
 
 fn object<'a>(members: impl Iterator<Item = (&'a String, Option<&'a str>)>) -> String {
@@ -161,9 +179,9 @@ fn object<'a>(members: impl Iterator<Item = (&'a String, Option<&'a str>)>) -> S
     format!("{{{}}}", members.map(member).collect::<Vec<_>>().join(","))
 }
 
-/// The fields of a row, without their quotes and the spaces around them. Quotes around a part of a field are text.
-/// Also returns whether an unquoted field lost spaces.
-fn fields(mut rest: &str, delimiter: &Delimiter) -> Option<(Vec<String>, bool)> {
+/// The fields of a row, without their quotes. Quotes around a part of a field are text. Also returns whether an unquoted
+/// field lost the spaces around it, which it does with `trims`.
+fn fields(mut rest: &str, delimiter: &Delimiter, trims: bool) -> Option<(Vec<String>, bool)> {
     let (mut fields, mut is_trimmed) = (vec![], false);
     loop {
         let mut quoted: Option<String> = None;
@@ -182,8 +200,9 @@ fn fields(mut rest: &str, delimiter: &Delimiter) -> Option<(Vec<String>, bool)> 
         let plain = plain.unwrap_or(rest);
         let whole = &field[..field.len() - rest.len() + plain.len()];
         let quoted = quoted.filter(|_| plain.trim().is_empty());
-        is_trimmed |= quoted.is_none() && whole.trim() != whole;
-        fields.push(quoted.unwrap_or_else(|| whole.trim().to_owned()));
+        let kept = if trims { whole.trim() } else { whole };
+        is_trimmed |= quoted.is_none() && kept != whole;
+        fields.push(quoted.unwrap_or_else(|| kept.to_owned()));
         let Some(after) = after else { return Some((fields, is_trimmed)) };
         rest = after;
     }
@@ -219,17 +238,17 @@ mod tests {
                 r#"{"timestamp":"Mar  2 12:00:01","hostname":"web","program":"kernel","processid":null,"message":"a: b"}"#,
             ),
         ] {
-            let step = Step::log(Some(format), None, None).unwrap();
+            let step = Step::log(Some(format), None, None, None).unwrap();
             assert_eq!(step.apply(line, 0).unwrap().0, expected);
             assert!(step.apply("something else", 0).is_err());
         }
-        assert!(Step::log(Some("SYSLOG"), Some("(a)"), None).is_err());
+        assert!(Step::log(Some("SYSLOG"), Some("(a)"), None, None).is_err());
     }
 
     #[test]
     fn rows_and_lines_are_trimmed() {
         let delimiter = Delimiter::Text(",".into());
-        let csv = Step::Csv { names: vec!["b".into(), "a".into()], delimiter };
+        let csv = Step::Csv { names: vec!["b".into(), "a".into()], delimiter, trims: true };
         assert_eq!(csv.apply(r#"v1, "v,2" "#, 0).unwrap().0, r#"{"b":"v1","a":"v,2"}"#);
         assert!(csv.apply("a,\"b", 0).is_err());
         assert_eq!(Step::SingleLine.apply(" {\n  a b\n} ", 0).unwrap().0, "{a b}");
@@ -245,7 +264,7 @@ mod tests {
             let row: Vec<_> = values.iter().map(|it| format!("\"{}\"", it.replace('"', "\"\""))).collect();
             let pattern = Delimiter::Pattern(regex(&regex_lite::escape(&delimiter)).unwrap());
             for form in [pattern, Delimiter::Text(delimiter.clone())] {
-                prop_assert_eq!(fields(&row.join(&delimiter), &form), Some((values.clone(), false)));
+                prop_assert_eq!(fields(&row.join(&delimiter), &form, true), Some((values.clone(), false)));
             }
         }
 
@@ -253,12 +272,12 @@ mod tests {
         fn partly_quoted_fields_survive(
             values in prop::collection::vec(r#"("[a, ]{0,3}" ?)?é([a" ]{0,3}a)?"#, 1..5),
         ) {
-            prop_assert_eq!(fields(&values.join(","), &Delimiter::Text(",".into())), Some((values, false)));
+            prop_assert_eq!(fields(&values.join(","), &Delimiter::Text(",".into()), true), Some((values, false)));
         }
 
         #[test]
         fn any_message_gives_valid_json(message in "[^-].{0,20}") {
-            let step = Step::log(Some("SYSLOG"), None, None).unwrap();
+            let step = Step::log(Some("SYSLOG"), None, None, None).unwrap();
             let text = step.apply(&format!("Mar 2 12:00:01 h p[1]: {message}"), 0).unwrap().0;
             let object: serde_json::Value = serde_json::from_str(&text).unwrap();
             prop_assert_eq!(&object["message"], &json!(message));

@@ -115,7 +115,7 @@ impl Index {
 }
 
 /// Whether `copy` is to `original` as `app.log`, `app.log.1`, `app-1.log` or `.app.log.tmp` is to `app.log`.
-fn is_named_after(copy: &Path, original: &Path) -> bool {
+pub(crate) fn is_named_after(copy: &Path, original: &Path) -> bool {
     let (new, stem) = (name(copy), original.file_stem().unwrap_or_default().as_bytes());
     let rest = new.strip_prefix(stem).or_else(|| new.strip_prefix(b".")?.strip_prefix(stem));
     rest.is_some_and(|it| !it.first().is_some_and(u8::is_ascii_alphanumeric))

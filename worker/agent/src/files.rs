@@ -3,6 +3,8 @@
 //! Invariant: a file gets its rank when it is first seen with content, and is read only after every older file has been
 //! read to its end since then. So the lines of a writer stay in order when it moves to a new file.
 
+mod start;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -13,7 +15,9 @@ use crate::listing::{self, Listing, Renames};
 use crate::metrics::{self, Metrics};
 use crate::split::Splitter;
 use crate::state::{Changes, State};
-use crate::tail::{self, Cursor, Identity, Patience, QUIET_MILLIS, Rank, Read, Stamp, Tail, Take};
+use crate::tail::{
+    self, Cursor, Identity, Patience, QUIET_MILLIS, Rank, Read, Rewrite, Stamp, Tail, Take,
+};
 use crate::writers::Writers;
 use crate::{config, notice};
 
@@ -151,8 +155,14 @@ impl Files {
         let (mut from, mut windows, mut ending) = (0, 0, Pass::Done);
         while let Some(&rank) = self.active.range(from..).next() {
             from = rank + 1;
-            let Some(tail) = self.tails.get_mut(&rank) else { continue };
             self.touched.insert(rank);
+            if self.is_being_rewritten(rank, now) {
+                ending = Pass::Waiting;
+                continue;
+            }
+            let original = self.suspects.get(&rank).and_then(|it| self.tails.get(it.as_ref()?));
+            let original_length = original.map_or(u64::MAX, |it| it.cursor.length);
+            let Some(tail) = self.tails.get_mut(&rank) else { continue };
             match self.suspects.get(&rank) {
                 // Both were found at the same time. The copy must not hold back its original.
                 Some(original) if may_be_copying(tail, now) && *original > Some(rank) => {
@@ -161,7 +171,13 @@ impl Files {
                 }
                 Some(_) if may_be_copying(tail, now) => return Pass::Waiting,
                 Some(_) => {
-                    if tail.cursor.copied.take().is_some() && tail.is_unread() {
+                    // A file that only shares a header with another repeats nothing.
+                    let shared = tail.cursor.length.min(original_length);
+                    let header = self.header_lines.max(usize::from(tail.cursor.length > shared));
+                    if tail.cursor.copied.take().is_some()
+                        && tail.is_unread()
+                        && tail.has_lines_within(header + 1, shared)
+                    {
                         let what =
                             "it looks like a copy, but its original remains, so it is sent whole";
                         metrics::report(&self.metrics.repeated_files, &tail.path, what);
@@ -169,6 +185,11 @@ impl Files {
                     self.suspects.remove(&rank);
                 }
                 None => {}
+            }
+            if tail.cursor.check_header() {
+                let what =
+                    "it does not begin with its header after a truncation, so no line is skipped";
+                metrics::report(&self.metrics.doubtful_headers, &tail.path, what);
             }
             let just_rotated = tail.rotated.is_some_and(|it| now < it + ROTATED_WAIT_MILLIS);
             let read = tail.read((splitter, &mut self.patience), (now, is_last), take);
@@ -208,6 +229,27 @@ impl Files {
         ending
     }
 
+    /// Whether a truncated file must wait, because it may be getting its former content again.
+    fn is_being_rewritten(&mut self, rank: Rank, now: u64) -> bool {
+        let Some(tail) = self.tails.get_mut(&rank) else { return false };
+        let may_grow = tail.rotated.is_none() && may_be_copying(tail, now);
+        let (counter, what) = match tail.compare(self.header_lines, may_grow) {
+            Ok(Rewrite::Unfinished) => return true,
+            // Reading the file meets the same error.
+            Ok(Rewrite::New) | Err(_) => return false,
+            Ok(Rewrite::Continued) => (
+                &self.metrics.replaced_files,
+                "it was rewritten with the lines that were already read, so only the rest is sent",
+            ),
+            Ok(Rewrite::Repeated) => (
+                &self.metrics.repeated_files,
+                "it was rewritten and is sent whole, which repeats at least its first lines",
+            ),
+        };
+        metrics::report(counter, &tail.path, what);
+        false
+    }
+
     fn scan_all(&mut self, at_end: bool, now: u64) {
         self.reported = std::mem::take(&mut self.errors);
         self.touched.extend(self.tails.keys());
@@ -226,6 +268,7 @@ impl Files {
             if !self.is_stale || rounds_left == 0 {
                 self.is_stale = false;
                 self.hand_over(now);
+                self.recall_truncated();
                 self.forget(!errors.iter().all(|it| it.1.kind() == ErrorKind::NotFound), now);
                 self.find_originals(now);
             }
@@ -335,8 +378,11 @@ impl Files {
 
     /// Lets a file that has returned to the pattern continue where it was left.
     fn recall(&mut self, tail: &mut Tail, now: u64) {
-        let found =
-            self.departed.extract_if(.., |_, it| it.identity == tail.cursor.identity).next();
+        let identity = tail.cursor.identity;
+        let found = self
+            .departed
+            .extract_if(.., |_, it| it.identity == identity && it.truncated.is_none())
+            .next();
         let Some((rank, cursor)) = found else { return };
         self.touched.insert(rank);
         let old = Tail::resume(cursor, now);
@@ -346,13 +392,41 @@ impl Files {
         }
     }
 
+    /// Tells the truncated files that have content again, and their copies, what was known before.
+    fn recall_truncated(&mut self) {
+        let truncated = self.departed.iter().filter(|it| it.1.truncated.is_some());
+        let truncated = BTreeMap::from_iter(truncated.map(|(rank, it)| (it.identity, *rank)));
+        let headers = self.cursors().chain(self.departed.values());
+        let headers =
+            Vec::from_iter(headers.filter_map(|it| Some((it.header.clone()?, it.name.clone()))));
+        for (rank, tail) in &mut self.tails {
+            let earlier = truncated.get(&tail.cursor.identity);
+            if let Some((other, earlier)) = earlier.and_then(|it| self.departed.remove_entry(it)) {
+                tail.succeed(earlier);
+                self.touched.insert(other);
+            } else if tail.cursor.header.is_none() && self.suspects.contains_key(rank) {
+                let is_original =
+                    |it: &Path| it != tail.path && copies::is_named_after(&tail.path, it);
+                let known = headers.iter().find(|it| is_original(Path::new(&it.1)));
+                tail.cursor.header = known.map(|it| it.0.clone());
+            }
+        }
+    }
+
+    fn remember_truncated(&mut self, cursor: Cursor, is_copied: bool, now: u64) {
+        self.departed
+            .insert(self.next, cursor.into_truncated(self.header_lines > 0, is_copied, now));
+        self.touched.insert(self.next);
+        self.next += 1;
+    }
+
     fn insert(&mut self, rank: Rank, tail: Tail) {
         self.tails.insert(rank, tail);
         self.active.insert(rank);
         self.touched.insert(rank);
     }
 
-    /// Lets copies continue the files that were truncated or deleted, and forgets the truncated ones.
+    /// Lets copies continue the files that were truncated or deleted, and stops following the truncated ones.
     fn hand_over(&mut self, now: u64) {
         let ended = self.tails.iter().filter(|(_, it)| it.is_truncated || it.is_deleted());
         // The more is known of a file, the better is its claim to a copy.
@@ -360,10 +434,6 @@ impl Files {
         let mut index = None;
         for (_, rank) in ended {
             let Some(mut old) = self.tails.remove(&rank) else { continue };
-            if old.is_truncated && self.header_lines > 0 && !old.repeats_header(self.header_lines) {
-                let what = "it was truncated and has not repeated its header so far; skipHeaderLines drops its first lines even if they are data";
-                metrics::report(&self.metrics.doubtful_headers, &old.path, what);
-            }
             if old.cursor.copied.is_some() && old.is_unread() && copies::is_hidden(&old.path) {
                 // This was a temporary file, and its original is still followed.
                 continue;
@@ -384,11 +454,17 @@ impl Files {
                 self.suspects.remove(&other);
                 self.suspects.remove(&rank);
                 self.insert(if copy.path == old.path { other } else { rank.min(other) }, copy);
+                if old.is_truncated {
+                    self.remember_truncated(old.cursor, true, now);
+                }
             } else if old.is_truncated {
                 self.metrics.truncated_files.inc();
                 let name = &old.cursor.name;
-                notice(format!("{name} was truncated or replaced; reading it from its start"));
+                notice(format!(
+                    "{name} was truncated or replaced; reading it from its start, which repeats any old lines among changed ones"
+                ));
                 self.lose(&old.cursor, 0, "was truncated");
+                self.remember_truncated(old.cursor, false, now);
             } else {
                 if !old.is_replaced
                     && old

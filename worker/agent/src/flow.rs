@@ -15,15 +15,16 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tristream_cli::when;
+use tristream_proto::domain::SequenceNumber;
 
 use crate::batch::{Buffer, RECORD_BYTES_MAX};
 use crate::config::{self, Position};
 use crate::convert::{Fit, UNBALANCED};
 use crate::files::{Files, Pass};
 use crate::metrics::{self, Metrics};
-use crate::notice;
 use crate::sink::Sink;
 use crate::state::{Directory, State};
+use crate::{notice, tail};
 
 /// How far after an unclosed quote a CSV row is suspected of continuing that field.
 const QUOTED_BYTES_MAX: u64 = 64 << 10;
@@ -52,9 +53,12 @@ impl Flow {
         let is_first = loaded.is_none();
         let mut state = loaded.map_or_else(|| State::new(now), Ok)?;
         let mut files = Files::new(&settings, &state, metrics.clone(), now);
-        files.scan(is_first && settings.position == Position::End, now);
         if is_first {
-            state.save(&checkpoint, files.take_changes(&state), None)?;
+            files.scan(settings.position == Position::End, now);
+        }
+        let saved = checkpoint.metadata().map_or(now, |it| tail::stamp(&it).1 / 1_000_000);
+        if is_first || files.catch_up(saved.max(state.since), now) {
+            state.save(&checkpoint, files.take_changes(&state), state.pending.clone())?;
         }
         Ok(Flow {
             settings,
@@ -67,6 +71,14 @@ impl Flow {
         })
     }
 
+    /// Moves the checkpoint to the start of the files that were modified after a time.
+    pub(crate) fn resend(&mut self, since: u64, now: u64) -> anyhow::Result<()> {
+        self.files.resend(since, now);
+        self.state.forget_restore();
+        let changes = self.files.take_changes(&self.state);
+        self.state.save(&self.checkpoint, changes, self.state.pending.clone())
+    }
+
     /// Runs until `stop` is set or, with `once`, until everything is stored.
     pub(crate) async fn run(
         mut self,
@@ -77,6 +89,7 @@ impl Flow {
         if self.files.cursors().next().is_none() {
             notice(format!("no file with content matches {} yet", self.settings.pattern));
         }
+        self.report_restore();
         self.send(sink, once).await?;
         let mut oldest = None;
         loop {
@@ -169,10 +182,13 @@ impl Flow {
                     report(&metrics.cut_rows, "has too many fields; the last ones are dropped");
                 }
                 Some(Fit::Trimmed) => {
-                    report(&metrics.trimmed_rows, "has spaces around a field, which are removed");
+                    report(
+                        &metrics.trimmed_rows,
+                        "has spaces around a field, which are removed (see trimFields)",
+                    );
                 }
                 Some(Fit::PartlyMatched) => {
-                    let what = "matches the log format only in part; the rest is dropped";
+                    let what = "matches the log format only in part; the rest is dropped (see unmatchedFieldName)";
                     report(&metrics.partly_matched_records, what);
                 }
                 None => {}
@@ -203,7 +219,7 @@ impl Flow {
     async fn send(&mut self, sink: &Sink, once: bool) -> anyhow::Result<()> {
         let Some(batch) = &self.state.pending else { return Ok(()) };
         let mut sending = Box::pin(sink.store(batch, once, &self.metrics));
-        let era = loop {
+        let stored = loop {
             tokio::select! {
                 biased;
                 sent = &mut sending => break sent?,
@@ -211,17 +227,24 @@ impl Flow {
             }
         };
         drop(sending);
-        self.note_era(era);
+        self.note_stored(stored);
         Ok(())
     }
 
-    fn note_era(&mut self, era: Option<u64>) {
-        if era.is_some_and(|it| self.state.enter(it)) {
-            self.metrics.stream_restores.inc();
-            let (name, checkpoint) = (self.settings.name(), self.checkpoint.display());
+    fn note_stored(&mut self, number: Option<SequenceNumber>) {
+        if number.is_some_and(|it| self.state.shows_restore(it)) {
+            self.report_restore();
+        }
+    }
+
+    fn report_restore(&self) {
+        if self.state.is_restored {
+            self.metrics.needs_resend.set(1);
             notice(format!(
-                "{name}: the stream was restored or replaced, so lines sent after its backup may be missing. \
-                 To send all files again, stop the agent, delete {checkpoint}, and read them from their start"
+                "{}: the stream was restored or replaced, so the lines sent after its backup are missing. \
+                 To send them again, stop the agent and run it with `--once --resend TIME`, where TIME is \
+                 shortly before the backup. To accept the gap, use `--once --resend 0s`",
+                self.settings.name()
             ));
         }
     }

@@ -92,6 +92,15 @@ pub struct Args {
     /// Exit when everything is sent.
     #[arg(long)]
     once: bool,
+    /// After a restore: send the files that were modified after this time again, from their start.
+    /// It is a time such as 2026-11-21T10:00:00Z, or 2h for two hours ago.
+    #[arg(long, value_name = "TIME", value_parser = time, requires = "once")]
+    resend: Option<u64>,
+}
+
+fn time(text: &str) -> Result<u64, &'static str> {
+    let time = when::parse(text, when::now()).map(|it| it.0);
+    time.ok_or("expected a time such as 2026-11-21T10:00:00Z or 2h")
 }
 
 /// Runs the agent until a signal arrives or, with `--once`, until everything is sent.
@@ -119,6 +128,9 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     notice(format!("checkpoints are in {}", directory.path.display()));
     let mut running = JoinSet::new();
+    if let Some(since) = args.resend {
+        flows.iter_mut().try_for_each(|(flow, _)| flow.resend(since, when::now().0))?;
+    }
     for (flow, sink) in flows {
         let (once, stopped) = (args.once, stopped.clone());
         running.spawn(async move { Box::pin(flow.run(&sink, once, stopped)).await });
@@ -176,8 +188,14 @@ impl Args {
 }
 
 /// Writes a line to standard error.
+#[cfg_attr(test, allow(clippy::print_stderr))]
 fn notice(text: impl AsRef<str>) {
-    screen::say(format!("tristream: {}", screen::harmless(text.as_ref())));
+    let line = format!("tristream: {}", screen::harmless(text.as_ref()));
+    // The test harness shows this only for a test that fails.
+    #[cfg(test)]
+    eprintln!("{line}");
+    #[cfg(not(test))]
+    screen::say(line);
 }
 
 /// The first 64 bits of SHA-256, in hexadecimal.

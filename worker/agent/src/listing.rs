@@ -26,6 +26,8 @@ const LINKS_MAX: usize = 40;
 #[derive(Default)]
 pub(crate) struct Listing {
     patterns: Vec<String>,
+    /// Files that are listed although no pattern matches them.
+    pub(crate) extra: Vec<PathBuf>,
     /// Rotated targets of links belong to the flow if they were modified after this time.
     since: u64,
     pub(crate) files: BTreeMap<Identity, (PathBuf, Stamp)>,
@@ -95,6 +97,10 @@ impl Listing {
                 }
                 Err(error) => self.errors.push((error.path().into(), error.into())),
             }
+        }
+        for path in self.extra.clone() {
+            let file = path.metadata();
+            self.add(path, file);
         }
         // A pattern that matches a link cannot also match the rotated files of its target.
         let directories = BTreeSet::from_iter(targets.iter().filter_map(|it| it.parent()));
@@ -177,7 +183,7 @@ fn resolve(
 }
 
 /// The names from which a rotation may have made this one, by appending `.NUMBER` or `-DATE`.
-fn unrotated(name: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn unrotated(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices(['.', '-']).filter_map(|(at, mark)| {
         let digits = name[at + 1..].bytes().take_while(u8::is_ascii_digit).count();
         (digits >= if mark == "." { 1 } else { 4 }).then_some(&name[..at])

@@ -19,7 +19,7 @@ use tristream_client::{Client, Error};
 use tristream_proto::domain::limits::{
     BATCH_BYTES_TARGET, BATCH_OVERHEAD_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX,
 };
-use tristream_proto::domain::{CallId, Origin, PartitionKey, Record, StreamName};
+use tristream_proto::domain::{CallId, Origin, PartitionKey, Record, SequenceNumber, StreamName};
 use tristream_proto::sigv4::{self, Credentials};
 
 use crate::batch::{Batch, Entry};
@@ -31,9 +31,6 @@ const FIREHOSE_DEFAULT: &str = "http://127.0.0.1:4567";
 const LIMITS: Limits = Limits::new(Duration::from_secs(60), 1 << 20);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-
-/// A restore lets the IDs of new shards begin at the next multiple of this number.
-const SHARDS_PER_ERA: u64 = 1_000_000;
 
 pub(crate) enum Sink {
     Native { client: Client, endpoints: Endpoints, stream: StreamName },
@@ -86,15 +83,15 @@ impl Sink {
         Ok(Sink::Http(Http { url, destination: destination.clone(), key, token, region }))
     }
 
-    /// Stores the batch, and returns the [`era_of`] its shards. It retries forever, except after a lasting failure if `may_fail`.
+    /// Stores the batch, and returns the number of one record. It retries forever, except after a lasting failure if `may_fail`.
     pub(crate) async fn store(
         &self,
         batch: &Batch,
         may_fail: bool,
         metrics: &Metrics,
-    ) -> anyhow::Result<Option<u64>> {
+    ) -> anyhow::Result<Option<SequenceNumber>> {
         let (mut unsent, mut failures) = (records(batch)?, 0_u32);
-        let era = loop {
+        let number = loop {
             let attempt = match self {
                 Sink::Native { client, endpoints, stream } => {
                     put(client, stream, &mut unsent).await.map_err(|error| {
@@ -106,7 +103,7 @@ impl Sink {
                 Sink::Http(http) => http.call(batch).await,
             };
             let error = match attempt {
-                Ok(era) => break era,
+                Ok(number) => break number,
                 Err(Failure::Lasting(error)) if may_fail => return Err(error),
                 Err(Failure::Lasting(error) | Failure::Passing(error)) => error,
             };
@@ -122,13 +119,8 @@ impl Sink {
         }
         metrics.sent_records.inc_by(batch.entries.len() as u64);
         metrics.sent_bytes.inc_by(batch.entries.iter().map(|it| it.data.len() as u64).sum());
-        Ok(era)
+        Ok(number)
     }
-}
-
-/// The number of restores that a shard's ID shows.
-pub(crate) fn era_of(shard: &str) -> Option<u64> {
-    Some(shard.strip_prefix("shardId-")?.parse::<u64>().ok()? / SHARDS_PER_ERA)
 }
 
 fn records(batch: &Batch) -> anyhow::Result<Vec<Record>> {
@@ -148,8 +140,8 @@ async fn put(
     client: &Client,
     stream: &StreamName,
     unsent: &mut Vec<Record>,
-) -> Result<Option<u64>, Error> {
-    let mut era = None;
+) -> Result<Option<SequenceNumber>, Error> {
+    let mut number = None;
     while !unsent.is_empty() {
         // More would take two requests to a shard, and the client sends the second even if the first has failed.
         let mut bytes = BATCH_OVERHEAD_BYTES_MAX;
@@ -159,19 +151,19 @@ async fn put(
         };
         let count = unsent.iter().take_while(fits).count().max(1);
         let outcomes = client.put_batch(stream, unsent[..count].to_vec()).await;
-        era = outcomes.iter().flatten().next().and_then(|it| era_of(&it.shard.to_string()));
+        number = outcomes.iter().flatten().next().copied();
         let mut stored = outcomes.iter().map(Result::is_ok);
         unsent.retain(|_| stored.next() != Some(true));
         if let Some(error) = outcomes.into_iter().find_map(Result::err) {
             return Err(error);
         }
     }
-    Ok(era)
+    Ok(number)
 }
 
 impl Http {
     /// Sends the whole batch. The cluster recognizes the call by its id and body, and stores only what is missing.
-    async fn call(&self, batch: &Batch) -> Result<Option<u64>, Failure> {
+    async fn call(&self, batch: &Batch) -> Result<Option<SequenceNumber>, Failure> {
         let (parts, body) = self.request(batch).map_err(Failure::Lasting)?.into_parts();
         let response =
             fetch(parts, body, LIMITS).await.map_err(|it| Failure::Passing(it.into()))?;
@@ -192,8 +184,10 @@ impl Http {
         let Some(results) = results.filter(|it| it.len() == batch.entries.len()) else {
             return Err(Failure::Lasting(anyhow!("{url} did not return a result for each record")));
         };
-        let era = results.first().and_then(|it| era_of(it["ShardId"].as_str()?));
-        results.iter().find(|it| !text(&it["ErrorCode"]).is_empty()).map_or(Ok(era), |failed| {
+        let number = results
+            .first()
+            .and_then(|it| it["SequenceNumber"].as_str().or(it["RecordId"].as_str())?.parse().ok());
+        results.iter().find(|it| !text(&it["ErrorCode"]).is_empty()).map_or(Ok(number), |failed| {
             let (code, message) = (text(&failed["ErrorCode"]), text(&failed["ErrorMessage"]));
             Err(Failure::Passing(anyhow!("{url} refused a record: {code} {message}")))
         })

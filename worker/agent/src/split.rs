@@ -103,6 +103,13 @@ impl Place {
         self.within == Within::Taken
     }
 
+    /// Makes the first line a record. Returns `false` if that has been decided already.
+    pub(crate) fn skip_no_header(&mut self) -> bool {
+        let is_open = self.headers.is_none();
+        self.headers.get_or_insert(0);
+        is_open
+    }
+
     /// The place from which only the lines that begin after `length` are read.
     pub(crate) fn end(length: u64, encoding: Encoding, mark: u64) -> Place {
         let unit = encoding.newline().len() as u64;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 use tristream_cli::durable;
+use tristream_proto::domain::SequenceNumber;
 
 use crate::batch::{Batch, Id};
 use crate::tail::{self, Cursor, Rank};
@@ -24,6 +25,9 @@ const VERSION: u32 = 1;
 const FEW_FILES: usize = 8;
 /// The bytes of updates that may follow a snapshot, for each file.
 const UPDATE_BYTES_PER_FILE: usize = 2048;
+/// A restore lets the IDs of new shards begin at the next multiple of this number.
+const SHARDS_PER_ERA: u32 = 1_000_000;
+const SHARDS_MAX: usize = 64;
 
 /// The state directory, which no other agent uses while this value exists.
 pub(crate) struct Directory {
@@ -72,8 +76,10 @@ pub(crate) struct State {
     pub(crate) pending: Option<Batch>,
     /// The time of the first start, in milliseconds. After release 0.7.0, that of its last checkpoint.
     pub(crate) since: u64,
-    /// The number of restores that the stream last showed.
-    era: Option<u64>,
+    /// The second in which each of the stream's oldest known shards was created.
+    shards: BTreeMap<u32, u64>,
+    /// The stream was restored, and the user has not resent the files since.
+    pub(crate) is_restored: bool,
     /// The bytes of the updates in the file; `None` if nothing can be appended to it.
     appended: Option<usize>,
 }
@@ -87,7 +93,10 @@ struct Snapshot<C, B> {
     pending: Option<B>,
     ranks: Option<Vec<Rank>>,
     since: Option<u64>,
-    era: Option<u64>,
+    #[serde(default)]
+    shards: BTreeMap<u32, u64>,
+    #[serde(default)]
+    is_restored: bool,
 }
 
 impl State {
@@ -100,7 +109,8 @@ impl State {
             cursors: BTreeMap::new(),
             pending: None,
             since: now,
-            era: None,
+            shards: BTreeMap::new(),
+            is_restored: false,
             appended: None,
         })
     }
@@ -120,8 +130,16 @@ impl State {
         let corrupt =
             || format!("{name} is corrupt; without it, the flow starts over and may repeat lines");
         let mut values = serde_json::Deserializer::from_slice(&bytes).into_iter();
-        let Snapshot::<Cursor, Batch> { version, last, cursors, pending, ranks, since, era } =
-            values.next().with_context(corrupt)?.with_context(corrupt)?;
+        let Snapshot::<Cursor, Batch> {
+            version,
+            last,
+            cursors,
+            pending,
+            ranks,
+            since,
+            shards,
+            is_restored,
+        } = values.next().with_context(corrupt)?.with_context(corrupt)?;
         ensure!(version == VERSION, "{name} was written by another version of the agent");
         let mut rest = &bytes[values.byte_offset()..];
         let ranks = ranks.unwrap_or_else(|| (0..cursors.len() as Rank).collect());
@@ -130,7 +148,8 @@ impl State {
             cursors: ranks.into_iter().zip(cursors).collect(),
             pending,
             since: since.unwrap_or(tail::stamp(&file).1 / 1_000_000),
-            era,
+            shards,
+            is_restored,
             appended: since.map(|_| rest.len()),
         };
         while !rest.is_empty() {
@@ -174,13 +193,23 @@ impl State {
         }
     }
 
-    /// Notes the era for the next save, and returns whether it differs from a known one.
-    pub(crate) fn enter(&mut self, era: u64) -> bool {
-        if self.era == Some(era) {
-            return false;
+    /// Notes the shard of a stored record for the next save, and returns whether it contradicts the known ones.
+    pub(crate) fn shows_restore(&mut self, number: SequenceNumber) -> bool {
+        let (shard, created) = (number.shard.0.0, number.creation_second);
+        let is_restored = self.shards.get(&shard).is_some_and(|it| *it != created)
+            || self.shards.keys().any(|it| it / SHARDS_PER_ERA != shard / SHARDS_PER_ERA);
+        if is_restored {
+            (self.shards, self.is_restored) = (BTreeMap::new(), true);
         }
-        self.appended = None;
-        self.era.replace(era).is_some()
+        if self.shards.len() < SHARDS_MAX && self.shards.insert(shard, created).is_none() {
+            self.appended = None;
+        }
+        is_restored
+    }
+
+    /// Accepts the stream as it is now, from the next save on.
+    pub(crate) fn forget_restore(&mut self) {
+        (self.shards, self.is_restored, self.appended) = (BTreeMap::new(), false, None);
     }
 
     /// Replaces the file by a snapshot, unless it is one.
@@ -195,7 +224,8 @@ impl State {
             pending: self.pending.as_ref(),
             ranks: Some(self.cursors.keys().copied().collect()),
             since: Some(self.since),
-            era: self.era,
+            shards: self.shards.clone(),
+            is_restored: self.is_restored,
         })?;
         let draft = path.with_extension("checkpoint-new");
         durable::write_via(&draft, path, &content, 0o600, |from, to| fs::rename(from, to))

@@ -4,6 +4,8 @@
 //! before the cursor and before its known end. That reveals truncation and a reused inode. Must not
 //! know the other files.
 
+mod truncation;
+
 use std::fs::{File, Metadata};
 use std::io;
 use std::ops::Range;
@@ -14,6 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::truncation::Rewrite;
 use crate::short_hash;
 use crate::split::{self, Place, Splitter, Window};
 use crate::writers::{self, Writers};
@@ -83,11 +86,27 @@ pub(crate) struct Cursor {
     /// The file is no longer followed, and is remembered in case it returns.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_departed: bool,
+    /// When the content that this cursor describes was truncated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) truncated: Option<u64>,
+    /// The first line that the file had before its first truncation. It is empty if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) header: Option<String>,
+    /// The cursor from before a truncation, while the file may be getting that content again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    former: Option<Box<Cursor>>,
+    /// The [`truncation::opening`], once it is complete.
+    opening: Option<String>,
 }
 
 impl Cursor {
     pub(crate) fn unread(&self) -> u64 {
         if self.is_skipped { 0 } else { self.length.saturating_sub(self.place.offset) }
+    }
+
+    pub(crate) fn rewind(&mut self) {
+        (self.place, self.before) = (Place::default(), short_hash(&[]));
+        (self.copied, self.former) = (None, None);
     }
 
     /// Whether a file begins with everything that was seen.
@@ -205,6 +224,10 @@ impl Tail {
             has_grown: false,
             is_rotated: false,
             has_departed: false,
+            truncated: None,
+            header: None,
+            former: None,
+            opening: None,
         };
         if file.metadata()?.len() < length {
             return Err(io::ErrorKind::NotFound.into());
@@ -230,16 +253,14 @@ impl Tail {
 
     /// Whether the first bytes of the file are more than a header line.
     pub(crate) fn has_two_lines_within(&self, bytes: u64) -> bool {
-        let has_two = |text: Vec<u8>| text.split(|it| *it == b'\n').nth(2).is_some();
-        bytes > WINDOW_BYTES_MIN
-            || self.file().and_then(|it| read(&it, 0..bytes)).is_ok_and(has_two)
+        self.has_lines_within(2, bytes)
     }
 
-    /// Whether a truncated file begins with the same lines again, as far as they are known.
-    pub(crate) fn repeats_header(&self, lines: usize) -> bool {
-        let header = self.cursor.head.split_inclusive(|it| *it == b'\n').take(lines);
-        let header = Vec::from_iter(header).concat();
-        self.file().and_then(|it| read(&it, 0..header.len() as u64)).is_ok_and(|it| it == header)
+    /// Whether the first bytes of the file hold this many whole lines, or are too many to count them.
+    pub(crate) fn has_lines_within(&self, lines: usize, bytes: u64) -> bool {
+        let has_all = |text: Vec<u8>| text.split(|it| *it == b'\n').nth(lines).is_some();
+        bytes > WINDOW_BYTES_MIN
+            || self.file().and_then(|it| read(&it, 0..bytes)).is_ok_and(has_all)
     }
 
     /// Whether this is the file of an earlier cursor. Without a time of creation, its inode may have been reused.
@@ -290,7 +311,7 @@ impl Tail {
         }
         if has_grown && cursor.place.offset > 0 && cursor.copied.take().is_some() {
             // A copy does not grow after its original was truncated, so this file only began like one.
-            (cursor.place, cursor.before) = (Place::default(), short_hash(&[]));
+            cursor.rewind();
         }
         (cursor.head, cursor.end, cursor.length) = (head, Some(end), length);
         cursor.has_grown |= has_grown;
@@ -305,6 +326,8 @@ impl Tail {
         self.cursor.copied.take_if(|_| shared >= place.offset);
         place.offset = place.offset.min(shared);
         (self.cursor.before, self.cursor.place) = (before(&file, place.offset)?, place);
+        self.cursor.header.clone_from(&original.cursor.header);
+        self.cursor.former.clone_from(&original.cursor.former);
         if self.path == original.path {
             (self.rotated, self.cursor.is_rotated, self.cursor.has_grown) = (None, false, true);
         } else {
@@ -362,6 +385,10 @@ impl Tail {
             let start = offset.saturating_sub(BEFORE_BYTES);
             let bytes = read(&file, start..length.min(offset + size))?;
             let detected = detect(&file, length, offset > 0)?;
+            let opening = match &self.cursor.opening {
+                None => truncation::opening(&file, length, splitter.header_lines)?,
+                known => known.clone(),
+            };
             let is_whole = start + bytes.len() as u64 == length.min(offset + size);
             if !is_whole || length < offset || !self.cursor.is_in(&file)? {
                 return Ok(Read::Truncated);
@@ -370,7 +397,8 @@ impl Tail {
                 Ok(detected) => detected,
                 Err(why) => return Ok(Read::Skipped(why)),
             };
-            self.cursor.is_skipped = false;
+            self.cursor.former = None;
+            (self.cursor.is_skipped, self.cursor.opening) = (false, opening);
             let is_all = offset + size >= length;
             let is_ended = offset == length || bytes.ends_with(encoding.newline());
             // A writer may have added its last bytes and closed the file since it was observed.

@@ -4,6 +4,7 @@ mod checkpoints;
 mod examples;
 mod formats;
 mod model;
+mod rotations;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -61,12 +61,13 @@ fn only_the_last_update_may_be_torn_and_updates_do_not_pile_up() {
 }
 
 #[test]
-fn a_restore_of_the_stream_is_reported_once() {
+fn a_restore_of_the_stream_is_told_from_a_new_shard() {
     let mut world = World::new("log");
-    for (shard, count) in [(0, 0), (7, 0), (1_000_000, 1), (1_000_001, 0)] {
+    let shards = [(0, 1, 0), (7, 2, 0), (1_000_000, 3, 1), (1_000_001, 3, 0), (1_000_000, 4, 1)];
+    for (shard, created, count) in shards {
         let mut flow = world.start();
-        flow.note_era(crate::sink::era_of(&format!("shardId-{shard:012}")));
-        assert_eq!(flow.metrics.stream_restores.get(), count);
+        flow.note_stored(Some(SequenceNumber::start_of(shard.into(), created)));
+        assert_eq!(flow.metrics.needs_resend.get(), count);
         world.append("log", "a\n");
         world.drain(&mut flow, 0);
     }

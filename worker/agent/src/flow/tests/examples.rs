@@ -152,7 +152,7 @@ fn text_after_an_odd_beginning_is_sent() {
 }
 
 /// A flow that has read `text` from the file `log`.
-fn after_reading(pattern: &str, settings: Value, text: &str) -> (World, Flow) {
+pub(super) fn after_reading(pattern: &str, settings: Value, text: &str) -> (World, Flow) {
     let mut world = World::with(pattern, settings);
     world.append("log", text);
     let mut flow = world.start();
@@ -177,17 +177,6 @@ fn a_file_that_returns_to_the_pattern_is_continued() {
 }
 
 #[test]
-fn a_header_that_is_not_repeated_after_a_truncation_is_reported() {
-    for (text, count) in [("h\n3\n", 0), ("2\n3\n", 1)] {
-        let (mut world, mut flow) = after_reading("log*", json!({"skipHeaderLines": 1}), "h\n1\n");
-        world.rotate(true);
-        world.append("log", text);
-        assert_eq!(world.drain(&mut flow, HOUR), ["3"]);
-        assert_eq!(flow.metrics.doubtful_headers.get(), count);
-    }
-}
-
-#[test]
 fn the_wait_also_applies_to_a_record_of_many_lines() {
     let settings = json!({"multiLineStartPattern": "^S", "unfinishedLineWaitMillis": 60_000});
     let (mut world, mut flow) = after_reading("log", settings, "S1\n a\n");
@@ -208,20 +197,6 @@ fn a_preallocated_file_is_read_up_to_its_padding() {
     }
     file.set_len(9).unwrap();
     assert!(world.drain(&mut flow, HOUR).is_empty());
-}
-
-#[test]
-fn a_file_that_passed_through_the_pattern_while_the_agent_was_stopped_is_reported() {
-    let (mut world, _) = after_reading("log", json!({}), "a\n");
-    world.append("log.1", "older\n");
-    for line in ["b\n", "c\n"] {
-        world.append("log", line);
-        world.rotate(false);
-    }
-    world.append("log", "d\n");
-    let mut flow = world.start();
-    assert_eq!(world.drain(&mut flow, HOUR), ["b", "d"]);
-    assert_eq!(flow.metrics.missing_files.get(), 1);
 }
 
 #[test]

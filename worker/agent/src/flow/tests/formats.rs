@@ -118,3 +118,26 @@ fn a_repeated_field_name_gets_a_warning() {
     let config = config::Config::parse(text, Path::new("/here")).unwrap();
     assert!(config.warnings.concat().contains(r#"repeats "a""#));
 }
+
+#[test]
+fn a_line_that_does_not_match_whole_can_be_kept() {
+    let option = json!({"optionName": "LOGTOJSON", "matchPattern": r"(\d+)",
+        "customFieldNames": ["a"], "unmatchedFieldName": "line"});
+    let expected = json!([{"a": "19", "line": "19.99"}, {"a": "19"}, {"a": null, "line": "-"}]);
+    assert_eq!(convert(&option, "19.99\n19\n-"), (expected, "records sent: 0".into()));
+}
+
+#[test]
+fn spaces_around_fields_can_be_kept() {
+    let mut option = csv(",");
+    option["trimFields"] = false.into();
+    let expected = json!([{"a": " 1 ", "b": "\t"}]);
+    assert_eq!(convert(&option, " 1 ,\t"), (expected, "records sent: 0".into()));
+}
+
+#[test]
+fn a_hyphen_after_a_class_is_literal_as_in_java() {
+    let option = json!({"optionName": "LOGTOJSON", "matchPattern": r"([\d-\s:]+),([\\d-f]+?)",
+        "customFieldNames": ["a", "b"]});
+    assert_eq!(convert(&option, "1-2 3:4,ee").0, json!([{"a": "1-2 3:4", "b": "ee"}]));
+}

@@ -37,6 +37,8 @@ struct Model {
     random: StdRng,
     flow: Option<Flow>,
     header: String,
+    /// Even seeds also rewrite files.
+    actions: i32,
     /// The open file of each log, and what its writer has not flushed yet.
     writers: [(Option<File>, String); 3],
     lines: Vec<Line>,
@@ -44,6 +46,7 @@ struct Model {
     may_be_unordered: [bool; 3],
     bytes_lost: u64,
     unended: u64,
+    repeated: u64,
     has_destroyed: bool,
     history: Vec<String>,
 }
@@ -58,8 +61,12 @@ impl Model {
         for number in 0..if seed % 25 == 24 { 130 } else { 0 } {
             File::create(world.path(&format!("idle-{number}.log"))).unwrap();
         }
+        let header = "h".repeat([0, 10, 300, 1100][random.random_range(0..4_usize)]);
+        world.settings.splitter.header_lines =
+            usize::from(!header.is_empty() && seed.is_multiple_of(3));
         Model {
-            header: "h".repeat([0, 10, 300, 1100][random.random_range(0..4_usize)]),
+            header,
+            actions: 13 + i32::from(seed.is_multiple_of(2)),
             flow: Some(world.start()),
             world,
             random,
@@ -68,6 +75,7 @@ impl Model {
             may_be_unordered: [false; 3],
             bytes_lost: 0,
             unended: 0,
+            repeated: 0,
             has_destroyed: false,
             history: vec![format!("seed {seed}")],
         }
@@ -78,7 +86,7 @@ impl Model {
         for number in 0..self.random.random_range(5..30) {
             let log = self.random.random_range(0..LOGS.len());
             let rotated = format!("{}.{}", LOGS[log], 20_260_100 + number);
-            match self.random.random_range(0..13) {
+            match self.random.random_range(0..self.actions) {
                 0..=4 => self.write(log),
                 5 => self.rename(log, &rotated),
                 6 => self.copy_and_truncate(log, &rotated),
@@ -86,6 +94,7 @@ impl Model {
                 8 => self.destroy(log),
                 9 => self.link(log),
                 10 => self.stop(),
+                13 => self.rewrite(log),
                 _ => {
                     let millis =
                         [1_500, 6_000, 40_000, 900_000][self.random.random_range(0..4_usize)];
@@ -110,7 +119,9 @@ impl Model {
 
     fn check(&self, mut stored: Vec<String>) {
         let (history, mut bytes_missing) = (self.history.join(", "), 0);
-        stored.retain(|text| self.header.is_empty() || *text != self.header);
+        let sends_headers =
+            !self.header.is_empty() && self.world.settings.splitter.header_lines == 0;
+        stored.retain(|text| !sends_headers || *text != self.header);
         // The beginning of a destroyed line may be left in a replaced file.
         let pieces = stored.extract_if(.., |text| {
             let is_piece = |it: &Line| it.text != *text && it.text.starts_with(text.as_str());
@@ -135,6 +146,8 @@ impl Model {
         assert_eq!(stored, expected, "{history}");
         assert!(self.bytes_lost >= bytes_missing, "a loss is not reported: {history}");
         assert!(self.has_destroyed || self.bytes_lost == 0, "a false alarm: {history}");
+        let may_repeat = self.has_destroyed || sends_headers;
+        assert!(may_repeat || self.repeated == 0, "no line was repeated: {history}");
     }
 
     fn let_agent_act(&mut self) {
@@ -160,6 +173,7 @@ impl Model {
         if let Some(flow) = self.flow.take() {
             self.bytes_lost += flow.metrics.lost_bytes.get();
             self.unended += flow.metrics.unended_lines.get();
+            self.repeated += flow.metrics.repeated_files.get();
         }
     }
 
@@ -249,6 +263,31 @@ impl Model {
         self.write(log);
         fs::rename(self.world.path(name), self.world.path(LOGS[log])).unwrap();
         self.note("replace", log);
+    }
+
+    /// Writes the same content again in parts, once the agent has sent it.
+    fn rewrite(&mut self, log: usize) {
+        self.write(log);
+        self.write(log);
+        self.flush(log);
+        self.let_agent_finish();
+        let content = fs::read(self.world.path(LOGS[log])).unwrap();
+        let (first, second) = content.split_at(self.random.random_range(0..=content.len()));
+        let file = File::create(self.world.path(LOGS[log])).unwrap();
+        self.note(&format!("rewrite {}+{} of", first.len(), second.len()), log);
+        for part in [&[], first, second] {
+            self.world.write(&file, part);
+            self.history.push("part".into());
+            self.let_agent_act();
+        }
+        self.writers[log].0 = Some(file);
+        self.let_agent_finish();
+    }
+
+    fn let_agent_finish(&mut self) {
+        let mut flow = self.flow.take().unwrap_or_else(|| self.world.start());
+        self.world.stored = [0, 900_000].map(|it| self.world.drain(&mut flow, it)).concat();
+        self.flow = Some(flow);
     }
 
     fn destroy(&mut self, log: usize) {

@@ -1,0 +1,143 @@
+//! Truncations, rewrites, and rotations that the pattern does not match.
+
+use super::examples::after_reading;
+use super::*;
+
+const HOUR: u64 = 3_600_000;
+
+/// Ends a flow, and dates its checkpoint by the test's clock.
+fn stop(world: &World, Flow { checkpoint, .. }: Flow) {
+    let time = UNIX_EPOCH + Duration::from_millis(world.now);
+    File::open(checkpoint).unwrap().set_modified(time).unwrap();
+}
+
+#[test]
+fn after_a_truncation_only_a_repeated_header_is_skipped() {
+    for (pattern, position) in [("log*", "START_OF_FILE"), ("log", "END_OF_FILE")] {
+        for is_seen_empty in [false, true] {
+            let settings = json!({"skipHeaderLines": 2, "initialPosition": position});
+            let (mut world, mut flow) = after_reading(pattern, settings, "h\nMonday\n1\n");
+            for (header, line) in [("", "2"), ("", "3"), ("h\nTuesday\n", "4"), ("\0\0", "5")] {
+                world.rotate(true);
+                if is_seen_empty {
+                    assert!(world.drain(&mut flow, HOUR).is_empty());
+                    stop(&world, flow);
+                    flow = world.start();
+                }
+                let reported = flow.metrics.doubtful_headers.get();
+                world.append("log", format!("{header}{line}\n"));
+                assert_eq!(world.drain(&mut flow, HOUR), [line]);
+                assert_eq!(flow.metrics.doubtful_headers.get() - reported, u64::from(line != "4"));
+            }
+        }
+    }
+}
+
+#[test]
+fn the_copy_of_a_file_without_its_header_keeps_its_first_line() {
+    let (mut world, _) = after_reading("log*", json!({"skipHeaderLines": 1}), "h\n1\n");
+    for line in ["2\n", "3\n"] {
+        world.rotate(true);
+        world.append("log", line);
+    }
+    assert_eq!(world.restart(), ["2", "3"]);
+}
+
+#[test]
+fn files_that_were_rotated_while_the_agent_was_stopped_are_sent() {
+    for (by_copy, first) in [(false, "a\n"), (true, "a\n"), (false, ""), (true, "")] {
+        let (mut world, flow) = after_reading("log", json!({}), first);
+        world.append("log.1", "older\n");
+        stop(&world, flow);
+        for line in ["b\n", "c\n", "d\n"] {
+            world.append("log", line);
+            world.rotate(by_copy);
+        }
+        ["log2", "log.1.bak"].iter().for_each(|name| world.append(name, "foreign\n"));
+        world.append("log", "e\n");
+        let flow = world.start();
+        stop(&world, flow);
+        assert_eq!(world.restart(), ["b", "c", "d", "e"], "{by_copy} {first:?}");
+        assert!(world.restart().is_empty());
+    }
+}
+
+#[test]
+fn a_rotation_shows_how_the_later_ones_are_named() {
+    let mut world = World::new("app.log");
+    world.append("app.log", "a\n");
+    let flow = world.start();
+    stop(&world, flow);
+    for (name, line) in [("app-9.log", "b\n"), ("app-10.log", "c\n"), ("app_1.log", "d\n")] {
+        fs::rename(world.path("app.log"), world.path(name)).unwrap();
+        world.append("app.log", line);
+    }
+    let mut flow = world.start();
+    assert_eq!(world.drain(&mut flow, HOUR), ["a", "b", "d"]);
+    assert_eq!(flow.metrics.missing_files.get(), 1);
+}
+
+#[test]
+fn without_a_rotation_no_file_outside_the_pattern_is_sent() {
+    let (mut world, flow) = after_reading("log", json!({}), "a\n");
+    stop(&world, flow);
+    world.append("log.1", "foreign\n");
+    world.append("log", "b\n");
+    assert_eq!(world.restart(), ["b"]);
+}
+
+#[test]
+fn a_file_that_is_rewritten_in_place_is_continued() {
+    for (width, restarts) in [(1, false), (1, true), (300, false), (3_000, true)] {
+        let text = String::from_iter((0..6).map(|it| format!("{it:width$}\n")));
+        let (mut world, mut flow) = after_reading("log", json!({}), &text);
+        // The first rewrite is abandoned.
+        for length in [text.len() / 2, text.len()] {
+            File::create(world.path("log")).unwrap();
+            for part in text.as_bytes()[..length].chunks(width + 2) {
+                assert!(world.drain(&mut flow, 1_000).is_empty());
+                if restarts {
+                    flow = world.start();
+                }
+                world.append("log", part);
+            }
+        }
+        world.append("log", "new\n");
+        assert_eq!(world.drain(&mut flow, 0), ["new"]);
+    }
+}
+
+#[test]
+fn a_rewrite_that_only_begins_as_before_is_sent_and_reported() {
+    for text in ["a\nb\n", "a\nb\nx\ny\n"] {
+        let (mut world, mut flow) = after_reading("log", json!({}), "a\nb\nc\n");
+        File::create(world.path("log")).unwrap();
+        world.append("log", text);
+        let stored = [0, 6_000].map(|it| world.drain(&mut flow, it)).concat();
+        assert_eq!(stored, Vec::from_iter(text.lines()));
+        assert_eq!(flow.metrics.repeated_files.get(), 1);
+    }
+}
+
+#[test]
+fn equal_lines_after_a_copy_or_a_long_pause_are_new() {
+    for (pattern, pause) in [("log*", 0), ("log", HOUR)] {
+        let (mut world, mut flow) = after_reading(pattern, json!({}), "a\nb\n");
+        world.rotate(true);
+        assert!([0, pause].map(|it| world.drain(&mut flow, it)).concat().is_empty());
+        world.append("log", "a\nb\n");
+        assert_eq!(world.drain(&mut flow, 6_000), ["a", "b"]);
+    }
+}
+
+#[test]
+fn a_file_that_shares_no_record_is_not_reported_as_a_copy() {
+    for (headers, start, rest) in [(2, "h\ni\n", ""), (0, "h", ""), (2, "h\ni\n", "2\n")] {
+        let settings = json!({"skipHeaderLines": headers});
+        let (mut world, mut flow) = after_reading("log*", settings, "h\ni\n");
+        world.append("log-b", format!("{start}{rest}"));
+        world.drain(&mut flow, 0);
+        world.drain(&mut flow, 6_000);
+        assert_eq!(flow.metrics.repeated_files.get(), 0);
+    }
+}
