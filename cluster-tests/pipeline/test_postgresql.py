@@ -1,5 +1,6 @@
 """Ordinary tables, errors, TLS and poolers, with a real PostgreSQL."""
 
+import base64
 import json
 import os
 import socket
@@ -10,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness import LOGS, numbered, run, section, to_database, wait
+from harness import numbered, run, section, to_database, wait
 
 pytestmark = pytest.mark.servers
 
@@ -76,6 +77,13 @@ TRIGGERS = {
     "broken": ("PERFORM FROM missing", "ROW", False),
     "exhausted": ("PERFORM nextval('few') FROM generate_series(1, 3)", "ROW", False),
 }
+# What a trigger does before it returns NULL, the rows, the records set aside, and the job's error.
+SKIPS = {
+    "sieve": ("IF NEW.n <> 1 THEN RETURN NEW; END IF", "02", 1, "Redshift.LoadError"),
+    "routed": ("INSERT INTO routed_child SELECT NEW.n", "012", 0, None),
+    "gap": ("INSERT INTO gap_child SELECT NEW.n WHERE NEW.n <> 1", "02", 1, "Redshift.LoadError"),
+    "moved": ("INSERT INTO moved_other SELECT NEW.n", "012", 0, "Redshift.RowsSkipped"),
+}
 
 
 @pytest.fixture(scope="module")
@@ -88,7 +96,7 @@ def db(c, postgresql):
     postgresql.sql("ALTER TABLE plain ADD later int DEFAULT 1")
     hasty = f"{url}?options=-cstatement_timeout%3D500"
     c.allow(
-        section("databases.own", connection=url, tables=[*TABLES, *TRIGGERS, "sieve"]),
+        section("databases.own", connection=url, tables=[*TABLES, *TRIGGERS, *SKIPS]),
         section("databases.hasty", connection=hasty, tables=["slow"]),
     )
     return SimpleNamespace(sql=postgresql.sql, port=int(port))
@@ -150,16 +158,24 @@ def test_only_a_record_at_fault_is_set_aside(c, db, loads):
         c.counts(f"firehose.own-{table}", delivered=3 - count)
 
 
-def test_rows_that_a_trigger_drops_are_logged(c, db):
-    db.sql("""
-        CREATE TABLE sieve (n int);
-        CREATE FUNCTION sieve() RETURNS trigger LANGUAGE plpgsql
-            AS $$ BEGIN IF NEW.n = 1 THEN RETURN NULL; END IF; RETURN NEW; END $$;
-        CREATE TRIGGER own BEFORE INSERT ON sieve FOR EACH ROW EXECUTE FUNCTION sieve()""")
-    assert load(c, "sieve", numbered(3))()["delivered"] == 3
-    assert db.sql("SELECT n FROM sieve") == ["0", "2"]
-    warning = b"sieve dropped or redirected 1 of the rows"
-    assert any(warning in log.read_bytes() for log in set(LOGS) if log.exists())
+@pytest.mark.parametrize("table", SKIPS)
+def test_rows_that_a_trigger_skips(c, db, table):
+    body, rows, aside, code = SKIPS[table]
+    db.sql(f"""
+        CREATE TABLE {table} (n int);
+        CREATE TABLE {table}_child () INHERITS ({table});
+        CREATE TABLE {table}_other (n int);
+        CREATE FUNCTION {table}() RETURNS trigger LANGUAGE plpgsql
+            AS $$ BEGIN {body}; RETURN NULL; END $$;
+        CREATE TRIGGER own BEFORE INSERT ON {table} FOR EACH ROW EXECUTE FUNCTION {table}()""")
+    load(c, table, numbered(3))
+    job = c.job(f"firehose.own-{table}", "the batch", lambda it: it.get("delivered"))
+    assert (job["delivered"], job["set_aside"]) == (3 - aside, aside)
+    assert (job.get("last_error") or {}).get("code") == code
+    assert db.sql(f"TABLE {table} UNION ALL TABLE {table}_other") == list(rows)
+    if aside:
+        (error,) = c.rows(f"own-{table}", 1)
+        assert json.loads(base64.b64decode(error["rawData"])) == {"n": 1}
 
 
 def test_a_statement_that_times_out_is_halved(c, db):

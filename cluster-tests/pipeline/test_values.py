@@ -158,6 +158,13 @@ def test_parquet_keeps(c, field, values, expected):
         ("century", "TIMESTAMPTZ", ["17-02-07", "07/Feb/17:10:00:00 +0200"], [None, None]),
         ("spans", "INTERVAL", ["1.5 hours", "1.01 years", "1.5 us"], ["01:30:00", None, None]),
         ("reals", "FLOAT", ["NaN", "-inf"], ["NaN", "-Infinity"]),
+        ("tenth", "FLOAT", [0.1, 1e20], [Decimal("0.1"), 10**20]),
+        (
+            "tenths",
+            "STRUCT(f FLOAT[], d DOUBLE)",
+            [{"f": [0.1, None], "d": 0.10000000149011612}],
+            [{"f": [Decimal("0.1"), None], "d": Decimal("0.10000000149011612")}],
+        ),
     ],
 )
 def test_sql_keeps(c, name, kind, values, expected):
@@ -235,3 +242,12 @@ def test_a_filter_matches(c, name, pattern, hit, miss):
     c.map(stream, "handle", FilterCriteria={"Filters": filters})
     wait("the last record", lambda: 2 in ns(c.handled(stream)))
     assert ns(c.handled(stream)) == [1, 2]
+
+
+def test_a_filter_passes_a_record_if_one_of_its_lines_matches(c):
+    c.stream("filter-lines")
+    for data in ['{"n":0}\n{"n":1}\n', '{"n":\n{"n":1}', '{"n":0}\n{"n":2}', '[[\n{"n":0}\n]]']:
+        c.kinesis.put_record(StreamName="filter-lines", PartitionKey="k", Data=data)
+    criteria = {"Filters": [{"Pattern": json.dumps({"data": {"n": [1]}})}]}
+    group = c.map("filter-lines", "handle", FilterCriteria=criteria, MaximumRetryAttempts=0)
+    assert c.job(group, "the batch", lambda it: it.get("filtered"))["filtered"] == 2

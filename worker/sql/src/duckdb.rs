@@ -14,8 +14,11 @@ use std::process::Stdio;
 use anyhow::{Context, anyhow, bail, ensure};
 use tokio::process::Command;
 use tristream_cli::screen;
+use tristream_jobs::json::Json;
+use tristream_jobs::value::Type;
 
 use crate::spool::Spool;
+use crate::types;
 
 const INSTALL: &str = "install it with `pip install duckdb-cli` or from https://duckdb.org/install, \
                        or specify the binary with --duckdb";
@@ -54,7 +57,12 @@ impl DuckDb {
         let path = spool.path("result.json");
         let target = literal(&path);
         let copy = format!("COPY (SELECT * FROM (\n{query}\n) {order}) TO {target} (FORMAT json);");
-        let statements = format!("{setting}\n{copy}");
+        let described = spool.path("types.json");
+        let statements = format!(
+            "{setting}\n{copy}\nCOPY (SELECT column_type FROM (DESCRIBE SELECT * FROM (\n{query}\n))) \
+             TO {} (FORMAT json);",
+            literal(&described)
+        );
         if let Err(error) = self.run(spool, &statements, Stdio::null()).await {
             // A window whose values change a column's type must not stop a query that needs the previous type.
             let is_of_types = ["Binder Error", "Conversion Error"]
@@ -64,7 +72,17 @@ impl DuckDb {
             self.run(spool, &statements, Stdio::null()).await?;
         }
         let file = File::open(&path).context("DuckDB wrote no result: is the query complete?")?;
-        Ok(BufReader::new(file).lines().map(|line| line.map(finite)))
+        let described = fs::read_to_string(described).context("DuckDB wrote no column types")?;
+        let columns = described.lines().flat_map(Json::parse).flat_map(Json::members);
+        let columns = columns.map(|it| (String::new(), types::rule(&it.1.lossy_text())));
+        let kind = described.contains("FLOAT").then(|| Type::Struct(columns.collect()));
+        let shorten = move |row: String| {
+            let short = kind
+                .as_ref()
+                .and_then(|it| Some(types::with_short_floats(Json::parse(&row).ok()?, it)));
+            short.unwrap_or(row)
+        };
+        Ok(BufReader::new(file).lines().map(move |line| line.map(finite).map(&shorten)))
     }
 
     async fn run(&self, spool: &mut Spool, statements: &str, out: Stdio) -> anyhow::Result<()> {

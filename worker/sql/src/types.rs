@@ -2,6 +2,7 @@
 //!
 //! Invariant: any text gives a rule. DuckDB decides whether it is a type.
 
+use tristream_jobs::json::{Json, Kind, quote};
 use tristream_jobs::value::Type;
 
 /// The rule for a type such as `DECIMAL(9, 2)[]`.
@@ -49,6 +50,34 @@ pub(crate) fn rule(sql: &str) -> Type {
             Type::Struct(fields.map(|(name, sql)| (name.to_owned(), rule(sql))).collect())
         }
         _ => Type::Other,
+    }
+}
+
+/// A value of a result, with each `FLOAT` in its shortest form. DuckDB writes the digits of the equal double.
+pub(crate) fn with_short_floats(value: Json<'_>, kind: &Type) -> String {
+    let object = |kinds: &mut dyn Iterator<Item = &Type>| {
+        let members = value.members().into_iter().map(|(name, it)| {
+            format!(
+                "{}:{}",
+                quote(&name),
+                with_short_floats(it, kinds.next().unwrap_or(&Type::Other))
+            )
+        });
+        format!("{{{}}}", Vec::from_iter(members).join(","))
+    };
+    match (kind, value.kind()) {
+        (Type::Float, Kind::Number) => {
+            value.raw().parse::<f32>().map_or_else(|_| value.raw().into(), |it| format!("{it:?}"))
+        }
+        (Type::List(item), Kind::Array) => {
+            let items = value.items().into_iter().map(|it| with_short_floats(it, item));
+            format!("[{}]", Vec::from_iter(items).join(","))
+        }
+        (Type::Map(pair), Kind::Object) => object(&mut std::iter::repeat(&pair.1)),
+        (Type::Struct(fields), Kind::Object) if fields.len() == value.members().len() => {
+            object(&mut fields.iter().map(|it| &it.1))
+        }
+        _ => value.raw().into(),
     }
 }
 

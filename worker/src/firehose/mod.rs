@@ -167,7 +167,10 @@ impl Firehose {
             }
             (Target::Database(_, command), Server::Database(database)) => {
                 let load = || database.load(command, batch, &records, objects);
-                let rejected = turn.persist(at, load).await;
+                let (rejected, warning) = turn.persist(at, load).await;
+                if let Some(warning) = warning {
+                    turn.progress.note(&warning);
+                }
                 report(&rejected, turn)
             }
             (Target::Splunk(splunk), Server::Url(server)) => {

@@ -4,6 +4,7 @@
 //! reach the server only as a parameter, and names only as quoted identifiers. No setting or prepared statement outlives
 //! a transaction, because a pooler may give the session to another client.
 
+mod skips;
 mod table;
 mod tls;
 
@@ -19,6 +20,7 @@ use tokio_postgres::{Client, Config, Error, NoTls};
 use tristream_client::{Batch, UserRecord};
 use tristream_jobs::copy::Command;
 
+use self::skips::Skipped;
 use self::table::{Row, Table};
 use super::Rejected;
 use super::objects::Objects;
@@ -44,6 +46,9 @@ const KEEP: &str = "RELEASE part";
 const UNDO: &str = "ROLLBACK TO part; RELEASE part";
 /// No stream keeps a batch for longer.
 const PRUNE: &str = "DELETE FROM tristream_batches WHERE loaded < now() - interval '366 days'";
+const DROPPED: &str = "a trigger or rule of the table dropped it";
+const PARTLY_DROPPED: &str =
+    "a trigger or rule of the table dropped some of its rows; the others are loaded";
 
 /// A database.
 #[derive(Clone)]
@@ -71,25 +76,25 @@ impl Database {
         Ok((client, connection.boxed()))
     }
 
-    /// Returns the records that it has written to the error output.
+    /// Returns the records that it has written to the error output, and a warning about rows that it cannot account for.
     pub(super) async fn load(
         &self,
         command: &Command,
         batch: &Batch,
         records: &[UserRecord],
         objects: &Objects,
-    ) -> Result<Vec<Rejected>, Trouble> {
+    ) -> Result<(Vec<Rejected>, Option<Trouble>), Trouble> {
         let load = async {
             let connected = Box::pin(self.connect()).await;
             let (client, mut connection) =
                 connected.map_err(|error| Trouble::new("Redshift.ConnectionFailed", error))?;
             let transaction = async {
-                let rejected =
+                let (rejected, warning) =
                     insert(&client, command, batch, records).await.map_err(refused_with)?;
                 if !rejected.is_empty() {
                     objects.put_errors(batch, "redshift-failed", &rejected).await?;
                 }
-                client.batch_execute("COMMIT").await.map(|()| rejected).map_err(refused)
+                client.batch_execute("COMMIT").await.map(|()| (rejected, warning)).map_err(refused)
             };
             let loaded = tokio::select! {
                 biased;
@@ -113,17 +118,17 @@ async fn insert(
     command: &Command,
     batch: &Batch,
     records: &[UserRecord],
-) -> anyhow::Result<Vec<Rejected>> {
+) -> anyhow::Result<(Vec<Rejected>, Option<Trouble>)> {
     client.batch_execute(PREPARE).await?;
     if u128::from(batch.id).is_multiple_of(1_024) {
         client.batch_execute(PRUNE).await?;
     }
     client.batch_execute(BEGIN).await?;
     if client.execute_typed(ENTER, &[(&batch.id.to_string(), Type::TEXT)]).await? == 0 {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), None));
     }
     let (table, mut rejected) = (Table::read(client, command).await?, Vec::new());
-    let mut skipped = 0_u64;
+    let (is_countable, mut unexplained) = (skips::is_countable(client, &table.name).await?, 0);
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));
     for run in crate::runs(records, INSERT_BYTES_MAX, |record| record.data.len() + 100) {
@@ -135,14 +140,30 @@ async fn insert(
             }
             tokio::task::consume_budget().await;
         }
-        // Rows that the table refuses are found by halving.
+        // Rows that the table refuses or drops are found by halving.
         let mut parts = vec![&rows[..]];
         while let Some(part) = parts.pop() {
             let inserts = statements(part, |omitted| table.insert(omitted));
-            let error = match attempt(client, &inserts, KEEP).await? {
-                Ok(inserted) => {
-                    let sent: usize = part.iter().map(|(_, rows)| rows.len()).sum();
-                    skipped += (sent as u64).saturating_sub(inserted);
+            let halves = [&part[part.len() / 2..], &part[..part.len() / 2]];
+            let before =
+                if is_countable { Some(skips::writes(client, &table.name).await?) } else { None };
+            let error = match attempt(client, &inserts, None).await? {
+                Ok(counted) => {
+                    let sent = part.iter().map(|(_, rows)| rows.len() as u64).sum();
+                    match skips::judge(client, &table.name, before, (sent, counted)).await? {
+                        Some(Skipped::Dropped(rows)) if rows == sent || part.len() == 1 => {
+                            let why = if rows == sent { DROPPED } else { PARTLY_DROPPED };
+                            rejected.extend(part.iter().map(|it| reject(it.0, why.to_owned())));
+                        }
+                        Some(Skipped::Dropped(_)) => {
+                            client.batch_execute(UNDO).await?;
+                            parts.extend(halves);
+                            continue;
+                        }
+                        Some(Skipped::Unexplained(rows)) => unexplained += rows,
+                        None => {}
+                    }
+                    client.batch_execute(KEEP).await?;
                     continue;
                 }
                 Err(error) => error,
@@ -151,24 +172,17 @@ async fn insert(
                 (Fault::Record, [(record, _)]) => {
                     rejected.push(reject(record, error.message().to_owned()))
                 }
-                (Fault::Record | Fault::Size, [_, _, ..]) => {
-                    parts.extend([&part[part.len() / 2..], &part[..part.len() / 2]]);
-                }
+                (Fault::Record | Fault::Size, [_, _, ..]) => parts.extend(halves),
                 _ => return Err(error.into()),
             }
         }
     }
-    // A trigger that routes rows to other tables looks the same, so they are neither set aside nor repeated.
-    if skipped > 0 {
-        tracing::warn!(
-            code = "Redshift.RowsSkipped",
-            "a trigger or rule of {} dropped or redirected {skipped} of the rows of batch {}; they \
-             count as delivered, so raise an exception in the trigger to set them aside",
-            command.table,
-            batch.id
-        );
-    }
-    Ok(rejected)
+    let why = format!(
+        "a trigger or rule of {} redirected or dropped {unexplained} of the rows of batch {}; they \
+         count as delivered, so raise an exception in the trigger to set a row aside",
+        command.table, batch.id
+    );
+    Ok((rejected, (unexplained > 0).then(|| Trouble::new("Redshift.RowsSkipped", why))))
 }
 
 /// Records with their rows.
@@ -191,7 +205,7 @@ fn statements(part: &Part<'_>, sql: impl Fn(&[usize]) -> String) -> Vec<Statemen
 async fn attempt(
     client: &Client,
     statements: &[Statement],
-    end: &str,
+    end: Option<&str>,
 ) -> Result<Result<u64, DbError>, Error> {
     client.batch_execute("SAVEPOINT part").await?;
     let run = |at: usize| async move {
@@ -201,7 +215,9 @@ async fn attempt(
     let all = futures::stream::iter(0..statements.len()).map(run).buffered(PIPELINE_MAX);
     let error = match all.try_collect::<Vec<u64>>().await {
         Ok(counts) => {
-            client.batch_execute(end).await?;
+            if let Some(end) = end {
+                client.batch_execute(end).await?;
+            }
             return Ok(Ok(counts.iter().sum()));
         }
         Err(error) => error,
@@ -241,14 +257,18 @@ async fn fault(
     if !is_in(&OF_RECORD) && !is_of_row {
         // Types such as tsvector report a bad value as a syntax error. Then the conversion alone fails too.
         let selects = statements(part, |omitted| table.select(omitted));
-        if attempt(client, &selects, UNDO).await?.err().is_none_or(|it| it.code() != error.code()) {
+        if attempt(client, &selects, Some(UNDO))
+            .await?
+            .err()
+            .is_none_or(|it| it.code() != error.code())
+        {
             return Ok(Fault::Destination);
         }
     }
     // What also fails without rows is not the record's fault.
     if let [(_, rows)] = part {
         let empty = [(table.insert(&rows[0].omitted), "[]".to_owned())];
-        if attempt(client, &empty, UNDO).await?.is_err() {
+        if attempt(client, &empty, Some(UNDO)).await?.is_err() {
             return Ok(Fault::Destination);
         }
     }

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use tristream_client::UserRecord;
 use tristream_client::domain::Timestamp;
+use tristream_jobs::json::Json;
 use tristream_jobs::mapping::Rules;
 
 use crate::progress::Trouble;
@@ -53,7 +54,7 @@ impl<'a> Chunk<'a> {
     }
 }
 
-/// Whether a record passes the filters.
+/// Whether a record passes the filters. One that holds several JSON objects passes if any of them does.
 pub(super) fn passes(rules: &Rules, record: &UserRecord) -> bool {
     if rules.filters.is_empty() {
         return true;
@@ -63,7 +64,17 @@ pub(super) fn passes(rules: &Rules, record: &UserRecord) -> bool {
         "sequenceNumber": record.sequence_number.to_string(),
         "approximateArrivalTimestamp": record.arrival.0 as f64 / 1e3,
     });
-    tristream_jobs::filter::passes(&rules.filters, &event, &record.data)
+    let passes = |data: &[u8]| tristream_jobs::filter::passes(&rules.filters, &event, data);
+    passes(&record.data) || parts(&record.data).iter().any(|it| passes(it.raw().as_bytes()))
+}
+
+/// The objects in a record that is not a single JSON value. A broken line does not hide the others.
+fn parts(data: &[u8]) -> Vec<Json<'_>> {
+    if Json::parse(&String::from_utf8_lossy(data)).is_ok() {
+        return Vec::new();
+    }
+    let lines = data.split(|it| *it == b'\n');
+    Json::objects(data).unwrap_or_else(|_| lines.flat_map(Json::objects).flatten().collect())
 }
 
 /// The index of the first record that a response reports as failed. A malformed report fails all of them.

@@ -29,7 +29,7 @@ const TYPE: &str = "
 /// The columns that a command loads.
 pub(super) struct Table<'a> {
     command: &'a Command,
-    name: String,
+    pub(super) name: String,
     columns: Vec<Column>,
     keys: Keys,
 }
