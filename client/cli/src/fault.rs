@@ -210,6 +210,12 @@ impl What {
             {
                 return None;
             }
+            // Beside a running `up`, another endpoint may be a mistake, which `wipe::run` refuses.
+            What::Wipe { data_dir, .. }
+                if Folder::open(data_dir).is_ok_and(|folder| folder.up().is_some()) =>
+            {
+                return None;
+            }
             What::Pause(it) => timed("pause", &it.az, it.last.unwrap_or(60_000)),
             What::Kill(it) => timed("kill", &it.az, it.last.unwrap_or(60_000)),
             What::Wipe { node, .. } => timed("wipe", one(node), 1),
