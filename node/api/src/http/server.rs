@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use http::Response;
 use http_body_util::{Either, Empty};
 use hyper::rt::Executor;
@@ -17,7 +18,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tristream_base::entropy::Entropy;
 use tristream_base::faults::Faults;
@@ -274,7 +275,8 @@ async fn connection(
     let limits = server.limits.clone();
     let stop = tasks.stopping();
     let asked = Arc::new(AtomicBool::new(false));
-    let stalled = CancellationToken::new();
+    // Cloning the token itself would take its lock for each request.
+    let stalled = Arc::new(CancellationToken::new());
     let (seen, of_responses) = (asked.clone(), stalled.clone());
     let service = service_fn(move |mut request: http::Request<_>| {
         if is_relayed {
@@ -302,32 +304,30 @@ async fn connection(
     let io = TokioIo::new(WriteTimeout::new(stream, limits.write_wait));
     let mut serving = pin!(builder.serve_connection(io, service));
     // hyper has no limit on the time until it knows the version, and the same one for all requests.
-    let mut first_request = pin!(sleep_until(accepted + limits.head_wait));
-    let mut waiting = true;
-    let mut drain_end: Option<Instant> = None;
-    loop {
+    let is_unused = async {
+        sleep_until(accepted + limits.head_wait).await;
+        !asked.load(Ordering::Relaxed)
+    };
+    // The set polls this only when it is woken itself, and not with each step of each request.
+    let mut must_drain = FuturesUnordered::from_iter([async {
         tokio::select! {
-            done = serving.as_mut() => {
-                if let Err(error) = done {
-                    tracing::debug!(%error, "connection ended");
-                }
-                return;
-            }
-            () = stalled.cancelled() => return,
-            () = first_request.as_mut(), if waiting => {
-                waiting = false;
-                if !asked.load(Ordering::Relaxed) {
-                    return;
-                }
-            }
-            () = stop.cancelled(), if drain_end.is_none() => {
-                serving.as_mut().graceful_shutdown();
-                drain_end = Some(Instant::now() + limits.drain_wait);
-            }
-            () = sleep_until(drain_end.unwrap_or_else(Instant::now)), if drain_end.is_some() => {
-                return;
-            }
+            () = stop.cancelled() => true,
+            () = stalled.cancelled() => false,
+            true = is_unused => false,
         }
+    }]);
+    let done = tokio::select! {
+        done = serving.as_mut() => Some(done),
+        must_drain = must_drain.next() => {
+            if must_drain != Some(true) {
+                return;
+            }
+            serving.as_mut().graceful_shutdown();
+            timeout(limits.drain_wait, stalled.run_until_cancelled(serving)).await.ok().flatten()
+        }
+    };
+    if let Some(Err(error)) = done {
+        tracing::debug!(%error, "connection ended");
     }
 }
 

@@ -36,22 +36,24 @@ where
     }
     let destination = Destination::of(server.services, &parts, &id);
     let body_end = Instant::now() + server.limits.body_wait;
-    let span = tracing::info_span!("request", request_id = %id, operation = tracing::field::Empty);
+    // A span costs 2 % of a put, so events of higher levels name the request themselves.
+    let span = tracing::debug_span!("request", request_id = %id, operation = tracing::field::Empty);
     let head =
         Head { server, parts: &parts, remote, request_id: &id, has_body: !body.is_end_stream() };
-    let work = AssertUnwindSafe(route(head, destination, &mut body))
-        .catch_unwind()
-        .instrument(span.clone());
+    let work =
+        AssertUnwindSafe(route(head, destination, &mut body)).catch_unwind().instrument(span);
     let mut response = match work.await {
         Ok(response) => response,
         Err(panic) => {
-            span.in_scope(|| tracing::error!(reason = panic_text(&*panic), "a handler panicked"));
+            tracing::error!(request_id = %id, reason = panic_text(&*panic), "a handler panicked");
             let mut response = refuse(server, destination, &Exception::internal());
             finish(&mut response, &parts.headers, server.entropy.as_ref());
             response
         }
     };
-    body::discard(&parts, body, server.limits.discarded_bytes_max, body_end).await;
+    if !body.is_end_stream() {
+        Box::pin(body::discard(&parts, body, server.limits.discarded_bytes_max, body_end)).await;
+    }
     if let Ok(id) = HeaderValue::from_str(&id) {
         response.headers_mut().insert("x-amzn-requestid", id);
     }
@@ -88,7 +90,9 @@ where
         return preflight(headers);
     } else if faults::is_for(parts.uri.path()) {
         return Box::pin(faults::answer(head, body)).await;
-    } else if let Some(page) = admin::get(head).await {
+    } else if parts.uri.path() != "/"
+        && let Some(page) = Box::pin(admin::get(head)).await
+    {
         return page;
     } else if !destination.allows_method() {
         complete(kinesis::denied())

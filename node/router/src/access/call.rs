@@ -118,7 +118,7 @@ impl Guard {
         };
         let verified = match verified {
             Ok(signer) if matches!(proof, Proof::Native) => {
-                self.assume(attempt.parts, (signer, call.remote)).await
+                Box::pin(self.assume(attempt.parts, (signer, call.remote))).await
             }
             verified => verified,
         };
@@ -302,6 +302,7 @@ impl Call {
     }
 
     /// Where policies are not enforced: whether the owner of a resource admits this call from another `account`.
+    #[boxed]
     pub async fn is_invited(&self, account: &str, needs: &[Need]) -> Result<(), Exception> {
         let stand_in = || self.guard.stand_in(account, None);
         let principal = self.principal.clone().unwrap_or_else(stand_in);

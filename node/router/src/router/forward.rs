@@ -21,6 +21,7 @@ use tonic::{Code, ConnectError, Request, Response, Status, TimeoutExpired};
 use tristream_base::members::{Member, PerPeer};
 use tristream_base::net::Peers;
 use tristream_base::tasks::{self, Tasks};
+use tristream_boxed::boxed;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
 use tristream_proto::domain::{GroupId, InvalidSequenceNumber, MapVersion, NodeId, SequenceNumber};
 use tristream_proto::wire;
@@ -72,7 +73,7 @@ impl Forward {
         left: Duration,
     ) -> Result<PutAnswer, AttemptError> {
         if !gather::is_shared(&put, left) {
-            return self.send(node, None, put, left).await;
+            return self.send_alone(node, put, left).await;
         }
         let until = Instant::now() + left;
         let (ticket, carry) = self.gather.join(node, put.clone(), left);
@@ -83,10 +84,21 @@ impl Forward {
         match ticket.wait().await {
             Ok(Some(answer)) => answer,
             Ok(None) => {
-                self.send(node, None, put, until.saturating_duration_since(Instant::now())).await
+                self.send_alone(node, put, until.saturating_duration_since(Instant::now())).await
             }
             Err(sent) => Err(self.unanswered(node, sent)),
         }
+    }
+
+    /// Boxed, so that the puts that are gathered do not carry its state.
+    #[boxed]
+    async fn send_alone(
+        &self,
+        node: NodeId,
+        put: wire::PutRequest,
+        left: Duration,
+    ) -> Result<PutAnswer, AttemptError> {
+        self.send(node, None, put, left).await
     }
 
     fn unanswered(&self, node: NodeId, WasSent(was_sent): WasSent) -> AttemptError {

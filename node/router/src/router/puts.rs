@@ -77,8 +77,8 @@ impl Router {
         let mut outcomes = put(self, stream, records, until).await;
         let is_gone = |outcome: &Outcome| matches!(outcome, Err(Error::StreamNotFound(_)));
         if outcomes.iter().any(is_gone) {
-            let gone =
-                self.confirm_gone(stream, until.saturating_duration_since(Instant::now())).await;
+            let left = until.saturating_duration_since(Instant::now());
+            let gone = Box::pin(self.confirm_gone(stream, left)).await;
             outcomes
                 .iter_mut()
                 .filter(|outcome| is_gone(outcome))
@@ -238,10 +238,17 @@ async fn put(
     records: Vec<Record>,
     until: Instant,
 ) -> Vec<Outcome> {
-    let mut outcomes = vec![];
-    outcomes.resize_with(records.len(), || Err(no_outcome()));
-    let stream = newest(&cluster.views().borrow(), stream);
-    let call = Share { places: (0..records.len()).collect(), records, doubt: None };
+    let mut stream = newest(&cluster.views().borrow(), stream);
+    let mut call = Share { places: (0..records.len()).collect(), records, doubt: None };
+    // A single record is always one share, so it needs no set of concurrent attempts.
+    while let [record] = &call.records[..] {
+        let shard = stream.map.owner(record.hash_key()).id;
+        match put_share(cluster, stream, shard, call, until).await {
+            ShareEnd::Done(_, put) => return vec![outcome(&put, 0)],
+            ShareEnd::Rerouted(share, newer) => (call, stream) = (share, newer),
+        }
+    }
+    let mut outcomes = vec![None; call.records.len()];
     let mut running = FuturesUnordered::new();
     running.extend(shares(&stream, call).map(|(shard, share)| {
         let stream = stream.clone();
@@ -249,14 +256,18 @@ async fn put(
     }));
     while let Some(end) = running.next().await {
         match end {
-            ShareEnd::Done(places, put) => settle(&mut outcomes, places, put),
+            ShareEnd::Done(places, put) => {
+                for (at, place) in places.into_iter().enumerate() {
+                    outcomes[place] = Some(outcome(&put, at));
+                }
+            }
             ShareEnd::Rerouted(share, stream) => running.extend(
                 shares(&stream, share)
                     .map(|(shard, share)| put_share(cluster, stream.clone(), shard, share, until)),
             ),
         }
     }
-    outcomes
+    outcomes.into_iter().map(|it| it.unwrap_or_else(|| Err(no_outcome()))).collect()
 }
 
 /// The stream with the newest map that this node knows for the incarnation.
@@ -430,13 +441,9 @@ fn over_quota() -> Error {
     Error::Throttled("the shard's write quota for this second is used up".to_owned())
 }
 
-fn settle(outcomes: &mut [Outcome], places: Vec<usize>, put: Result<Vec<SequenceNumber>, Error>) {
-    for (at, place) in places.into_iter().enumerate() {
-        outcomes[place] = match &put {
-            Ok(numbers) => numbers.get(at).copied().ok_or_else(over_quota),
-            Err(error) => Err(error.clone()),
-        };
-    }
+/// The outcome of one record of a share.
+fn outcome(put: &Result<Vec<SequenceNumber>, Error>, at: usize) -> Outcome {
+    put.as_ref().map_err(Error::clone)?.get(at).copied().ok_or_else(over_quota)
 }
 
 fn check_size(records: &[Record]) -> Result<(), Error> {

@@ -76,7 +76,7 @@ impl Put {
             Records::Many(records) => {
                 let stream = with_room(api, stream, &records).await?;
                 put_records::check_sizes(&stream, &records)?;
-                put_records::store(api, &stream, records, call).await
+                Box::pin(put_records::store(api, &stream, records, call)).await
             }
         }
     }
@@ -117,7 +117,7 @@ pub(super) async fn with_room(
     }
     let takes =
         |now: &Stream| now.incarnation == stream.incarnation && largest <= now.record_bytes_max;
-    let newer = api.serving_if(&stream.name, takes).await?;
+    let newer = Box::pin(api.serving_if(&stream.name, takes)).await?;
     Ok(newer.unwrap_or(stream))
 }
 

@@ -52,7 +52,7 @@ pub async fn serve(request: Request<'_>) -> Done {
     let call = Call::new(request.caller, request.body);
     let work = std::pin::pin!(async {
         match input {
-            Input::Members(members) => operation.run(&api, members, call).await,
+            Input::Members(members) => Box::pin(operation.run(&api, members, call)).await,
             Input::Put(put) => put.run(&api, call).await,
         }
     });
@@ -85,7 +85,7 @@ pub async fn serve(request: Request<'_>) -> Done {
         Err(error) => {
             let exception = Exception::from(&error);
             if exception.status.is_server_error() {
-                tracing::info!(operation = name, %error, "request failed");
+                tracing::info!(request_id = %request.id, operation = name, %error, "request failed");
             }
             Refused::Exception(exception, protocol).done(name)
         }
