@@ -222,5 +222,8 @@ impl ServerCertVerifier for AnyCertificate {
 
 #[allow(deprecated, reason = "it warns that `ring` has no post-quantum algorithms")]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    let mut provider = ring::default_provider();
+    // The same key exchange as between nodes.
+    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    Arc::new(provider)
 }

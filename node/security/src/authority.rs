@@ -115,7 +115,10 @@ fn key_pair(private: &PrivatePkcs8KeyDer<'_>) -> Result<KeyPair, rcgen::Error> {
 
 #[expect(deprecated, reason = "it warns that `ring` has no post-quantum algorithms")]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring_provider::default_provider())
+    let mut provider = ring_provider::default_provider();
+    // The default is P-384, which is many times slower, and stronger than the certificates' keys.
+    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    Arc::new(provider)
 }
 
 #[cfg(test)]
@@ -148,6 +151,8 @@ mod tests {
             std::mem::swap(&mut one, &mut other);
         }
         assert!(one.peer_certificates().is_some() && other.peer_certificates().is_some());
+        let group = one.negotiated_key_exchange_group().map(|group| group.name());
+        assert_eq!(group, Some(rustls::NamedGroup::X25519));
         Ok(())
     }
 
