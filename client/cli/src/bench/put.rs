@@ -107,9 +107,7 @@ pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<
     let nodes = addresses(&ground.control).await;
     let nodes = nodes.map_err(|error| explain(error, &args.endpoints))?;
     let client = args.endpoints.client()?;
-    let begin = Instant::now() + WARM_UP;
-    let end = begin + Duration::from_secs(args.seconds.into());
-    let (mut callers, tally) = (JoinSet::new(), Arc::<Mutex<Tally>>::default());
+    let mut connected = Vec::new();
     for number in 0..args.calls {
         let way = match args.http {
             true => {
@@ -119,7 +117,13 @@ pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<
             false => Way::Native(client.clone()),
         };
         let load = Load::new(ground.stream.clone(), args);
-        let caller = Caller { number, way, load, next: 0 };
+        connected.push(Caller { number, way, load, next: 0 });
+    }
+    // Connecting under load could outlast the warm-up, and the CPU time would then cover only a part of the records.
+    let begin = Instant::now() + WARM_UP;
+    let end = begin + Duration::from_secs(args.seconds.into());
+    let (mut callers, tally) = (JoinSet::new(), Arc::<Mutex<Tally>>::default());
+    for caller in connected {
         callers.spawn(caller.run(begin, end, tally.clone()));
     }
     sleep_until(begin).await;
