@@ -6,6 +6,7 @@
 mod agreement;
 mod aws_cli_seeds;
 mod backup;
+mod bench;
 mod causes;
 mod chaos;
 mod console;

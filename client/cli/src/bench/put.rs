@@ -182,7 +182,7 @@ impl Caller {
             // Spread evenly, so that the callers do not all call at the same time.
             due += every.mul_f64(f64::from(self.number % 64) / 64.0);
         }
-        while Instant::now() < end {
+        while due.max(Instant::now()) < end {
             match self.load.every {
                 Some(_) => sleep_until(due).await,
                 None => due = Instant::now(),

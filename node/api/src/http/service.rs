@@ -75,7 +75,7 @@ where
         }
         // A page without a key can do nothing on an enforced cluster, so any page may ask, as at AWS.
         if server.guard.parts.trust.stage() != Stage::Enforced
-            && let Err(why) = site.check_caller(parts)
+            && let Err(why) = site.check_caller(parts, head.request_id)
         {
             let denied = Exception::access_denied().with_message(why);
             server.metrics.observe_request(NO_OPERATION, denied.name, Duration::ZERO);

@@ -39,12 +39,12 @@ impl Guard {
 
     /// Refuses a request of a foreign page for anything but the console. Browsers hide the response from such a page, so
     /// the reason is logged too.
-    pub(super) fn check_caller(&self, parts: &Parts) -> Result<(), String> {
+    pub(super) fn check_caller(&self, parts: &Parts, request_id: &str) -> Result<(), String> {
         self.origins.check_origin(parts).inspect_err(|reason| {
             let mut warned = self.warned.lock();
             if warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
                 *warned = Some(Instant::now());
-                tracing::warn!(%reason, "refused a request from a web page");
+                tracing::warn!(%request_id, %reason, "refused a request from a web page");
             }
         })
     }

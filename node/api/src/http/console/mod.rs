@@ -81,8 +81,8 @@ pub(super) fn is_for(parts: &Parts) -> bool {
 
 impl Site {
     /// Refuses a request that is not for the console, if it comes from a foreign web page.
-    pub(super) fn check_caller(&self, parts: &Parts) -> Result<(), String> {
-        self.guard.check_caller(parts)
+    pub(super) fn check_caller(&self, parts: &Parts, request_id: &str) -> Result<(), String> {
+        self.guard.check_caller(parts, request_id)
     }
 
     /// Answers a request for the console.
