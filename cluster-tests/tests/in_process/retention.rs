@@ -382,8 +382,8 @@ async fn clocks_that_are_set_right_let_no_record_expire_early() -> anyhow::Resul
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn after_an_upgrade_records_are_as_old_as_their_stamps() -> anyhow::Result<()> {
+/// A cluster whose records are stamped 25 hours ago, restarted without these files.
+async fn restarted_without(files: &[&str]) -> anyhow::Result<Cluster> {
     let mut cluster = Cluster::start(Storage::Real).await?;
     let set_clocks = |cluster: &Cluster, ahead_ms| {
         (0..3).for_each(|seat| cluster.clock(seat).set_ahead(ahead_ms));
@@ -393,8 +393,7 @@ async fn after_an_upgrade_records_are_as_old_as_their_stamps() -> anyhow::Result
     fill(&cluster, "old").await?;
     for seat in 0..3 {
         cluster.stop(seat).await?;
-        // An older program kept no such file.
-        std::fs::remove_file(cluster.data_dir(seat).join("ages"))?;
+        files.iter().try_for_each(|it| std::fs::remove_file(cluster.data_dir(seat).join(it)))?;
     }
     // A day goes by.
     set_clocks(&cluster, 0);
@@ -402,6 +401,23 @@ async fn after_an_upgrade_records_are_as_old_as_their_stamps() -> anyhow::Result
         cluster.run(seat).await?;
     }
     cluster.wait_ready(&[0, 1, 2]).await?;
+    Ok(cluster)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_ages_are_not_taken_from_stamps() -> anyhow::Result<()> {
+    let cluster = restarted_without(&["ages"]).await?;
+    // Retention makes a pass every second.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let are_kept =
+        async || read_all(cluster.kinesis(0), STREAM).await.is_ok_and(|it| !it.records.is_empty());
+    wait_until("the records are read", are_kept).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_an_upgrade_records_are_as_old_as_their_stamps() -> anyhow::Result<()> {
+    // An older program kept neither file.
+    let cluster = restarted_without(&["ages", "watermark"]).await?;
     for seat in 0..3 {
         wait_until("all records have expired", async || is_empty(&cluster, seat).await).await?;
     }

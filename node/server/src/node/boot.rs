@@ -110,6 +110,10 @@ impl Boot {
     /// Starts the floors one after the other, then watches readiness until the node stops.
     pub(super) async fn run(self) -> anyhow::Result<()> {
         let is_new = self.portrait.identity().founding.is_none();
+        // Only programs that keep ages write a watermark. Beside one, missing ages were lost, and timestamps must not
+        // replace them: the clocks may have been wrong. Opening the log creates the watermark, so this comes first.
+        let files = self.world.disk.list(&self.config.data_dir);
+        let is_older = files.is_ok_and(|all| !all.iter().any(|it| it == super::entry::WATERMARK));
         let (peers, log) = self.enter().await?;
         let members = peers.roster().now();
         let in_log = log.groups();
@@ -200,7 +204,7 @@ impl Boot {
             confirm: self.confirm(),
             tasks: self.tasks.clone(),
         };
-        let (ages, without_ages) = self.ages(in_log).await;
+        let (ages, without_ages) = self.ages(if is_older { in_log } else { vec![] }).await;
         let router = Router::new(
             metadata.clone(),
             shards,

@@ -25,7 +25,7 @@ use super::readiness;
 use crate::config::{Config, NodeAddress};
 
 /// The file beside the log that names its newest durable block.
-const WATERMARK: &str = "watermark";
+pub(super) const WATERMARK: &str = "watermark";
 
 pub(super) fn log_dir(config: &Config) -> PathBuf {
     config.data_dir.join("log")
