@@ -224,9 +224,15 @@ pub(super) async fn run(api: &Api, input: Members) -> Result<Reply, Error> {
     let input = Input::take(input)?;
     input.check()?;
     let count = input.limit.map_or(SHARDS_MAX, |limit| (limit as usize).min(SHARDS_MAX));
-    let (place, stream) = input.place(api).await?;
-    if !matches!(stream.status, StreamStatus::Active | StreamStatus::Updating) {
-        return Err(api.not_active(&place.stream, stream.status));
+    let (place, mut stream) = input.place(api).await?;
+    let serves = |it: &Stream| matches!(it.status, StreamStatus::Active | StreamStatus::Updating);
+    if !serves(&stream) {
+        // SDKs do not retry this error, so it must not come from a view that no quorum confirms.
+        let newest = api.newest(&place.stream).await?.stream;
+        if !serves(&newest) || newest.incarnation != stream.incarnation {
+            return Err(api.not_active(&place.stream, stream.status));
+        }
+        stream = newest;
     }
     let mut wanted = place.filter.choose(&stream.map);
     wanted.retain(|shard| place.after.as_ref().is_none_or(|after| shard.id.to_string() > *after));
