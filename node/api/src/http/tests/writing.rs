@@ -102,6 +102,15 @@ async fn a_node_that_reaches_no_quorum_does_not_deny_what_it_has_not_heard_of() 
 }
 
 #[tokio::test]
+async fn a_node_that_reaches_no_quorum_does_not_call_a_stream_inactive() {
+    let server = TestServer::with_stream("s", 1).await;
+    server.fake.set_status("s", tristream_state::metadata::StreamStatus::Creating);
+    server.fake.cut_off();
+    let got = server.call("ListShards", json!({"StreamName": "s"})).await;
+    assert_eq!(got.status, 503, "{got:?}");
+}
+
+#[tokio::test]
 async fn a_node_that_reaches_no_quorum_changes_nothing_by_what_it_remembers() {
     let server = TestServer::with_stream("s", 2).await;
     server.fake.cut_off();
