@@ -66,6 +66,8 @@ struct Seat {
     disk: Option<SimulatedDisk>,
     clock: Arc<WrongClock>,
     running: Option<Running>,
+    /// The ports on which the node last listened.
+    ports: Vec<u16>,
 }
 
 struct Running {
@@ -117,7 +119,7 @@ impl Cluster {
             config.log.reserve_bytes = Some(0);
             change(&mut config);
             let disk = (storage == Storage::Simulated).then(SimulatedDisk::new);
-            Ok(Seat { config, disk, clock: Arc::default(), running: None })
+            Ok(Seat { config, disk, clock: Arc::default(), running: None, ports: vec![] })
         };
         let seats = (0..3).map(seat).collect::<anyhow::Result<_>>()?;
         Ok(Cluster { seats, wires, stops: Stops::default(), folder })
@@ -138,7 +140,7 @@ impl Cluster {
             kinesis: format!("127.0.0.1:{}", port + 1),
         });
         let disk = first.disk.as_ref().map(|_| SimulatedDisk::new());
-        self.seats.push(Seat { config, disk, clock: Arc::default(), running: None });
+        self.seats.push(Seat { config, disk, clock: Arc::default(), running: None, ports: vec![] });
         self.run(seat).await?;
         self.wait_ready(&[seat]).await?;
         Ok(seat)
@@ -194,6 +196,9 @@ impl Cluster {
         let world = self.world(seat);
         let at = &mut self.seats[seat];
         anyhow::ensure!(at.running.is_none(), "node {seat} runs already");
+        for port in std::mem::take(&mut at.ports) {
+            crate::clusters::ports::released(port).await;
+        }
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime =
             runtime.worker_threads(2).thread_name(at.config.name()).enable_all().build()?;
@@ -202,6 +207,8 @@ impl Cluster {
             .await?;
         match started {
             Ok(node) => {
+                let addresses = [node.kinesis_addr(), node.peer_addr()].into_iter();
+                at.ports = addresses.chain(node.tls_addr()).map(|it| it.port()).collect();
                 at.running = Some(Running { node: Arc::new(node), runtime });
                 Ok(())
             }
