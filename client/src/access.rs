@@ -224,6 +224,6 @@ impl ServerCertVerifier for AnyCertificate {
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
     // The same key exchange as between nodes.
-    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    provider.kx_groups.retain(|group| group.name() == rustls::NamedGroup::X25519);
     Arc::new(provider)
 }

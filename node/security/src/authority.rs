@@ -59,15 +59,18 @@ impl NodeTls {
         }
 
         let (roots, versions) = (Arc::new(roots), &[&rustls::version::TLS13]);
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
-        let mut server = ServerConfig::builder_with_provider(provider())
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider().into());
+        let mut server = ServerConfig::builder_with_provider(provider().into())
             .with_protocol_versions(versions)?
             .with_client_cert_verifier(verifier.allow_unauthenticated().build()?)
             .with_single_cert(chain.clone(), private.clone_key().into())?;
         server.alpn_protocols = vec![b"h2".to_vec()];
         // Connections are few and last long, and every one should present its certificate.
         server.send_tls13_tickets = 0;
-        let mut client = ClientConfig::builder_with_provider(provider())
+        // A client that has a choice sends a share for P-384, which is many times slower. All releases accept X25519.
+        let mut offered = provider();
+        offered.kx_groups.retain(|group| group.name() == rustls::NamedGroup::X25519);
+        let mut client = ClientConfig::builder_with_provider(offered.into())
             .with_protocol_versions(versions)?
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, private.into())?;
@@ -114,11 +117,8 @@ fn key_pair(private: &PrivatePkcs8KeyDer<'_>) -> Result<KeyPair, rcgen::Error> {
 }
 
 #[expect(deprecated, reason = "it warns that `ring` has no post-quantum algorithms")]
-fn provider() -> Arc<CryptoProvider> {
-    let mut provider = ring_provider::default_provider();
-    // The default is P-384, which is many times slower, and stronger than the certificates' keys.
-    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
-    Arc::new(provider)
+fn provider() -> CryptoProvider {
+    ring_provider::default_provider()
 }
 
 #[cfg(test)]
