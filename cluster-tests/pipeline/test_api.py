@@ -129,7 +129,7 @@ def test_bad_deliveries_are_refused(c, mock, subtests):
         ("bucket", to_s3("a/../../b")),
         ("prefix", to_s3("bad", Prefix="../escaped/")),
         ("prefix", to_s3("bad", Prefix="a/../../../escaped/")),
-        ("prefix", to_s3("bad", Prefix=f"/{c.root}/escaped/")),
+        ("prefix", to_s3("bad", Prefix="/../escaped/")),
         ("prefix", to_s3("bad", ErrorOutputPrefix="../escaped/")),
         ("ErrorOutputPrefix", to_s3("bad", Prefix="!{timestamp:yyyy}/")),
         ("ZIP", to_s3("bad", CompressionFormat="ZIP")),

@@ -85,6 +85,28 @@ def test_fifty_partitions_have_each_record_once_while_workers_are_killed(root, m
     assert len(repeats) >= 100
 
 
+def test_a_function_that_changes_its_partitions_loses_nothing(c, mock):
+    def partition(request):
+        records = json.loads(request.body)["records"]
+        for record, k in zip(records, "aa" if request.earlier else "ab", strict=True):
+            record.update(result="Ok", metadata={"partitionKeys": {"k": k}})
+        return 200, {"records": records}
+
+    mock.scripts["/fickle"] = partition
+    c.allow(section("functions.fickle", url=f"{mock.url}/fickle"))
+    # This file blocks the second partition, until new settings make the worker repeat the batch.
+    (c.buckets / "fickle").mkdir(parents=True)
+    (c.buckets / "fickle/b").touch()
+    group = deliver(
+        c, "fickle", "!{partitionKeyFromLambda:k}/", *processors("fickle")["Processors"]
+    )
+    put(c, "fickle", numbered(2))
+    c.rows("fickle", 1)
+    c.allow()
+    c.counts(group, delivered=2)
+    assert ns(c.rows("fickle", 1)) == [0, 0, 1]
+
+
 def test_partition_values_stay_text_in_their_prefix(c):
     good = ["../../up", "/", "..", ".partial", "a/k=b", "1/2", "a\\b\n", "%2F", "zürich ?"]
     bad = [None, "", ["list"], "x" * 256, "/" * 100]
@@ -119,6 +141,8 @@ def test_a_query_harms_only_its_own_record(c):
     c.counts(group, delivered=1, set_aside=5)
     for why, error in zip(harms, c.rows("harmful", 5, "errors/"), strict=True):
         assert why in error["errorMessage"]
+    put(c, "harmful", [{"n": 1}] * 9)
+    assert sum("in a row" in it["errorMessage"] for it in c.rows("harmful", 14, "errors/")) == 1
     assert "tostirng is not defined" in c.counts(broken, state="failing")["last_error"]["message"]
     c.firehose.delete_delivery_stream(DeliveryStreamName="misspelled")
 
@@ -139,11 +163,15 @@ def test_a_function_and_a_query_partition_the_pieces_of_a_record(c):
 def test_cloudwatch_logs_become_their_messages(c):
     extract = step("CloudWatchLogProcessing", DataMessageExtraction="true")
     group = deliver(c, "log-events", "t/", step("Decompression", CompressionFormat="GZIP"), extract)
-    events = [{"id": "1", "message": "first"}, {"id": "2", "message": "zweite é"}]
+    divided = deliver(c, "log-keys", BY_K, step("Decompression"), extract, jq("{k: .}"))
+    events = [{"id": "1", "message": "1"}, {"id": "2", "message": '"é"'}]
     logs = [{"messageType": f"{it}_MESSAGE", "logEvents": events} for it in ("CONTROL", "DATA")]
     put(c, "log-events", [*(gzip.compress(json.dumps(it).encode()) for it in [*logs, {}]), b"text"])
+    put(c, "log-keys", [gzip.compress(json.dumps(logs[1]).encode())])
     c.counts(group, delivered=1, filtered=1, set_aside=2)
-    assert list(c.objects("log-events", "t/").values()) == ["first\nzweite é\n".encode()]
+    assert list(c.objects("log-events", "t/").values()) == ['1\n"é"\n'.encode()]
+    c.counts(divided, delivered=2)
+    assert c.rows("log-keys", 1, "t/k=é/") == ["é"]
 
 
 def test_a_batch_that_expands_greatly_is_delivered_in_parts(c):

@@ -151,9 +151,10 @@ impl Prefix {
         for (at, piece) in pieces.iter_mut().enumerate() {
             match piece {
                 // Neither a directory nor the S3 client can represent an empty segment.
-                Piece::Text(text) if at == 0 && text.starts_with('/') => {
-                    text.remove(0);
-                    is_extended = true;
+                Piece::Text(text) => {
+                    let (length, mut previous) = (text.len(), (at == 0).then_some('/'));
+                    text.retain(|c| previous.replace(c) != Some('/') || c != '/');
+                    is_extended |= text.len() < length;
                 }
                 Piece::Time(pattern) => is_extended |= time::format(pattern, &sample)?.1,
                 Piece::Key(..) => is_extended = true,

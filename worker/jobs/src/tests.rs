@@ -36,7 +36,7 @@ fn prefixes_expand_as_at_aws() {
     let errors = "e/!{firehose:error-output-type}/!{timestamp:yy}/";
     for (prefix, error_prefix, data, failed) in [
         ("", "", "2026/03/04/05/", "x-failed/2026/03/04/05/"),
-        ("/a/", "", "a/2026/03/04/05/", "a/x-failed/2026/03/04/05/"),
+        ("/a//", "", "a/2026/03/04/05/", "a/x-failed/2026/03/04/05/"),
         ("a/", "", "a/2026/03/04/05/", "a/x-failed/2026/03/04/05/"),
         ("y=!{timestamp:yyyy'-d='DDD'''%'}/", "e/", "y=2026-d=063'%/", "e/x-failed/2026/03/04/05/"),
         ("!{firehose:random-string}/", errors, "bcdef001122/2026/03/04/05/", "e/x-failed/26/"),
@@ -47,7 +47,7 @@ fn prefixes_expand_as_at_aws() {
     let name = "d-1-2026-03-04-05-06-07-01234567-89ab-cdef-0011-223344556677";
     assert_eq!(object_name("d", TIME, id), name);
     for prefix in
-        ["../", "/../", "a//", "a/./", "a\\", "!{timestamp:'..'}/", "!{x", "!{timestamp:T}"]
+        ["../", "/../", "a//../", "a/./", "a\\", "!{timestamp:'..'}/", "!{x", "!{timestamp:T}"]
     {
         assert!(Prefix::pair(prefix, "e/").is_err(), "{prefix}");
     }

@@ -41,26 +41,24 @@ pub(super) fn next_part(extras: &Extras, rest: &mut impl Iterator<Item = UserRec
         && let Some(record) = rest.next()
     {
         let reject = |code, why: String| Rejected::new(&record, Trouble::new(code, why));
-        let data = match decompress(extras, &record.data) {
-            Ok(data) => data,
+        let texts = match decompress(extras, &record.data) {
+            Ok(texts) => texts,
             Err(why) => {
                 part.not_decompressed.push(reject("Decompression.Failed", why));
                 continue;
             }
         };
-        match split(extras.split.as_ref(), &data) {
+        match split(extras.split.as_ref(), &texts) {
             Err(why) => part.not_split.push(reject("DeAggregation.Failed", why)),
             Ok(pieces) => {
                 part.filtered += usize::from(pieces.is_empty());
-                bytes += data.len() + pieces.len() * OVERHEAD_BYTES;
+                bytes +=
+                    texts.iter().map(Bytes::len).sum::<usize>() + pieces.len() * OVERHEAD_BYTES;
                 for (at, piece) in (0..).zip(pieces) {
                     let mut record = record.clone();
-                    record.data = data.slice_ref(piece);
-                    if extras.split.is_some() {
-                        // Functions and search indexes identify a record by this number.
-                        record.subsequence_number =
-                            record.subsequence_number * PIECES_MAX as u64 + at;
-                    }
+                    record.data = piece;
+                    // Functions and search indexes identify a record by this number.
+                    record.subsequence_number = record.subsequence_number * PIECES_MAX as u64 + at;
                     part.records.push(record);
                 }
             }
@@ -69,9 +67,10 @@ pub(super) fn next_part(extras: &Extras, rest: &mut impl Iterator<Item = UserRec
     part
 }
 
-fn decompress(extras: &Extras, data: &Bytes) -> Result<Bytes, String> {
+/// The content of a record. Log messages stay separate if a query partitions them.
+fn decompress(extras: &Extras, data: &Bytes) -> Result<Vec<Bytes>, String> {
     if !extras.decompresses {
-        return Ok(data.clone());
+        return Ok(vec![data.clone()]);
     }
     let mut plain = Vec::new();
     let read =
@@ -80,49 +79,53 @@ fn decompress(extras: &Extras, data: &Bytes) -> Result<Bytes, String> {
         return Err(format!("the record expands to more than {} MiB", RECORD_BYTES_MAX >> 20));
     }
     if !extras.extracts_messages {
-        return Ok(plain.into());
+        return Ok(vec![plain.into()]);
     }
-    messages(&plain)
-        .map(Bytes::from)
-        .ok_or_else(|| "the record is not from CloudWatch Logs".to_owned())
+    let lines = messages(&plain).ok_or("the record is not from CloudWatch Logs")?;
+    Ok(if extras.query.is_some() { lines } else { vec![lines.concat().into()] })
 }
 
 /// The messages in a record from CloudWatch Logs, each followed by a newline.
-fn messages(data: &[u8]) -> Option<String> {
+fn messages(data: &[u8]) -> Option<Vec<Bytes>> {
     fn member<'a>(object: Json<'a>, name: &str, kind: Kind) -> Option<Json<'a>> {
         object.members().iter().find(|it| it.0 == name && it.1.kind() == kind).map(|it| it.1)
     }
-    let mut lines = String::new();
+    let mut lines = Vec::new();
     for object in Json::objects(data).ok()? {
         if member(object, "messageType", Kind::String)?.text()? == "CONTROL_MESSAGE" {
             continue;
         }
         for event in member(object, "logEvents", Kind::Array)?.items() {
-            lines += &member(event, "message", Kind::String)?.lossy_text();
-            lines.push('\n');
+            lines
+                .push(format!("{}\n", member(event, "message", Kind::String)?.lossy_text()).into());
         }
     }
     Some(lines)
 }
 
 /// The pieces that are not empty.
-fn split<'a>(how: Option<&Split>, mut data: &'a [u8]) -> Result<Vec<&'a [u8]>, String> {
+fn split(how: Option<&Split>, texts: &[Bytes]) -> Result<Vec<Bytes>, String> {
     let mut pieces = Vec::new();
-    match how {
-        _ if data.is_empty() => {}
-        None => pieces.push(data),
-        Some(Split::Delimited(mark)) => {
-            while !data.is_empty() && pieces.len() <= PIECES_MAX {
-                let end = data.windows(mark.len()).position(|it| it == mark).unwrap_or(data.len());
-                pieces.extend((end > 0).then_some(&data[..end]));
-                data = data.get(end + mark.len()..).unwrap_or_default();
+    for text in texts.iter().filter(|text| !text.is_empty()) {
+        match how {
+            None => pieces.push(text.clone()),
+            Some(Split::Delimited(mark)) => {
+                let mut rest = &text[..];
+                while !rest.is_empty() && pieces.len() <= PIECES_MAX {
+                    let end =
+                        rest.windows(mark.len()).position(|it| it == mark).unwrap_or(rest.len());
+                    pieces.extend((end > 0).then(|| text.slice_ref(&rest[..end])));
+                    rest = rest.get(end + mark.len()..).unwrap_or_default();
+                }
+            }
+            Some(_) => {
+                let objects = Json::objects(text)?.into_iter().take(PIECES_MAX + 1);
+                pieces.extend(objects.map(|it| text.slice_ref(it.raw().as_bytes())));
             }
         }
-        Some(_) => pieces
-            .extend(Json::objects(data)?.iter().take(PIECES_MAX + 1).map(|it| it.raw().as_bytes())),
-    }
-    if pieces.len() > PIECES_MAX {
-        return Err(format!("the record consists of more than {PIECES_MAX} records"));
+        if pieces.len() > PIECES_MAX {
+            return Err(format!("the record consists of more than {PIECES_MAX} records"));
+        }
     }
     Ok(pieces)
 }
@@ -138,8 +141,9 @@ mod tests {
 
         #[test]
         fn bytes_are_split_like_text(text in "[ab#]{0,12}", mark in "[a#]{1,3}") {
-            let expected = text.split(&mark).filter(|it| !it.is_empty()).map(str::as_bytes).collect();
-            prop_assert_eq!(split(Some(&Split::Delimited(mark.clone().into())), text.as_bytes()), Ok(expected));
+            let expected = Vec::from_iter(text.split(&mark).filter(|it| !it.is_empty()));
+            let how = Split::Delimited(mark.clone().into());
+            prop_assert_eq!(split(Some(&how), &[text.clone().into()]).unwrap(), expected);
         }
     }
 }
