@@ -7,6 +7,7 @@ import time
 import urllib.request
 
 from botocore.exceptions import ClientError
+
 from harness import HERE, Cluster, client, numbered, refusal, run, wait
 
 # Each has 10 bytes with its key.

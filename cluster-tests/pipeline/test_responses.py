@@ -1,6 +1,7 @@
 """Responses on which applications that were written for AWS depend."""
 
 import pytest
+
 from harness import client, numbered, refusal
 from test_cloudwatch import total
 

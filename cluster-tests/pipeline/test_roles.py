@@ -4,6 +4,7 @@ import json
 
 import boto3
 import pytest
+
 from harness import ACCOUNT, HERE, KIT, Cluster, client, refusal, run, wait
 
 

@@ -2,7 +2,7 @@
 
 import argparse
 import math
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import boto3
 
@@ -13,7 +13,7 @@ arguments = parser.parse_args()
 stream, kinesis = arguments.stream, boto3.client("kinesis")
 
 summary = kinesis.describe_stream_summary(StreamName=stream)["StreamDescriptionSummary"]
-shards, now = summary["OpenShardCount"], datetime.now(timezone.utc)
+shards, now = summary["OpenShardCount"], datetime.now(UTC)
 start = now - timedelta(minutes=15)
 metric = {
     "Namespace": "AWS/Kinesis",

@@ -322,7 +322,10 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
 
     let (grpc, mut expected) = (Grpc::over_tls(&cluster).await?, BTreeMap::new());
     assert!(of_target.len() > 200, "only {} doors", of_target.len());
-    for door in &of_target {
+    // Valid keys come last, because the audit log keeps half of its room in each minute for them.
+    for (has_key, door) in
+        [false, true].iter().flat_map(|it| std::iter::repeat(*it).zip(&of_target))
+    {
         let denial =
             if door.name == "NodeCall" { "Only nodes" } else { "is not authorized to perform" };
         let expiry = match door.request {
@@ -337,15 +340,16 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
             (Signer::Changed(&valid), "signature we calculated does not match"),
             (Signer::Session(&old.0, &old.1), "token included in the request is expired"),
             (Signer::Session(&full.0, &changed), "token included in the request is invalid"),
-            (Signer::Session(&limited.0, &full.1), "token included in the request is invalid"),
+            (Signer::Session(&full.0, &limited.1), "token included in the request is invalid"),
             (Signer::Session(&deleted.0, &deleted.1), "token included in the request is invalid"),
             (Signer::Session(&guessed, &full.1), "signature we calculated does not match"),
         ];
-        if !FOR_ANY_KEY.contains(&door.name.as_str()) {
-            strangers.extend([
+        if has_key {
+            strangers = vec![
                 (Signer::Key(&other), denial),
                 (Signer::Session(&limited.0, &limited.1), denial),
-            ]);
+            ];
+            strangers.retain(|_| !FOR_ANY_KEY.contains(&door.name.as_str()));
         }
         let knocks = strangers.iter().map(|(signer, _)| knock(&cluster, &grpc, door, *signer));
         for ((said, is_refusal), (signer, reason)) in
