@@ -16,7 +16,6 @@
 
 mod access;
 mod capacity;
-mod constraints;
 mod error;
 mod expression;
 mod input;
@@ -35,7 +34,7 @@ mod value;
 mod tests;
 
 pub use access::{Permission, permissions, request_tags};
-pub use request::{Call, OPERATIONS, Request, Token};
+pub use request::{Call, OPERATIONS, Request};
 pub use response::Response;
 pub use rows::{Changes, Direction, Draft, Row, Rows, Scan};
 pub use space::{Sizes, Usage};

@@ -12,7 +12,6 @@ const NAMESPACES: [(&str, &[&str]); 4] = [
         "com.amazon.coral.service",
         &[
             "AccessDeniedException",
-            "ExpiredTokenException",
             "IncompleteSignatureException",
             "InternalFailure",
             "InvalidSignatureException",

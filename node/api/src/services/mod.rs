@@ -13,8 +13,6 @@
 
 mod caller;
 mod dispatch;
-mod facts;
-mod foreign;
 mod jobs;
 mod retry;
 mod service;

@@ -15,7 +15,6 @@ mod calls;
 mod machine;
 pub mod offline;
 mod space;
-mod tokens;
 mod writer;
 
 use std::io;

@@ -82,7 +82,7 @@ pub(super) async fn run(metrics: &Metrics, input: Members) -> Outcome {
 }
 
 /// A list member without nulls. An absent list is the same as an empty one, which some SDKs send instead.
-pub(super) fn list<T>(
+fn list<T>(
     input: &mut Members,
     name: &str,
     convert: fn(Value) -> Result<Option<T>, ConversionError>,
@@ -230,11 +230,7 @@ impl Statistics {
     }
 }
 
-pub(super) fn text(
-    name: &str,
-    text: Option<String>,
-    length_max: usize,
-) -> Result<String, Exception> {
+fn text(name: &str, text: Option<String>, length_max: usize) -> Result<String, Exception> {
     let text = text.filter(|text| !text.is_empty()).ok_or_else(|| missing(name))?;
     if text.chars().count() > length_max {
         return Err(invalid(name, &format!("must not have more than {length_max} characters")));
@@ -242,13 +238,13 @@ pub(super) fn text(
     Ok(text)
 }
 
-pub(super) fn missing(name: &str) -> Exception {
+fn missing(name: &str) -> Exception {
     Exception::new("MissingRequiredParameterException")
         .with_query_code("MissingParameter")
         .with_message(format!("The parameter {name} is required."))
 }
 
-pub(super) fn invalid(name: &str, rule: &str) -> Exception {
+fn invalid(name: &str, rule: &str) -> Exception {
     Exception::invalid_parameter().with_message(format!("The parameter {name} {rule}."))
 }
 

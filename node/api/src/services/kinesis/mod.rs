@@ -56,7 +56,6 @@ mod shapes;
 mod streams;
 mod subscription;
 mod tags;
-mod traffic;
 mod validate;
 
 mod add_tags_to_stream;

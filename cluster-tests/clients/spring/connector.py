@@ -1,1 +1,0 @@
-../async-kinesis/connector.py
