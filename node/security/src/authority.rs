@@ -59,7 +59,8 @@ impl NodeTls {
         }
 
         let (roots, versions) = (Arc::new(roots), &[&rustls::version::TLS13]);
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider().into());
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(roots.clone(), provider().into());
         let mut server = ServerConfig::builder_with_provider(provider().into())
             .with_protocol_versions(versions)?
             .with_client_cert_verifier(verifier.allow_unauthenticated().build()?)
