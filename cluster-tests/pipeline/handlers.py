@@ -56,4 +56,5 @@ def transform(event, _context):
         data = base64.b64encode(json.dumps({**row, "seen": True}).encode()).decode()
         if order != "omit":
             results.append({"recordId": record["recordId"], "result": result, "data": data})
+            results[-1]["metadata"] = {"partitionKeys": row.get("keys", {})}
     return {"records": results}

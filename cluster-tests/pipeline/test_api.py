@@ -129,7 +129,7 @@ def test_bad_deliveries_are_refused(c, mock, subtests):
         ("bucket", to_s3("a/../../b")),
         ("prefix", to_s3("bad", Prefix="../escaped/")),
         ("prefix", to_s3("bad", Prefix="a/../../../escaped/")),
-        ("prefix", to_s3("bad", Prefix=f"{c.root}/escaped/")),
+        ("prefix", to_s3("bad", Prefix="/../escaped/")),
         ("prefix", to_s3("bad", ErrorOutputPrefix="../escaped/")),
         ("ErrorOutputPrefix", to_s3("bad", Prefix="!{timestamp:yyyy}/")),
         ("ZIP", to_s3("bad", CompressionFormat="ZIP")),
@@ -156,8 +156,9 @@ def test_bad_mappings_are_refused(c, subtests):
     assert "[functions.unlisted]" in refusal(c.map, "refused", "unlisted")
     for word, settings in [
         ("TumblingWindowInSeconds", {"TumblingWindowInSeconds": 10}),
-        ("ParallelizationFactor", {"ParallelizationFactor": 2}),
-        ("SQS", {"on_failure": queue}),
+        ("ParallelizationFactor", {"ParallelizationFactor": 11}),
+        (f'[queues."{queue}"]', {"on_failure": queue}),
+        ("standard SQS", {"on_failure": f"{queue}.fifo"}),
         ("Kinesis", {"EventSourceArn": queue}),
         ("bucket", {"on_failure": "arn:aws:s3:::.."}),
         ("BatchSize", {"BatchSize": 10_001}),

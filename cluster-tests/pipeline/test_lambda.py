@@ -2,8 +2,13 @@
 
 import base64
 import json
+import threading
+from urllib.parse import parse_qsl
 
 import pytest
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 
 from harness import HERE, PYTHON, all_but, lines, ns, numbered, section, wait
 
@@ -78,6 +83,85 @@ def test_a_record_that_is_too_old_stops_blocking(c):
     c.counts(group, delivered=0, set_aside=1)
     (failure,) = c.objects("aged").values()
     assert json.loads(failure)["requestContext"]["condition"] == "RecordAgeExceeded"
+    assert "responseContext" not in json.loads(failure)
+
+
+def test_the_last_result_reports_a_batch_that_was_given_up(c):
+    fill(c, "given-up", numbered(3, partial=1))
+    settings = {"FunctionResponseTypes": ["ReportBatchItemFailures"], "MaximumRetryAttempts": 0}
+    uuid = c.map("given-up", "handle", "arn:aws:s3:::given-up", **settings).split(".")[1]
+
+    def result():
+        return c.functions.get_event_source_mapping(UUID=uuid)["LastProcessingResult"]
+
+    assert c.rows("given-up", 1)[0]["responseContext"]["functionError"] is None
+    wait("a problem", lambda: result().startswith("PROBLEM: set aside 2 records"))
+    c.put("given-up", numbered(1))
+    wait("OK", lambda: result() == "OK")
+
+
+def test_lanes_run_together_and_keep_each_key_in_order(c, mock):
+    together, batches, failed = threading.Barrier(4, timeout=30), [], threading.Event()
+
+    def invoke(request):
+        records = json.loads(request.body)["Records"]
+        numbers = [int(base64.b64decode(it["kinesis"]["data"])) for it in records]
+        if numbers[0] < 4:
+            together.wait()
+        if 50 in numbers and not failed.is_set():
+            failed.set()
+            return 500, {}
+        batches.append(numbers)
+        return 200, {}
+
+    mock.scripts["/lanes"] = invoke
+    c.allow(section("functions.lanes", url=f"{mock.url}/lanes", concurrency=4))
+    records = [{"PartitionKey": f"k{n % 7}", "Data": str(n)} for n in range(200)]
+    c.kinesis.put_records(StreamARN=c.stream("lanes"), Records=records)
+    c.counts(c.map("lanes", "lanes", ParallelizationFactor=4, BatchSize=10), delivered=200)
+    for key in range(7):
+        assert [n for it in batches for n in it if n % 7 == key] == list(range(key, 200, 7))
+    assert max(map(len, batches)) == 10 and failed.is_set()
+
+
+@pytest.mark.parametrize("service", ["sqs", "sns"])
+def test_a_queue_or_topic_gets_a_signed_failure_record(c, mock, service):
+    arn, url = f"arn:aws:{service}:eu-west-3:000000000000:dead", f"{mock.url}/{service}/"
+    responses = [(503, ""), (200, "a web page"), (200, "<MessageId>1</MessageId>")]
+    mock.scripts[f"/{service}/"] = lambda request: responses[request.earlier]
+    c.allow(section(f'queues."{arn}"', endpoint=url, access_key_id="id", secret_access_key="s"))
+    fill(c, service, numbered(1, poison=0))
+    c.counts(c.map(service, "handle", arn, MaximumRetryAttempts=0), set_aside=1)
+    _, _, sent = mock.seen(f"/{service}/")
+    form = dict(parse_qsl(sent.body.decode()))
+    failure = json.loads(form["MessageBody" if service == "sqs" else "Message"])
+    assert failure["responseContext"]["functionError"] == "Unhandled" and "payload" not in failure
+    assert form.get("QueueUrl") == f"{url}000000000000/dead" or form["TopicArn"] == arn
+    names = sent.headers["Authorization"].split("SignedHeaders=")[1].split(",")[0].split(";")
+    request = AWSRequest("POST", url, {name: sent.headers[name] for name in names}, sent.body)
+    request.context["timestamp"] = sent.headers["X-Amz-Date"]
+    signer = SigV4Auth(Credentials("id", "s"), service, "eu-west-3")
+    text = signer.string_to_sign(request, signer.canonical_request(request))
+    assert sent.headers["Authorization"].endswith(signer.signature(text, request))
+
+
+def test_a_scheduled_tail_reads_to_the_tip_and_commits(c):
+    def tail(group="nightly", start="trim-horizon"):
+        words = ["--group", group, "--from", start, "--no-follow", "--raw"]
+        return sorted(map(int, c.cli("tail", "scheduled", *words).split()))
+
+    c.stream("scheduled", 2)
+    assert tail() == []
+    c.put("scheduled", range(100))
+    assert tail() == list(range(100))
+    c.put("scheduled", range(100, 200))
+    c.kinesis.split_shard(
+        StreamName="scheduled", ShardToSplit="shardId-000000000000", NewStartingHashKey=str(2**126)
+    )
+    wait("the split", lambda: len(c.kinesis.list_shards(StreamName="scheduled")["Shards"]) == 4)
+    c.put("scheduled", range(200, 300))
+    assert tail() == list(range(100, 300))
+    assert tail() == [] and tail("late", "latest") == []
 
 
 def test_an_error_in_the_body_of_an_invoke_url_is_a_failure(c, mock):

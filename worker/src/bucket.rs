@@ -35,6 +35,16 @@ pub(crate) enum Bucket {
 }
 
 impl Bucket {
+    /// The same bucket, with new objects encrypted by a KMS key.
+    pub(crate) fn with_kms_key(self, arn: &str) -> Result<Bucket, Trouble> {
+        let why = "the delivery names a KMS key, but its bucket is a directory: use an S3 server, or \
+                   set ignore_kms_keys = true at the top of worker.toml to write without the key";
+        match self {
+            Bucket::S3(bucket) => bucket.with_kms_key(arn).map(Bucket::S3),
+            Bucket::Directory { .. } => Err(Trouble::new("Worker.Unsupported", why)),
+        }
+    }
+
     /// Stores an object, unless its key exists.
     pub(crate) async fn put(&self, key: &str, body: Bytes) -> Result<(), Trouble> {
         match self.clone() {

@@ -7,7 +7,8 @@ use tokio_util::sync::CancellationToken;
 use tristream_cli::endpoints::connect;
 use tristream_client::domain::StreamName;
 use tristream_client::{Access, Client, Error, GroupOptions, Options, Start};
-use tristream_jobs::mapping::OnFailure;
+use tristream_jobs::extras::Extras;
+use tristream_jobs::mapping::{Mapping, OnFailure};
 use tristream_jobs::{Job, Plan};
 
 use crate::firehose::Firehose;
@@ -55,14 +56,15 @@ impl Order {
         stop: &CancellationToken,
     ) -> Result<(), Trouble> {
         let (job, settings) = (&self.job, &self.setup.settings);
-        let plan = job.plan().map_err(|why| Trouble::new("Worker.Unsupported", why))?;
+        let unsupported = |why| Trouble::new("Worker.Unsupported", why);
+        let (plan, extras) = (job.plan().map_err(unsupported)?, job.extras().map_err(unsupported)?);
         if !plan.is_enabled() {
             stop.cancelled().await;
             return Ok(());
         }
         settings
             .catalog
-            .check(&plan.names())
+            .check(&job.names().map_err(unsupported)?)
             .map_err(|why| Trouble::new("Worker.NotListed", why))?;
         if !self.denial.is_empty() {
             return Err(Trouble::new("Role.AccessDenied", &self.denial));
@@ -73,8 +75,21 @@ impl Order {
         let mut options = GroupOptions::default();
         options.start = Start::Timestamp(job.start().unwrap_or(job.created));
         options.member_name = format!("worker-{}", std::process::id());
-        let work = self.work(plan, role, &client, &mut options);
-        let work = work.ok_or_else(|| Trouble::new("Worker.NotListed", "a name is not listed"))?;
+        let unlisted = || Trouble::new("Worker.NotListed", "a name is not listed");
+        let work: Arc<dyn Work> = match plan {
+            Plan::Mapping(mapping) => Arc::new(
+                self.handler(mapping, extras, role, &client, &mut options).ok_or_else(unlisted)?,
+            ),
+            Plan::Delivery(delivery) => {
+                (options.batch_bytes_max, options.batch_window) =
+                    (delivery.buffer_bytes, delivery.buffer_time);
+                options.batch_records_max = usize::MAX;
+                let mut firehose =
+                    Firehose::new(job, *delivery, extras, settings).ok_or_else(unlisted)?;
+                firehose.prepare(settings).await?;
+                Arc::new(firehose)
+            }
+        };
         let join = async {
             let shards = client.describe_stream(&stream).await?.map.open().count().max(1);
             options.batch_bytes_max =
@@ -99,27 +114,24 @@ impl Order {
         runner::run(member, work, progress, Box::pin(stop)).await.map_err(of_cluster)
     }
 
-    fn work(
+    fn handler(
         &self,
-        plan: Plan,
+        mapping: Mapping,
+        extras: Extras,
         role: Option<String>,
         client: &Client,
         options: &mut GroupOptions,
-    ) -> Option<Arc<dyn Work>> {
+    ) -> Option<Handler> {
         let (job, settings) = (&self.job, &self.setup.settings);
-        let mapping = match plan {
-            Plan::Mapping(mapping) => mapping,
-            Plan::Delivery(delivery) => {
-                (options.batch_bytes_max, options.batch_window) =
-                    (delivery.buffer_bytes, delivery.buffer_time);
-                options.batch_records_max = usize::MAX;
-                return Some(Arc::new(Firehose::new(job, *delivery, settings)?));
-            }
-        };
-        (options.batch_records_max, options.batch_window) = (mapping.batch_size, mapping.window);
-        options.batch_bytes_max = mapping::BATCH_BYTES_MAX;
+        let factor = extras.lanes.unwrap_or(1);
+        (options.batch_records_max, options.batch_window) =
+            (mapping.batch_size * factor, mapping.window);
+        options.batch_bytes_max = mapping::BATCH_BYTES_MAX * factor;
         let sink = match mapping.on_failure {
-            None => None,
+            None => match extras.failure_queue {
+                Some(arn) => Some(Sink::Queue(settings.queues.get(&arn)?.clone())),
+                None => None,
+            },
             Some(OnFailure::Bucket(name)) => Some(Sink::Bucket(settings.bucket(&name)?)),
             Some(OnFailure::Stream(arn)) => {
                 let name = arn.split('/').nth(1)?.parse().ok()?;
@@ -135,7 +147,8 @@ impl Order {
             function_arn: job.arn_of("lambda", &format!("function:{}", mapping.function)),
         };
         let function = settings.functions.get(&mapping.function)?.clone();
-        Some(Arc::new(Handler { function, source, rules: mapping.rules, sink }))
+        let lanes = extras.lanes.map(|count| (count, mapping.batch_size));
+        Some(Handler { function, source, rules: mapping.rules, sink, lanes })
     }
 
     /// A bare name would also find the stream of another account, once the job's own is deleted.

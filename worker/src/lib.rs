@@ -9,6 +9,7 @@
 //!  runner      passes each batch to its work, and commits it     progress counts, errors and retries
 //!  firehose    transforms, converts and delivers a batch         mapping  invokes a handler on a batch
 //!  bucket      directories and S3                                function commands and Invoke URLs
+//!  query       runs a jq query in a child process
 //! ```
 
 mod bucket;
@@ -18,6 +19,7 @@ mod function;
 mod job;
 mod mapping;
 mod progress;
+mod query;
 mod response;
 mod runner;
 mod settings;

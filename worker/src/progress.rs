@@ -63,7 +63,8 @@ pub(crate) struct Progress(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     report: JobReport,
-    blocking: BTreeMap<ShardId, BlockingRecord>,
+    /// By shard and lane.
+    blocking: BTreeMap<(ShardId, usize), BlockingRecord>,
     /// The code and the time of the last error that was logged.
     logged: (&'static str, u64),
 }
@@ -121,7 +122,7 @@ impl Progress {
 
     /// Begins the work on a batch of this shard.
     pub(crate) fn turn(&self, shard: ShardId) -> Turn {
-        Turn { progress: self.clone(), shard, pause: PAUSE_MIN }
+        Turn { progress: self.clone(), shard, lane: 0, pause: PAUSE_MIN }
     }
 }
 
@@ -129,19 +130,31 @@ impl Progress {
 pub(crate) struct Turn {
     pub(crate) progress: Progress,
     shard: ShardId,
+    lane: usize,
     pause: Duration,
 }
 
 impl Turn {
+    /// Begins one of several concurrent parts of the work.
+    pub(crate) fn lane(&self, lane: usize) -> Turn {
+        Turn { progress: self.progress.clone(), shard: self.shard, lane, pause: PAUSE_MIN }
+    }
+
     /// Reports that the record `at` blocks its shard, and pauses before the next attempt.
     pub(crate) async fn back_off(&mut self, at: SequenceNumber, trouble: &Trouble) {
         let (shard, sequence_number) = (self.shard.to_string(), at.to_string());
         self.progress.note(trouble);
         {
             let blocking = &mut self.progress.0.lock().blocking;
-            if blocking.get(&self.shard).is_none_or(|it| it.sequence_number != sequence_number) {
+            if blocking
+                .get(&(self.shard, self.lane))
+                .is_none_or(|it| it.sequence_number != sequence_number)
+            {
                 let since_ms = when::now().0;
-                blocking.insert(self.shard, BlockingRecord { shard, sequence_number, since_ms });
+                blocking.insert(
+                    (self.shard, self.lane),
+                    BlockingRecord { shard, sequence_number, since_ms },
+                );
                 self.pause = PAUSE_MIN;
             }
         }
@@ -166,6 +179,6 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.progress.0.lock().blocking.remove(&self.shard);
+        self.progress.0.lock().blocking.remove(&(self.shard, self.lane));
     }
 }

@@ -16,6 +16,7 @@ use tristream_jobs::catalog::{Catalog, parse_url};
 use crate::bucket::{Bucket, S3};
 use crate::firehose::{Column, Database};
 use crate::function::{Function, Program, Reach, Remote, concurrency};
+use crate::mapping::Queue;
 
 /// The default of `disk_reserve_mib`.
 pub(crate) const DISK_RESERVE_MIB: u64 = 256;
@@ -27,6 +28,8 @@ pub(crate) struct Settings {
     pub(crate) urls: BTreeMap<String, Url>,
     pub(crate) databases: BTreeMap<String, Database>,
     pub(crate) schemas: BTreeMap<String, Arc<[Column]>>,
+    pub(crate) queues: BTreeMap<String, Arc<Queue>>,
+    pub(crate) ignores_kms_keys: bool,
     buckets: BTreeMap<String, Bucket>,
     bucket_root: Option<PathBuf>,
     reserve_bytes: u64,
@@ -37,14 +40,16 @@ pub(crate) struct Settings {
 struct File {
     bucket_root: Option<PathBuf>,
     disk_reserve_mib: Option<u64>,
+    ignore_kms_keys: bool,
     buckets: BTreeMap<String, BucketEntry>,
+    queues: BTreeMap<String, BucketEntry>,
     functions: BTreeMap<String, FunctionEntry>,
     urls: BTreeMap<String, Url>,
     databases: BTreeMap<String, DatabaseEntry>,
     tables: BTreeMap<String, TableEntry>,
 }
 
-/// A section `[buckets.NAME]`.
+/// A section `[buckets.NAME]` or `[queues."ARN"]`.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct BucketEntry {
@@ -154,7 +159,9 @@ impl Settings {
                 .iter()
                 .map(|(name, it)| (name.clone(), it.role.clone()))
                 .collect(),
-            urls: file.urls.iter().map(|(name, it)| (name.clone(), it.url.clone())).collect(),
+            urls: (file.urls.iter().map(|(name, it)| (name.clone(), it.url.clone())))
+                .chain(file.queues.keys().map(|arn| (arn.clone(), String::new())))
+                .collect(),
             databases: file
                 .databases
                 .iter()
@@ -171,6 +178,14 @@ impl Settings {
             urls: section("urls", file.urls, |_, url| url.check().map(|()| url))?,
             databases: section("databases", file.databases, |_, it| Database::new(&it.connection))?,
             schemas: section("tables", file.tables, |_, it| Column::parse_all(&it.columns))?,
+            queues: section("queues", file.queues, |arn, it| {
+                ensure!(
+                    it.directory.is_none() && !it.virtual_host,
+                    "directory and virtual_host apply only to buckets"
+                );
+                Queue::new(arn, it.endpoint.clone().context("set endpoint")?, it).map(Arc::new)
+            })?,
+            ignores_kms_keys: file.ignore_kms_keys,
             bucket_root: file.bucket_root.map(|root| home.join(root)),
             reserve_bytes,
         })

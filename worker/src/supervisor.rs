@@ -54,6 +54,9 @@ pub struct Args {
     /// Stop when standard input closes.
     #[arg(long, hide = true)]
     until_input_closes: bool,
+    /// Evaluate a jq query for the worker that has started this process.
+    #[arg(long, hide = true)]
+    evaluate_query: bool,
     #[command(flatten)]
     endpoints: Endpoints,
 }
@@ -80,6 +83,9 @@ struct Running {
 /// Runs a worker until it is stopped.
 #[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    if args.evaluate_query {
+        return crate::query::serve().map(|()| ExitCode::SUCCESS);
+    }
     let mut signals = StopSignals::listen()?;
     let files = args.read()?;
     let (setup, watches_input) = (args.set_up(&files)?, args.until_input_closes);

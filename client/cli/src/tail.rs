@@ -1,5 +1,6 @@
 //! `tristream tail`: prints the records of all shards of a stream as they arrive, through splits and merges.
 
+mod caught_up;
 mod group;
 mod show;
 
@@ -33,6 +34,7 @@ those user records again.
 With --group, all commands with the same group name share the shards, and the cluster remembers what
 they have printed. A command prints a batch of records and then commits it. If it is killed in
 between, the group prints that batch again; with --json, the field `batch` identifies the repeat.
+With --no-follow, it exits once the group has committed all records that were stored at its start.
 
 Examples:
   tristream tail orders
@@ -60,7 +62,7 @@ pub struct Args {
     #[arg(long, value_name = "SHARD", value_parser = shard_id)]
     shard: Vec<ShardId>,
     /// Join this consumer group, and continue at its checkpoints. --from applies only if the group is new.
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["shard", "no_follow", "history"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["shard", "history"])]
     group: Option<String>,
     /// Print a JSON object per record. Data that is not UTF-8 is in `data_base64`.
     #[arg(long, conflicts_with = "raw")]

@@ -58,7 +58,13 @@ async fn read(cluster: &Cluster, seat: usize, from: &str) -> Option<usize> {
     let ask = json!({"StreamName": STREAM, "ShardId": PARENT, "ShardIteratorType": from});
     let begun = kinesis(node, "GetShardIterator", &ask, LIMIT).await.ok()?;
     let page = kinesis(node, "GetRecords", &begun.body, LIMIT).await.ok()?;
-    let is_whole = !page.stale && page.body["ChildShards"].is_array();
+    let end = match page.body.get("NextShardIterator") {
+        Some(next) => {
+            kinesis(node, "GetRecords", &json!({"ShardIterator": next}), LIMIT).await.ok()?
+        }
+        None => page.clone(),
+    };
+    let is_whole = !page.stale && !end.stale && end.body["ChildShards"].is_array();
     page.body["Records"].as_array().filter(|_| is_whole).map(Vec::len)
 }
 
@@ -85,8 +91,9 @@ async fn a_dormant_shard_is_read_and_wakes_for_a_subscriber_and_to_expire() -> a
             bail!("the subscription was refused");
         };
         let event = events.next().await?.context("no event")?.payload;
-        let is_whole = event["Records"][0]["Data"] == "b25l" && event["ChildShards"].is_array();
-        assert!(is_whole, "{event}");
+        assert_eq!(event["Records"][0]["Data"], "b25l", "{event}");
+        let end = events.next().await?.context("no end")?.payload;
+        assert!(end["ChildShards"].is_array(), "{end}");
         Ok((dormant(&cluster, &[0, 1, 2]).await? > term).then_some(()))
     })
     .await?;

@@ -44,7 +44,6 @@ async fn wrong_arguments_are_explained(cluster: &Cluster) -> anyhow::Result<()> 
     let number = "49674026002850188218576229259473476449429298564223254594";
     for (arguments, expected) in [
         ("shared --group a --shard 1", "cannot be used with"),
-        ("shared --group a --no-follow", "cannot be used with"),
         (&format!("shared --group a --from at:{number}"), "--group reads all shards"),
         ("shared --group a/b", "invalid: a group name has 1 to 128 characters"),
         ("missing --group a", "stream not found"),

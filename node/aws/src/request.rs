@@ -47,6 +47,12 @@ pub fn has_session_token(parts: &Parts) -> bool {
     in_header || in_query(parts, "X-Amz-Security-Token=").any(|token| !token.is_empty())
 }
 
+/// The session token. One in a query is still escaped.
+pub fn session_token(parts: &Parts) -> Option<&str> {
+    let in_header = text(&parts.headers, "x-amz-security-token").into_iter();
+    in_header.chain(in_query(parts, "X-Amz-Security-Token=")).find(|token| !token.is_empty())
+}
+
 /// The credential of a signature: `ACCESS_KEY/DATE/REGION/SERVICE/aws4_request`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -11,6 +11,7 @@ mod log;
 mod names;
 mod process;
 mod totals;
+pub mod traffic;
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -97,6 +98,7 @@ struct ReshardStep {
 /// The metrics of one node.
 pub struct Metrics {
     warnings: Warnings,
+    traffic: traffic::Traffic,
     registry: Mutex<Registry>,
     requests: Family<Operation, Counter>,
     refused_connections: Family<Port, Counter>,
@@ -181,10 +183,16 @@ impl Metrics {
         &self.warnings
     }
 
+    /// The counts behind CloudWatch's metrics of streams.
+    pub fn traffic(&self) -> &traffic::Traffic {
+        &self.traffic
+    }
+
     /// All metrics at zero.
     pub fn new() -> Metrics {
         let metrics = Metrics {
             warnings: Warnings::default(),
+            traffic: traffic::Traffic::default(),
             registry: Mutex::new(Registry::with_prefix("tristream")),
             requests: Family::default(),
             refused_connections: Family::default(),

@@ -4,13 +4,20 @@
 //! shows them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// How long a warning about an event is shown, and how many are shown at a time.
+const EVENT_LIFE: Duration = Duration::from_secs(600);
+const EVENTS_MAX: usize = 3;
 
 /// The warnings of one node that hold now.
 #[derive(Debug, Default)]
 pub struct Warnings {
     by_subject: Mutex<BTreeMap<String, String>>,
+    events: Mutex<Vec<(Instant, String)>>,
 }
 
 impl Warnings {
@@ -20,6 +27,15 @@ impl Warnings {
         self.by_subject.lock().insert(subject.to_owned(), text);
     }
 
+    /// Warns of an event for ten minutes. Returns false if the warning is shown already, or too many others are.
+    pub fn note(&self, text: &str) -> bool {
+        let mut events = self.events.lock();
+        events.retain(|(time, _)| time.elapsed() < EVENT_LIFE);
+        let is_new = events.len() < EVENTS_MAX && events.iter().all(|it| it.1 != text);
+        events.extend(is_new.then(|| (Instant::now(), text.to_owned())));
+        is_new
+    }
+
     /// The trouble with `subject` is over.
     pub fn clear(&self, subject: &str) {
         self.by_subject.lock().remove(subject);
@@ -27,7 +43,9 @@ impl Warnings {
 
     /// All that hold, in a fixed order.
     pub fn texts(&self) -> Vec<String> {
-        self.by_subject.lock().values().cloned().collect()
+        let events = self.events.lock();
+        let recent = events.iter().filter(|it| it.0.elapsed() < EVENT_LIFE).map(|it| &it.1);
+        self.by_subject.lock().values().chain(recent).cloned().collect()
     }
 }
 

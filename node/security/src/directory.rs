@@ -125,7 +125,8 @@ impl Change {
                 check_name("user", name.strip_prefix(ROLE_PREFIX).unwrap_or(name), 64)
             }
             Change::CreateKey { key, .. } if key.user.starts_with(ROLE_PREFIX) => {
-                Err("a role has no keys: a worker acts with it by its own key".to_owned())
+                Err("a role has no keys: workers and users assume it with their own keys"
+                    .to_owned())
             }
             Change::PutPolicy { text, .. } if text.len() > POLICY_BYTES_MAX => {
                 Err(format!("a policy must have at most {POLICY_BYTES_MAX} bytes"))

@@ -6,6 +6,7 @@
 //!  data_key   encrypts batches of records
 //!  authority  the certificates of the peer port
 //!  token      bearer tokens for monitors and the console
+//!  session    temporary credentials of a role
 //!  directory  users, their keys and their policies
 //!  policy     IAM's policy language
 //! ```
@@ -13,6 +14,7 @@
 pub mod authority;
 pub mod directory;
 pub mod policy;
+pub mod session;
 pub mod token;
 
 mod data_key;

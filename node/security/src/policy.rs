@@ -4,6 +4,7 @@
 //!  json       JSON that keeps duplicate keys, so that they can be refused
 //!  statement  the grammar of a policy, and whether a statement applies to a request
 //!  condition  the Condition element
+//!  facts      the condition keys whose values only some callers know
 //!  pattern    wildcards in strings and ARNs
 //!  evaluate   combines statements into a decision, and explains it
 //!  deleted    ends the grants to a user or role that is deleted
@@ -13,6 +14,7 @@
 mod condition;
 mod deleted;
 mod evaluate;
+mod facts;
 mod json;
 mod pattern;
 mod statement;
@@ -27,6 +29,7 @@ use tristream_proto::domain::Timestamp;
 
 pub use deleted::without_grants_to;
 pub use evaluate::{decide, explain, inherited_denial};
+pub use facts::{Fact, Facts};
 use statement::Statement;
 pub use templates::{administrator, consumer, observer, producer};
 

@@ -106,6 +106,13 @@ impl TableName {
         Ok(table)
     }
 
+    /// DynamoDB does not name a missing table in operations on items.
+    pub(crate) fn load_for_items(&self, rows: &Draft<'_>) -> Result<Table> {
+        store::table(rows, &self.key)?.ok_or_else(|| {
+            Error::named("ResourceNotFoundException", "Requested resource not found")
+        })
+    }
+
     pub(crate) fn load(&self, rows: &Draft<'_>) -> Result<Table> {
         store::table(rows, &self.key)?.ok_or_else(|| {
             let message = format!("Requested resource not found: Table: {} not found", self.name);

@@ -16,6 +16,7 @@
 
 mod access;
 mod capacity;
+mod constraints;
 mod error;
 mod expression;
 mod input;
@@ -34,7 +35,7 @@ mod value;
 mod tests;
 
 pub use access::{Permission, permissions, request_tags};
-pub use request::{Call, OPERATIONS, Request};
+pub use request::{Call, OPERATIONS, Request, Token};
 pub use response::Response;
 pub use rows::{Changes, Direction, Draft, Row, Rows, Scan};
 pub use space::{Sizes, Usage};

@@ -3,13 +3,14 @@
 use std::{fmt, io};
 
 use bytes::Bytes;
+use md5::{Digest, Md5};
 use tristream_aws::Exception;
 use tristream_proto::domain::Timestamp;
 
 use crate::error::{Error, Result, unsupported};
 use crate::operations::{get, page, settings, tables, write};
 use crate::response::Json;
-use crate::{Draft, Response};
+use crate::{Draft, Response, constraints};
 
 /// The JSON of an item can be nine times its size, so only the items of a transaction can exceed this.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -107,7 +108,17 @@ type Run = dyn Fn(&mut Draft<'_>, Timestamp) -> Result<Json> + Send + Sync;
 pub struct Request {
     run: Box<Run>,
     is_write: bool,
-    token: Option<String>,
+    token: Option<(String, Token)>,
+}
+
+/// What identifies a transaction that has a `ClientRequestToken`.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Token {
+    /// A hash of the token, the account and the region.
+    pub id: [u8; 16],
+    /// A hash of the input, which does not depend on the order of its members.
+    pub digest: [u8; 16],
 }
 
 impl Request {
@@ -115,7 +126,9 @@ impl Request {
     pub fn parse(call: &Call) -> Result<Request, Response> {
         // Parsing reads no rows, so it has no I/O errors.
         let internal = |_| Exception::internal().into();
-        dispatch(call).map_err(|error| error.into_response().unwrap_or_else(internal))
+        dispatch(call).map_err(|error| {
+            constraints::complete(call, error).into_response().unwrap_or_else(internal)
+        })
     }
 
     /// Whether it may change rows.
@@ -125,7 +138,12 @@ impl Request {
 
     /// The `ClientRequestToken` of a transaction.
     pub fn token(&self) -> Option<&str> {
-        self.token.as_deref()
+        self.token.as_ref().map(|it| it.0.as_str())
+    }
+
+    /// The hashes by which a second use of that token is recognized.
+    pub fn idempotency(&self) -> Option<Token> {
+        self.token.as_ref().map(|it| it.1)
     }
 
     /// Evaluates the request. If the response is an error, `rows` is unchanged.
@@ -162,7 +180,18 @@ impl Request {
         Request { run: Box::new(run), is_write: true, token: None }
     }
 
-    pub(crate) fn with_token(self, token: Option<String>) -> Request {
+    pub(crate) fn with_token(self, call: &Call, token: Option<String>) -> Request {
+        let token = token.map(|text| {
+            let id = Md5::digest(format!("{} {} {text}", call.account, call.region)).into();
+            let digest = match serde_json::from_slice::<serde_json::Value>(&call.body) {
+                Ok(mut input) => {
+                    input.sort_all_objects();
+                    Md5::digest(input.to_string())
+                }
+                Err(_) => Md5::digest(&call.body),
+            };
+            (text, Token { id, digest: digest.into() })
+        });
         Request { token, ..self }
     }
 }

@@ -12,6 +12,7 @@ const NAMESPACES: [(&str, &[&str]); 4] = [
         "com.amazon.coral.service",
         &[
             "AccessDeniedException",
+            "ExpiredTokenException",
             "IncompleteSignatureException",
             "InternalFailure",
             "InvalidSignatureException",

@@ -16,6 +16,7 @@ use tristream_proto::sigv4::Credentials;
 
 use crate::batch::{self, BYTES_MAX, Keys, RECORD_BYTES_MAX, RECORDS_MAX};
 use crate::convert::{self, Delimiter, Step};
+use crate::role::Role;
 use crate::split::Splitter;
 use crate::syntax;
 
@@ -28,6 +29,7 @@ pub(crate) struct Config {
     pub(crate) kinesis: Option<Uri>,
     pub(crate) firehose: Option<Uri>,
     pub(crate) credentials: Option<Credentials>,
+    pub(crate) role: Option<Role>,
     /// Keys that mean something only on AWS.
     pub(crate) ignored: Vec<String>,
     pub(crate) warnings: Vec<String>,
@@ -82,6 +84,14 @@ impl Config {
     /// Parses `agent.json`. Relative patterns begin in the directory `here`.
     pub(crate) fn parse(text: &str, here: &Path) -> anyhow::Result<Config> {
         let mut top = Object::new(serde_json::from_str(&syntax::without_comments(text)?)?)?;
+        let role = match top.text("assumeRoleARN")? {
+            Some(arn) => Some(Role {
+                arn,
+                external_id: top.text("assumeRoleExternalId")?,
+                endpoint: top.url("sts.endpoint")?,
+            }),
+            None => None,
+        };
         let is_ignored = |key: &&String| {
             ["cloudwatch.", "assumeRole", "sts.endpoint"].iter().any(|it| key.starts_with(it))
         };
@@ -106,7 +116,7 @@ impl Config {
             warnings.extend(flow.warnings.iter().map(|it| format!("flow {number}: {it}")));
             flows.push(flow);
         }
-        Ok(Config { flows, kinesis, firehose, credentials, ignored, warnings, state })
+        Ok(Config { flows, kinesis, firehose, credentials, role, ignored, warnings, state })
     }
 }
 

@@ -16,6 +16,7 @@ mod files;
 mod flow;
 mod listing;
 mod metrics;
+mod role;
 mod sink;
 mod split;
 mod state;

@@ -12,10 +12,12 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST};
 use http::{HeaderValue, Request, Uri};
 use serde_json::{Value, json};
-use tristream_cli::endpoints::{Endpoints, explain};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use tristream_cli::endpoints::{Endpoints, connect, explain};
 use tristream_cli::http::{Limits, fetch};
 use tristream_cli::{credentials, when};
-use tristream_client::{Client, Error};
+use tristream_client::{Client, Error, Options};
 use tristream_proto::domain::limits::{
     BATCH_BYTES_TARGET, BATCH_OVERHEAD_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX,
 };
@@ -26,22 +28,27 @@ use crate::batch::{Batch, Entry};
 use crate::config::{Config, Destination};
 use crate::metrics::Metrics;
 use crate::notice;
+use crate::role::{self, Key, Role};
 
 const FIREHOSE_DEFAULT: &str = "http://127.0.0.1:4567";
 const LIMITS: Limits = Limits::new(Duration::from_secs(60), 1 << 20);
+/// Half the life of a session.
+const RENEWAL: Duration = Duration::from_secs(1_800);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) enum Sink {
     Native { client: Client, endpoints: Endpoints, stream: StreamName },
-    Http(Http),
+    Http(Box<Http>),
 }
 
 pub(crate) struct Http {
     url: Uri,
     destination: Destination,
-    key: Credentials,
-    token: Option<String>,
+    key: Key,
+    role: Option<Role>,
+    /// The role's key, and when it was issued.
+    session: Mutex<Option<(Key, Instant)>>,
     region: String,
 }
 
@@ -60,7 +67,8 @@ impl Sink {
     ) -> anyhow::Result<Sink> {
         let url = match (destination, &config.kinesis) {
             (Destination::Stream(stream), None) => {
-                let (client, endpoints) = (endpoints.client()?, endpoints.clone());
+                let (client, endpoints) =
+                    (native(endpoints, config.role.as_ref())?, endpoints.clone());
                 return Ok(Sink::Native { client, endpoints, stream: stream.clone() });
             }
             (Destination::Stream(_), Some(url)) => url.clone(),
@@ -70,7 +78,7 @@ impl Sink {
             // No retry would repair a bad AWS_CA_BUNDLE.
             tristream_cli::http::tls()?;
         }
-        let (key, token) = match config.credentials.clone() {
+        let key = match config.credentials.clone() {
             Some(key) => (key, None),
             None => credentials::session(|name| std::env::var_os(name)).unwrap_or_else(|error| {
                 notice(format!("no access key is used, as for an open cluster ({error:#})"));
@@ -80,7 +88,9 @@ impl Sink {
         };
         let region = credentials::region(|name| std::env::var_os(name));
         let region = region.unwrap_or(sigv4::OWN_REGION.into());
-        Ok(Sink::Http(Http { url, destination: destination.clone(), key, token, region }))
+        let (destination, role, session) =
+            (destination.clone(), config.role.clone(), Mutex::default());
+        Ok(Sink::Http(Box::new(Http { url, destination, key, role, session, region })))
     }
 
     /// Stores the batch, and returns the number of one record. It retries forever, except after a lasting failure if `may_fail`.
@@ -121,6 +131,21 @@ impl Sink {
         metrics.sent_bytes.inc_by(batch.entries.iter().map(|it| it.data.len() as u64).sum());
         Ok(number)
     }
+}
+
+/// A native call names its role itself, and needs no STS.
+fn native(endpoints: &Endpoints, role: Option<&Role>) -> anyhow::Result<Client> {
+    let Some(role) = role else { return endpoints.client() };
+    let Some(access) = endpoints.access()? else {
+        notice("on an open cluster, assumeRoleARN applies to streams only with kinesis.endpoint");
+        return endpoints.client();
+    };
+    if role.external_id.is_some() {
+        notice("assumeRoleExternalId applies to streams only with kinesis.endpoint");
+    }
+    let access = access.with_role(role.arn.rsplit('/').next().unwrap_or_default())?;
+    connect(&endpoints.endpoints, Options::default(), Some(access))
+        .map_err(|it| explain(it, endpoints))
 }
 
 fn records(batch: &Batch) -> anyhow::Result<Vec<Record>> {
@@ -164,7 +189,8 @@ async fn put(
 impl Http {
     /// Sends the whole batch. The cluster recognizes the call by its id and body, and stores only what is missing.
     async fn call(&self, batch: &Batch) -> Result<Option<SequenceNumber>, Failure> {
-        let (parts, body) = self.request(batch).map_err(Failure::Lasting)?.into_parts();
+        let key = self.current_key().await?;
+        let (parts, body) = self.request(batch, &key).map_err(Failure::Lasting)?.into_parts();
         let response =
             fetch(parts, body, LIMITS).await.map_err(|it| Failure::Passing(it.into()))?;
         let (url, status) = (&self.url, response.status());
@@ -173,7 +199,12 @@ impl Http {
         if !status.is_success() {
             let (kind, message) = (text(&reply["__type"]), text(&reply["message"]));
             let error = anyhow!("{url} returned {status}: {kind} {message}");
-            let passes = status.is_server_error()
+            // A session ends early if its role is created again, or the cluster's secret changes.
+            let is_over = ["ExpiredToken", "UnrecognizedClient"].iter().any(|it| kind.contains(it));
+            let renews = is_over
+                && self.session.lock().await.take().is_some_and(|it| it.1.elapsed() > PAUSE_MAX);
+            let passes = renews
+                || status.is_server_error()
                 || matches!(status.as_u16(), 408 | 429)
                 || ["Exceeded", "Throttl", "InUse", "Unavailable"]
                     .iter()
@@ -193,7 +224,32 @@ impl Http {
         })
     }
 
-    fn request(&self, batch: &Batch) -> anyhow::Result<Request<Bytes>> {
+    /// The agent's own key, or that of its role.
+    async fn current_key(&self) -> Result<Key, Failure> {
+        let Some(role) = &self.role else { return Ok(self.key.clone()) };
+        let mut session = self.session.lock().await;
+        if let Some((key, _)) = session.as_ref().filter(|it| it.1.elapsed() < RENEWAL) {
+            return Ok(key.clone());
+        }
+        let url = role.endpoint.as_ref().unwrap_or(&self.url);
+        let head = Request::post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let (parts, body) = self
+            .signed(head, role.form().into(), "sts", &self.key)
+            .map_err(Failure::Lasting)?
+            .into_parts();
+        let response =
+            fetch(parts, body, LIMITS).await.map_err(|it| Failure::Passing(it.into()))?;
+        let (status, xml) = (response.status(), String::from_utf8_lossy(response.body()));
+        let key = role::key_in(&xml).ok_or_else(|| {
+            let why = role::element(&xml, "Message").unwrap_or_default();
+            let error = anyhow!("cannot assume {}: {url} returned {status}: {why}", role.arn);
+            if status.is_server_error() { Failure::Passing(error) } else { Failure::Lasting(error) }
+        })?;
+        *session = Some((key.clone(), Instant::now()));
+        Ok(key)
+    }
+
+    fn request(&self, batch: &Batch, key: &Key) -> anyhow::Result<Request<Bytes>> {
         let entries = batch.entries.iter().map(|it| (&it.key, BASE64_STANDARD.encode(&it.data)));
         let (service, target, body) = match &self.destination {
             Destination::Stream(name) => {
@@ -210,20 +266,30 @@ impl Http {
         };
         let id = format!("{:032x}", u128::from_be_bytes(batch.id));
         let id = [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-");
-        let (mut parts, body) = Request::post(&self.url)
-            .header(HOST, self.url.authority().map_or("", |it| it.as_str()))
+        let head = Request::post(&self.url)
             .header(CONTENT_TYPE, "application/x-amz-json-1.1")
             .header("x-amz-target", target)
-            .header("amz-sdk-invocation-id", id)
-            .body(Bytes::from(serde_json::to_vec(&body)?))?
-            .into_parts();
-        if let Some(token) = &self.token {
+            .header("amz-sdk-invocation-id", id);
+        self.signed(head, serde_json::to_vec(&body)?.into(), service, key)
+    }
+
+    fn signed(
+        &self,
+        head: http::request::Builder,
+        body: Bytes,
+        service: &str,
+        (key, token): &Key,
+    ) -> anyhow::Result<Request<Bytes>> {
+        let host =
+            head.uri_ref().and_then(Uri::authority).map(ToString::to_string).unwrap_or_default();
+        let (mut parts, body) = head.header(HOST, host).body(body)?.into_parts();
+        if let Some(token) = token {
             let token = HeaderValue::from_str(token)
                 .context("the session token is not a valid header value")?;
             parts.headers.insert("x-amz-security-token", token);
         }
         let payload = sigv4::payload_hash(&body);
-        sigv4::sign(&mut parts, &payload, &self.key, (&self.region, service), when::now())?;
+        sigv4::sign(&mut parts, &payload, key, (&self.region, service), when::now())?;
         Ok(Request::from_parts(parts, body))
     }
 }

@@ -23,7 +23,7 @@ pub struct Catalog {
     pub buckets: BTreeSet<String>,
     /// Functions, with their roles.
     pub functions: BTreeMap<String, Option<String>>,
-    /// URLs by their names. Every path below one is allowed.
+    /// URLs by their names. Every path below one is allowed. A queue or topic is named by its ARN, and has an empty URL.
     pub urls: BTreeMap<String, String>,
     /// Databases, with their tables.
     pub databases: BTreeMap<String, BTreeSet<String>>,
@@ -40,7 +40,7 @@ pub enum Name {
     Function(String),
     /// A URL.
     Url(String),
-    /// The name of a URL.
+    /// The name of a URL, or the ARN of a queue or topic.
     Domain(String),
     /// A database, and a table in it.
     Table(String, String),
@@ -63,6 +63,10 @@ impl Catalog {
             ),
             Name::Url(url) => {
                 ("urls", "NAME", format!("url = {:?}", url.split('?').next().unwrap_or_default()))
+            }
+            Name::Domain(arn) if is_queue(arn) => {
+                let lines = "endpoint = \"https://HOST\"\ncredentials = \"environment\"";
+                ("queues", &**arn, lines.to_owned())
             }
             Name::Domain(name) => ("urls", &**name, r#"url = "https://HOST:9200/""#.to_owned()),
             Name::Table(database, table) => {
@@ -108,6 +112,7 @@ impl fmt::Display for Name {
             Name::Function(name) => write!(f, "function {name}"),
             // A query may hold a secret.
             Name::Url(url) => write!(f, "URL {}", url.split('?').next().unwrap_or_default()),
+            Name::Domain(arn) if is_queue(arn) => write!(f, "failure destination {arn}"),
             Name::Domain(name) => write!(f, "domain {name}"),
             Name::Table(database, table) => write!(f, "table {table} of database {database}"),
             Name::Schema(name) => write!(f, "schema {name}"),
@@ -153,4 +158,12 @@ pub fn is_bucket(name: &str) -> bool {
         && name.starts_with(is_edge)
         && name.ends_with(is_edge)
         && !name.contains("..")
+}
+
+/// Whether this is the ARN of a standard SQS queue or SNS topic. The name of a FIFO queue or topic has a dot.
+pub fn is_queue(arn: &str) -> bool {
+    let parts = Vec::from_iter(arn.split(':'));
+    matches!(parts[..], ["arn", _, "sqs" | "sns", _, _, _])
+        && !parts.contains(&"")
+        && arn.chars().all(|c| c.is_ascii_alphanumeric() || ":_-".contains(c))
 }

@@ -7,10 +7,12 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{Datelike, Days};
+use chrono_tz::Tz;
 use serde_json::Value;
 use tristream_proto::domain::Timestamp;
 
 use crate::catalog::{Name, is_bucket, parse_url};
+use crate::extras::Extras;
 use crate::prefix::{EXTENSION_BYTES_MAX, Prefix, utc};
 use crate::{Fields, Invalid, copy, description, mapping, unsupported};
 
@@ -142,7 +144,10 @@ impl Delivery {
         refuse_unsupported(&fields)?;
         let own_bucket =
             if kind == "ExtendedS3" { fields.clone() } else { fields.at("S3Configuration") };
-        let bucket = Bucket::new(&own_bucket)?;
+        let zone = fields.at("CustomTimeZone");
+        let zone = (zone.text()?.unwrap_or("UTC").parse())
+            .map_err(|_| zone.invalid("must be a time zone such as Asia/Tokyo"))?;
+        let bucket = Bucket::new(&own_bucket, zone)?;
         let modes = match kind {
             "ExtendedS3" | "Redshift" => ["Disabled", "Enabled"],
             "Splunk" => ["FailedEventsOnly", "AllEvents"],
@@ -150,7 +155,7 @@ impl Delivery {
             _ => ["FailedDocumentsOnly", "AllDocuments"],
         };
         let backup = match fields.at("S3BackupMode").choice(&modes)? {
-            "Enabled" => Some(Bucket::new(&fields.at("S3BackupConfiguration"))?),
+            "Enabled" => Some(Bucket::new(&fields.at("S3BackupConfiguration"), zone)?),
             mode => (mode == modes[1]).then(|| bucket.clone()),
         };
         let target = Target::new(kind, &fields)?;
@@ -160,9 +165,9 @@ impl Delivery {
                 .invalid("must be UNCOMPRESSED for Parquet"));
         }
         let hints = if kind == "Redshift" { &own_bucket } else { &fields }.at("BufferingHints");
-        let (transform, delimiter) = processors(&fields.at("ProcessingConfiguration"))?;
+        let (transform, delimiter) = processors(&fields)?;
         let reader = || Ok((source.at("KinesisStreamARN").required()?.to_owned(), role(&source)?));
-        Ok(Delivery {
+        let delivery = Delivery {
             source: source.is_set().then(reader).transpose()?,
             role: role(if fields.at("RoleARN").is_set() { &fields } else { &own_bucket })?,
             buffer_bytes: (hints.at("SizeInMBs").number(1..=128, 5)? as usize) << 20,
@@ -172,7 +177,9 @@ impl Delivery {
             target,
             bucket,
             backup,
-        })
+        };
+        Extras::of_delivery(kind, &fields)?.check(&delivery, &fields)?;
+        Ok(delivery)
     }
 
     pub(crate) fn names(&self) -> Vec<Name> {
@@ -196,14 +203,14 @@ impl Delivery {
 }
 
 impl Bucket {
-    fn new(fields: &Fields<'_>) -> Result<Bucket, Invalid> {
+    fn new(fields: &Fields<'_>, zone: Tz) -> Result<Bucket, Invalid> {
         let name = bucket_name(&fields.at("BucketARN"))?;
-        if fields.at("EncryptionConfiguration").at("KMSEncryptionConfig").is_set() {
-            return unsupported("KMSEncryptionConfig: turn on the bucket's default encryption");
-        }
         let text = |name| fields.at(name).text();
-        let (prefix, error_prefix) =
-            Prefix::pair(text("Prefix")?.unwrap_or(""), text("ErrorOutputPrefix")?.unwrap_or(""))?;
+        let (prefix, error_prefix) = Prefix::pair_in(
+            zone,
+            text("Prefix")?.unwrap_or(""),
+            text("ErrorOutputPrefix")?.unwrap_or(""),
+        )?;
         let is_gzip = match text("CompressionFormat")? {
             None | Some("UNCOMPRESSED") => false,
             Some("GZIP") => true,
@@ -332,20 +339,40 @@ fn parquet(fields: &Fields<'_>) -> Result<Option<Parquet>, Invalid> {
     }))
 }
 
+/// An item of a `ProcessingConfiguration`.
+pub(crate) struct Processor<'a> {
+    pub(crate) kind: &'a str,
+    fields: Fields<'a>,
+    parameters: Vec<Fields<'a>>,
+}
+
+impl<'a> Processor<'a> {
+    /// The enabled processors of a destination.
+    pub(crate) fn all(destination: &Fields<'a>) -> Result<Vec<Processor<'a>>, Invalid> {
+        let processing = destination.at("ProcessingConfiguration");
+        if processing.at("Enabled").flag()? != Some(true) {
+            return Ok(Vec::new());
+        }
+        let read = |fields: Fields<'a>| {
+            let parameters = fields.at("Parameters").items(20)?;
+            Ok(Processor { kind: fields.at("Type").required()?, fields, parameters })
+        };
+        processing.at("Processors").items(10)?.into_iter().map(read).collect()
+    }
+
+    pub(crate) fn parameter(&self, name: &str) -> Fields<'a> {
+        let found =
+            self.parameters.iter().find(|it| it.at("ParameterName").text() == Ok(Some(name)));
+        found.map_or_else(|| self.fields.at(name), |it| it.at("ParameterValue"))
+    }
+}
+
 /// The transformation and the delimiter.
 fn processors(fields: &Fields<'_>) -> Result<(Option<Transform>, Vec<u8>), Invalid> {
     let (mut transform, mut delimiter) = (None, Vec::new());
-    if fields.at("Enabled").flag()? != Some(true) {
-        return Ok((transform, delimiter));
-    }
-    for processor in fields.at("Processors").items(10)? {
-        let parameters = processor.at("Parameters").items(20)?;
-        let parameter = |name| {
-            let found =
-                parameters.iter().find(|it| it.at("ParameterName").text() == Ok(Some(name)));
-            found.map_or_else(|| processor.at(name), |it| it.at("ParameterValue"))
-        };
-        match processor.at("Type").required()? {
+    for processor in Processor::all(fields)? {
+        let parameter = |name| processor.parameter(name);
+        match processor.kind {
             "Lambda" if transform.is_some() => {
                 return unsupported("more than one Lambda processor");
             }
@@ -369,26 +396,21 @@ fn processors(fields: &Fields<'_>) -> Result<(Option<Transform>, Vec<u8>), Inval
                     return Err(parameter("Delimiter").invalid("must have at most 16 bytes"));
                 }
             }
-            other => return unsupported(format!("the processor {other}")),
+            // `Extras` reads or refuses the others.
+            _ => {}
         }
     }
     Ok((transform, delimiter))
 }
 
 fn refuse_unsupported(fields: &Fields<'_>) -> Result<(), Invalid> {
-    if fields.at("DynamicPartitioningConfiguration").at("Enabled").flag()? == Some(true) {
-        return unsupported("dynamic partitioning");
-    }
     if fields.at("SecretsManagerConfiguration").at("Enabled").flag()? == Some(true) {
         return unsupported("Secrets Manager: put the secret into worker.toml");
     }
     if fields.at("VpcConfiguration").is_set() {
         return unsupported("VpcConfiguration: run a worker in that network");
     }
-    match fields.at("CustomTimeZone").text()? {
-        None | Some("UTC") => Ok(()),
-        Some(_) => unsupported("a CustomTimeZone other than UTC"),
-    }
+    Ok(())
 }
 
 pub(crate) fn bucket_name(arn: &Fields<'_>) -> Result<String, Invalid> {

@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tristream_proto::domain::{StreamName, Timestamp};
 
-use crate::Invalid;
 use crate::catalog::{Catalog, Name};
-use crate::delivery::Delivery;
+use crate::delivery::{Delivery, Processor};
+use crate::extras::Extras;
 use crate::mapping::{Mapping, OnFailure};
+use crate::{Fields, Invalid};
 
 /// A delivery or a mapping.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +76,37 @@ impl Job {
             }
             Kind::Mapping { configuration } => Plan::Mapping(Mapping::new(configuration)?),
         })
+    }
+
+    /// The settings that are not in its plan.
+    pub fn extras(&self) -> Result<Extras, Invalid> {
+        match &self.kind {
+            Kind::Delivery { destination, configuration, .. } => {
+                Extras::of_delivery(destination, &Fields::new(configuration))
+            }
+            Kind::Mapping { configuration } => Extras::of_mapping(&Fields::new(configuration)),
+        }
+    }
+
+    /// All that its plan and its extras name.
+    pub fn names(&self) -> Result<Vec<Name>, Invalid> {
+        let mut names = self.plan()?.names();
+        names.extend(self.extras()?.failure_queue.map(Name::Domain));
+        Ok(names)
+    }
+
+    /// Whether it has a setting that release 0.7.0 refuses. A node of that release does not check the role of such a job.
+    pub fn is_extended(&self) -> Result<bool, Invalid> {
+        let mut is_extended = self.extras()? != Extras::default();
+        if let (Plan::Delivery(it), Kind::Delivery { configuration, .. }) =
+            (self.plan()?, &self.kind)
+        {
+            let mut buckets = [&it.bucket].into_iter().chain(&it.backup);
+            is_extended |= buckets.any(|it| it.prefix.is_extended || it.error_prefix.is_extended);
+            is_extended |= (Processor::all(&Fields::new(configuration))?.iter())
+                .any(|it| !matches!(it.kind, "Lambda" | "AppendDelimiterToRecord"));
+        }
+        Ok(is_extended)
     }
 
     /// The native consumer group that has its checkpoints.
@@ -143,6 +175,7 @@ impl Plan {
         let put = |bucket: &str, prefix: &str| {
             ("s3:PutObject", job.arn_of("s3", &format!("{bucket}/{prefix}*")))
         };
+        let extras = job.extras().unwrap_or_default();
         match self {
             Plan::Delivery(delivery) => {
                 let buckets = [&delivery.bucket].into_iter().chain(&delivery.backup);
@@ -164,12 +197,16 @@ impl Plan {
                     Name::Table(database, table) => deliver(format!("database/{database}/{table}")),
                     Name::Bucket(_) | Name::Schema(_) => None,
                 });
-                puts.chain(others).collect()
+                let keys = extras.kms_key.into_iter().chain(extras.backup_kms_key);
+                puts.chain(others).chain(keys.map(|key| ("kms:GenerateDataKey", key))).collect()
             }
             Plan::Mapping(Mapping { on_failure: Some(OnFailure::Bucket(bucket)), .. }) => {
                 vec![put(bucket, "aws/lambda/")]
             }
-            Plan::Mapping(_) => Vec::new(),
+            Plan::Mapping(_) => Vec::from_iter(extras.failure_queue.map(|arn| {
+                let is_topic = arn.split(':').nth(2) == Some("sns");
+                (if is_topic { "sns:Publish" } else { "sqs:SendMessage" }, arn)
+            })),
         }
     }
 

@@ -8,6 +8,7 @@
 //!  delivery     a destination's configuration -> `Delivery`      prefix, copy
 //!  description  the same configuration as the API describes and updates it
 //!  mapping      a mapping's configuration -> `Mapping`           filter
+//!  extras       further settings of both -> `Extras`
 //!  catalog      the names that a worker's operator allows
 //!  value        converts a record's values exactly, or refuses   json
 //! ```
@@ -16,6 +17,7 @@ pub mod catalog;
 pub mod copy;
 pub mod delivery;
 pub mod description;
+pub mod extras;
 pub mod filter;
 pub mod json;
 pub mod mapping;

@@ -5,7 +5,8 @@ use std::time::Duration;
 use serde_json::Value;
 use tristream_proto::domain::Timestamp;
 
-use crate::catalog::Name;
+use crate::catalog::{Name, is_queue};
+use crate::extras::Extras;
 use crate::filter::Filter;
 use crate::{Fields, Invalid, delivery, unsupported};
 
@@ -39,7 +40,7 @@ pub struct Mapping {
     pub window: Duration,
     /// How records are selected and retried.
     pub rules: Rules,
-    /// Where records go that are given up on.
+    /// Where records go that are given up on, unless that is [`Extras::failure_queue`].
     pub on_failure: Option<OnFailure>,
 }
 
@@ -74,6 +75,7 @@ impl Mapping {
     pub fn new(configuration: &Value) -> Result<Mapping, Invalid> {
         let fields = Fields::new(configuration);
         refuse_unsupported(&fields, configuration)?;
+        Extras::of_mapping(&fields)?;
         let source = fields.at("EventSourceArn");
         let is_consumer = source.arn("kinesis", "stream/")?.contains("/consumer/");
         fields.at("StartingPosition").required()?;
@@ -138,7 +140,10 @@ fn on_failure(arn: &Fields<'_>) -> Result<Option<OnFailure>, Invalid> {
     match text.split(':').nth(2) {
         Some("s3") => Ok(Some(OnFailure::Bucket(delivery::bucket_name(arn)?))),
         Some("kinesis") => Ok(Some(OnFailure::Stream(text.to_owned()))),
-        _ => unsupported("SQS, SNS or Kafka as a failure destination: use a bucket or a stream"),
+        _ if is_queue(text) => Ok(None),
+        _ => Err(arn.invalid(
+            "must be the ARN of a bucket, a stream, or a standard SQS queue or SNS topic",
+        )),
     }
 }
 
@@ -147,9 +152,6 @@ fn refuse_unsupported(fields: &Fields<'_>, configuration: &Value) -> Result<(), 
         return unsupported(
             "tumbling windows (TumblingWindowInSeconds): use `tristream sql --window`",
         );
-    }
-    if fields.at("ParallelizationFactor").number(1..=10, 1)? > 1 {
-        return unsupported("a ParallelizationFactor above 1: split the stream's shards");
     }
     if fields.at("KMSKeyArn").is_set() {
         return unsupported("KMSKeyArn");

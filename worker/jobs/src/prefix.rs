@@ -1,11 +1,12 @@
 //! The keys of a delivery's objects: prefixes with Firehose's expressions, and the names after them.
 //!
 //! Invariants: a key depends only on its batch and the configuration, so a repeated batch gets the same key. No key leaves
-//! its bucket.
+//! its bucket, and no partition value leaves its place in the prefix.
 
-use std::fmt::Write;
+mod time;
 
 use chrono::{DateTime, Utc};
+use chrono_tz::Tz;
 use tristream_proto::domain::Timestamp;
 
 use crate::{Invalid, unsupported};
@@ -15,52 +16,58 @@ const PREFIX_BYTES_MAX: usize = 512;
 const LAST_SEGMENT_BYTES_MAX: usize = 255 - 64 - 70 - EXTENSION_BYTES_MAX;
 /// The longest `FileExtension`.
 pub const EXTENSION_BYTES_MAX: usize = 32;
-const HOURLY: &str = "%Y/%m/%d/%H/";
-/// Java's letters, and the same in `strftime`.
-const PATTERNS: [(&str, &str); 20] = [
-    ("yyyy", "%Y"),
-    ("uuuu", "%Y"),
-    ("YYYY", "%G"),
-    ("yy", "%y"),
-    ("MMMM", "%B"),
-    ("MMM", "%b"),
-    ("MM", "%m"),
-    ("M", "%-m"),
-    ("dd", "%d"),
-    ("d", "%-d"),
-    ("DDD", "%j"),
-    ("D", "%-j"),
-    ("ww", "%V"),
-    ("HH", "%H"),
-    ("H", "%-H"),
-    ("mm", "%M"),
-    ("m", "%-M"),
-    ("ss", "%S"),
-    ("s", "%-S"),
-    ("SSS", "%3f"),
-];
+const HOURLY: &str = "yyyy/MM/dd/HH/";
+/// The end of September 2026, when every field of a date is at its longest.
+const SAMPLE_TIME: Timestamp = Timestamp(1_790_812_799_999);
 
 /// A parsed prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Prefix(Vec<Piece>);
+pub struct Prefix {
+    pieces: Vec<Piece>,
+    zone: Tz,
+    /// Whether release 0.7.0 refuses it.
+    pub(crate) is_extended: bool,
+}
+
+/// Where the value of a partition key comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeySource {
+    /// The query of the MetadataExtraction processor.
+    Query,
+    /// The response of the Lambda processor.
+    Function,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
     Text(String),
-    /// A format of `strftime`.
+    /// A valid pattern of Java's `DateTimeFormatter`.
     Time(String),
     Random,
     ErrorType,
+    Key(KeySource, String),
 }
 
 impl Prefix {
     /// The prefixes of objects and of error objects.
     pub fn pair(prefix: &str, error_prefix: &str) -> Result<(Prefix, Prefix), Invalid> {
+        Prefix::pair_in(Tz::UTC, prefix, error_prefix)
+    }
+
+    pub(crate) fn pair_in(
+        zone: Tz,
+        prefix: &str,
+        error_prefix: &str,
+    ) -> Result<(Prefix, Prefix), Invalid> {
         let (data, mut errors) = (pieces(prefix)?, pieces(error_prefix)?);
         let is_plain = |pieces: &[Piece]| pieces.iter().all(|it| matches!(it, Piece::Text(_)));
         let refuse = |why: &str| Err(Invalid(why.to_owned()));
         if data.contains(&Piece::ErrorType) {
             return refuse("Prefix must not contain !{firehose:error-output-type}.");
+        }
+        if errors.iter().any(|it| matches!(it, Piece::Key(..))) {
+            return refuse("ErrorOutputPrefix must not contain partition keys.");
         }
         if error_prefix.is_empty() {
             if !is_plain(&data) {
@@ -75,55 +82,126 @@ impl Prefix {
                 "ErrorOutputPrefix must contain !{firehose:error-output-type} if it has expressions.",
             );
         }
-        Ok((Prefix::checked(data, "Prefix")?, Prefix::checked(errors, "ErrorOutputPrefix")?))
+        Ok((
+            Prefix::checked(data, zone, "Prefix")?,
+            Prefix::checked(errors, zone, "ErrorOutputPrefix")?,
+        ))
     }
 
     /// The prefix for a batch with this `id`, whose oldest record arrived at `time`.
     pub fn expand(&self, time: Timestamp, id: u128, error_type: &str) -> String {
-        let (mut out, mut random) = (String::new(), id);
-        for piece in &self.0 {
-            // Writing to a string cannot fail, and the formats are our own.
-            let _ = match piece {
-                Piece::Text(text) => out.write_str(text),
-                Piece::Time(format) => write!(out, "{}", utc(time).format(format)),
-                Piece::ErrorType => out.write_str(error_type),
-                Piece::Random => {
-                    random = random.rotate_left(44);
-                    write!(out, "{:011x}", random >> 84)
-                }
-            };
-        }
-        out
+        self.render(time, id, error_type, &[])
+    }
+
+    /// Its partition keys, in order.
+    pub fn keys(&self) -> impl Iterator<Item = (KeySource, &str)> {
+        self.pieces.iter().filter_map(|piece| match piece {
+            Piece::Key(source, name) => Some((*source, name.as_str())),
+            _ => None,
+        })
+    }
+
+    /// Refuses values of its [`keys`](Self::keys) with which an object could not be stored.
+    pub fn check_partition(&self, time: Timestamp, values: &[String]) -> Result<(), Invalid> {
+        check(&self.render(time, 0, "", values), "With these partition values, Prefix")
+    }
+
+    /// The key of an object, without its extension. `values` have passed [`check_partition`](Self::check_partition).
+    pub fn key(
+        &self,
+        delivery: &str,
+        time: Timestamp,
+        id: u128,
+        error_type: &str,
+        values: &[String],
+    ) -> String {
+        let local = utc(time).with_timezone(&self.zone).naive_local().and_utc();
+        let local = Timestamp(local.timestamp_millis().try_into().unwrap_or_default());
+        self.render(time, id, error_type, values) + &object_name(delivery, local, id)
     }
 
     /// The text with which all of its expansions begin.
     pub fn fixed_part(&self) -> &str {
-        if let Some(Piece::Text(text)) = self.0.first() { text } else { "" }
+        if let Some(Piece::Text(text)) = self.pieces.first() { text } else { "" }
     }
 
-    fn checked(mut pieces: Vec<Piece>, member: &str) -> Result<Prefix, Invalid> {
-        if !pieces.iter().any(|piece| matches!(piece, Piece::Time(_))) {
+    fn render(&self, time: Timestamp, id: u128, error_type: &str, values: &[String]) -> String {
+        let (mut out, mut random, mut values) = (String::new(), id, values.iter());
+        let time = utc(time).with_timezone(&self.zone);
+        for piece in &self.pieces {
+            match piece {
+                Piece::Text(text) => out += text,
+                Piece::Time(pattern) => out += &time::format(pattern, &time).unwrap_or_default().0,
+                Piece::ErrorType => out += error_type,
+                Piece::Key(..) => push_value(&mut out, values.next().map_or("_", String::as_str)),
+                Piece::Random => {
+                    random = random.rotate_left(44);
+                    out += &format!("{:011x}", random >> 84);
+                }
+            }
+        }
+        out
+    }
+
+    fn checked(mut pieces: Vec<Piece>, zone: Tz, member: &str) -> Result<Prefix, Invalid> {
+        if !pieces.iter().any(|piece| matches!(piece, Piece::Time(_) | Piece::Key(..))) {
             pieces.push(Piece::Time(HOURLY.to_owned()));
         }
-        let prefix = Prefix(pieces);
-        // The end of September 2026, when every field of a date is at its longest.
-        let sample =
-            prefix.expand(Timestamp(1_790_812_799_999), 0, "AmazonOpenSearchService-failed");
-        let last = sample.rsplit('/').next().unwrap_or_default();
-        if sample.len() > PREFIX_BYTES_MAX || last.len() > LAST_SEGMENT_BYTES_MAX {
-            return Err(Invalid(format!(
-                "{member} must expand to at most {PREFIX_BYTES_MAX} bytes, and \
-                 {LAST_SEGMENT_BYTES_MAX} after its last slash."
-            )));
+        let (mut is_extended, sample) = (zone != Tz::UTC, utc(SAMPLE_TIME).with_timezone(&zone));
+        for (at, piece) in pieces.iter_mut().enumerate() {
+            match piece {
+                // Neither a directory nor the S3 client can represent an empty segment.
+                Piece::Text(text) => {
+                    let (length, mut previous) = (text.len(), (at == 0).then_some('/'));
+                    text.retain(|c| previous.replace(c) != Some('/') || c != '/');
+                    is_extended |= text.len() < length;
+                }
+                Piece::Time(pattern) => is_extended |= time::format(pattern, &sample)?.1,
+                Piece::Key(..) => is_extended = true,
+                _ => {}
+            }
         }
-        if !is_key(&format!("{sample}name")) {
-            return Err(Invalid(format!(
-                "{member} must be a relative path whose segments have 1 to 255 bytes, are not `.` \
-                 or `..`, and have no backslash or control character."
-            )));
-        }
+        let prefix = Prefix { pieces, zone, is_extended };
+        check(&prefix.expand(SAMPLE_TIME, 0, "AmazonOpenSearchService-failed"), member)?;
         Ok(prefix)
     }
+}
+
+/// Appends a partition value with Hive's `%XX` escapes, which query engines decode. Only a date such as `2026/03/04`
+/// keeps its slashes, and only outside a segment of the form `NAME=VALUE`.
+fn push_value(out: &mut String, value: &str) {
+    let is_named = out.rsplit('/').next().is_some_and(|segment| segment.contains('='));
+    let is_date =
+        value.split('/').all(|it| !it.is_empty() && it.bytes().all(|b| b.is_ascii_digit()));
+    for (at, c) in value.char_indices() {
+        let is_escaped = match c {
+            '/' => is_named || !is_date,
+            '=' | '?' => is_named,
+            '.' => at == 0,
+            _ => c.is_control() || c == '%' || c == '\\',
+        };
+        match is_escaped {
+            true => out.extend(c.to_string().bytes().map(|byte| format!("%{byte:02X}"))),
+            false => out.push(c),
+        }
+    }
+}
+
+fn check(expanded: &str, member: &str) -> Result<(), Invalid> {
+    let last = expanded.rsplit('/').next().unwrap_or_default();
+    if expanded.len() > PREFIX_BYTES_MAX || last.len() > LAST_SEGMENT_BYTES_MAX {
+        return Err(Invalid(format!(
+            "{member} must expand to at most {PREFIX_BYTES_MAX} bytes, and \
+             {LAST_SEGMENT_BYTES_MAX} after its last slash."
+        )));
+    }
+    if !is_key(&format!("{expanded}name")) {
+        return Err(Invalid(format!(
+            "{member} must be a path whose segments have 1 to 255 bytes, are not `.` or `..`, and \
+             have no backslash or control character."
+        )));
+    }
+    Ok(())
 }
 
 /// Whether a key is a path that stays within a directory.
@@ -157,45 +235,16 @@ fn pieces(prefix: &str) -> Result<Vec<Piece>, Invalid> {
             || Invalid(format!("The prefix {prefix:?} has an expression without an end."));
         let (expression, text) = part.split_once('}').ok_or_else(unclosed)?;
         pieces.push(match expression.split_once(':') {
-            Some(("timestamp", pattern)) => Piece::Time(strftime(pattern)?),
+            Some(("timestamp", pattern)) => Piece::Time(pattern.to_owned()),
             Some(("firehose", "random-string")) => Piece::Random,
             Some(("firehose", "error-output-type")) => Piece::ErrorType,
-            Some(("partitionKeyFromQuery" | "partitionKeyFromLambda", _)) => {
-                return unsupported("dynamic partitioning");
+            Some(("partitionKeyFromQuery", name)) => Piece::Key(KeySource::Query, name.to_owned()),
+            Some(("partitionKeyFromLambda", name)) => {
+                Piece::Key(KeySource::Function, name.to_owned())
             }
             _ => return unsupported(format!("the expression !{{{expression}}} in a prefix")),
         });
         pieces.push(Piece::Text(text.to_owned()));
     }
     Ok(pieces)
-}
-
-/// Translates a pattern of Java's `DateTimeFormatter`.
-fn strftime(pattern: &str) -> Result<String, Invalid> {
-    let (mut format, mut is_quoted, mut rest) = (String::new(), false, pattern);
-    while let Some(first) = rest.chars().next() {
-        let mut length = first.len_utf8();
-        match first {
-            '\'' if rest.starts_with("''") => {
-                length = 2;
-                format.push('\'');
-            }
-            '\'' => is_quoted = !is_quoted,
-            '%' => format.push_str("%%"),
-            _ if first.is_ascii_alphabetic() && !is_quoted => {
-                length = rest.len() - rest.trim_start_matches(first).len();
-                let letters = &rest[..length];
-                match PATTERNS.iter().find(|(java, _)| *java == letters) {
-                    Some((_, own)) => format.push_str(own),
-                    None => return unsupported(format!("the letters {letters} in a timestamp")),
-                }
-            }
-            _ => format.push(first),
-        }
-        rest = &rest[length..];
-    }
-    if is_quoted || format.is_empty() {
-        return Err(Invalid(format!("The timestamp pattern {pattern:?} is incomplete.")));
-    }
-    Ok(format)
 }

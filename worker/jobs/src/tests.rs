@@ -36,6 +36,7 @@ fn prefixes_expand_as_at_aws() {
     let errors = "e/!{firehose:error-output-type}/!{timestamp:yy}/";
     for (prefix, error_prefix, data, failed) in [
         ("", "", "2026/03/04/05/", "x-failed/2026/03/04/05/"),
+        ("/a//", "", "a/2026/03/04/05/", "a/x-failed/2026/03/04/05/"),
         ("a/", "", "a/2026/03/04/05/", "a/x-failed/2026/03/04/05/"),
         ("y=!{timestamp:yyyy'-d='DDD'''%'}/", "e/", "y=2026-d=063'%/", "e/x-failed/2026/03/04/05/"),
         ("!{firehose:random-string}/", errors, "bcdef001122/2026/03/04/05/", "e/x-failed/26/"),
@@ -46,9 +47,62 @@ fn prefixes_expand_as_at_aws() {
     let name = "d-1-2026-03-04-05-06-07-01234567-89ab-cdef-0011-223344556677";
     assert_eq!(object_name("d", TIME, id), name);
     for prefix in
-        ["../", "/a/", "a//", "a/./", "a\\", "!{timestamp:'..'}/", "!{x", "!{timestamp:Q}"]
+        ["../", "/../", "a//../", "a/./", "a\\", "!{timestamp:'..'}/", "!{x", "!{timestamp:T}"]
     {
         assert!(Prefix::pair(prefix, "e/").is_err(), "{prefix}");
+    }
+}
+
+#[test]
+fn time_fields_are_those_of_java() {
+    for (zone, pattern, expected) in [
+        (
+            "UTC",
+            "G y YY QQ QQQ LLL MMMMM w W DD F E EEEE e",
+            "AD 2026 26 01 Q1 Mar M 10 1 63 4 Wed Wednesday 3",
+        ),
+        ("UTC", "a hh K kk ppH S SSSS A n", "AM 05 5 05  5 0 0890 18367089 89000000"),
+        ("UTC", "VV z O X x xxx Z", "UTC UTC GMT Z +00 +00:00 +0000"),
+        ("America/New_York", "dd h k z O OOOO X", "04 12 24 EST GMT-5 GMT-05:00 -05"),
+        ("Asia/Kolkata", "HH mm O X XXX", "10 36 GMT+5:30 +0530 +05:30"),
+    ] {
+        let pair =
+            Prefix::pair_in(zone.parse().unwrap(), &format!("!{{timestamp:{pattern}}}"), "e/");
+        let prefix = pair.unwrap().0;
+        assert_eq!((&*prefix.expand(TIME, 0, ""), prefix.is_extended), (expected, true));
+    }
+}
+
+#[test]
+fn new_settings_are_recognized_and_need_their_permissions() {
+    let job = |kind: &str, mut configuration: Value, more: Value| -> Job {
+        description::update(&mut configuration, more);
+        let stored = json!({"arn": "arn:aws:x:r:1:y", "name": "u", "stream": "s", "created": 1,
+            "updated": 1, "version": 1, "call": "", "tags": {}, "kind": kind, "source": null,
+            "destination": "ExtendedS3", "encryption": null, "configuration": configuration});
+        serde_json::from_value(stored).unwrap()
+    };
+    let delivery = |more| job("delivery", bucket(), more);
+    let source = json!({"EventSourceArn": "arn:aws:kinesis:r:1:stream/s", "FunctionName": "f",
+        "StartingPosition": "LATEST", "ParallelizationFactor": 1});
+    let mapping = |to: &str| {
+        job(
+            "mapping",
+            source.clone(),
+            json!({"DestinationConfig": {"OnFailure": {"Destination": to}}}),
+        )
+    };
+    let key = json!({"KMSEncryptionConfig": {"AWSKMSKeyARN": "arn:aws:kms:r:1:key/k"}});
+    for (job, is_extended, action) in [
+        (delivery(json!({"Prefix": "a/", "CustomTimeZone": "UTC"})), false, "s3:PutObject"),
+        (delivery(json!({"ErrorOutputPrefix": "/a/"})), true, "s3:PutObject"),
+        (delivery(json!({"EncryptionConfiguration": key})), true, "kms:GenerateDataKey"),
+        (mapping("arn:aws:s3:::b"), false, "s3:PutObject"),
+        (mapping("arn:aws:sqs:r:1:q"), true, "sqs:SendMessage"),
+        (mapping("arn:aws:sns:r:1:t"), true, "sns:Publish"),
+    ] {
+        let needed = job.plan().unwrap().permissions(&job, &Catalog::default()).pop().unwrap().0;
+        assert_eq!((job.is_extended(), needed), (Ok(is_extended), action), "{job:?}");
     }
 }
 
@@ -69,7 +123,7 @@ fn what_is_not_supported_is_refused_by_name() {
         assert!(error.0.contains(named), "{error}");
     }
     for member in ["TumblingWindowInSeconds", "ParallelizationFactor"] {
-        assert!(Mapping::new(&json!({member: 2})).unwrap_err().0.contains(member));
+        assert!(Mapping::new(&json!({member: 11})).unwrap_err().0.contains(member));
     }
 }
 
@@ -183,6 +237,26 @@ proptest! {
             let time = Timestamp(time);
             let key = prefix.expand(time, id, "") + &object_name("..", time, id);
             prop_assert!(is_key(&key) && !key.contains("/../") && !key.starts_with('/'), "{}", key);
+        }
+    }
+
+    #[test]
+    fn a_partition_value_stays_in_its_segment(value in "(a|1|\\.|/|\\\\|%2F|=|\n|é){1,5}") {
+        let text = "t/k=!{partitionKeyFromQuery:k}/!{partitionKeyFromLambda:k}/";
+        let (prefix, values) = (Prefix::pair(text, "e/").unwrap().0, [value.clone(), value.clone()]);
+        let key = prefix.key("d", TIME, 0, "", &values);
+        prop_assert!(is_key(&key) && !key.contains("/."), "{}", key);
+        let mut named = key.split('/').nth(1).unwrap().to_owned();
+        for c in ["/", ".", "\\", "=", "\n", "%"] {
+            named = named.replace(&format!("%{:02X}", c.as_bytes()[0]), c);
+        }
+        prop_assert_eq!(named, format!("k={value}"));
+    }
+
+    #[test]
+    fn an_accepted_time_pattern_formats_every_time(letter in "[a-zA-Z]", count in 1..11_usize, time in 0..4_000_000_000_000_u64) {
+        if let Ok((prefix, _)) = Prefix::pair(&format!("!{{timestamp:{}}}", letter.repeat(count)), "e/") {
+            prop_assert!(is_key(&prefix.expand(Timestamp(time), 0, "")));
         }
     }
 

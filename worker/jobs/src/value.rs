@@ -71,7 +71,7 @@ pub enum Cell {
     Null,
     /// Text.
     Text(String),
-    /// An integer, a boolean as 0 or 1, or the days or fractions of a second since 1970.
+    /// An integer, a decimal without its point, a boolean as 0 or 1, or the days or fractions of a second since 1970.
     Whole(i128),
     /// A floating-point number.
     Real(f64),
@@ -108,13 +108,19 @@ pub enum Misfit {
 }
 
 impl Type {
-    /// The value for a flat file, which has text, booleans, integers, floating-point numbers, dates and timestamps.
+    /// The value for a flat file, which has text, booleans, numbers, dates and timestamps.
     pub fn cell(&self, value: Json<'_>) -> Result<Cell, Misfit> {
         let whole = value.text().ok_or(Misfit::Surrogate)?;
         let text = whole.trim_ascii();
         Ok(match *self {
             _ if value.kind() == Kind::Null => Cell::Null,
-            Type::Text => Cell::Text(whole.into_owned()),
+            Type::Chars(most) if whole.chars().count() > most => return Err(Misfit::Range),
+            Type::Text | Type::Chars(_) => Cell::Text(whole.into_owned()),
+            Type::Decimal(precision, scale) => {
+                let number = number(text)?;
+                number.decimal(precision, scale)?;
+                Cell::Whole(number.scaled(scale.into())?)
+            }
             Type::Boolean => Cell::Whole(boolean(text)?.into()),
             Type::Integer(bits) => Cell::Whole(integer(text, bits)?),
             Type::Float => Cell::Real(real::<f32>(text)?),

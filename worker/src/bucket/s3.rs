@@ -18,7 +18,9 @@ use http::header::ETAG;
 use http::{HeaderValue, Method};
 use http_body_util::BodyExt;
 use md5::{Digest, Md5};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{
+    AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredentialProvider,
+};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
@@ -39,6 +41,7 @@ const LIMITS: Limits = Limits::new(Duration::from_secs(600), 1 << 20);
 #[derive(Clone)]
 pub(crate) struct S3 {
     store: AmazonS3,
+    builder: Arc<AmazonS3Builder>,
     /// Whether the server has refused `If-None-Match`.
     lacks_conditions: Arc<AtomicBool>,
 }
@@ -66,10 +69,23 @@ impl S3 {
             // The job retries, and reports each error.
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
             .with_http_connector(Transport(entry.proxy.clone().unwrap_or_default().0));
+        let builder = with_credentials(builder, entry)?;
         Ok(S3 {
-            store: with_credentials(builder, entry)?.build()?,
+            store: builder.clone().build()?,
+            builder: builder.into(),
             lacks_conditions: Arc::default(),
         })
+    }
+
+    /// The same bucket, whose server encrypts new objects with this KMS key.
+    pub(super) fn with_kms_key(self, arn: &str) -> Result<S3, Trouble> {
+        let store = AmazonS3Builder::clone(&self.builder).with_sse_kms_encryption(arn).build();
+        Ok(S3 { store: store.map_err(|error| Trouble::new("Worker.Unsupported", error))?, ..self })
+    }
+
+    /// The source of its access key, which renews a temporary one.
+    pub(crate) fn credentials(&self) -> AwsCredentialProvider {
+        self.store.credentials().clone()
     }
 
     /// Stores an object, unless its key exists.

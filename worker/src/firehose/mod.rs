@@ -1,11 +1,13 @@
-//! Delivers a batch: backs it up, transforms it, writes it to the destination, and sets aside what is rejected.
+//! Delivers a batch: backs it up, decodes, transforms and partitions it, writes it, and sets aside what is rejected.
 //!
 //! Invariant: rejected records are in the error output before the destination can recognize the batch as done. If a repeat
 //! of a transformation responds differently, a record may therefore be in both places, but never in neither.
 
+mod decode;
 mod endpoint;
 mod objects;
 mod parquet;
+mod partitions;
 mod postgres;
 mod rows;
 mod search;
@@ -15,7 +17,7 @@ mod transform;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tristream_client::domain::ShardId;
@@ -23,17 +25,23 @@ use tristream_client::{Batch, UserRecord};
 use tristream_jobs::Job;
 use tristream_jobs::catalog::Name;
 use tristream_jobs::delivery::{Delivery, Target};
+use tristream_jobs::extras::Extras;
+use tristream_jobs::prefix::KeySource;
 
-use self::objects::Objects;
+use self::objects::{Objects, Place};
 pub(crate) use self::parquet::Column;
+pub(crate) use self::partitions::value as partition_value;
 pub(crate) use self::postgres::Database;
 use self::transform::Transformer;
 use crate::progress::{Counts, Trouble, Turn};
+use crate::query::{Query, Values};
 use crate::runner::Work;
 use crate::settings::{Settings, Url};
 
 /// Batches of one delivery that are encoded and written at a time.
 const BATCHES_MAX: usize = 8;
+/// Partitions of one batch that are written at a time.
+const LANES_MAX: usize = 8;
 
 /// The work of a delivery.
 pub(crate) struct Firehose {
@@ -45,8 +53,10 @@ pub(crate) struct Firehose {
     objects: Objects,
     backup: Option<Objects>,
     transformer: Option<Transformer>,
+    extras: Arc<Extras>,
+    query: Option<Query>,
     turns: Semaphore,
-    /// The epoch of each shard's last batch for a search index.
+    /// The epoch of each shard's last whole batch. The first batch of an epoch may be a repeat.
     epochs: Mutex<BTreeMap<ShardId, u64>>,
 }
 
@@ -78,7 +88,12 @@ impl Work for Firehose {
 
 impl Firehose {
     /// `None` if the settings lack one of its names.
-    pub(crate) fn new(job: &Job, delivery: Delivery, settings: &Settings) -> Option<Firehose> {
+    pub(crate) fn new(
+        job: &Job,
+        delivery: Delivery,
+        extras: Extras,
+        settings: &Settings,
+    ) -> Option<Firehose> {
         let url = |url: &str| settings.urls.get(settings.catalog.url_for(url)?).cloned();
         let server = match &delivery.target {
             Target::Bucket(None) => Server::None,
@@ -98,7 +113,10 @@ impl Firehose {
         };
         let objects = |form| Objects::new(job, form, settings);
         let source = delivery.source.map(|(arn, _)| arn);
+        let keys = partitions::keys(&delivery.bucket.prefix, KeySource::Function);
         Some(Firehose {
+            extras: extras.into(),
+            query: None,
             job: job.clone(),
             server,
             objects: objects(delivery.bucket)?,
@@ -109,6 +127,7 @@ impl Firehose {
                     source,
                     settings.functions.get(&it.function)?.clone(),
                     it,
+                    keys,
                 )),
                 None => None,
             },
@@ -119,32 +138,117 @@ impl Firehose {
         })
     }
 
+    /// Applies the KMS keys and compiles the query, before the first batch.
+    pub(crate) async fn prepare(&mut self, settings: &Settings) -> Result<(), Trouble> {
+        self.objects.function_arn = self.transformer.as_ref().map(|it| it.function_arn.clone());
+        let buckets = [&mut self.objects].into_iter().chain(&mut self.backup);
+        for (objects, key) in buckets.zip([&self.extras.kms_key, &self.extras.backup_kms_key]) {
+            if let Some(key) = key.as_ref().filter(|_| !settings.ignores_kms_keys) {
+                objects.bucket = objects.bucket.clone().with_kms_key(key)?;
+            }
+        }
+        let keys = partitions::keys(&self.objects.form.prefix, KeySource::Query);
+        if let Some(query) = self.extras.query.clone().filter(|_| !keys.is_empty()) {
+            self.query = Some(Query::new(query, keys).await?);
+        }
+        Ok(())
+    }
+
     async fn deliver(&self, batch: &Batch, turn: &mut Turn) -> Counts {
         let _turn = self.turns.acquire().await;
         // The partition keys of a DirectPut delivery are its own, and say nothing about the keys in an aggregate.
-        let (mut records, strays) = crate::unpack(batch, !self.job.is_direct_put());
+        let (records, strays) = crate::unpack(batch, !self.job.is_direct_put());
         let strays: Vec<_> = strays.iter().map(|it| Rejected::new(it, crate::stray())).collect();
-        let (at, count, mut counts) =
-            (batch.records[0].sequence_number, records.len(), Counts::default());
+        let (at, mut counts) = (batch.records[0].sequence_number, Counts::default());
         counts.set_aside = self.set_aside(batch, "processing-failed", &strays, turn).await;
         if let Some(backup) = &self.backup {
             let (key, body) =
-                backup.joined(batch, "backup", records.clone(), &self.delimiter).await;
+                backup.joined(batch, &Place::backup(), records.clone(), &self.delimiter).await;
             turn.persist(at, || backup.bucket.put(&key, body.clone())).await;
         }
-        if let Some(transformer) = &self.transformer {
-            let rejected;
-            (records, rejected) = transformer.transform(batch, &records, turn).await;
-            counts.filtered = count - records.len() - rejected.len();
-            counts.set_aside += self.set_aside(batch, "processing-failed", &rejected, turn).await;
+        let (mut rest, mut number) = (records.into_iter(), 0);
+        while !rest.as_slice().is_empty() {
+            let extras = self.extras.clone();
+            let part;
+            (part, rest) = compute(move || (decode::next_part(&extras, &mut rest), rest)).await;
+            self.deliver_part(batch, number, part, &mut counts, turn).await;
+            number += 1;
         }
-        let count = records.len();
-        let rejected = if count > 0 { self.write(batch, records, turn).await } else { 0 };
-        Counts { delivered: count - rejected, set_aside: counts.set_aside + rejected, ..counts }
+        self.epochs.lock().insert(batch.shard, batch.epoch);
+        counts
+    }
+
+    async fn deliver_part(
+        &self,
+        batch: &Batch,
+        number: usize,
+        part: decode::Part,
+        counts: &mut Counts,
+        turn: &mut Turn,
+    ) {
+        counts.filtered += part.filtered;
+        counts.set_aside +=
+            self.set_aside(batch, "decompression-failed", &part.not_decompressed, turn).await;
+        counts.set_aside +=
+            self.set_aside(batch, "deaggregation-failed", &part.not_split, turn).await;
+        let (mut records, mut values) = (part.records, Vec::new());
+        if let Some(transformer) = &self.transformer {
+            let (kept, rejected) = transformer.transform(batch, &records, turn).await;
+            counts.filtered += records.len() - kept.len() - rejected.len();
+            counts.set_aside += self.set_aside(batch, "processing-failed", &rejected, turn).await;
+            (records, values) = kept.into_iter().unzip();
+        }
+        let (count, is_partitioned) = (records.len(), self.objects.form.prefix.keys().count() > 0);
+        let rejected = match count {
+            0 => 0,
+            _ if is_partitioned => self.write_partitions(batch, records, values, turn).await,
+            _ => self.write(batch, &Place::of_part(number), records, turn).await,
+        };
+        counts.delivered += count - rejected;
+        counts.set_aside += rejected;
+    }
+
+    /// Like `write`, with one object for each partition.
+    async fn write_partitions(
+        &self,
+        batch: &Batch,
+        records: Vec<UserRecord>,
+        of_function: Vec<Values>,
+        turn: &mut Turn,
+    ) -> usize {
+        let of_query = match &self.query {
+            Some(query) => {
+                turn.persist(records[0].sequence_number, || query.evaluate(&records)).await
+            }
+            None => Vec::new(),
+        };
+        let (prefix, time) = (self.objects.form.prefix.clone(), batch.records[0].arrival);
+        let (partitions, rejected) =
+            compute(move || partitions::divide(&prefix, time, records, of_query, of_function))
+                .await;
+        let rejected = self.set_aside(batch, "metadata-extraction-failed", &rejected, turn).await;
+        let partitions = Mutex::new(partitions);
+        let next = || partitions.lock().pop_first();
+        let lane = |mut turn: Turn| async move {
+            let mut rejected = 0;
+            while let Some((values, records)) = next() {
+                let place = Place::of_partition(values, &records);
+                rejected += self.write(batch, &place, records, &mut turn).await;
+            }
+            rejected
+        };
+        rejected
+            + join_all((0..LANES_MAX).map(|it| lane(turn.lane(it)))).await.iter().sum::<usize>()
     }
 
     /// Writes records to the destination, and returns how many of them are set aside.
-    async fn write(&self, batch: &Batch, records: Vec<UserRecord>, turn: &mut Turn) -> usize {
+    async fn write(
+        &self,
+        batch: &Batch,
+        place: &Place,
+        records: Vec<UserRecord>,
+        turn: &mut Turn,
+    ) -> usize {
         let (at, objects) = (records[0].sequence_number, &self.objects);
         match (&self.target, &self.server) {
             (Target::Bucket(Some(form)), Server::Schema(columns)) => {
@@ -153,14 +257,13 @@ impl Firehose {
                 let count =
                     self.set_aside(batch, "format-conversion-failed", &rejected, turn).await;
                 if count < records.len() {
-                    let key = objects.key(batch, "", ".parquet");
+                    let key = objects.key(batch, place, ".parquet");
                     turn.persist(at, || objects.bucket.put(&key, body.clone())).await;
                 }
                 count
             }
             (Target::Search(index), Server::Url(server)) => {
-                let may_repeat =
-                    self.epochs.lock().insert(batch.shard, batch.epoch) != Some(batch.epoch);
+                let may_repeat = self.epochs.lock().get(&batch.shard) != Some(&batch.epoch);
                 let rejected =
                     search::write(index, server, &self.job, &records, may_repeat, turn).await;
                 self.set_aside(batch, index.error_type, &rejected, turn).await
@@ -184,7 +287,7 @@ impl Firehose {
                 self.set_aside(batch, "http-endpoint-failed", &rejected, turn).await
             }
             _ => {
-                let (key, body) = objects.joined(batch, "", records, &self.delimiter).await;
+                let (key, body) = objects.joined(batch, place, records, &self.delimiter).await;
                 turn.persist(at, || objects.bucket.put(&key, body.clone())).await;
                 0
             }

@@ -1,6 +1,6 @@
 //! The keys and the contents of a delivery's objects.
 //!
-//! Invariant: a key derives from the batch and the configuration alone.
+//! Invariant: a key derives from the batch, the records in the object and the configuration alone.
 
 use std::io::Write;
 
@@ -12,7 +12,6 @@ use flate2::write::GzEncoder;
 use serde_json::json;
 use tristream_cli::when;
 use tristream_client::{Batch, UserRecord};
-use tristream_jobs::prefix::object_name;
 use tristream_jobs::{Job, delivery};
 
 use super::{Rejected, compute};
@@ -23,28 +22,58 @@ use crate::settings::Settings;
 /// A bucket, as one delivery uses it.
 pub(super) struct Objects {
     pub(super) bucket: Bucket,
-    form: delivery::Bucket,
+    pub(super) form: delivery::Bucket,
+    /// The ARN of the delivery's function, for its error objects.
+    pub(super) function_arn: Option<String>,
     name: String,
+}
+
+/// Which of a batch's objects is meant.
+pub(super) struct Place {
+    /// Distinguishes it from the others, which may have the same prefix.
+    purpose: String,
+    values: Vec<String>,
+}
+
+impl Place {
+    pub(super) fn backup() -> Place {
+        Place { purpose: "backup".to_owned(), values: Vec::new() }
+    }
+
+    pub(super) fn of_part(number: usize) -> Place {
+        let purpose = if number == 0 { String::new() } else { format!("part {number}") };
+        Place { purpose, values: Vec::new() }
+    }
+
+    /// The key names the records. If a function partitions a repeat differently, an existing object hides none of them.
+    pub(super) fn of_partition(values: Vec<String>, records: &[UserRecord]) -> Place {
+        Place { purpose: records.iter().map(identify).collect(), values }
+    }
 }
 
 impl Objects {
     pub(super) fn new(job: &Job, form: delivery::Bucket, settings: &Settings) -> Option<Objects> {
-        Some(Objects { bucket: settings.bucket(&form.name)?, form, name: job.name.clone() })
+        Some(Objects {
+            bucket: settings.bucket(&form.name)?,
+            form,
+            function_arn: None,
+            name: job.name.clone(),
+        })
     }
 
-    /// The key of a batch's object. `purpose` distinguishes its backup, which may have the same prefix.
-    pub(super) fn key(&self, batch: &Batch, purpose: &str, extension: &str) -> String {
+    /// The key of a batch's object.
+    pub(super) fn key(&self, batch: &Batch, place: &Place, extension: &str) -> String {
         let (time, id) =
-            (batch.records[0].arrival, crate::digest(&format!("{}{purpose}", batch.id)));
+            (batch.records[0].arrival, crate::digest(&format!("{}{}", batch.id, place.purpose)));
         let extension = self.form.extension.as_deref().unwrap_or(extension);
-        self.form.prefix.expand(time, id, "") + &object_name(&self.name, time, id) + extension
+        self.form.prefix.key(&self.name, time, id, "", &place.values) + extension
     }
 
     /// The key and the content of an object with the data of these records.
     pub(super) async fn joined(
         &self,
         batch: &Batch,
-        purpose: &str,
+        place: &Place,
         records: Vec<UserRecord>,
         delimiter: &[u8],
     ) -> (String, Bytes) {
@@ -53,7 +82,7 @@ impl Objects {
             let body = join(&records, &delimiter);
             if is_gzip { gzip(&body) } else { body }
         });
-        (self.key(batch, purpose, if is_gzip { ".gz" } else { "" }), body.await.into())
+        (self.key(batch, place, if is_gzip { ".gz" } else { "" }), body.await.into())
     }
 
     /// Writes an error object. A repeat that rejects the same records gives it the same key.
@@ -66,9 +95,8 @@ impl Objects {
         let (mut identity, mut body, now) =
             (format!("{} {kind}", batch.id), String::new(), when::now());
         for Rejected { record, trouble, attempts } in rejected {
-            identity +=
-                &format!(" {}.{}", record.sequence_number.counter, record.subsequence_number);
-            let line = json!({
+            identity += &identify(record);
+            let mut line = json!({
                 "attemptsMade": attempts,
                 "arrivalTimestamp": record.arrival.0,
                 "errorCode": trouble.code,
@@ -78,14 +106,21 @@ impl Objects {
                 "sequenceNumber": record.sequence_number.to_string(),
                 "subSequenceNumber": record.subsequence_number,
             });
+            if let Some(arn) = self.function_arn.as_deref().filter(|_| kind == "processing-failed")
+            {
+                line["lambdaArn"] = arn.into();
+            }
             body += &format!("{line}\n");
             tokio::task::coop::consume_budget().await;
         }
         let (time, id) = (batch.records[0].arrival, crate::digest(&identity));
-        let key =
-            self.form.error_prefix.expand(time, id, kind) + &object_name(&self.name, time, id);
+        let key = self.form.error_prefix.key(&self.name, time, id, kind, &[]);
         self.bucket.put(&key, body.into()).await
     }
+}
+
+fn identify(record: &UserRecord) -> String {
+    format!(" {}.{}", record.sequence_number.counter, record.subsequence_number)
 }
 
 /// The data of records, each followed by the delimiter.

@@ -1,12 +1,14 @@
-//! Converts JSON records to a Parquet file with flat columns. A nested value becomes JSON in a string column.
+//! Converts JSON records to a Parquet file.
 //!
 //! Invariant: a value that its column cannot hold rejects its record. The rule is in `tristream_jobs::value`.
 
+mod schema;
+mod shred;
+
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
 use bytes::Bytes;
-use parquet::basic::{Compression, ConvertedType, Repetition, Type as Physical};
+use parquet::basic::{Compression, Repetition};
 use parquet::column::writer::ColumnWriter;
 use parquet::data_type::ByteArray;
 use parquet::errors::ParquetError;
@@ -15,60 +17,15 @@ use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::Type;
 use tristream_client::UserRecord;
 use tristream_jobs::delivery::Parquet;
-use tristream_jobs::json::Json;
-use tristream_jobs::value::{Cell, Type as Rule};
+use tristream_jobs::value::Cell;
 
-use super::rows::{Keys, refusal};
+pub(crate) use self::schema::Column;
+use self::shred::{Levels, Shredder};
 use super::{Rejected, compute};
 use crate::progress::Trouble;
 
-/// Glue's types, Parquet's, and the rule for their values.
-const TYPES: [(&str, Physical, ConvertedType, Rule); 8] = [
-    ("string", Physical::BYTE_ARRAY, ConvertedType::UTF8, Rule::Text),
-    ("boolean", Physical::BOOLEAN, ConvertedType::NONE, Rule::Boolean),
-    ("int", Physical::INT32, ConvertedType::NONE, Rule::Integer(32)),
-    ("bigint", Physical::INT64, ConvertedType::NONE, Rule::Integer(64)),
-    ("float", Physical::FLOAT, ConvertedType::NONE, Rule::Float),
-    ("double", Physical::DOUBLE, ConvertedType::NONE, Rule::Double),
-    ("date", Physical::INT32, ConvertedType::DATE, Rule::Date),
-    ("timestamp", Physical::INT64, ConvertedType::TIMESTAMP_MICROS, Rule::Timestamp(6)),
-];
 /// A row group ends when it has this many cells, which bounds the memory of sparse rows.
 const GROUP_CELLS_MAX: usize = 1 << 20;
-
-/// A column.
-pub(crate) struct Column {
-    name: String,
-    kind: (&'static str, Physical, ConvertedType, Rule),
-}
-
-impl Column {
-    /// Reads columns of the form `NAME TYPE`.
-    pub(crate) fn parse_all(texts: &[String]) -> anyhow::Result<Arc<[Column]>> {
-        let mut columns: Vec<Column> = Vec::new();
-        for text in texts {
-            let (name, kind) = text.trim().rsplit_once(' ').unwrap_or_default();
-            let kind = TYPES.into_iter().find(|it| it.0.eq_ignore_ascii_case(kind));
-            let types = TYPES.map(|it| it.0).join(", ");
-            let kind = kind.with_context(|| {
-                format!("the column {text:?} must be a name and one of {types}")
-            })?;
-            let name = name.trim().to_owned();
-            ensure!(
-                columns.iter().all(|other| other.name != name),
-                "the column {name} occurs twice"
-            );
-            columns.push(Column { name, kind });
-        }
-        ensure!(!columns.is_empty(), "columns is empty");
-        Ok(columns.into())
-    }
-
-    fn cell(&self, value: Option<Json<'_>>) -> Result<Cell, String> {
-        let ((kind, .., rule), value) = (&self.kind, value.unwrap_or(Json::NULL));
-        rule.cell(value).map_err(|misfit| refusal(&self.name, kind, value, misfit))
-    }
-}
 
 /// The file, and the records that are not in it.
 pub(super) async fn convert(
@@ -85,10 +42,7 @@ fn write(
     columns: &[Column],
     records: &[UserRecord],
 ) -> Result<(Bytes, Vec<Rejected>), ParquetError> {
-    let field = |Column { name, kind: (_, physical, converted, _) }: &Column| {
-        let field = Type::primitive_type_builder(name, *physical).with_converted_type(*converted);
-        field.with_repetition(Repetition::OPTIONAL).build().map(Arc::new)
-    };
+    let field = |it: &Column| schema::field(&it.name, &it.rule, Repetition::OPTIONAL);
     let fields = columns.iter().map(field).collect::<Result<_, _>>()?;
     let schema = Type::group_type_builder("schema").with_fields(fields).build()?;
     let properties = WriterProperties::builder().set_compression(match form.compression {
@@ -97,28 +51,18 @@ fn write(
         _ => Compression::UNCOMPRESSED,
     });
     let mut file = SerializedFileWriter::new(Vec::new(), schema.into(), properties.build().into())?;
-    let keys = columns.iter().map(|column| {
-        form.keys.iter().find(|it| it.0 == column.name).map_or(&column.name, |it| &it.1).as_str()
-    });
-    let keys = Keys::new(keys, form.ignores_case, form.converts_dots);
-    let cells = |row: Json<'_>| -> Result<Vec<Cell>, String> {
-        columns.iter().zip(keys.pick(row)?).map(|(column, value)| column.cell(value)).collect()
-    };
-    let (mut group, mut rejected) = (Vec::new(), Vec::new());
+    let (mut group, mut cells, mut rejected) = (Shredder::new(form, columns), 0, Vec::new());
     for (at, record) in records.iter().enumerate() {
-        match Json::objects(&record.data)
-            .and_then(|rows| rows.into_iter().map(cells).collect::<Result<Vec<_>, _>>())
-        {
-            Ok(rows) => group.extend(rows),
+        match group.add(&record.data) {
+            Ok(count) => cells += count,
             Err(why) => rejected.push(Rejected::new(
                 record,
                 Trouble::new("DataFormatConversion.MalformedData", why),
             )),
         }
-        if !group.is_empty()
-            && (at + 1 == records.len() || group.len() * columns.len() >= GROUP_CELLS_MAX)
-        {
-            write_group(&mut file, &std::mem::take(&mut group))?;
+        if cells > 0 && (at + 1 == records.len() || cells >= GROUP_CELLS_MAX) {
+            write_group(&mut file, &mut group.leaves)?;
+            cells = 0;
         }
     }
     Ok((file.into_inner()?.into(), rejected))
@@ -126,13 +70,14 @@ fn write(
 
 fn write_group(
     file: &mut SerializedFileWriter<Vec<u8>>,
-    rows: &[Vec<Cell>],
+    leaves: &mut [Vec<(Levels, Cell)>],
 ) -> Result<(), ParquetError> {
     let mut group = file.next_row_group()?;
-    for at in 0.. {
+    for leaf in leaves.iter_mut().map(std::mem::take) {
         let Some(mut column) = group.next_column()? else { break };
-        let cells = || rows.iter().map(|row| &row[at]);
-        let levels: Vec<i16> = cells().map(|cell| (*cell != Cell::Null).into()).collect();
+        let cells = || leaf.iter().map(|it| &it.1);
+        let (definitions, repetitions): (Vec<_>, Vec<_>) =
+            leaf.iter().map(|(it, _)| (it.definition, it.repetition)).unzip();
         let texts =
             cells().filter_map(|it| if let Cell::Text(it) = it { Some(it.as_str()) } else { None });
         let wholes =
@@ -140,7 +85,11 @@ fn write_group(
         let reals = cells().filter_map(|it| if let Cell::Real(it) = it { Some(*it) } else { None });
         macro_rules! put {
             ($writer:expr, $values:expr) => {
-                $writer.write_batch(&Vec::from_iter($values), Some(&levels), None)?
+                $writer.write_batch(
+                    &Vec::from_iter($values),
+                    Some(&definitions),
+                    Some(&repetitions),
+                )?
             };
         }
         match column.untyped() {
@@ -150,6 +99,10 @@ fn write_group(
             ColumnWriter::Int64ColumnWriter(it) => put!(it, wholes.map(|whole| whole as i64)),
             ColumnWriter::FloatColumnWriter(it) => put!(it, reals.map(|real| real as f32)),
             ColumnWriter::DoubleColumnWriter(it) => put!(it, reals),
+            ColumnWriter::FixedLenByteArrayColumnWriter(it) => {
+                let unused = size_of::<i128>() - it.get_descriptor().type_length() as usize;
+                put!(it, wholes.map(|whole| whole.to_be_bytes()[unused..].to_vec().into()))
+            }
             _ => unreachable!("no column has another type"),
         };
         column.close()?;

@@ -15,9 +15,10 @@ use tristream_jobs::Job;
 use tristream_jobs::delivery::Transform;
 use tristream_jobs::prefix::uuid;
 
-use super::Rejected;
+use super::{Rejected, partitions};
 use crate::function::{Failure, Function};
 use crate::progress::{Trouble, Turn};
+use crate::query::Values;
 
 /// How often the parts of one invocation are halved. A function that fails on everything must not be asked for each record.
 const HALVINGS_MAX: usize = 64;
@@ -26,7 +27,9 @@ const RECORD_OVERHEAD_BYTES: usize = 300;
 
 pub(super) struct Transformer {
     function: Arc<Function>,
-    function_arn: String,
+    pub(super) function_arn: String,
+    /// The partition keys that it must return.
+    keys: Vec<String>,
     transform: Transform,
     /// The members of every event.
     event: Value,
@@ -38,22 +41,23 @@ impl Transformer {
         source: Option<String>,
         function: Arc<Function>,
         transform: Transform,
+        keys: Vec<String>,
     ) -> Transformer {
         let mut event = json!({"deliveryStreamArn": job.arn, "region": job.region()});
         if let Some(source) = source {
             event["sourceKinesisStreamArn"] = source.into();
         }
         let function_arn = job.arn_of("lambda", &format!("function:{}", transform.function));
-        Transformer { function, function_arn, transform, event }
+        Transformer { function, function_arn, keys, transform, event }
     }
 
-    /// The records with their new data, and those that have failed.
+    /// The records with their new data and partition values, and those that have failed.
     pub(super) async fn transform(
         &self,
         batch: &Batch,
         records: &[UserRecord],
         turn: &mut Turn,
-    ) -> (Vec<UserRecord>, Vec<Rejected>) {
+    ) -> (Vec<(UserRecord, Values)>, Vec<Rejected>) {
         let (mut kept, mut rejected) = (Vec::new(), Vec::new());
         for run in
             crate::runs(records, self.transform.bytes, |it| it.data.len() + RECORD_OVERHEAD_BYTES)
@@ -63,7 +67,7 @@ impl Transformer {
                 let retries =
                     if halvings == 0 || part.len() == 1 { self.transform.retries } else { 0 };
                 match self.invoke(batch, part, retries, turn).await {
-                    Ok(response) => apply(part, &response, &mut kept, &mut rejected),
+                    Ok(response) => apply(part, &response, &self.keys, &mut kept, &mut rejected),
                     Err(Failure::TooLarge(_)) if part.len() > 1 => {
                         parts.extend(crate::halves(part))
                     }
@@ -140,7 +144,8 @@ fn record_id(record: &UserRecord) -> String {
 fn apply(
     records: &[UserRecord],
     response: &[u8],
-    kept: &mut Vec<UserRecord>,
+    keys: &[String],
+    kept: &mut Vec<(UserRecord, Values)>,
     rejected: &mut Vec<Rejected>,
 ) {
     let response = crate::response::parse(response).unwrap_or_default();
@@ -157,7 +162,7 @@ fn apply(
                 (Some("Ok"), Some(data)) => {
                     let mut record = record.clone();
                     record.data = data.into();
-                    kept.push(record);
+                    kept.push((record, partitions::of_result(keys, result)));
                     continue;
                 }
                 (Some("ProcessingFailed"), _) => {

@@ -10,7 +10,10 @@ use tristream_client::UserRecord;
 use tristream_client::domain::Timestamp;
 use tristream_jobs::prefix::{utc, uuid};
 
-use super::rules::Chunk;
+use super::rules::{Chunk, INVALID_RESPONSE, ITEM_FAILURE};
+
+/// The condition of records that have exceeded their maximum age.
+pub(super) const TOO_OLD: &str = "RecordAgeExceeded";
 
 /// The names in the events of a mapping.
 pub(crate) struct Source {
@@ -71,13 +74,6 @@ impl Source {
                 "condition": condition,
                 "approximateInvokeCount": chunk.failures,
             },
-            "responseContext": chunk.trouble.as_ref().map(|trouble| json!({
-                "statusCode": 200,
-                "executedVersion": "$LATEST",
-                "functionError": "Unhandled",
-                "errorCode": trouble.code,
-                "errorMessage": trouble.message,
-            })),
             "version": "1.0",
             "timestamp": time(when::now()),
             "KinesisBatchInfo": {
@@ -90,6 +86,16 @@ impl Source {
                 "streamArn": self.stream_arn,
             },
         });
+        if let Some(trouble) = chunk.trouble.as_ref().filter(|_| condition != TOO_OLD) {
+            let has_returned = [ITEM_FAILURE, INVALID_RESPONSE].contains(&trouble.code);
+            document["responseContext"] = json!({
+                "statusCode": 200,
+                "executedVersion": "$LATEST",
+                "functionError": (!has_returned).then_some("Unhandled"),
+                "errorCode": trouble.code,
+                "errorMessage": trouble.message,
+            });
+        }
         if has_payload {
             document["payload"] = Value::from(String::from_utf8_lossy(&self.event(chunk.records)));
         }

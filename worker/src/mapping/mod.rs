@@ -1,21 +1,23 @@
 //! Invokes a handler on the records of a batch, with the filters, retries and failure destination of a mapping.
 //!
-//! Invariant: a record is passed to the handler only when all earlier ones of its shard have succeeded, are in the same
-//! invocation, or were given up on.
+//! Invariant: a record is passed to the handler only when all earlier ones of its lane have succeeded, are in the same
+//! invocation, or were given up on. A lane has all records of a key, and all lanes of a batch end before the next begins.
 
 mod event;
+mod queue;
 mod rules;
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use tristream_cli::when;
 use tristream_client::domain::{CallId, Origin, PartitionKey, Record, StreamName};
-use tristream_client::{Batch, Client, UserRecord};
+use tristream_client::{Aggregate, Batch, Client, UserRecord};
 use tristream_jobs::mapping::Rules;
 use tristream_jobs::prefix::{utc, uuid};
 
 pub(crate) use self::event::Source;
+pub(crate) use self::queue::Queue;
 use self::rules::{Chunk, Verdict};
 use crate::bucket::Bucket;
 use crate::function::{Failure, Function, PAYLOAD_BYTES_MAX};
@@ -31,12 +33,15 @@ pub(crate) struct Handler {
     pub(crate) source: Source,
     pub(crate) rules: Rules,
     pub(crate) sink: Option<Sink>,
+    /// The concurrent invocations of a shard, if it has several, and the most records in each.
+    pub(crate) lanes: Option<(usize, usize)>,
 }
 
 /// A failure destination.
 pub(crate) enum Sink {
     Bucket(Bucket),
     Stream(Client, StreamName),
+    Queue(Arc<Queue>),
 }
 
 impl Work for Handler {
@@ -57,13 +62,42 @@ impl Handler {
         let count = records.len() + strays.len();
         records.retain(|record| rules::passes(&self.rules, record));
         let mut counts = Counts { filtered: count - records.len(), ..Counts::default() };
-        let events = crate::runs(&records, PAYLOAD_BYTES_MAX, |record| self.source.bytes(record));
+        let (mut count, size) = self.lanes.unwrap_or((1, usize::MAX));
+        // The key of a packed aggregate says nothing about the keys in it.
+        if count > 1
+            && !self.rules.unpacks
+            && batch.records.iter().any(|it| matches!(Aggregate::parse(it), Ok(Some(_))))
+        {
+            count = 1;
+        }
+        let lanes = rules::lanes(records, count).into_iter().enumerate();
+        let lanes =
+            lanes.map(|(lane, records)| self.run_lane(batch, records, size, turn.lane(lane)));
+        for lane in join_all(lanes).await {
+            counts.delivered += lane.delivered;
+            counts.set_aside += lane.set_aside;
+            counts.discarded += lane.discarded;
+        }
+        counts
+    }
+
+    async fn run_lane(
+        &self,
+        batch: &Batch,
+        records: Vec<UserRecord>,
+        size: usize,
+        mut turn: Turn,
+    ) -> Counts {
+        let (turn, mut counts) = (&mut turn, Counts::default());
+        let events: Vec<_> = (records.chunks(size))
+            .flat_map(|part| crate::runs(part, PAYLOAD_BYTES_MAX, |it| self.source.bytes(it)))
+            .collect();
         // The next one is last.
         let mut chunks: Vec<Chunk<'_>> = events.into_iter().rev().map(Chunk::new).collect();
         while let Some(chunk) = chunks.pop() {
             let (old, chunk) = chunk.without_old(&self.rules, when::now());
             if !old.records.is_empty() {
-                self.give_up(batch, &old, "RecordAgeExceeded", turn, &mut counts).await;
+                self.give_up(batch, &old, event::TOO_OLD, turn, &mut counts).await;
             }
             let Some(first) = chunk.records.first() else { continue };
             let invoked = self.function.invoke(
@@ -120,6 +154,10 @@ impl Handler {
                 let key = format!("aws/lambda/{}/{shard}/{time}-{}", self.source.mapping, uuid(id));
                 let body = document(true);
                 turn.persist(number, || bucket.put(&key, body.clone())).await;
+            }
+            Some(Sink::Queue(queue)) => {
+                let message = document(false);
+                turn.persist(number, || queue.send(&message)).await;
             }
             Some(Sink::Stream(client, stream)) => {
                 let record = Record {

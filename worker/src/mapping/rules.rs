@@ -1,5 +1,7 @@
 //! Decides which records a handler gets, and what follows a failure. Pure.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 use tristream_client::UserRecord;
 use tristream_client::domain::Timestamp;
@@ -7,6 +9,10 @@ use tristream_jobs::json::Json;
 use tristream_jobs::mapping::Rules;
 
 use crate::progress::Trouble;
+
+/// The codes of failures in which the function has returned normally.
+pub(super) const ITEM_FAILURE: &str = "Lambda.BatchItemFailure";
+pub(super) const INVALID_RESPONSE: &str = "Lambda.InvalidResponse";
 
 /// The records of one invocation.
 #[derive(Clone, Debug)]
@@ -54,6 +60,23 @@ impl<'a> Chunk<'a> {
     }
 }
 
+/// Divides records among `count` lanes. A key stays in the lane that was shortest when it first appeared.
+pub(super) fn lanes(records: Vec<UserRecord>, count: usize) -> Vec<Vec<UserRecord>> {
+    if count == 1 {
+        return vec![records];
+    }
+    let (mut lanes, mut chosen) = (vec![Vec::new(); count], BTreeMap::new());
+    for record in &records {
+        let shortest = (0..count).min_by_key(|lane| lanes[*lane].len()).unwrap_or_default();
+        let lane = match record.partition_key.as_str() {
+            "" => shortest,
+            key => *chosen.entry(key).or_insert(shortest),
+        };
+        lanes[lane].push(record.clone());
+    }
+    lanes
+}
+
 /// Whether a record passes the filters. One that holds several JSON objects passes if any of them does.
 pub(super) fn passes(rules: &Rules, record: &UserRecord) -> bool {
     if rules.filters.is_empty() {
@@ -89,7 +112,7 @@ pub(super) fn first_failure(
     let malformed = || {
         let why =
             "the response is not {\"batchItemFailures\": [{\"itemIdentifier\": SEQUENCE_NUMBER}]}";
-        Some((0, Trouble::new("Lambda.InvalidResponse", why)))
+        Some((0, Trouble::new(INVALID_RESPONSE, why)))
     };
     let Some(response) = crate::response::parse(response) else { return malformed() };
     let items = match &response["batchItemFailures"] {
@@ -108,7 +131,7 @@ pub(super) fn first_failure(
     };
     let first = indexes.into_iter().min()?;
     let why = format!("the function has reported {} as failed", records[first].sequence_number);
-    Some((first, Trouble::new("Lambda.BatchItemFailure", why)))
+    Some((first, Trouble::new(ITEM_FAILURE, why)))
 }
 
 #[cfg(test)]

@@ -9,9 +9,10 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tristream_client::{Batch, Client, Error, GroupOptions, Start};
+use tristream_client::{Batch, Client, Commit, Error, GroupOptions, Start};
 use tristream_proto::domain::Retry;
 
+use super::caught_up::Backlog;
 use super::show::{Output, Show};
 use super::{Args, Warned};
 use crate::endpoints::explain;
@@ -33,18 +34,31 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
     options.start = args.from.0;
     options.member_name = format!("tail-{}", std::process::id());
     let mut member = client.group_with(&args.stream, name, options).await.map_err(explain)?;
+    let mut end = JoinSet::new();
+    if args.no_follow {
+        let backlog = Box::pin(Backlog::find(client, args, name)).await.map_err(explain)?;
+        end.spawn(Box::pin(backlog.committed()));
+    }
     let mut signals = StopSignals::listen()?;
     let (mut show, mut warned) = (Show::of(args), Warned::default());
     // At most one per shard. They overlap, so that no shard waits for the commits of the others.
-    let mut commits = JoinSet::new();
+    let mut commits = JoinSet::<Result<Commit, Error>>::new();
     let outcome = loop {
         let batch = tokio::select! {
             biased;
             () = signals.next() => break Ok(()),
+            Some(ended) = end.join_next() => {
+                // Newer records may have been printed too.
+                while let Some(commit) = commits.join_next().await {
+                    commit?.map_err(explain)?;
+                }
+                return ended?.map(|()| ExitCode::SUCCESS).map_err(explain);
+            }
             // A fenced commit needs no message: the next holder of the shard goes on.
             Some(commit) = commits.join_next() => {
                 match commit? {
                     Ok(_) => warned.trouble = false,
+                    Err(error) if args.no_follow => return Err(explain(error)),
                     Err(error) => warned.trouble(&error),
                 }
                 continue;
@@ -57,7 +71,9 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
         };
         let batch = match batch {
             Ok(batch) => batch,
-            Err(error) if error.retry() == Retry::Never => return Err(explain(error)),
+            Err(error) if args.no_follow || error.retry() == Retry::Never => {
+                return Err(explain(error));
+            }
             Err(error) => {
                 warned.trouble(&error);
                 continue;

@@ -60,6 +60,14 @@ const JAVA: Kit = Kit {
     install: &[&["mvn", "--batch-mode", "--quiet", "compile", "dependency:copy-dependencies"]],
 };
 
+const ASYNC_KINESIS: Kit = Kit { folder: "async-kinesis", ..PYTHON };
+const SPARK: Kit = Kit {
+    folder: "spark",
+    needs: &["java", "mvn", "python3"],
+    install: &[PYTHON.install[0], PYTHON.install[1], JAVA.install[0]],
+};
+const SPRING: Kit = Kit { folder: "spring", ..SPARK };
+
 const KCL_1: Kit = Kit { folder: "kcl-1", ..JAVA };
 const KCL_2: Kit = Kit { folder: "kcl-2", ..JAVA };
 /// Its folder is a link to `docs/examples/kcl`.
@@ -129,6 +137,10 @@ const fn worker(name: &'static str, kit: &'static Kit, walk: &'static [&'static 
     }
 }
 
+const fn connector(name: &'static str, kit: &'static Kit, walk: &'static [&'static str]) -> Client {
+    Client { quick: false, ..client(name, kit, walk).using(rights::CONNECTOR) }
+}
+
 /// The producer of the run through the one endpoint.
 pub(super) const STEADY_BOTO3: Client =
     client("boto3", &PYTHON, &["venv/bin/python", "boto3_steady.py"]);
@@ -158,6 +170,20 @@ pub const CLIENTS: &[Client] = &[
         ..client("kpl", &JAVA, &["java", "-cp", CLASSES, "Producer"])
     },
     client("opentofu", &OPENTOFU, &["bash", "walk.sh"]).using(rights::OPENTOFU),
+    connector(
+        "async-kinesis",
+        &ASYNC_KINESIS,
+        &["venv/bin/python", "connector.py", "venv/bin/python", "reader.py"],
+    ),
+    Client {
+        tls: true,
+        ..connector("spark", &SPARK, &["venv/bin/python", "connector.py", "bash", "reader.sh"])
+    },
+    connector(
+        "spring",
+        &SPRING,
+        &["venv/bin/python", "connector.py", "java", "-cp", CLASSES, "walk.Reader"],
+    ),
     Client { quick: true, ..worker("kcl", &JAVA, POLLING) },
     Client { quick: true, ..worker("kcl-fan-out", &JAVA, FAN_OUT) },
     worker("kcl-2", &KCL_2, FAN_OUT),

@@ -13,10 +13,12 @@ pub struct Actions {
     consumer: &'static str,
     /// On the stream `missing`, which does not exist.
     missing: &'static str,
-    /// On the table that is named like its stream.
+    /// On the table that is named like its stream, also with `-locks` appended.
     table: &'static str,
     /// Those that have no resource.
     account: &'static str,
+    /// Those of CloudWatch.
+    metrics: &'static str,
 }
 
 /// The policy of a client's user.
@@ -37,7 +39,8 @@ const COMMON: &str = "CreateStream DescribeStreamSummary PutRecord PutRecords Li
 /// What the SDKs' waiters call.
 const WAITER: &str = "DescribeStream";
 
-const NONE: Actions = Actions { stream: &[], consumer: "", missing: "", table: "", account: "" };
+const NONE: Actions =
+    Actions { stream: &[], consumer: "", missing: "", table: "", account: "", metrics: "" };
 
 pub(super) const SDK: Actions = Actions {
     stream: &[COMMON, WAITER],
@@ -72,6 +75,13 @@ pub(super) const AROUND_KPL: Actions = Actions {
     ..NONE
 };
 
+pub(super) const CONNECTOR: Actions = Actions {
+    stream: &[AROUND_KPL.stream[0], WAITER, "DescribeStreamSummary PutRecords"],
+    table: "CreateTable DescribeTable UpdateTimeToLive GetItem PutItem UpdateItem DeleteItem Query Scan",
+    metrics: "PutMetricData",
+    ..NONE
+};
+
 pub(super) const OPENTOFU: Actions = Actions {
     stream: &["CreateStream DescribeStreamSummary AddTagsToStream RemoveTagsFromStream \
         ListTagsForStream IncreaseStreamRetentionPeriod UpdateShardCount RegisterStreamConsumer \
@@ -91,6 +101,8 @@ impl Actions {
             ("kinesis", self.consumer, arn("kinesis", format!("stream/{stream}/consumer/*"))),
             ("kinesis", self.missing, arn("kinesis", "stream/missing".to_owned())),
             ("dynamodb", self.table, arn("dynamodb", format!("table/{stream}"))),
+            ("dynamodb", self.table, arn("dynamodb", format!("table/{stream}-locks"))),
+            ("cloudwatch", self.metrics, "*".to_owned()),
             ("kinesis", self.account, "*".to_owned()),
         ]
         .map(|(service, names, resource)| {

@@ -10,6 +10,8 @@ use prost::Message;
 use tristream_api::services::{Handler, SERVICES};
 use tristream_cluster_tests::clusters::binary;
 use tristream_proto::wire;
+use tristream_security::Secrets;
+use tristream_security::session::Session;
 
 use super::requests::{Grpc, Http, Signer, kinesis, once};
 use super::*;
@@ -243,6 +245,36 @@ async fn doors(cluster: &Cluster, stream: &'static str) -> Result<Vec<Door>> {
     Ok(doors)
 }
 
+/// Creates a role with a policy, and returns the key and the token of a session.
+async fn session(cluster: &Cluster, name: &str, policy: &str) -> Result<(Credentials, String)> {
+    run(cluster, &format!("user create role/{name}")).await?;
+    run(cluster, &format!("policy attach role/{name} {policy}")).await?;
+    let form =
+        format!("Action=AssumeRole&RoleSessionName=test&RoleArn=arn:aws:iam::{HOME}:role/{name}");
+    let request = Http::aws("sts", "application/x-www-form-urlencoded", None, form);
+    let response = request.send(&cluster.addresses()[0], Signer::Key(&root(cluster))).await?;
+    let xml = String::from_utf8_lossy(&response.body);
+    let text =
+        |name| xml.split(['<', '>']).skip_while(|it| *it != name).nth(1).expect(&xml).to_owned();
+    Ok((
+        Credentials {
+            access_key_id: text("AccessKeyId"),
+            secret_access_key: text("SecretAccessKey"),
+        },
+        text("SessionToken"),
+    ))
+}
+
+/// The same session, as if it had been issued two hours earlier.
+fn expired(cluster: &Cluster, token: &str) -> (Credentials, String) {
+    let file = std::fs::read_to_string(cluster.data_dir().join("secrets/secret")).unwrap();
+    let secrets = Secrets::parse(&file).unwrap();
+    let (mut session, _) = Session::open(token, &secrets).unwrap();
+    session.expires.0 -= 7_200_000;
+    let (token, secret_access_key) = session.seal(secrets.newest());
+    (Credentials { access_key_id: session.id, secret_access_key }, token)
+}
+
 /// What the node says, and whether it refuses.
 async fn knock(
     cluster: &Cluster,
@@ -279,9 +311,21 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
     let own = [arn(HOME, "other*"), format!("arn:aws:dynamodb:us-east-1:{HOME}:table/other")];
     let other = user(&cluster, "other", allow("*", json!(own))).await?;
 
+    let (full, limited) =
+        (session(&cluster, "full", "admin").await?, session(&cluster, "limited", "other").await?);
+    let (deleted, old) = (session(&cluster, "deleted", "admin").await?, expired(&cluster, &full.1));
+    run(&cluster, "user delete role/deleted").await?;
+    // The claims of one session with the code of another.
+    let changed =
+        [full.1.split_once('.').unwrap().0, limited.1.split_once('.').unwrap().1].join(".");
+    let guessed = Credentials { secret_access_key: "a guess".to_owned(), ..full.0.clone() };
+
     let (grpc, mut expected) = (Grpc::over_tls(&cluster).await?, BTreeMap::new());
     assert!(of_target.len() > 200, "only {} doors", of_target.len());
-    for door in &of_target {
+    // Valid keys come last, because the audit log keeps half of its room in each minute for them.
+    for (has_key, door) in
+        [false, true].iter().flat_map(|it| std::iter::repeat(*it).zip(&of_target))
+    {
         let denial =
             if door.name == "NodeCall" { "Only nodes" } else { "is not authorized to perform" };
         let expiry = match door.request {
@@ -294,9 +338,19 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
             (Signer::Key(&revoked), "security token included in the request is invalid"),
             (Signer::Old(&valid), expiry),
             (Signer::Changed(&valid), "signature we calculated does not match"),
-            (Signer::Key(&other), denial),
+            (Signer::Session(&old.0, &old.1), "token included in the request is expired"),
+            (Signer::Session(&full.0, &changed), "token included in the request is invalid"),
+            (Signer::Session(&full.0, &limited.1), "token included in the request is invalid"),
+            (Signer::Session(&deleted.0, &deleted.1), "token included in the request is invalid"),
+            (Signer::Session(&guessed, &full.1), "signature we calculated does not match"),
         ];
-        strangers.truncate(if FOR_ANY_KEY.contains(&door.name.as_str()) { 5 } else { 6 });
+        if has_key {
+            strangers = vec![
+                (Signer::Key(&other), denial),
+                (Signer::Session(&limited.0, &limited.1), denial),
+            ];
+            strangers.retain(|_| !FOR_ANY_KEY.contains(&door.name.as_str()));
+        }
         let knocks = strangers.iter().map(|(signer, _)| knock(&cluster, &grpc, door, *signer));
         for ((said, is_refusal), (signer, reason)) in
             try_join_all(knocks).await?.into_iter().zip(&strangers)
@@ -307,9 +361,15 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
     }
     // The last key was refused for its stream, and not for everything.
     for door in of_other.iter().filter(|door| door.is_of_stream) {
-        let (said, _) = knock(&cluster, &grpc, door, Signer::Key(&other)).await?;
-        assert!(!said.contains("not authorized"), "{} on its own stream: {said}", door.name);
+        for signer in [Signer::Key(&other), Signer::Session(&limited.0, &limited.1)] {
+            let (said, _) = knock(&cluster, &grpc, door, signer).await?;
+            assert!(!said.contains("not authorized"), "{} on its own stream: {said}", door.name);
+        }
     }
+    let lasting = wire::IssueTokenRequest { seconds: 86_400, ..Default::default() }.encode_to_vec();
+    let said =
+        grpc.call("Security/IssueToken", Signer::Session(&full.0, &full.1), once(lasting)).await?;
+    assert!(said.contains("needs a permanent key"), "{said}");
     for path in ["/healthz", "/readyz", "/console/", "/console/main.js"] {
         assert_eq!(
             Http::page("GET", path, "").send(&cluster.addresses()[0], Signer::Nobody).await?.status,
@@ -338,6 +398,8 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
         "secret-key",
         "secret-data",
         "c2VjcmV0",
+        &full.1,
+        &full.0.secret_access_key,
         "AAAAAAAAAA",
         "Signature=",
     ]) {

@@ -34,6 +34,8 @@ pub(super) enum Signer<'a> {
     /// For another body. A native call signs no body, which TLS protects, so it is signed for another method.
     Changed(&'a Credentials),
     Bearer(&'a str),
+    /// With a session token.
+    Session(&'a Credentials, &'a str),
 }
 
 impl Signer<'_> {
@@ -48,6 +50,10 @@ impl Signer<'_> {
                 return;
             }
             Signer::Key(key) => (key, now),
+            Signer::Session(key, token) => {
+                head.headers.insert("x-amz-security-token", token.parse().unwrap());
+                (key, now)
+            }
             Signer::Old(key) => (key, now.before(Duration::from_secs(360))),
             Signer::Changed(key) => {
                 match body {

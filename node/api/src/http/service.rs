@@ -68,6 +68,15 @@ where
     if server.limits.responses.refuses_requests() && !has_small_response(parts, destination) {
         return no_body(server, destination, Refusal::Busy);
     }
+    // Before the node's pages, whose paths are also names of buckets.
+    if let Some(refusal) = destination.foreign() {
+        server.metrics.observe_request(
+            NO_OPERATION,
+            Exception::unknown_operation().name,
+            Duration::ZERO,
+        );
+        return complete(refusal);
+    }
     // Before CORS, which the console grants to nobody, and the rest grants to every page that gets past this.
     if let Some(site) = &server.console {
         if super::console::is_for(parts) {

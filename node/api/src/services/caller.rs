@@ -33,6 +33,8 @@ pub struct Caller<'a> {
     pub call: Option<&'a access::Call>,
     /// The account that a signed header names. Only the root key may act in another than its own.
     pub(super) named_account: Option<&'a str>,
+    /// The head of the request.
+    pub(super) parts: &'a Parts,
 }
 
 impl<'a> Caller<'a> {
@@ -51,6 +53,7 @@ impl<'a> Caller<'a> {
             call_id: request::invocation_id(&parts.headers),
             arn: None,
             call: None,
+            parts,
             named_account: named.and_then(|it| it.to_str().ok()).filter(|it| is_account(it)),
         }
     }

@@ -11,11 +11,12 @@ use http::{Method, Response, StatusCode};
 use tristream_aws::request::{self, Credential};
 use tristream_aws::rest::Route;
 use tristream_aws::{Exception, Members, Model, Protocol, echo, query};
+use tristream_proto::sigv4::NATIVE_SERVICE;
 use tristream_router::access::{Call, Need, Resource};
 
 use super::{
-    Caller, Context, Done, Handler, NO_OPERATION, Operation, Permission, Request, Service, jobs,
-    kinesis,
+    Caller, Context, Done, Handler, NO_OPERATION, Operation, Permission, Request, Service, facts,
+    foreign, jobs, kinesis,
 };
 
 /// Stands for the service of a form until its body is read, and afterwards if no service claims it.
@@ -65,6 +66,19 @@ impl<'a> Destination<'a> {
         })
     }
 
+    /// The refusal of a request for a service that is not included.
+    pub(crate) fn foreign(&self) -> Option<Response<Bytes>> {
+        foreign::refusal(self.foreign_scope()?, self.parts, self.request_id)
+    }
+
+    fn foreign_scope(&self) -> Option<&'a str> {
+        if self.operation.is_some() {
+            return None;
+        }
+        let scope = Credential::of(self.parts)?.service.filter(|it| *it != NATIVE_SERVICE)?;
+        self.services.iter().all(|it| it.model.signing_name != scope).then_some(scope)
+    }
+
     /// An error in the format of the service.
     pub fn error(&self, exception: &Exception) -> Response<Bytes> {
         self.service.model.error(self.protocol, exception, self.request_id)
@@ -96,6 +110,9 @@ impl<'a> Destination<'a> {
         let operation = self.service.operations().iter().find(|it| Some(it.name) == name);
         let response = match (&body, operation) {
             (Ok(body), Some(operation)) => self.admit_and_run(operation, &request, body).await,
+            (Ok(_), None) if let Some(scope) = self.foreign_scope() => {
+                Err(foreign::exception(scope))
+            }
             (Ok(_), None) => Err(self.service.unknown_operation(name)),
             (Err(exception), _) => Err(exception.clone()),
         };
@@ -115,28 +132,36 @@ impl<'a> Destination<'a> {
         let (Permission::AnyKey(class)
         | Permission::OnAccount(_, class)
         | Permission::OnResource(_, class, _)) = operation.permission;
-        let admit = async {
-            let call = request.admit(&self.service.model, operation.name, class).await?;
-            if let Permission::OnAccount(action, _) = operation.permission {
-                call.permit(&[Need::new(action, Resource::Account)]).await?;
-            }
-            Ok(call)
-        };
+
         // Services of the Query protocol refuse with 403, in whichever protocol they are called.
-        let call = admit.await.map_err(|refusal: Exception| {
+        let refused = |refusal: Exception| {
             let is_forbidden =
                 self.service.model.speaks(Protocol::Query) && refusal.status.is_client_error();
             if is_forbidden { refusal.with_status(StatusCode::FORBIDDEN) } else { refusal }
-        })?;
+        };
+        let mut call =
+            request.admit(&self.service.model, operation.name, class).await.map_err(refused)?;
         let (input, mut resource) = (self.input(operation, body), None);
-        if let (Permission::OnResource(action, _, arn), Ok(input)) = (operation.permission, &input)
-        {
-            let arn = resource.insert(arn(request.caller.of_call(&call), input));
-            request.context.permit(&call, &[jobs::need(action, arn.clone(), input)]).await?;
+        input.iter().for_each(|input| facts::set(&mut call, input));
+        match (operation.permission, &input) {
+            (Permission::OnAccount(action, _), _) => {
+                call.permit(&[Need::new(action, Resource::Account)]).await.map_err(refused)?;
+            }
+            (Permission::OnResource(action, _, arn), Ok(input)) => {
+                let caller = request.caller.of_call(&call);
+                let need = jobs::need(action, resource.insert(arn(caller, input)).clone(), input);
+                facts::permit(request.context, (&call, caller), need, input)
+                    .await
+                    .map_err(refused)?;
+            }
+            _ => {}
         }
         let resource = resource.filter(|arn| arn != "*");
-        let parameters =
-            || resource.as_ref().map(|arn| serde_json::json!({"resourceArn": arn})).into();
+        let session =
+            input.as_ref().ok().and_then(|it| it.peek("RoleSessionName")).map(str::to_owned);
+        let named =
+            |arn: &String| serde_json::json!({"resourceArn": arn, "roleSessionName": session});
+        let parameters = || resource.as_ref().map(named).into();
         let running = call.begin(parameters);
         let response = async { self.run(operation, request, &call, input?).await }.await;
         running.finish(response.as_ref().err().map(|it| it.name));
@@ -241,12 +266,7 @@ impl Service {
             (Some(name), []) => {
                 format!("Tristream does not support the service that has the operation {name}.")
             }
-            (Some(name), [only]) => {
-                format!(
-                    "Tristream supports only the {service} operation {}, not {name}.",
-                    only.name
-                )
-            }
+
             (Some(name), _) => {
                 format!("Tristream does not support the {service} operation {name}.")
             }

@@ -13,6 +13,8 @@
 
 mod caller;
 mod dispatch;
+mod facts;
+mod foreign;
 mod jobs;
 mod retry;
 mod service;

@@ -11,7 +11,8 @@ use tristream_aws::signature::{Signature, unknown_key};
 use tristream_aws::{Exception, partition, request};
 use tristream_proto::sigv4::{self, SigningKey};
 use tristream_security::directory::{Key, ROLE_PREFIX};
-use tristream_security::policy::Policy;
+use tristream_security::policy::{Fact, Facts, Policy};
+use tristream_security::session::Session;
 use tristream_security::token::{Purpose, Token};
 use tristream_security::{Secret, Secrets};
 use tristream_state::metadata::View;
@@ -46,6 +47,10 @@ pub struct Principal {
     pub(super) only_observes: bool,
     /// Whether it is a role that a worker acts with.
     pub(super) runs_jobs: bool,
+    /// Present if its key is temporary.
+    pub(super) session: Option<Box<Session>>,
+    /// What conditions can know about its call.
+    pub(super) facts: Facts,
 }
 
 /// Whose key it is.
@@ -112,11 +117,23 @@ impl Guard {
             Proof::Native => self.naming_clocks(refusal),
             _ => refusal,
         })?;
-        // No service of the cluster issues temporary credentials.
-        if request::has_session_token(parts) {
-            return Err(unknown_key());
+        let (mut principal, secret) = if request::has_session_token(parts) {
+            let token = request::session_token(parts).and_then(|it| Session::open(it, secrets));
+            let (session, secret) =
+                token.filter(|it| it.0.id == signature.access_key()).ok_or_else(unknown_key)?;
+            (self.resume(session, is_final).await?, Some(secret))
+        } else {
+            (self.look_up(signature.access_key(), secrets, is_final).await?, None)
+        };
+        // The scope selects a region only in AWS's protocols.
+        if let Proof::Signature(_) = proof {
+            match signature.scope().region {
+                sigv4::OWN_REGION => {
+                    principal.facts.set(Fact::Region, Some(self.home(&self.view()).1))
+                }
+                region => principal.facts.set(Fact::Region, Some(region)),
+            }
         }
-        let principal = self.look_up(signature.access_key(), secrets, is_final).await?;
         let payload = match proof {
             Proof::Native => sigv4::NATIVE_PAYLOAD.to_owned(),
             Proof::Signature(body) | Proof::Page(body, _) => hash(body).await?,
@@ -126,7 +143,8 @@ impl Guard {
         if let Some(key) = cached {
             return signature.verify(&payload, &key).map(|()| principal);
         }
-        let key = SigningKey::new(&self.secret_of(&principal, secrets)?, signature.scope());
+        let secret = secret.map_or_else(|| self.secret_of(&principal, secrets), Ok)?;
+        let key = SigningKey::new(&secret, signature.scope());
         signature.verify(&payload, &key)?;
         cache(&mut self.signing_keys.write(), scoped, key);
         Ok(principal)
@@ -169,6 +187,10 @@ impl Guard {
 
     /// Whether a principal still has the key with which it was verified. A stand-in has none to lose.
     pub(super) fn still_holds(&self, principal: &Principal, view: &View) -> bool {
+        if let Some(session) = &principal.session {
+            return self.parts.clock.now() < session.expires
+                && self.role_of(session, view).is_some();
+        }
         // A role is used with the key of another principal, which outlasts the role.
         if let Holder::User(name) = &principal.holder
             && name.starts_with(ROLE_PREFIX)
@@ -181,9 +203,12 @@ impl Guard {
         {
             return false;
         }
-        let id = &principal.access_key;
-        id.is_empty()
-            || view.security.directory.keys.contains_key(id)
+        principal.access_key.is_empty() || self.has_key(&principal.access_key, view)
+    }
+
+    /// Whether a permanent key exists.
+    pub(super) fn has_key(&self, id: &str, view: &View) -> bool {
+        view.security.directory.keys.contains_key(id)
             || self.parts.trust.now().secrets().and_then(|it| derived(id, it)).is_some()
     }
 
@@ -205,6 +230,8 @@ impl Guard {
             holder,
             only_observes: false,
             runs_jobs: false,
+            session: None,
+            facts: Facts::default(),
         })
     }
 

@@ -16,6 +16,7 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::{StreamName, Timestamp};
 use tristream_proto::sigv4;
 use tristream_security::directory::ROLE_PREFIX;
+use tristream_security::policy::Fact;
 use tristream_security::token::{Purpose, Token};
 
 use super::authenticate::{Holder, Principal, Proof, unconfirmed};
@@ -57,7 +58,7 @@ pub struct Call {
     /// The stage that applies to it.
     stage: Stage,
     principal: Option<Principal>,
-    remote: Remote,
+    pub(super) remote: Remote,
     service: &'static str,
     name: &'static str,
     class: Class,
@@ -182,6 +183,13 @@ impl Call {
     /// The caller, if it was verified.
     pub fn principal(&self) -> Option<&Principal> {
         self.principal.as_ref()
+    }
+
+    /// Sets a condition key for the permissions that are checked from now on.
+    pub fn set_fact(&mut self, fact: Fact, value: Option<&str>) {
+        if let Some(principal) = &mut self.principal {
+            principal.facts.set(fact, value);
+        }
     }
 
     /// The guard that admitted it.
@@ -350,9 +358,10 @@ impl Call {
         })
     }
 
-    /// A bearer token for the caller's key, and its expiry.
+    /// A bearer token for the caller's key, and its expiry. A temporary key gets none, because the token would outlast it.
     pub fn issue_token(&self, purpose: Purpose, life: Duration) -> Option<(String, Timestamp)> {
-        let access_key_id = self.principal.as_ref()?.access_key.clone();
+        let access_key_id =
+            self.principal.as_ref().filter(|it| it.session.is_none())?.access_key.clone();
         let expires = self.guard.parts.clock.now().after(life);
         Some((
             Token { purpose, access_key_id, expires }.seal(&self.guard.common_secret()?),
@@ -442,7 +451,7 @@ impl Call {
                     Holder::User(ref name) if name.starts_with(ROLE_PREFIX) => "AssumedRole",
                     Holder::User(_) => "IAMUser",
                 },
-                arn: Some(principal.arn.clone()),
+                arn: Some(principal.session_arn().unwrap_or_else(|| principal.arn.clone())),
                 access_key: Some(principal.access_key.clone()),
             },
         };

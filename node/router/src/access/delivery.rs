@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use tristream_aws::partition;
 use tristream_proto::domain::DIRECT_PUT_PREFIX;
-use tristream_security::policy::{self, Request};
+use tristream_security::policy::Request;
 use tristream_state::metadata::View;
 
 use super::need::{Denial, READ};
@@ -66,7 +66,10 @@ impl Guard {
                 let resource =
                     if action.starts_with("firehose:") { arn.as_str() } else { asked.resource };
                 let request = Request { action, resource, resource_tags: tags, ..*asked };
-                let message = policy::inherited_denial(&request, asked.resource, identity, None)?
+                let message = caller
+                    .0
+                    .facts
+                    .inherited_denial(&request, asked.resource, identity, None)?
                     .message(&request)?;
                 let message = format!("{message} (a Deny on a delivery covers its stream)");
                 Some(Denial { message, resource: asked.resource.to_owned() })

@@ -15,6 +15,7 @@ mod call;
 mod delivery;
 mod need;
 mod role;
+mod session;
 mod source;
 
 use std::collections::HashMap;
@@ -42,6 +43,7 @@ pub use crate::consumer_groups::jobs::tags::stored_tags;
 pub use authenticate::{Principal, Proof};
 pub use call::{Attempt, Call, Running};
 pub use need::{ADMIN, FAULTS, Need, OBSERVE, Part, Resource, WORK};
+pub use session::assumed_role_arn;
 pub use source::{Remote, parse_networks};
 
 /// The most entries in each cache. A full cache is emptied.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tristream_aws::partition;
 use tristream_proto::domain::StreamName;
-use tristream_security::policy::{self, Decision, Kind, Policy, Request};
+use tristream_security::policy::{Decision, Facts, Kind, Policy, Request};
 use tristream_state::metadata::View;
 
 use super::authenticate::{Holder, Principal};
@@ -176,14 +176,17 @@ impl Guard {
                 let decision = match fixed {
                     Some(true) => Decision::Allow,
                     Some(false) => Decision::ImplicitDeny(Kind::Identity),
-                    None => match policy::decide(request, identity, resource) {
+                    None => match principal.facts.decide(request, identity, resource) {
                         Decision::ImplicitDeny(_) if terms.needs_no_allow => Decision::Allow,
                         decision => decision,
                     },
                 };
                 let denial = |message| Denial { message, resource: request.resource.to_owned() };
-                let inherited =
-                    || fixed.is_none().then(|| self.inherited(view, need, request, identity))?;
+                let inherited = || {
+                    fixed
+                        .is_none()
+                        .then(|| self.inherited(view, need, &principal.facts, request, identity))?
+                };
                 decision.message(request).or_else(inherited).map(denial).map_or(Ok(()), Err)
             },
         )
@@ -194,6 +197,7 @@ impl Guard {
         &self,
         view: &View,
         need: &Need,
+        facts: &Facts,
         request: &Request<'_>,
         identity: &[(&str, &Policy)],
     ) -> Option<String> {
@@ -207,13 +211,13 @@ impl Guard {
         let resource_tags = stream.tags.unwrap_or(request.resource_tags);
         let on_stream = Request { resource: &stream.arn, resource_tags, ..*request };
         if let Some(denial) =
-            policy::inherited_denial(&on_stream, request.resource, identity, policy.as_deref())
+            facts.inherited_denial(&on_stream, request.resource, identity, policy.as_deref())
         {
             return denial.message(&on_stream);
         }
         // A policy that was written for AWS denies `kinesis:*`, which does not match the action of a group.
         let read = Request { action: READ, ..on_stream };
-        match (part, policy::decide(&read, identity, policy.as_deref())) {
+        match (part, facts.decide(&read, identity, policy.as_deref())) {
             (Part::Group(_), denial @ Decision::ExplicitDeny(_)) => denial.message(&read),
             _ => None,
         }
@@ -247,12 +251,12 @@ impl Guard {
             return Some((false, resource, vec![message + "."]));
         }
         Some(self.evaluate(view, (&principal, remote), (need, tags), &|request, identity, resource| {
-            if let Some(why) = self.inherited(view, need, request, identity) {
+            if let Some(why) = self.inherited(view, need, &principal.facts, request, identity) {
                 let verdict = "The request is denied explicitly, because a Deny on a stream covers its consumers and groups.";
                 return (false, request.resource.to_owned(), vec![verdict.to_owned(), why + "."]);
             }
-            let is_allowed = policy::decide(request, identity, resource) == Decision::Allow;
-            (is_allowed, request.resource.to_owned(), policy::explain(request, identity, resource))
+            let is_allowed = principal.facts.decide(request, identity, resource) == Decision::Allow;
+            (is_allowed, request.resource.to_owned(), principal.facts.explain(request, identity, resource))
         }))
     }
 
@@ -265,6 +269,8 @@ impl Guard {
             holder: Holder::User(user.unwrap_or_default().to_owned()),
             only_observes: false,
             runs_jobs: false,
+            session: None,
+            facts: Facts::default(),
         }
     }
 

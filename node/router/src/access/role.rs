@@ -9,6 +9,7 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::is_job_group;
 use tristream_proto::sigv4::ROLE_HEADER;
 use tristream_security::directory::ROLE_PREFIX;
+use tristream_security::policy::Fact;
 use tristream_state::metadata::View;
 
 use super::authenticate::{Principal, unconfirmed};
@@ -26,6 +27,9 @@ impl Guard {
         (signer, remote): (Principal, Remote),
     ) -> Result<Principal, Exception> {
         let Some(name) = parts.headers.get(ROLE_HEADER) else { return Ok(signer) };
+        if signer.session.is_some() {
+            return Err(denied("Temporary credentials assume another role only through STS."));
+        }
         let assume = || {
             let view = self.view();
             let role = self.role(&view, name.to_str().unwrap_or_default())?;
@@ -50,7 +54,24 @@ impl Guard {
             Err(why) => return Some(why),
         };
         let remote = Remote { is_over_tls: true, ..Remote::default() };
-        needs.iter().find_map(|need| Some(self.decide(&view, (&role, remote), need).err()?.message))
+        let denial =
+            |role: &Principal, need| Some(self.decide(&view, (role, remote), need).err()?.message);
+        let objects = Vec::from_iter(needs.iter().filter_map(|need| match &need.resource {
+            Resource::Other(arn) if need.action == "s3:PutObject" => Some(arn.as_str()),
+            _ => None,
+        }));
+        needs.iter().find_map(|need| match &need.resource {
+            // S3 uses the key, for the objects under each prefix.
+            Resource::Other(key) if need.action.starts_with("kms:") && !objects.is_empty() => {
+                let (mut role, region) = (role.clone(), key.split(':').nth(3).unwrap_or_default());
+                role.facts.set(Fact::ViaService, Some(&format!("s3.{region}.amazonaws.com")));
+                objects.iter().find_map(|arn| {
+                    role.facts.set(Fact::EncryptedObject, Some(arn));
+                    denial(&role, need)
+                })
+            }
+            _ => denial(&role, need),
+        })
     }
 
     fn role(&self, view: &View, name: &str) -> Result<Principal, String> {
@@ -75,5 +96,48 @@ impl Guard {
                 }
                 _ => false,
             }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tristream_security::directory::Change;
+
+    use super::*;
+    use crate::access::Metadata;
+
+    #[test]
+    fn the_kms_conditions_of_the_firehose_guide_are_evaluated() {
+        let text = r#"{"Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"},
+            {"Effect": "Allow", "Action": "kms:GenerateDataKey", "Resource": "*", "Condition": {
+                "StringEquals": {"kms:ViaService": "s3.us-east-1.amazonaws.com"},
+                "StringLike": {"kms:EncryptionContext:aws:s3:arn": "arn:aws:s3:::b/logs*"}}}]}"#;
+        let (mut view, guard) = (View::default(), Guard::open());
+        let directory = &mut Arc::make_mut(&mut view.security).directory;
+        for change in [
+            Change::CreateUser {
+                name: "role/r".into(),
+                account: "1".into(),
+                now: Default::default(),
+            },
+            Change::PutPolicy { name: "p".into(), text: text.into() },
+            Change::Attach { user: "role/r".into(), policy: "p".into() },
+        ] {
+            *directory = directory.apply(&change).unwrap();
+        }
+        let views = tokio::sync::watch::channel(Arc::new(view)).1;
+        guard.attach(Metadata { views, confirm: Box::new(|| Box::pin(async { true })) });
+        for (region, prefix, is_allowed) in
+            [("us-east-1", "logs/", true), ("eu-west-1", "logs/", false), ("us-east-1", "", false)]
+        {
+            let needs = [
+                ("s3:PutObject", format!("arn:aws:s3:::b/{prefix}*")),
+                ("kms:GenerateDataKey", format!("arn:aws:kms:{region}:1:key/k")),
+            ];
+            let needs = needs.map(|(action, arn)| Need::new(action, Resource::Other(arn)));
+            assert_eq!(guard.denial_of_role(("1", "r"), &needs).is_none(), is_allowed);
+        }
     }
 }

@@ -31,6 +31,7 @@ mod status;
 mod streams;
 mod subscription_leases;
 mod tables;
+mod traffic;
 mod unreachable_peers;
 
 use std::collections::BTreeMap;
@@ -62,6 +63,7 @@ pub use streams::Fresh;
 #[doc(hidden)]
 pub use streams::judge;
 pub use subscription_leases::{Claim, Held, Holds, Lost};
+pub use traffic::shard_level;
 pub use unreachable_peers::Absent;
 
 use barrier::Barriers;
@@ -208,6 +210,7 @@ struct Inner {
     is_starting: AtomicBool,
     /// Permits: reads that may still begin.
     reads: Semaphore,
+    traffic: Mutex<traffic::History>,
 }
 
 impl Router {
@@ -229,9 +232,10 @@ impl Router {
         tasks: Tasks,
     ) -> Router {
         let roster = peers.roster().clone();
-        let (forward, barriers) = (Forward::new(peers, tasks), Barriers::default());
+        let (forward, barriers) = (Forward::new(peers, tasks.clone()), Barriers::default());
         let inner = Inner {
             me: roster.now().me,
+            traffic: Mutex::new(traffic::History::new(clock.now(), roster.now().former.len())),
             roster,
             moves: Mutex::default(),
             settled: Mutex::default(),
@@ -253,7 +257,9 @@ impl Router {
             is_starting: AtomicBool::new(true),
             reads: Semaphore::new(records::READS_MAX),
         };
-        Router { inner: Arc::new(Opaque::new(inner)) }
+        let router = Router { inner: Arc::new(Opaque::new(inner)) };
+        router.start_traffic(&tasks);
+        router
     }
 
     /// Whether clients are still refused, for the reason that [`AWAITS_VERSION`] gives.

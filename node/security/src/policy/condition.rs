@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use chrono::DateTime;
 use ipnet::IpNet;
 
-use super::Request;
 use super::json::Json;
 use super::pattern::{ArnPattern, Pattern};
+use super::{Fact, Facts, Request};
 
 /// One operator applied to one key.
 #[derive(Clone, Debug)]
@@ -34,6 +34,7 @@ enum Key {
     ResourceTag(Pattern),
     RequestTag(Pattern),
     TagKeys,
+    Fact(Fact),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -113,8 +114,12 @@ impl Condition {
         matches!(self.key, Key::ResourceTag(_))
     }
 
+    pub(super) fn is_unknown(&self, request: &Request<'_>, facts: &Facts) -> bool {
+        matches!(self.key, Key::Fact(fact) if facts.get(fact, request).is_err())
+    }
+
     /// Whether the request satisfies the condition of a statement that denies or allows.
-    pub(super) fn holds(&self, request: &Request<'_>, denies: bool) -> bool {
+    pub(super) fn holds(&self, request: &Request<'_>, facts: &Facts, denies: bool) -> bool {
         let tagged = |tags: &BTreeMap<String, String>, name: &Pattern| {
             let tags = tags.iter().filter(|(key, _)| name.matches_ignoring_case(key));
             self.test(tags.map(|(_, value)| Value::Text(value)), denies)
@@ -125,6 +130,10 @@ impl Condition {
             Key::CurrentTime => Some(Value::Date(request.now.seconds().cast_signed())),
             Key::PrincipalArn => Some(Value::Text(request.principal_arn)),
             Key::PrincipalAccount => Some(Value::Text(request.principal_account)),
+            Key::Fact(fact) => match facts.get(*fact, request) {
+                Ok(text) => text.map(Value::Text),
+                Err(_) => return denies,
+            },
             Key::ResourceTag(name) => return tagged(request.resource_tags, name),
             Key::RequestTag(name) => return tagged(request.request_tags, name),
             Key::TagKeys => {
@@ -172,7 +181,9 @@ impl Key {
             ("aws:resourcetag", Some(tag)) => Key::ResourceTag(tag),
             ("aws:requesttag", Some(tag)) => Key::RequestTag(tag),
             ("aws:tagkeys", None) => Key::TagKeys,
-            _ => return None,
+            (name, tag) => {
+                Key::Fact(Fact::parse(name).filter(|it| tag.is_none() || *it == Fact::Other)?)
+            }
         })
     }
 
@@ -181,7 +192,12 @@ impl Key {
             Key::SourceIp => operator.ends_with("IpAddress"),
             Key::SecureTransport => operator == "Bool",
             Key::CurrentTime => operator.starts_with("Date"),
-            Key::PrincipalArn if operator.starts_with("Arn") => true,
+            Key::Fact(Fact::Other) => true,
+            Key::PrincipalArn | Key::Fact(Fact::Function | Fact::EncryptedObject)
+                if operator.starts_with("Arn") =>
+            {
+                true
+            }
             _ => operator.starts_with("String"),
         }
     }

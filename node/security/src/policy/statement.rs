@@ -7,7 +7,7 @@ use tristream_proto::domain::is_account;
 use super::condition::{self, Condition};
 use super::json::Json;
 use super::pattern::{ArnPattern, Pattern};
-use super::{Kind, Request};
+use super::{Facts, Kind, Request};
 
 /// The current version of the language, which introduced `${...}`.
 pub(super) const VERSION: &str = "2012-10-17";
@@ -153,7 +153,12 @@ impl Statement {
             .is_some_and(|all| all.is_negated && !all.covers(|it| it.matches(arn)))
     }
 
-    pub(super) fn compare(&self, request: &Request<'_>) -> Match<'_> {
+    /// Its first condition that cannot be evaluated.
+    pub(super) fn unknown(&self, request: &Request<'_>, facts: &Facts) -> Option<&Condition> {
+        self.conditions.iter().find(|it| it.is_unknown(request, facts))
+    }
+
+    pub(super) fn compare(&self, request: &Request<'_>, facts: &Facts) -> Match<'_> {
         if !self.actions.covers(|it| it.matches_ignoring_case(request.action)) {
             return Match::OtherAction;
         }
@@ -172,7 +177,7 @@ impl Statement {
         }
         self.conditions
             .iter()
-            .find(|it| !it.holds(request, self.denies))
+            .find(|it| !it.holds(request, facts, self.denies))
             .map_or(applies, Match::Unmet)
     }
 }

@@ -284,3 +284,50 @@ fn a_deleted_user_loses_its_grants_and_exemptions_but_no_deny() {
         [None, None, None]
     );
 }
+
+#[test]
+fn a_condition_that_cannot_be_evaluated_never_widens_access() {
+    let operators =
+        "StringEquals StringNotEquals StringLikeIfExists ForAllValues:StringEquals Null";
+    for (key, action) in [
+        ("aws:SourceVpce", "kinesis:PutRecord"),
+        ("aws:PrincipalTag/team", "kinesis:PutRecord"),
+        ("aws:RequestedRegion", "kinesis:ListStreams"),
+        ("dynamodb:LeadingKeys", "dynamodb:GetItem"),
+        ("kms:ViaService", "kms:Decrypt"),
+        ("kms:EncryptionContext:aws:s3:arn", "kms:Decrypt"),
+        ("lambda:FunctionArn", "lambda:GetEventSourceMapping"),
+        ("cloudwatch:namespace", "cloudwatch:PutMetricData"),
+        ("sts:ExternalId", "sts:AssumeRole"),
+    ] {
+        let request = Request { action, resource: "*", ..request(ANN) };
+        for (operator, value) in operators.split(' ').flat_map(|it| [(it, "true"), (it, "false")]) {
+            let condition = json!({operator: {key: value}});
+            let allow = [json!({"Condition": condition})];
+            let deny = [json!({}), json!({"Effect": "Deny", "Condition": condition})];
+            assert_eq!(decision(&request, &allow, &[]), ImplicitDeny(Identity), "{condition}");
+            assert_eq!(decision(&request, &deny, &[]), ExplicitDeny(Identity), "{condition}");
+            for statements in [&allow[..], &deny] {
+                let why = explain(&request, &[("p", &policy(Identity, statements))], None).concat();
+                assert!(why.contains("cannot be evaluated"), "{why}");
+            }
+        }
+    }
+}
+
+#[test]
+fn keys_follow_from_the_action_and_the_resource() {
+    let mut facts = Facts::default();
+    facts.set(Fact::Region, Some("eu-west-1"));
+    for (action, operator, key, value, is_allowed) in [
+        ("kinesis:GetRecords", "StringEquals", "aws:RequestedRegion", "us-east-1", true),
+        ("kinesis:GetRecords", "StringEquals", "aws:RequestedRegion", "eu-west-1", false),
+        ("kinesis:GetRecords", "Null", "kms:ViaService", "true", true),
+        ("iam:PassRole", "StringEquals", "iam:PassedToService", "firehose.amazonaws.com", true),
+        ("iam:PassRole", "StringEquals", "iam:PassedToService", "ec2.amazonaws.com", false),
+    ] {
+        let policy = policy(Identity, &[json!({"Condition": {operator: {key: value}}})]);
+        let decision = facts.decide(&Request { action, ..request(ANN) }, &[("p", &policy)], None);
+        assert_eq!(decision == Allow, is_allowed, "{key} {value}");
+    }
+}

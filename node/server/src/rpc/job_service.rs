@@ -116,7 +116,10 @@ impl JobService {
 
 /// Why the roles of a job may not use its destinations and functions. The cluster checks its streams when they are used.
 fn denial(call: &Call, job: &Job, catalog: &Catalog) -> Option<String> {
-    let plan = job.plan().ok()?;
+    let plan = match job.plan() {
+        Ok(plan) => plan,
+        Err(why) => return Some(format!("A node cannot check the job's role: {why}")),
+    };
     let Some((reader, writer)) = plan.roles(catalog) else {
         let Plan::Mapping(mapping) = plan else { return None };
         return Some(format!("The function {} needs a `role` in worker.toml.", mapping.function));

@@ -257,6 +257,13 @@ impl Peer for PeerService {
         Ok(Response::new(self.running()?.inspect_here(&request.into_inner())))
     }
 
+    async fn get_traffic(
+        &self,
+        request: Request<wire::GetTrafficRequest>,
+    ) -> Result<Response<wire::GetTrafficResponse>, Status> {
+        Ok(Response::new(self.running()?.traffic_here(request.get_ref())))
+    }
+
     async fn seek_shard(
         &self,
         request: Request<wire::SeekShardRequest>,

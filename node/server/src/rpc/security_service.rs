@@ -145,26 +145,29 @@ impl Security for SecurityService {
             }
         };
         let is_legal = (1..=TOKEN_SECONDS_MAX).contains(&life.as_secs());
-        let response =
-            match grant.call().filter(|_| is_legal).and_then(|it| it.issue_token(purpose, life)) {
-                Some((token, expires)) => {
-                    let tls_port = self.tls_port.map_or(0, u32::from);
-                    wire::IssueTokenResponse {
-                        refusal: None,
-                        token,
-                        expires_ms: expires.0,
-                        kinesis,
-                        tls_port,
-                    }
+        let response = match grant
+            .call()
+            .filter(|_| is_legal)
+            .and_then(|it| it.issue_token(purpose, life))
+        {
+            Some((token, expires)) => {
+                let tls_port = self.tls_port.map_or(0, u32::from);
+                wire::IssueTokenResponse {
+                    refusal: None,
+                    token,
+                    expires_ms: expires.0,
+                    kinesis,
+                    tls_port,
                 }
-                None => {
-                    let refusal = status::refusal(
-                        Kind::Invalid,
-                        "a token must be valid for one second to ten years",
-                    );
-                    wire::IssueTokenResponse { refusal: Some(refusal), ..Default::default() }
-                }
-            };
+            }
+            None => {
+                let refusal = status::refusal(
+                    Kind::Invalid,
+                    "a token must be valid for one second to ten years, and needs a permanent key",
+                );
+                wire::IssueTokenResponse { refusal: Some(refusal), ..Default::default() }
+            }
+        };
         let parameters = json!({"purpose": format!("{purpose:?}"), "seconds": life.as_secs()});
         grant.finish(parameters, response.refusal.as_ref());
         Ok(Response::new(response))

@@ -33,7 +33,7 @@ use tristream_base::clock::Clock;
 use tristream_base::metrics::Metrics;
 use tristream_base::quotas::Figures;
 use tristream_log::EntryId;
-use tristream_proto::domain::{NodeId, Record, SequenceNumber, Timestamp};
+use tristream_proto::domain::{GroupId, NodeId, Record, SequenceNumber, Timestamp};
 use tristream_raft::{Group, Leadership, Proposal, ProposeError};
 
 use self::control::{Step, Steps};
@@ -57,6 +57,8 @@ pub(super) trait Target: Send + Sync + 'static {
         command: Bytes,
         term: u64,
     ) -> BoxFuture<'static, Result<Proposal<machine::Reply>, ProposeError>>;
+    /// Its ID.
+    fn group(&self) -> GroupId;
     /// The stamp of the newest record. Later stamps must not be below it.
     fn last_arrival(&self) -> Timestamp;
     /// Why the shard takes no records, when it takes none.
@@ -80,6 +82,10 @@ pub(super) trait Target: Send + Sync + 'static {
 }
 
 impl Target for Group<ShardMachine> {
+    fn group(&self) -> GroupId {
+        self.id()
+    }
+
     fn propose(
         &self,
         command: Bytes,

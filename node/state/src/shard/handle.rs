@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tristream_base::memory::Responses;
+use tristream_base::metrics::traffic::{Metric, Samples, Source};
 use tristream_base::metrics::{Metrics, Refusal};
 use tristream_base::tasks::Tasks;
 use tristream_boxed::boxed;
@@ -158,6 +159,14 @@ impl Handle {
             }
             Err(AppendError::OverQuota) => tally.refused(count),
             _ => {}
+        }
+        let throttled = match result {
+            Err(AppendError::OverQuota | AppendError::Throttled { .. }) => count,
+            _ => sizes.len() - count,
+        };
+        if throttled > 0 {
+            let samples = [(Metric::WriteThrottled, Samples::one(throttled as u64))];
+            metrics.traffic().count(Source::Shard(self.inner.shard.group), &samples);
         }
         match &result {
             Ok(_) => metrics.observe_ack(count, begun.elapsed()),

@@ -12,6 +12,7 @@ use tristream_base::planted;
 use tristream_tables::{Call, Response};
 
 use super::batch;
+use super::tokens::{self, Tokens};
 
 /// How long a call is remembered under any load.
 pub const REMEMBERED_MIN: Duration = Duration::from_secs(10);
@@ -47,6 +48,7 @@ pub(super) struct Calls {
     /// The time of each call, oldest first.
     times_ms: VecDeque<(u64, CallId)>,
     bytes: usize,
+    tokens: Tokens,
 }
 
 fn cost(response: &Response) -> usize {
@@ -58,13 +60,22 @@ impl Calls {
         self.responses.get(&id).filter(|_| !planted!(ForgottenCall))
     }
 
+    pub(super) fn token(&self, id: CallId, now_ms: u64) -> Option<&Response> {
+        self.tokens.get(id, now_ms).filter(|_| !planted!(ForgottenCall))
+    }
+
     /// Remembers the calls of a batch, and forgets those that are old at its time.
     pub(super) fn add(&mut self, calls: &[batch::Call], now_ms: u64) -> Result<(), &'static str> {
+        self.tokens.forget(now_ms);
         for call in calls {
             let id = CallId(call.id[..].try_into().map_err(|_| "a call has an invalid id")?);
             let status = call.status.try_into().map_err(|_| "a call has an invalid status")?;
             // A slice would keep the whole buffer of its entry alive.
             let response = Response { status, body: Bytes::copy_from_slice(&call.body) };
+            if status == tokens::STATUS {
+                self.tokens.add(id, now_ms.saturating_sub(call.age_ms), response);
+                continue;
+            }
             self.bytes += cost(&response);
             match self.responses.insert(id, response) {
                 Some(former) => self.bytes -= cost(&former),
@@ -103,14 +114,18 @@ impl Calls {
 
     /// All calls, for a checkpoint.
     pub(super) fn all(&self, now_ms: u64) -> impl Iterator<Item = batch::Call> {
-        self.times_ms.iter().filter_map(move |(time_ms, id)| {
-            let age_ms = now_ms.saturating_sub(*time_ms);
-            Some(batch::Call { age_ms, ..batch::Call::new(*id, self.responses.get(id)?) })
+        let calls = self
+            .times_ms
+            .iter()
+            .filter_map(|(time_ms, id)| Some((*time_ms, *id, self.responses.get(id)?)));
+        self.tokens.all().chain(calls).map(move |(time_ms, id, response)| batch::Call {
+            age_ms: now_ms.saturating_sub(time_ms),
+            ..batch::Call::new(id, response)
         })
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.tokens.bytes
     }
 }
 

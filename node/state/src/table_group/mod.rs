@@ -15,6 +15,7 @@ mod calls;
 mod machine;
 pub mod offline;
 mod space;
+mod tokens;
 mod writer;
 
 use std::io;

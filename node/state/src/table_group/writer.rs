@@ -20,7 +20,7 @@ use tristream_tables::{Draft, Request, Response};
 use super::batch::{self, Batch, Row};
 use super::machine::Machine;
 use super::space::{LEASE_BYTES_MAX, admit, changed_bytes};
-use super::{CallId, Replica, evaluate};
+use super::{CallId, Replica, evaluate, tokens};
 
 /// A batch takes no further call once it has this many bytes or calls.
 const BATCH_BYTES: usize = 1 << 20;
@@ -164,7 +164,18 @@ fn plan(
         } else if let Some(response) = responses.get(&id) {
             replies.push((reply, Response::clone(response)));
         } else {
-            let (mut response, changes) = evaluate(&request, &draft, now)?;
+            let repeated = request.idempotency().and_then(|token| {
+                let id = CallId(token.id);
+                Some(tokens::repeat(
+                    token,
+                    machine.calls.token(id, time_ms).or(responses.get(&id))?,
+                ))
+            });
+            let new_token = request.idempotency().filter(|_| repeated.is_none());
+            let (mut response, changes) = match repeated {
+                Some(response) => (response, Default::default()),
+                None => evaluate(&request, &draft, now)?,
+            };
             if is_full && !(has_reserve && response.body.len() <= LEASE_BYTES_MAX) {
                 let why = "the tables cannot remember the responses to more writes".to_owned();
                 let _ = reply.send(Err(ProposeError::Unavailable(why)));
@@ -183,6 +194,9 @@ fn plan(
                 Err(refusal) => response = refusal.into(),
             }
             batch_bytes += response.body.len();
+            if let Some(token) = new_token.filter(|_| response.status == 200) {
+                responses.insert(CallId(token.id), tokens::entry(token, &response));
+            }
             responses.insert(id, response.clone());
             replies.push((reply, response));
         }

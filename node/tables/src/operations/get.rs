@@ -35,7 +35,7 @@ impl Reader {
     }
 
     fn row(&self, rows: &Draft<'_>, key: &Item) -> Result<Vec<u8>> {
-        self.table.load(rows)?.row_of_key(None, key)
+        self.table.load_for_items(rows)?.row_of_key(None, key)
     }
 
     /// The projected item, and the size of the whole item.

@@ -81,7 +81,7 @@ impl Page {
     }
 
     fn read(&self, rows: &Draft<'_>) -> Result<Json> {
-        let table = self.table.load(rows)?;
+        let table = self.table.load_for_items(rows)?;
         let index = self.index.as_deref().map(|name| self.index(&table, name)).transpose()?;
         let range = self.range(&table, index)?;
         let (mut items, mut scanned, mut bytes, mut last) = (Vec::new(), 0, 0, None);

@@ -117,7 +117,7 @@ impl Write {
 
     /// The table, and the key of the item's row.
     fn locate(&self, rows: &Draft<'_>) -> Result<(Table, Vec<u8>)> {
-        let table = self.table.load(rows)?;
+        let table = self.table.load_for_items(rows)?;
         let row = match self.kind {
             Kind::Put => table.row_of_item(None, &self.item)?,
             _ => table.row_of_key(None, &self.item)?,
@@ -341,5 +341,5 @@ pub(crate) fn transaction(call: &Call) -> Result<Request> {
         let json = Json::exception(&canceled.with_message_in("Message", message));
         Err(Error::Refused(json.with("CancellationReasons", reasons).into_response(400)))
     });
-    Ok(request.with_token(token))
+    Ok(request.with_token(call, token))
 }

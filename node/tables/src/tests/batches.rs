@@ -103,8 +103,14 @@ fn bad_transactions_are_refused() {
     for (items, expected) in [
         (json!([delete, delete]), "multiple operations on one item"),
         (json!([{}]), "can only contain one of"),
-        (json!([action("Update", "k", json!({}))]), "Value null at 'updateExpression'"),
-        (json!([action("ConditionCheck", "k", json!({}))]), "Value null at 'conditionExpression'"),
+        (
+            json!([action("Update", "k", json!({}))]),
+            "Value null at 'transactItems.1.member.update.updateExpression'",
+        ),
+        (
+            json!([action("ConditionCheck", "k", json!({}))]),
+            "Value null at 'transactItems.1.member.conditionCheck.conditionExpression'",
+        ),
         (json!(vec![&delete; 101]), "length less than or equal to 100"),
     ] {
         store.invalid("TransactWriteItems", json!({"TransactItems": items}), expected);

@@ -86,7 +86,10 @@ fn bad_definitions_are_refused() {
         (json!({"TableName": "arn:aws:s3:::tab"}), "Invalid TableArn"),
         (json!({"KeySchema": null}), "Value null at 'keySchema'"),
         (json!({"KeySchema": []}), "at 'keySchema'"),
-        (json!({"KeySchema": [{"AttributeName": "p"}]}), "Value null at 'keyType'"),
+        (
+            json!({"KeySchema": [{"AttributeName": "p"}]}),
+            "Value null at 'keySchema.1.member.keyType'",
+        ),
         (json!({"KeySchema": [{"AttributeName": "p", "KeyType": "RANGE"}]}), "not a HASH key"),
         (json!({"KeySchema": key_schema(&["p:S", "p:S"])}), "have the same name"),
         (json!({"KeySchema": key_schema(&["q:S"])}), "not defined in AttributeDefinitions"),

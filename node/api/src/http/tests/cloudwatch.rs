@@ -117,7 +117,7 @@ async fn bad_bodies_are_refused_and_small_ones_stay_small() {
     let (mut parts, body) = other.into_parts();
     parts
         .headers
-        .insert("x-amz-target", "GraniteServiceVersion20100801.ListMetrics".parse().unwrap());
+        .insert("x-amz-target", "GraniteServiceVersion20100801.DescribeAlarms".parse().unwrap());
     let got = server.send(Request::from_parts(parts, body)).await;
     assert_eq!((got.status, &got.json()["__type"]), (400, &json!("UnknownOperationException")));
 }

@@ -122,18 +122,22 @@ async fn a_form_without_a_fitting_scope_finds_its_service_by_its_fields() {
 
 #[tokio::test]
 async fn an_unknown_operation_is_reported_by_the_service_that_was_called() {
-    let of_sts = "<Code>InvalidAction</Code><Message>Tristream supports only the STS operation \
-                  GetCallerIdentity, not AssumeRole.</Message>";
-    let of_cloudwatch = "Tristream supports only the CloudWatch operation PutMetricData, not";
+    let of_sts = "<Code>InvalidAction</Code><Message>Tristream does not support the STS operation \
+                  GetSessionToken.</Message>";
+    let of_cloudwatch = "Tristream does not support the CloudWatch operation";
     let of_nobody = "<ErrorResponse><Error><Type>Sender</Type><Code>InvalidAction</Code><Message>Tristream \
                      does not support the service that has the operation GetUser.</Message>";
     let rows = [
-        (form(&scope("sts"), "Action=AssumeRole"), "text/xml", of_sts),
-        (form("", "Action=AssumeRole&Version=2011-06-15"), "text/xml", of_sts),
+        (form(&scope("sts"), "Action=GetSessionToken"), "text/xml", of_sts),
+        (form("", "Action=GetSessionToken&Version=2011-06-15"), "text/xml", of_sts),
         (form(&scope("sts"), "a=b"), "text/xml", "names no STS operation"),
         (form(&scope("monitoring"), "Action=GetCallerIdentity"), "text/xml", of_cloudwatch),
-        (targeted("GraniteServiceVersion20100801.ListMetrics", "/", ""), JSON_1_0, of_cloudwatch),
-        (form(&scope("iam"), "Action=GetUser&Version=2010-05-08"), "text/xml", of_nobody),
+        (
+            targeted("GraniteServiceVersion20100801.DescribeAlarms", "/", ""),
+            JSON_1_0,
+            of_cloudwatch,
+        ),
+        (form("", "Action=GetUser&Version=2010-05-08"), "text/xml", of_nobody),
         (targeted("Things_1.Delete", "/", ""), JSON_1_0, "not support the Things operation Delete"),
         (targeted("Things_2.Update", "/", "things"), JSON_1_0, "names no Things operation"),
     ];

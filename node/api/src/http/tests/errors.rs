@@ -12,8 +12,13 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use tristream_base::clock::{Clock, SystemClock};
 use tristream_base::quotas::{Calls, Figures};
+use tristream_base::trust::{Held, Posture, Stage};
+use tristream_proto::sigv4;
 use tristream_router::router::Error;
+use tristream_security::Secret;
+use tristream_security::authority::NodeTls;
 
 use super::*;
 
@@ -172,8 +177,20 @@ impl TestServer {
 }
 
 impl World {
-    /// Asks for all that a table has, and compares the answers.
+    /// Checks a table on a secured cluster, with the root key, and on an open one.
     async fn answers(&self, table: &str) {
+        let secrets = Secret::new([1; 32]).into();
+        let held = Some(Arc::new(Held { tls: NodeTls::new(&secrets, "az-a").unwrap(), secrets }));
+        for posture in
+            [Posture { stage: Stage::Enforced, held, is_provisional: false }, Posture::default()]
+        {
+            self.server.trust.set(posture);
+            self.compare(table).await;
+        }
+    }
+
+    /// Asks for all that a table has, and compares the answers.
+    async fn compare(&self, table: &str) {
         let before = self.server.fake.view();
         let mut wrong = vec![];
         for (asked, answer) in rows(table) {
@@ -193,7 +210,8 @@ impl World {
                 wrong.extend(difference.map(|difference| format!("{asked}\n{difference}")));
             }
         }
-        assert!(wrong.is_empty(), "{} answers:\n{}", wrong.len(), wrong.join("\n\n"));
+        let stage = self.server.trust.stage();
+        assert!(wrong.is_empty(), "{stage:?}: {} answers:\n{}", wrong.len(), wrong.join("\n\n"));
         assert_eq!((self.server.fake.view(), self.server.fake.stored()), (before, 0));
     }
 
@@ -209,7 +227,13 @@ impl World {
         for _ in 0..1_000 {
             let mut request = post(operation, body.clone());
             request.headers_mut().insert("content-type", content_type.parse().unwrap());
-            let got = self.server.send(request).await;
+            let (mut head, sent) = request.into_parts();
+            if let Some(secrets) = self.server.trust.now().secrets() {
+                let (payload, key) = (sigv4::payload_hash(&body), secrets.newest().root_key());
+                sigv4::sign(&mut head, &payload, &key, ("us-east-1", "kinesis"), SystemClock.now())
+                    .unwrap();
+            }
+            let got = self.server.send(Request::from_parts(head, sent)).await;
             if is_rate(&got.body) || !is_rate(expected.in_json.as_ref()) {
                 return got;
             }

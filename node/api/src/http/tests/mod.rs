@@ -15,6 +15,7 @@ mod dynamodb;
 mod endpoint;
 mod errors;
 mod fuzz;
+mod members;
 mod reading;
 mod regions;
 mod resharding;
@@ -52,6 +53,7 @@ const JSON: &str = "application/x-amz-json-1.1";
 
 /// A server that listens on a port of its own, and its streams.
 struct TestServer {
+    trust: tristream_base::trust::Trust,
     fake: Arc<Fake>,
     tasks: Tasks,
     metrics: Arc<Metrics>,
@@ -181,8 +183,10 @@ impl TestServer {
         let (api_seen, ready_seen) = (api.subscribe(), ready.subscribe());
         let server =
             Server::new(api_seen, ready_seen, metrics.clone(), Arc::new(OsEntropy), limits);
-        change(server).open([(door, None)], &tasks);
-        TestServer { fake, tasks, metrics, address, api, ready }
+        let server = change(server);
+        let trust = server.guard.parts.trust.clone();
+        server.open([(door, None)], &tasks);
+        TestServer { trust, fake, tasks, metrics, address, api, ready }
     }
 
     /// A stream that takes records.

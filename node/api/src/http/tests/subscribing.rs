@@ -269,3 +269,16 @@ async fn a_stopping_node_ends_subscriptions_after_a_whole_message() {
     server.tasks.shutdown().await;
     assert_eq!(subscription.next().await, None);
 }
+
+#[tokio::test]
+async fn a_dry_run_does_not_subscribe() {
+    let (server, consumer) = with_consumer().await;
+    let from = json!({"Type": "LATEST"});
+    let mut live = server.subscribe(&consumer, from.clone()).await;
+    live.event().await;
+    let input = json!({"ConsumerARN": consumer, "ShardId": SHARD, "StartingPosition": from, "DryRun": true});
+    let got = server.call("SubscribeToShard", input).await;
+    assert_eq!(got.json()["__type"], "DryRunOperationException");
+    server.put("AAAA").await;
+    assert_eq!(live.records(1).await.0, ["AAAA"]);
+}

@@ -1,7 +1,11 @@
 //! CloudWatch's PutMetricData, which the KPL and the KCL call beside Kinesis, so that one endpoint is enough for them.
-//! `/metrics` shows what they report.
+//! `/metrics` shows what they report. The other operations read the metrics of streams (docs/guides/cloudwatch.md).
 
+mod get_metric_data;
+mod get_metric_statistics;
+mod list_metrics;
 mod put_metric_data;
+mod series;
 
 use tristream_aws::{Model, Protocol};
 use tristream_router::access::Class;
@@ -24,9 +28,24 @@ pub static SERVICE: Service = Service {
 
 const PROTOCOLS: &[Protocol] = &[Protocol::Query, Protocol::Json10, Protocol::RpcV2Cbor];
 
-const PUT: Permission = Permission::OnAccount("cloudwatch:PutMetricData", Class::Data);
+const fn on(action: &'static str) -> Permission {
+    Permission::OnAccount(action, Class::Data)
+}
 
-const OPERATIONS: &[Operation] = &[Operation::new("PutMetricData", PUT, |context, _, input| {
-    Box::pin(put_metric_data::run(context.metrics, input))
-})
-.without_cluster()];
+const OPERATIONS: &[Operation] = &[
+    Operation::new("PutMetricData", on("cloudwatch:PutMetricData"), |context, _, input| {
+        Box::pin(put_metric_data::run(context.metrics, input))
+    })
+    .without_cluster(),
+    Operation::new("GetMetricData", on("cloudwatch:GetMetricData"), |context, caller, input| {
+        Box::pin(get_metric_data::run(context, caller, input))
+    }),
+    Operation::new(
+        "GetMetricStatistics",
+        on("cloudwatch:GetMetricStatistics"),
+        |context, caller, input| Box::pin(get_metric_statistics::run(context, caller, input)),
+    ),
+    Operation::new("ListMetrics", on("cloudwatch:ListMetrics"), |context, caller, input| {
+        Box::pin(list_metrics::run(context, caller, input))
+    }),
+];

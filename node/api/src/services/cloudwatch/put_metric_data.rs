@@ -82,7 +82,7 @@ pub(super) async fn run(metrics: &Metrics, input: Members) -> Outcome {
 }
 
 /// A list member without nulls. An absent list is the same as an empty one, which some SDKs send instead.
-fn list<T>(
+pub(super) fn list<T>(
     input: &mut Members,
     name: &str,
     convert: fn(Value) -> Result<Option<T>, ConversionError>,
@@ -230,7 +230,11 @@ impl Statistics {
     }
 }
 
-fn text(name: &str, text: Option<String>, length_max: usize) -> Result<String, Exception> {
+pub(super) fn text(
+    name: &str,
+    text: Option<String>,
+    length_max: usize,
+) -> Result<String, Exception> {
     let text = text.filter(|text| !text.is_empty()).ok_or_else(|| missing(name))?;
     if text.chars().count() > length_max {
         return Err(invalid(name, &format!("must not have more than {length_max} characters")));
@@ -238,13 +242,13 @@ fn text(name: &str, text: Option<String>, length_max: usize) -> Result<String, E
     Ok(text)
 }
 
-fn missing(name: &str) -> Exception {
+pub(super) fn missing(name: &str) -> Exception {
     Exception::new("MissingRequiredParameterException")
         .with_query_code("MissingParameter")
         .with_message(format!("The parameter {name} is required."))
 }
 
-fn invalid(name: &str, rule: &str) -> Exception {
+pub(super) fn invalid(name: &str, rule: &str) -> Exception {
     Exception::invalid_parameter().with_message(format!("The parameter {name} {rule}."))
 }
 

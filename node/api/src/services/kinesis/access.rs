@@ -177,9 +177,9 @@ impl Named {
             Some(Ok(stream)) => {
                 mentions.push(Mention { stream, part: Part::Whole, is_in_token: true })
             }
-            // This token names no stream whose permission could be checked.
-            Some(Err(error)) if call.is_enforced() && mentions.is_empty() => {
-                return Err((&error).into());
+            // The request names no stream. The operation cannot open the token either, and reports its errors in AWS's order.
+            Some(Err(_)) if call.is_enforced() && mentions.is_empty() => {
+                return call.permit(&[]).await.map(|()| (own, Vec::new()));
             }
             _ => {}
         }

@@ -5,6 +5,7 @@
 //! the last record in the answer, or, of an answer without records, of the shard's newest record.
 //! The reader is at least that far back.
 
+use tokio::time::Instant;
 use tristream_proto::domain::limits::{GET_RECORDS_BYTES_MAX, GET_RECORDS_COUNT_MAX};
 use tristream_proto::domain::{IteratorError, Shard, ShardIterator, StoredRecord, Timestamp};
 use tristream_router::router;
@@ -47,8 +48,10 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         return Err(Error::DryRun);
     }
     let count_max = limit.map_or(GET_RECORDS_COUNT_MAX, |limit| limit as usize);
+    let begun = Instant::now();
     let read = api.streams.read_counted(shard, iterator.position, count_max, GET_RECORDS_BYTES_MAX);
-    let (page, stale) = read.await.map_err(|error| match error {
+    let read = read.await.inspect_err(|error| api.count_failed_read(shard, error));
+    let (page, stale) = read.map_err(|error| match error {
         router::Error::Throttled(_) => Error::ReadThrottled {
             shard: shard.id,
             stream: name.clone(),
@@ -62,7 +65,9 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         other => other.into(),
     })?;
     let behind = millis_behind(&page, api.clock.now());
-    let children = match page.at_end {
+    api.count_read(shard, begun, &page, behind);
+    // Some consumers drop or repeat the records of a response that ends the shard.
+    let children = match page.at_end && page.records.is_empty() {
         true => children(&stream, shard),
         false => vec![],
     };

@@ -56,6 +56,7 @@ mod shapes;
 mod streams;
 mod subscription;
 mod tags;
+mod traffic;
 mod validate;
 
 mod add_tags_to_stream;

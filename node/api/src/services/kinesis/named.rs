@@ -79,6 +79,17 @@ impl Name {
             || view.stream(&self.0).is_some_and(|stream| !stream.settings.regional)
     }
 
+    /// A warning for the operator, if the account has this stream only in another region.
+    pub(super) fn wrong_region(&self, view: &View, cluster: &Api) -> Option<String> {
+        let home = (cluster.account.as_str(), cluster.region.as_str());
+        let (account, asked) = self.0.scope().unwrap_or(home);
+        let namesakes = view.streams.keys().filter(|it| it.plain() == self.as_str());
+        let (_, region) =
+            namesakes.map(|it| it.scope().unwrap_or(home)).find(|it| it.0 == account)?;
+        self.find(view).is_none().then(|| format!("a client of account {account} looked for the stream {self} in region {asked}, but it is in \
+                 {region}: check the client's region"))
+    }
+
     /// See [`Faults::hits_call`].
     pub(super) fn meets(&self, faults: &Faults, kind: LocalKind, draw: Option<f64>) -> bool {
         faults.hits_call(kind, &self.0, draw)
@@ -156,6 +167,16 @@ impl Api {
             true => Some(name),
             false => name.0.within(&self.account, &self.region).map(Name),
         }
+    }
+
+    /// The streams of an account and region by their plain names, for other services.
+    pub(crate) fn streams_of(
+        self: &Arc<Api>,
+        (account, region): (&str, &str),
+        view: &View,
+    ) -> BTreeMap<String, Arc<metadata::Stream>> {
+        let own = self.within(account, region).own_streams(view).into_iter();
+        own.map(|it| (it.name.to_string(), it.stored)).collect()
     }
 
     /// The streams of the caller's account and region.

@@ -1,5 +1,6 @@
 //! PutRecord: stores one record.
 
+use tokio::time::Instant;
 use tristream_proto::domain::{Record, ShardId, Timestamp};
 use tristream_router::router;
 
@@ -46,11 +47,13 @@ pub(super) async fn store(
     record: Record,
     call: Call,
 ) -> Result<Reply, Error> {
+    let (begun, bytes) = (Instant::now(), record.bytes());
     let mut records = vec![record];
     call.mark(api, "PutRecord", stream.incarnation, &mut records).await;
     put::distribute(stream, &mut records);
     let shard = stream.map.owner(records[0].hash_key()).id;
     let mut outcomes = api.streams.put(stream, records, api.put_deadline).await;
+    api.count_put(stream, begun, matches!(outcomes[..], [Ok(_)]).then_some(bytes));
     let number = outcomes
         .pop()
         .unwrap_or_else(|| Err(router::Error::Unknown("a put without an outcome".to_owned())))

@@ -4,6 +4,7 @@
 //! answer has an entry for each record, in that order too.
 
 use http::HeaderMap;
+use tokio::time::Instant;
 use tristream_aws::request::invocation_id;
 use tristream_proto::domain::limits::{PUT_RECORDS_BYTES_MAX, PUT_RECORDS_COUNT_MAX};
 use tristream_proto::domain::{Record, SequenceNumber};
@@ -97,8 +98,9 @@ fn check_records(checks: &mut Checks, records: &[Option<RecordInput>]) {
 /// Puts the records; within a shard their order is kept.
 async fn put_all(api: &Api, stream: &Stream, records: Vec<Record>) -> Vec<Outcome> {
     // Copies share the memory of keys and data.
-    let sent = records.clone();
+    let (sent, begun) = (records.clone(), Instant::now());
     let outcomes = api.streams.put(stream, records, api.put_deadline).await;
+    api.count_batch(stream, begun, &sent, &outcomes);
     let told = |(record, outcome): (&Record, Result<SequenceNumber, router::Error>)| {
         let owner = || stream.map.owner(record.hash_key()).id;
         outcome.map_err(|error| put::refusal(api, stream, owner(), error))

@@ -13,7 +13,7 @@ use tristream_aws::{Exception, Members, Protocol, event_stream};
 
 use super::access::Named;
 use super::injected::{Injected, LostResponse};
-use super::{Call, MODEL, Operation, Put, Reply, put_body, put_records};
+use super::{Call, Error, MODEL, Operation, Put, Reply, put_body, put_records};
 use crate::services::{Done, NO_OPERATION, Request};
 
 const DENIED: &str = "<AccessDeniedException>\n  <Message>Unable to determine service/operation \
@@ -83,6 +83,14 @@ pub async fn serve(request: Request<'_>) -> Done {
             Done::new(response, name, "ok")
         }
         Err(error) => {
+            if let Error::StreamNotFound { .. } | Error::ShardNotFound { .. } = error
+                && let Some((stream, cluster)) =
+                    named.stream(operation, &api).zip(request.context.api.as_ref())
+                && let Some(text) = stream.wrong_region(&api.streams.watch_view().borrow(), cluster)
+                && request.context.metrics.warnings().note(&text)
+            {
+                tracing::warn!("{text}");
+            }
             let exception = Exception::from(&error);
             if exception.status.is_server_error() {
                 tracing::info!(request_id = %request.id, operation = name, %error, "request failed");

@@ -106,6 +106,11 @@ pub trait Streams: Send + Sync + 'static {
     fn are_encrypted(&self, _stream: &Stream, _numbers: &[SequenceNumber]) -> bool {
         false
     }
+    /// The router, which keeps the metrics for CloudWatch.
+    fn router(&self) -> Option<&Router> {
+        None
+    }
+
     /// See [`Router::is_starting`].
     fn is_starting(&self) -> bool {
         false
@@ -151,6 +156,10 @@ pub trait Streams: Send + Sync + 'static {
 }
 
 impl Streams for Router {
+    fn router(&self) -> Option<&Router> {
+        Some(self)
+    }
+
     fn call_tables<'a>(
         &'a self,
         call: Call,

@@ -19,6 +19,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let arn = input.text("ConsumerARN")?;
     let shard = input.text("ShardId")?;
     let position = input.structure("StartingPosition")?;
+    let dry_run = input.boolean("DryRun")?.unwrap_or(false);
     let is_given = position.is_some();
     let mut position = position.unwrap_or_default();
     let kind = position.text("Type")?;
@@ -46,6 +47,9 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let kind = kind.unwrap_or_default();
     let start = Start { operation: "SubscribeToShard", kind, number, time };
     let from = start.resolve(api, &stream, &shard).await?;
+    if dry_run {
+        return Err(Error::DryRun);
+    }
     let position = api.streams.seek(&shard, from).await?;
     let subscriber = Subscriber { stream, shard, consumer, arn };
     Ok(Reply { events: Some(events(api, subscriber, position)), ..Reply::default() })

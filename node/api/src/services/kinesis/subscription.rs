@@ -14,6 +14,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
+use tristream_base::metrics::traffic::{Metric, Source};
 use tristream_proto::domain::{RecordPosition, SequenceNumber, Shard, Timestamp};
 use tristream_router::router::{self, Held, Portion};
 use tristream_state::metadata::{Consumer, StreamStatus, View};
@@ -21,6 +22,7 @@ use tristream_state::shard::Page;
 
 use self::pace::Pace;
 use super::get_records::{millis_behind, millis_since, shown};
+use super::traffic::page_bytes;
 use super::{Api, Error, Members, Stream, Value, shapes};
 
 /// How long a subscription lasts. Clients then subscribe again.
@@ -84,6 +86,8 @@ enum Progress {
     /// Other subscriptions of the consumer may be in the way.
     Begins,
     Runs,
+    /// The last records of a closed shard are sent, and an event with these children follows.
+    Ends(Vec<Shard>),
     Over,
 }
 
@@ -108,6 +112,7 @@ pub(super) fn events(api: &Api, subscriber: Subscriber, position: RecordPosition
         let event = subscription.next().await?;
         if matches!(event, Event::Failed(_)) {
             subscription.progress = Progress::Over;
+            subscription.count([(Metric::EventSuccess, 0)]);
         }
         subscription.beat = Instant::now() + HEARTBEAT;
         Some((event, subscription))
@@ -120,10 +125,19 @@ impl Subscription {
         match self.progress {
             Progress::Over => return None,
             Progress::Runs => {}
+            Progress::Ends(ref mut children) => {
+                let children = std::mem::take(children);
+                return Some(Event::Records(self.last_event(&children)));
+            }
             Progress::Begins => {
                 self.progress = Progress::Runs;
                 let decision = timeout(DECISION_TIME, self.holds.next()).await;
-                if let Ok(Some(Held::Taken)) = decision {
+                let is_taken = matches!(decision, Ok(Some(Held::Taken)));
+                self.count([
+                    (Metric::SubscribeSuccess, (!is_taken).into()),
+                    (Metric::SubscribeRateExceeded, is_taken.into()),
+                ]);
+                if is_taken {
                     return Some(Event::Failed(self.taken()));
                 }
             }
@@ -158,7 +172,7 @@ impl Subscription {
                 () = sleep_until(self.beat) => {
                     self.reached = self.oldest_unsent().await;
                     let behind = self.reached.map_or(0, |at| millis_since(at, self.api.clock.now()));
-                    return Some(Event::Records(self.event(self.shown(Page::default()), behind)));
+                    return Some(Event::Records(self.event(Page::default(), behind)));
                 }
             }
         }
@@ -185,32 +199,45 @@ impl Subscription {
         let behind = millis_behind(&page, now);
         self.reached = (behind > 0).then(|| now.before(Duration::from_millis(behind)));
         self.position = page.next;
-        self.pace.count(
-            page.records
-                .iter()
-                .map(|record| record.data.len() + record.partition_key.as_str().len())
-                .sum(),
-        );
-        let records = self.shown(page);
-        if children.is_empty() {
-            return self.event(records, behind);
+        self.pace.count(page_bytes(&page));
+        if !children.is_empty() {
+            if page.records.is_empty() {
+                return self.last_event(&children);
+            }
+            self.progress = Progress::Ends(children);
         }
+        self.event(page, behind)
+    }
+
+    fn count<const N: usize>(&self, samples: [(Metric, u64); N]) {
+        let Subscriber { stream, consumer, .. } = &self.subscriber;
+        self.api.count(Source::Consumer(stream.incarnation, consumer.id), samples);
+    }
+
+    /// It has no records, because some consumers would drop or repeat them.
+    fn last_event(&mut self, children: &[Shard]) -> Members {
         self.progress = Progress::Over;
         Members::new()
-            .with("Records", records)
-            .with("MillisBehindLatest", behind)
-            .with("ChildShards", shapes::children(&children))
+            .with("Records", self.shown(Page::default()))
+            .with("MillisBehindLatest", 0_u64)
+            .with("ChildShards", shapes::children(children))
     }
 
     fn shown(&self, page: Page) -> Value {
         shown(&self.api, &self.subscriber.stream, page.records, page.encrypted)
     }
 
-    fn event(&self, records: Value, behind: u64) -> Members {
+    fn event(&self, page: Page, behind: u64) -> Members {
+        self.count([
+            (Metric::EventSuccess, 1),
+            (Metric::EventRecords, page.records.len() as u64),
+            (Metric::EventBytes, page_bytes(&page) as u64),
+            (Metric::EventLag, behind),
+        ]);
         let shard = &self.subscriber.shard;
         let next = SequenceNumber::of_place(shard.id, shard.creation_second, self.position);
         Members::new()
-            .with("Records", records)
+            .with("Records", self.shown(page))
             .with("ContinuationSequenceNumber", next.to_string())
             .with("MillisBehindLatest", behind)
     }

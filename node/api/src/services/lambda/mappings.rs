@@ -111,8 +111,8 @@ fn describe(call: &JobCall<'_>, job: &Job) -> Value {
         "FunctionResponseTypes": [],
     });
     description::update(&mut description, without(given, &["FunctionName", "Enabled"]));
-    let result = match (&report.blocking, report.last_error) {
-        (Some(_), Some(mut error)) => {
+    let result = match report.last_error {
+        Some(mut error) if report.blocking.is_some() || call.jobs.has_given_up(job) => {
             if let Some(call) = call.caller.call {
                 call.redact(job.stream.as_str(), &error.code, &mut error.message);
             }

@@ -1,7 +1,8 @@
-//! The Security Token Service (STS), as far as tools need it to find out their account.
+//! The Security Token Service (STS): who the caller is, and temporary credentials for roles.
 //!
 //! This is the smallest service, and the example for a new one.
 
+mod assume_role;
 mod get_caller_identity;
 
 use tristream_aws::{Model, Protocol};
@@ -16,7 +17,14 @@ pub static SERVICE: Service = Service {
     handler: Handler::Table(OPERATIONS),
 };
 
-const OPERATIONS: &[Operation] =
-    &[Operation::new("GetCallerIdentity", Permission::AnyKey(Class::Read), |_, caller, _| {
+const ASSUME: Permission =
+    Permission::OnResource("sts:AssumeRole", Class::Change, assume_role::resource);
+
+const OPERATIONS: &[Operation] = &[
+    Operation::new("GetCallerIdentity", Permission::AnyKey(Class::Read), |_, caller, _| {
         Box::pin(get_caller_identity::run(caller))
-    })];
+    }),
+    Operation::new("AssumeRole", ASSUME, |context, caller, input| {
+        Box::pin(assume_role::run(context, caller, input))
+    }),
+];

@@ -154,6 +154,11 @@ impl Jobs {
         self.workers.lock().status(job, Instant::now())
     }
 
+    /// Whether a job gave up on some of the records that it processed last.
+    pub fn has_given_up(&self, job: &Job) -> bool {
+        self.workers.lock().given_up.contains(&job.arn)
+    }
+
     fn key(&self, job: &Job) -> Option<Key> {
         let (view, (account, region)) = (self.router().view(), &self.groups.inner.home);
         let stream = view.streams.get(&job.stream)?;

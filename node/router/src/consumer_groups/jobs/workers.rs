@@ -2,7 +2,7 @@
 //!
 //! Pure: time is an argument. Invariant: nothing here is stored, so idle workers cause no writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -23,6 +23,8 @@ pub(super) struct Workers {
     by_name: BTreeMap<String, Worker>,
     /// By ARN: the counts and the last error of all workers, also of those that are gone.
     totals: BTreeMap<String, JobReport>,
+    /// The jobs that gave up on records in their last report of progress.
+    pub(super) given_up: BTreeSet<String>,
 }
 
 struct Worker {
@@ -59,6 +61,11 @@ impl Workers {
             add(&mut total.set_aside, new.set_aside, old.set_aside);
             add(&mut total.filtered, new.filtered, old.filtered);
             add(&mut total.discarded, new.discarded, old.discarded);
+            if new.set_aside > old.set_aside || new.discarded > old.discarded {
+                self.given_up.insert(arn.clone());
+            } else if new.delivered > old.delivered {
+                self.given_up.remove(arn);
+            }
             let time = |report: &JobReport| report.last_error.as_ref().map(|error| error.time_ms);
             if time(new) > time(total) {
                 total.last_error.clone_from(&new.last_error);
@@ -71,6 +78,7 @@ impl Workers {
     /// Forgets the totals of deleted jobs. `jobs` are sorted.
     pub(super) fn keep_only(&mut self, jobs: &[Job]) {
         self.totals.retain(|arn, _| jobs.binary_search_by_key(&arn, |job| &job.arn).is_ok());
+        self.given_up.retain(|arn| self.totals.contains_key(arn));
     }
 
     pub(super) fn check(&self, names: &[Name], now: Instant) -> Result<(), Invalid> {

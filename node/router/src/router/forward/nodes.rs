@@ -43,6 +43,16 @@ impl Forward {
         repeatable(self.zone(node), client.inspect(bounded(request, left)), left).await
     }
 
+    pub(in crate::router) async fn traffic(
+        &self,
+        node: NodeId,
+        request: wire::GetTrafficRequest,
+        left: Duration,
+    ) -> Result<wire::GetTrafficResponse, AttemptError> {
+        let mut client = self.peer(node)?;
+        repeatable(self.zone(node), client.get_traffic(bounded(request, left)), left).await
+    }
+
     pub(in crate::router) async fn step_move(
         &self,
         node: NodeId,

@@ -92,7 +92,7 @@ fn malformed_conditions_are_refused() {
         "NumericEquals": {"aws:CurrentTime": "1"} => operator "NumericEquals" is not supported
         "NullIfExists": {"aws:TagKeys": true} => operator "NullIfExists" is not supported
         "ForAll:StringLike": {"aws:TagKeys": "a"} => operator "ForAll:StringLike" is not supported
-        "Null": {"aws:SourceVpc": true} => key "aws:SourceVpc" is not supported
+        "Null": {"aws:SourceVcp": true} => key "aws:SourceVcp" is not supported
         "Null": {"aws:ResourceTag/": true} => is not supported
         "Null": {"aws:ResourceTag/*": true} => is not supported
         "StringEquals": {"aws:SourceIp": "10.0.0.1"} => does not fit

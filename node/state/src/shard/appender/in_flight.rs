@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet, hash_map};
 
 use bytes::Bytes;
+use tristream_base::metrics::traffic::Samples;
 use tristream_proto::domain::{Batch, Origin, Record, SequenceNumber, Timestamp};
 
 use super::control::{Step, StepReply};
@@ -40,6 +41,8 @@ pub(super) struct Entry {
     /// The cost of all its puts, as the queue counts it.
     pub(super) cost_bytes: usize,
     pub(super) put_count: usize,
+    /// The new records of each put, and their bytes.
+    pub(super) incoming: (Samples, Samples),
     /// How many records were answered without being stored again.
     pub(super) repeated: usize,
     /// Set if its puts may be answered before it is committed.
@@ -157,6 +160,7 @@ impl EntryBuilder<'_> {
             count: 0,
             cost_bytes: 0,
             put_count: 0,
+            incoming: Default::default(),
             repeated: 0,
             early: None,
             unanswered: vec![],
@@ -183,6 +187,7 @@ impl EntryBuilder<'_> {
         put_in_entry.positions.reserve_exact(put.records.len());
         self.batch.records.reserve(put.records.len());
         self.in_flight.records.reserve(put.records.len());
+        let start = self.batch.records.len();
         for (at, record) in put.records.into_iter().enumerate() {
             let position = self.batch.records.len() as u32;
             let is_known = known.as_ref().is_some_and(|known| known[at].is_some());
@@ -197,6 +202,9 @@ impl EntryBuilder<'_> {
                 Err(_) => put_in_entry.repeated += 1,
             }
         }
+        let new = &self.batch.records[start..];
+        self.entry.incoming.0.merge(Samples::one(new.len() as u64));
+        self.entry.incoming.1.merge(Samples::one(new.iter().map(|it| it.bytes() as u64).sum()));
         put_in_entry.known = known;
         self.entry.put_count += 1;
         self.entry.unanswered.push(put_in_entry);

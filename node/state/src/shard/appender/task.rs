@@ -12,6 +12,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tristream_base::clock::Clock;
+use tristream_base::metrics::traffic::{Metric, Samples, Source};
 use tristream_base::quotas::{Figures, Writes};
 use tristream_log::EntryId;
 use tristream_proto::domain::{NodeId, Timestamp};
@@ -356,6 +357,16 @@ impl Task {
     /// Answers all puts of an entry, in order, and frees their room in the queue.
     fn settle(&self, mut entry: Entry, stored: &Result<Appended, AppendError>) {
         self.inbox.with(|queue| queue.settle(entry.put_count, entry.cost_bytes));
+        // An entry whose outcome is unknown is usually committed, and its retries are then duplicates.
+        if let Ok(_) | Err(AppendError::Unknown(_)) = stored {
+            let (records, bytes) = entry.incoming;
+            let samples = [
+                (Metric::IncomingRecords, records),
+                (Metric::IncomingBytes, bytes),
+                (Metric::WriteThrottled, Samples::new(records.count, 0, 0, 0)),
+            ];
+            self.inbox.depth.metrics.traffic().count(Source::Shard(self.target.group()), &samples);
+        }
         let first = stored.as_ref().map(|appended| appended.first).map_err(Clone::clone);
         entry.answer(&first);
         self.inbox.depth.metrics.observe_deduplicated(entry.repeated);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use tristream_proto::domain::limits::PUT_RECORDS_BYTES_MAX;
-use tristream_proto::domain::{Batch, Shard};
+use tristream_proto::domain::{Batch, GroupId, Shard};
 use tristream_raft::Machine;
 
 use super::task::ENTRIES_IN_FLIGHT_MAX;
@@ -47,6 +47,10 @@ struct FakeGroup {
 }
 
 impl Target for FakeGroup {
+    fn group(&self) -> GroupId {
+        GroupId(1)
+    }
+
     fn propose(
         &self,
         command: Bytes,

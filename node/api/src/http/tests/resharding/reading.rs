@@ -47,12 +47,10 @@ async fn the_end_of_a_closed_shard_names_its_children() {
         })
     };
     let children = json!([child(1, "0", below), child(2, MIDDLE, MAX)]);
-    let end = server.page(middle["NextShardIterator"].as_str().unwrap(), 1).await;
-    assert_eq!(
-        end,
-        json!({"Records": end["Records"], "MillisBehindLatest": 0, "ChildShards": children})
-    );
-    assert_eq!(data(&end), ["AAAB"]);
+    let last = server.page(middle["NextShardIterator"].as_str().unwrap(), 1).await;
+    assert_eq!((data(&last), last.get("ChildShards")), (vec!["AAAB"], None));
+    let end = server.page(last["NextShardIterator"].as_str().unwrap(), 1).await;
+    assert_eq!(end, json!({"Records": [], "MillisBehindLatest": 0, "ChildShards": children}));
     // An iterator from before the split leads there too, and so does every kind of new one.
     let tip = server.page(tip["NextShardIterator"].as_str().unwrap(), 10).await;
     assert_eq!(tip, json!({"Records": [], "MillisBehindLatest": 0, "ChildShards": children}));
@@ -66,10 +64,12 @@ async fn the_end_of_a_closed_shard_names_its_children() {
         ("AFTER_SEQUENCE_NUMBER", Some(&ending.to_string()), &[]),
     ] {
         let token = server.iterator_of(0, kind, number.map(String::as_str)).await;
-        let page = server.page(&token, 10).await;
+        let mut page = server.page(&token, 10).await;
         assert_eq!(data(&page), expected, "{kind}");
-        assert!(page.get("NextShardIterator").is_none(), "{kind}");
-        assert_eq!(page["ChildShards"], children, "{kind}");
+        if !expected.is_empty() {
+            page = server.page(page["NextShardIterator"].as_str().unwrap(), 10).await;
+        }
+        assert_eq!(page, end, "{kind}");
     }
     let fresh = server.iterator_of(2, "TRIM_HORIZON", None).await;
     server.put_at(MAX, "AAAC").await;
