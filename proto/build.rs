@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "v1/group_admin.proto",
         "v1/operator.proto",
         "v1/backup.proto",
+        "v1/archive.proto",
         "v1/groups.proto",
         "v1/security.proto",
         "v1/jobs.proto",
@@ -20,7 +21,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, ["."])?;
     let mut builder = tonic_prost_build::configure().bytes(".").codec_path("crate::codec::Codec");
     // These are shown as JSON with the names of their fields.
-    let shown = ["RecordReceipt", "Ack", "ZoneCopy", "MoveStatus", "GroupLag", "ShardLag"];
+    let shown =
+        ["RecordReceipt", "Ack", "ZoneCopy", "MoveStatus", "GroupLag", "ShardLag", "ArchiveStatus"];
     let nested = ["MoveRoute", "JobStatus", "JobReport", "JobError", "BlockingRecord"];
     for message in shown.into_iter().chain(nested).chain(["RecoverResponse", "RecoveredShard"]) {
         let path = format!(".tristream.v1.{message}");

@@ -10,6 +10,7 @@
 
 mod directory;
 mod manifest;
+mod point;
 mod take;
 
 use std::collections::BTreeMap;
@@ -47,11 +48,12 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub struct Args {
-    /// Directory of the backup: a new or empty one, or an earlier backup of the same cluster.
+    /// Directory of the backup: a new or empty one, or an earlier backup of the same cluster. Omit it for
+    /// a cluster with an archive, which then writes a restore point.
     #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    dir: Option<PathBuf>,
     /// Check every file of the backup against its checksum, without contacting the cluster.
-    #[arg(long)]
+    #[arg(long, requires = "dir")]
     verify: bool,
     /// Print the summary as JSON.
     #[arg(long)]
@@ -61,11 +63,14 @@ pub struct Args {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let Some(dir) = &args.dir else {
+        return point::run(&args.endpoints, args.json).await.map(|()| ExitCode::SUCCESS);
+    };
     let ((manifest, complete), added_bytes) = if args.verify {
-        (verify(&args.dir)?, None)
+        (verify(dir)?, None)
     } else {
         let (endpoints, access) = (&args.endpoints, args.endpoints.access()?);
-        let (writer, previous) = Writer::open(&args.dir)?;
+        let (writer, previous) = Writer::open(dir)?;
         let taken = take::run(&endpoints.endpoints, access, &writer, previous.as_ref()).await;
         let manifest = taken.map_err(|error| match error.downcast_ref() {
             Some(take::Denied(why)) => {
@@ -77,7 +82,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let added_bytes = manifest.bytes_beyond(previous.as_ref());
         ((manifest, writer.complete), Some(added_bytes))
     };
-    let (dir, begun, bytes) = (args.dir.display(), when::show(manifest.begun), manifest.bytes());
+    let (dir, begun, bytes) = (dir.display(), when::show(manifest.begun), manifest.bytes());
     let Manifest { cluster, shards, secret_id, .. } = &manifest;
     if args.json {
         let summary = json!({
@@ -104,11 +109,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             "{dir} holds {part}cluster {cluster} as of {begun}: {shards} shards, {bytes}, {outcome}"
         ))?;
     }
-    if let Some(id) = secret_id {
-        screen::say(format!(
-            "A restore needs the cluster secret {id}, which is not in the backup. Keep a copy in another place."
-        ));
-    }
+    remind_of_secret(secret_id.as_ref());
     for (name, why) in manifest.named_gaps() {
         screen::say(format!("INCOMPLETE {name}: {why}"));
     }
@@ -121,6 +122,14 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
          every group, or use this backup with `tristream restore --partial`"
     );
     Ok(ExitCode::SUCCESS)
+}
+
+fn remind_of_secret(secret_id: Option<&String>) {
+    if let Some(id) = secret_id {
+        screen::say(format!(
+            "A restore needs the cluster secret {id}, which is not in the backup. Keep a copy in another place."
+        ));
+    }
 }
 
 /// Names every damaged file on standard error. Returns the newest backup and, if that is partial, the complete one.

@@ -128,6 +128,18 @@ mod table {
             "A member of a consumer group moves a shard's position after another one has taken the shard.",
         EffectBeforeBounds "effect-before-bounds"
             "A member of a consumer group works on a batch whose bounds are not stored.",
+        ArchivedBeforePut "archived-before-put"
+            "A shard lists an object before the archive has it.",
+        AdoptOwnEnd "adopt-own-end"
+            "A leader that finds its next object in the archive assumes that it has the same records as its own.",
+        PurgePastArchive "purge-past-archive"
+            "Replicas purge old records that are not archived.",
+        SkipMissingObject "skip-missing-object"
+            "A reader skips an object that the archive lacks.",
+        DeleteByNewestManifest "delete-by-newest-manifest"
+            "Objects are deleted although an older restore point needs them.",
+        ForkUnchecked "fork-unchecked"
+            "A cluster goes on writing and deleting although a copy of it writes to the same prefix.",
     }
 
     thread_local! {

@@ -12,6 +12,7 @@
 //!
 //! No record passes through this crate.
 
+pub mod archive;
 pub mod durability;
 pub mod founding;
 pub mod moves;

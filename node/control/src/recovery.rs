@@ -9,6 +9,7 @@
 //! Invariants: a plan is made from logs that cannot change until it is written to them. Every step may be repeated after a
 //! crash. A newer order replaces an unfinished one, so the loss of a further node does not block the recovery.
 
+mod archived;
 mod coordinator;
 mod nodes;
 mod plan;
@@ -24,6 +25,7 @@ use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::sleep;
+use tristream_archive::Archive;
 use tristream_base::disk::Open;
 use tristream_base::identity::Folder;
 use tristream_base::members::{Roster, Successor};
@@ -107,6 +109,7 @@ pub struct Recovery {
     portrait: SelfPortrait,
     roster: Roster,
     log: Log,
+    archive: Option<Archive>,
     world: World,
     tasks: Tasks,
     pending: Mutex<Option<Pending>>,
@@ -129,6 +132,7 @@ impl Recovery {
         portrait: SelfPortrait,
         roster: Roster,
         log: Log,
+        archive: Option<Archive>,
         world: World,
         tasks: Tasks,
     ) -> anyhow::Result<Arc<Recovery>> {
@@ -153,6 +157,7 @@ impl Recovery {
             portrait,
             roster,
             log,
+            archive,
             world,
             tasks,
             pending,

@@ -5,6 +5,7 @@
 
 use std::io;
 
+use bytes::Bytes;
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use tristream_proto::wire;
 
@@ -16,6 +17,18 @@ impl<M: Machine> Group<M> {
         let purgeable = self.inspect(M::purgeable);
         let found = checkpoint_recovery::serve(&self.inner.log, purgeable, index).await?;
         Ok(found.last.is_some().then_some(found))
+    }
+
+    /// The last purged entry, and the machine's checkpoint as of it.
+    pub async fn state_at_purge_point(&self) -> io::Result<(u64, Bytes)> {
+        let found = checkpoint_recovery::serve(&self.inner.log, None, 0).await?;
+        let last = found.last.ok_or_else(|| convert::bad("the purge point has no checkpoint"))?;
+        Ok((last.index, convert::decode_checkpoint(found.state)?.1))
+    }
+
+    /// About how many bytes the entries from `index` on have.
+    pub fn bytes_from(&self, index: u64) -> u64 {
+        self.inner.log.bytes_from(index)
     }
 
     /// Applied entries from `from` on: one if `is_single`, or else about as many as fit a replication message.

@@ -45,6 +45,15 @@ impl TryFrom<wire::GroupCheckpoint> for Piece {
     }
 }
 
+impl TryFrom<&wire::ShardCut> for Piece {
+    type Error = io::Error;
+
+    fn try_from(cut: &wire::ShardCut) -> io::Result<Piece> {
+        let state = convert::encode_checkpoint(&RaftMembership::default(), &cut.state);
+        wire::GroupCheckpoint { last: cut.last, state, state_bytes: 0 }.try_into()
+    }
+}
+
 impl TryFrom<wire::GroupEntries> for Piece {
     type Error = io::Error;
 

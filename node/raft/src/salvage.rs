@@ -109,17 +109,29 @@ pub struct Refounding {
     voters: Vec<NodeId>,
     /// Each with its stamp.
     commands: Vec<(u64, Vec<u8>)>,
+    /// The checkpoint that replaces the log of the source.
+    state: Option<Vec<u8>>,
 }
 
 impl Refounding {
     /// The log of `source` up to the index `kept` continues with `voters`, in a `term` above that of every survivor.
     pub fn new(term: u64, source: NodeId, kept: Option<u64>, voters: Vec<NodeId>) -> Refounding {
-        Refounding { term, source, kept, voters, commands: Vec::new() }
+        Refounding { term, source, kept, voters, commands: Vec::new(), state: None }
     }
 
     /// Adds a command for the machine `M`.
     pub fn push<M: Machine>(&mut self, command: &Bytes) {
         self.commands.push((M::stamp_ms(command), command.to_vec()));
+    }
+
+    /// Replaces the log of the source by `machine`, which has applied the entry `kept`. No command may be added afterward.
+    pub fn begin_with<M: Machine>(&mut self, mut machine: M) -> io::Result<()> {
+        for (at, (_, command)) in self.commands.iter().enumerate() {
+            machine.apply(self.id(at + 1), &command.clone().into()).map_err(convert::bad)?;
+        }
+        machine.advance(self.last());
+        self.state = Some(machine.checkpoint().map_err(convert::bad)?.into());
+        Ok(())
     }
 
     /// The new voters.
@@ -155,14 +167,18 @@ impl Refounding {
             return Ok(());
         }
         self.save_vote(log, Some(self.last())).await?;
-        if state.committed.map(|id| id.index) > self.kept {
+        let is_replaced = state.purged >= Some(self.last());
+        if state.committed.map(|id| id.index) > self.kept && !is_replaced {
             log.save_committed(self.kept.and_then(|kept| log.id(kept)).or(state.purged));
         }
-        if state.last.map(|id| id.index) > self.kept {
+        if state.last.map(|id| id.index) > self.kept && !is_replaced {
             log.truncate_after(self.kept).await?;
         }
         if me != self.source {
             return Ok(());
+        }
+        if let Some(state) = self.state.clone() {
+            return self.replace(log, &state.into(), &[]).await;
         }
         let mut entries = vec![super::rebuild::blank(self.id(0))];
         for (stamp_ms, payload) in self.commands.iter().cloned() {

@@ -303,9 +303,16 @@ impl Config {
         let text = std::fs::read_to_string(path)
             .with_context(|| format!("cannot read settings from {}", path.display()))?;
         let config: Config =
-            toml::from_str(&text).with_context(|| format!("bad settings in {}", path.display()))?;
+            Config::parse(&text).with_context(|| format!("bad settings in {}", path.display()))?;
         config.validate()?;
         Ok(config)
+    }
+
+    /// Parses the text of a settings file, except for its table `archive`.
+    pub fn parse(text: &str) -> Result<Config, toml::de::Error> {
+        let mut table: toml::Table = toml::from_str(text)?;
+        // Only an error from the text names its line.
+        if table.remove("archive").is_some() { table.try_into() } else { toml::from_str(text) }
     }
 
     /// Checks what the types cannot.

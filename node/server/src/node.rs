@@ -24,6 +24,7 @@ use std::time::Duration;
 use anyhow::Context;
 use tokio::sync::watch;
 use tristream_api::http;
+use tristream_archive::Archive;
 use tristream_base::faults::{Faults, FaultyNet, Processes};
 use tristream_base::identity::Folder;
 use tristream_base::memory::Budgets;
@@ -47,6 +48,7 @@ pub struct Options {
     core_only: bool,
     proxy_port: Option<(String, http::Proxies)>,
     keyed_proxy: Option<http::Proxies>,
+    archive: Option<tristream_archive::Settings>,
 }
 
 impl Options {
@@ -63,6 +65,11 @@ impl Options {
     /// Lets a proxy on this machine that has `key` relay connections to the Kinesis port.
     pub fn with_proxy_key(self, key: &str) -> Options {
         Options { keyed_proxy: Some(http::Proxies::keyed(key)), ..self }
+    }
+
+    /// Keeps old records and restore points in an archive.
+    pub fn with_archive(self, archive: Option<tristream_archive::Settings>) -> Options {
+        Options { archive, ..self }
     }
 
     /// For a simulated [`World`]: omits the audit log, which writes real files, and also the console, jobs and lag.
@@ -102,7 +109,7 @@ impl Node {
         mut world: World,
         options: Options,
     ) -> anyhow::Result<Node> {
-        let Options { reported, proxy_port, keyed_proxy, core_only } = options;
+        let Options { reported, proxy_port, keyed_proxy, core_only, archive } = options;
         config.validate()?;
         let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
         let own = config.own().clone();
@@ -199,7 +206,9 @@ impl Node {
         }
 
         let floors = Arc::new(OnceLock::new());
+        let archive = archive.map(|it| Archive::new(it, config.memory_limit_bytes, tasks.clone()));
         let boot = boot::Boot {
+            archive,
             config,
             world,
             folder,

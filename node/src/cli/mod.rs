@@ -4,6 +4,7 @@
 //! else to standard error; a failure is one sentence that says what to do next, and a non-zero exit.
 //! The commands that only talk to a cluster are in the crate `tristream-cli`.
 
+mod archive;
 mod certificates;
 mod completions;
 #[cfg(test)]

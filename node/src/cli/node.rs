@@ -22,6 +22,7 @@ use tristream_server::config::{Config, NodeAddress};
 use tristream_server::node::Node;
 use tristream_server::node::Options;
 
+use super::archive::ArchiveFlags;
 use super::certificates::{Files, NameFlag};
 use super::halts::{self, FaultFlags, Halts};
 use super::security::{self, SecurityFlags};
@@ -123,6 +124,8 @@ pub(super) struct Args {
     #[command(flatten)]
     tuning: Tuning,
     #[command(flatten)]
+    archive: ArchiveFlags,
+    #[command(flatten)]
     faults: FaultFlags,
 }
 
@@ -152,6 +155,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let (report, reported) = watch::channel(Err("put=no read=no: the node is starting".to_owned()));
     let reported = (!streams.is_empty()).then_some(reported);
     let options = args.proxy.apply(Options::reporting(reported), args.config.as_deref())?;
+    let options = options.with_archive(args.archive.of_node(args.config.as_deref())?);
     let started = tokio::select! {
         started = Node::start_with(config, World::real(), options) => started,
         () = signals.next() => return Ok(ExitCode::SUCCESS),

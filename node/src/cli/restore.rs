@@ -4,11 +4,17 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
+use serde_json::json;
+use tristream_archive::Archive;
 use tristream_base::clock::{Clock, SystemClock};
-use tristream_cli::{screen, secrets};
+use tristream_base::tasks::Tasks;
+use tristream_cli::{screen, secrets, when};
+use tristream_proto::domain::Timestamp;
 use tristream_security::Secrets;
 
+use super::archive::ArchiveFlags;
 use super::security::UP_SECRETS;
+use crate::restore::archived::{Point, is_archive};
 use crate::restore::{self, Outcome, RestoredShard};
 
 /// The zones of `tristream up`. The first one gets the restored directory.
@@ -27,6 +33,7 @@ since then are valid again.
 
 Examples:
   tristream restore /mnt/backup && tristream up
+  tristream restore s3://bucket/prefix --adopt && tristream up
   tristream restore /mnt/backup --az az-a --data-dir /var/lib/tristream
   tristream restore /mnt/surviving-disk --az az-b --data-dir /var/lib/tristream";
 
@@ -34,7 +41,7 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub(super) struct Args {
-    /// A directory that `tristream backup` wrote, or the data directory of one stopped node.
+    /// A directory that `tristream backup` wrote, an archive, or the data directory of one stopped node.
     #[arg(value_name = "SOURCE")]
     source: PathBuf,
     /// Availability zone of the node that gets the data. Without it, the command restores a cluster
@@ -51,12 +58,68 @@ pub(super) struct Args {
     /// Restore the newest backup in SOURCE even if it is partial, instead of the last complete one.
     #[arg(long)]
     partial: bool,
+    /// Take the old cluster's archive over: that cluster stops writing to it, and the new one deletes
+    /// what expires. Without it, the old cluster can still delete records that the new one needs.
+    #[arg(long)]
+    adopt: bool,
+    /// The cluster to restore, if the archive holds several.
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+    /// Use the archive's last restore point before this time, such as 2h or 2026-01-31T12:00.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    before: Option<Timestamp>,
+    /// Only read every object of the archive's restore point, and check it.
+    #[arg(long, conflicts_with = "adopt")]
+    verify: bool,
+    /// URL of the archive's S3 server. By default AWS_ENDPOINT_URL_S3, or else AWS.
+    #[arg(long, env = "TRISTREAM_ARCHIVE_ENDPOINT", value_name = "URL")]
+    archive_endpoint: Option<String>,
+    /// Region of the archive's bucket. By default us-east-1.
+    #[arg(long, env = "TRISTREAM_ARCHIVE_REGION", value_name = "REGION")]
+    archive_region: Option<String>,
     /// Print the report as JSON.
     #[arg(long)]
     json: bool,
 }
 
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    when::parse(text, when::now()).ok_or("expected a time such as 2h or 2026-01-31T12:00")
+}
+
+/// The settings and the restore point, if the source is an archive.
+async fn open_archive(args: &Args) -> anyhow::Result<Option<(ArchiveFlags, Point)>> {
+    let url = args.source.to_string_lossy().into_owned();
+    if !url.contains("://") && !is_archive(&args.source) && !args.source.join("marker").is_file() {
+        let is_plain = args.cluster.is_none() && args.before.is_none() && !args.verify;
+        ensure!(is_plain, "{url} is not an archive, which --cluster, --before and --verify need");
+        return Ok(None);
+    }
+    let flags =
+        ArchiveFlags::at(url.clone(), args.archive_endpoint.clone(), args.archive_region.clone());
+    let flags = flags.resolved(Path::new("."))?;
+    let archive = Archive::new(flags.settings()?.context("SOURCE is empty")?, None, Tasks::new());
+    let point = Point::choose(archive, args.cluster.clone(), args.before, args.adopt).await;
+    Ok(Some((flags, point.with_context(|| format!("cannot restore {url}"))?)))
+}
+
+async fn verify(point: &Point, is_json: bool) -> anyhow::Result<ExitCode> {
+    let ((objects, bytes), cluster, begun) = (point.verify().await?, &point.prefix, point.begun());
+    screen::line(match is_json {
+        true => json!({ "cluster": cluster, "begun": begun, "objects": objects, "bytes": bytes })
+            .to_string(),
+        false => format!(
+            "cluster {cluster} as of {begun}: {objects} objects, {} MiB, all intact",
+            bytes >> 20
+        ),
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let (archive, point) = open_archive(&args).await?.unzip();
+    if let Some(point) = point.as_ref().filter(|_| args.verify) {
+        return verify(point, args.json).await;
+    }
     let given = args.data_dir.unwrap_or_else(|| "tristream-data".into());
     let secrets = args.secret_file.as_deref().map(read_secrets).transpose()?;
     let up_secrets = args.az.is_none().then(|| given.join(UP_SECRETS));
@@ -80,9 +143,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
     };
     let now = SystemClock.now();
-    let restoring =
-        restore::run_newest(&args.source, args.partial, secrets.as_ref(), &dir, az, now);
+    let choice = restore::Choice { point, accepts_partial: args.partial, adopts: args.adopt };
+    let restoring = restore::run_newest(&args.source, choice, secrets.as_ref(), &dir, az, now);
     let outcome = Box::pin(restoring).await?;
+    archive.filter(|_| args.az.is_none()).map_or(Ok(()), |archive| archive.save(&dir))?;
     let Outcome { report, rewound_groups, warnings } = &outcome;
     if let (Some(_), Some(secrets), Some(dir)) = (&report.secret_id, &secrets, &up_secrets) {
         secrets::ensure_with(dir, secrets)?;

@@ -27,6 +27,7 @@ use tristream_cli::pid_file::PidFile;
 use tristream_cli::screen;
 use tristream_cli::stop_signals::StopSignals;
 
+use super::archive::ArchiveFlags;
 use super::certificates::NameFlag;
 use super::streams::StreamFlag;
 use super::tuning::Tuning;
@@ -73,6 +74,7 @@ Examples:
   tristream up --enable-faults
   tristream up --secure
   tristream up --nodes 6
+  tristream up --archive s3://bucket/prefix --archive-local 2h
   tristream up --listen 0.0.0.0 --tls-name kinesis.example
   tristream up --data-dir /tmp/test --port 7000 --peer-port 8000";
 
@@ -133,6 +135,8 @@ pub(super) struct Args {
     rejoin: Option<String>,
     #[command(flatten)]
     tuning: Tuning,
+    #[command(flatten)]
+    archive: ArchiveFlags,
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
@@ -162,7 +166,15 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(notice) = arrival::notice(&layout.places, args.rejoin.as_deref())? {
         screen::say(format!("tristream: {notice}"));
     }
+    let configs = Vec::from_iter(layout.places.iter().map(|place| place.config.as_path()));
+    let archive = args.archive.of_cluster(&configs).await?;
     layout.write()?;
+    if let Some(archive) = archive {
+        configs
+            .iter()
+            .filter_map(|config| config.parent())
+            .try_for_each(|dir| archive.save(dir))?;
+    }
     if let Some(notice) = layout.change_notice() {
         screen::say(format!("tristream: {notice}"));
     }

@@ -10,6 +10,7 @@
 //!     '----logs---> shard::rebuild: old shards, sealed, and their children ----+--> log
 //! ```
 
+pub(crate) mod archived;
 mod overlay;
 mod plan;
 mod source;
@@ -93,13 +94,24 @@ pub async fn run(
     az: &str,
     now: Timestamp,
 ) -> anyhow::Result<Report> {
-    Ok(run_newest(source, false, secrets, dir, az, now).await?.report)
+    Ok(run_newest(source, Choice::default(), secrets, dir, az, now).await?.report)
 }
 
-/// Like [`run`], but prefers a newer partial backup if `accepts_partial`.
+/// What the operator has chosen beside the source.
+#[derive(Default)]
+pub(crate) struct Choice {
+    /// The restore point, if the source is an archive.
+    pub(crate) point: Option<archived::Point>,
+    /// Whether a newer partial backup is preferred.
+    pub(crate) accepts_partial: bool,
+    /// Whether the new cluster takes the old one's archive over.
+    pub(crate) adopts: bool,
+}
+
+/// Like [`run`], with a [`Choice`].
 pub(crate) async fn run_newest(
     source: &Path,
-    accepts_partial: bool,
+    Choice { point, accepts_partial, adopts }: Choice,
     secrets: Option<&Secrets>,
     dir: &Path,
     az: &str,
@@ -109,8 +121,11 @@ pub(crate) async fn run_newest(
     let is_inside = existing.zip(source.canonicalize().ok()).is_some_and(|(a, b)| a.starts_with(b));
     ensure!(!is_inside, "{} lies within the source: choose another --data-dir", dir.display());
     let tasks = Tasks::new();
-    let opened = Source::open(source, accepts_partial, &tasks).await?;
-    let report = write_directory(&opened, secrets, dir, az, now, &tasks).await;
+    let opened = match point {
+        Some(point) => Source::Archive(Box::new(point)),
+        None => Source::open(source, accepts_partial, &tasks).await?,
+    };
+    let report = write_directory(&opened, adopts, secrets, dir, az, now, &tasks).await;
     opened.close().await;
     tasks.shutdown().await;
     report.with_context(|| format!("cannot restore {}", source.display()))
@@ -145,13 +160,28 @@ pub fn check_unused(dir: &Path) -> anyhow::Result<()> {
 
 async fn write_directory(
     source: &Source,
+    adopts: bool,
     secrets: Option<&Secrets>,
     dir: &Path,
     az: &str,
     now: Timestamp,
     tasks: &Tasks,
 ) -> anyhow::Result<Outcome> {
-    let old = source.view().await?;
+    let mut old = source.view().await?;
+    let mut warnings = source.warnings(&old);
+    ensure!(!adopts || old.archive.is_some(), "its cluster has no archive, so omit --adopt");
+    if let Some(state) = &mut Arc::make_mut(&mut old).archive {
+        *state = Arc::new(state.succeeded(adopts));
+        let owner = match adopts {
+            true => "Once the new cluster has started, the old one can no longer write to it.",
+            false => {
+                "Without --adopt, the old cluster still owns them, and whatever it deletes is lost here too."
+            }
+        };
+        warnings.push(format!(
+            "Old records stay in the archive, so every new node needs --archive. {owner}"
+        ));
+    }
     check_secret(&old, secrets)?;
     if old.shared.is_none() {
         tracing::warn!(
@@ -195,7 +225,7 @@ async fn write_directory(
     disk.sync_dir(dir).await.with_context(unwritable)?;
     let secret_id = old.security.secret_id().map(str::to_owned);
     let report = Report { may_be_lost: source.may_be_lost(), shards, tables_incomplete, secret_id };
-    Ok(Outcome { report, rewound_groups, warnings: source.warnings(&old) })
+    Ok(Outcome { report, rewound_groups, warnings })
 }
 
 /// Refuses to restore a secured cluster whose keys could not be decrypted.

@@ -1,6 +1,6 @@
-//! What a restore reads from: a backup, or the data directory of one stopped node.
+//! What a restore reads from: a backup, an archive, or the data directory of one stopped node.
 //!
-//! Invariant: neither is changed. A directory gives all of its entries, because an uncommitted one may have been
+//! Invariant: none is changed. A directory gives all of its entries, because an uncommitted one may have been
 //! acknowledged by the other nodes. Must not know what becomes of them.
 
 use std::fs;
@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use tristream_archive::points;
 use tristream_base::identity::{self, Identity};
 use tristream_base::tasks::Tasks;
 use tristream_cli::backup::{Backup, Part, lock_for_reading};
@@ -23,12 +24,14 @@ use tristream_raft::{Piece, Pieces};
 use tristream_state::metadata::{View, offline};
 use tristream_state::table_group;
 
+use super::archived::Point;
 use super::overlay::Overlay;
 use super::{IDENTITY, LOG, open_log};
 
 /// An open source.
 pub(super) enum Source {
     Backup(Box<Backup>),
+    Archive(Box<Point>),
     Directory(Box<Directory>),
 }
 
@@ -81,6 +84,9 @@ impl Source {
 
     pub(super) async fn view(&self) -> anyhow::Result<Arc<View>> {
         let unreadable = "cannot read the metadata";
+        if let Source::Archive(point) = self {
+            return offline::decode(point.content.metadata.clone()).context(unreadable);
+        }
         let Source::Backup(backup) = self else {
             let view = offline::replay(self.pieces(GroupId::META)).await.context(unreadable)?;
             return view.context(
@@ -101,6 +107,7 @@ impl Source {
                 let why = "the backup is partial, so checkpoints, deliveries and mappings may be old or missing";
                 return Ok((backup.tables()?, backup.gap(GroupId::TABLES).map(|_| why)));
             }
+            (Source::Archive(point), _) => return Ok((point.content.tables.clone(), None)),
             (Source::Directory(_), None) => return Ok((None, None)),
             (Source::Directory(directory), Some(placed)) => (directory, placed),
         };
@@ -117,6 +124,9 @@ impl Source {
             Err(error) => Err(io::Error::other(format!("{error:#}"))),
         };
         match self {
+            Source::Archive(point) => {
+                stream::iter(points::shard(&point.content, group).map(Piece::try_from)).boxed()
+            }
             Source::Backup(backup) => stream::iter(backup.parts(group).map(piece)).boxed(),
             Source::Directory(directory) => {
                 let log = directory.log.group(group);
@@ -128,6 +138,12 @@ impl Source {
     pub(super) fn ages(&self, group: GroupId) -> Vec<Aged> {
         let aged = |&(index, ms): &(u64, u64)| Aged { index, age: Duration::from_millis(ms) };
         match self {
+            Source::Archive(point) => {
+                let ages = points::shard(&point.content, group)
+                    .and_then(|cut| cut.ages.clone())
+                    .unwrap_or_default();
+                ages.indexes.into_iter().zip(ages.ages_ms).map(|pair| aged(&pair)).collect()
+            }
             Source::Backup(backup) => backup.ages(group).iter().map(aged).collect(),
             Source::Directory(directory) => directory.ages.tell(group),
         }
@@ -136,6 +152,8 @@ impl Source {
     /// Why the source may lack any part of this shard, if it knows of a reason.
     pub(super) fn doubt(&self, shard: &Shard) -> Option<&str> {
         match self {
+            Source::Archive(point) => (points::shard(&point.content, shard.group).is_none())
+                .then_some("it expired or was deleted while the restore point was written"),
             Source::Backup(backup) => (backup.is_gone(shard.group))
                 .then_some("it expired or was deleted while the backup ran").or(backup.gap(shard.group)),
             Source::Directory(directory) => {
@@ -149,13 +167,23 @@ impl Source {
     /// Whether a quorum confirmed the metadata after the tables were copied. A shard without a known gap then has every
     /// record that a checkpoint names.
     pub(super) fn is_confirmed(&self) -> bool {
-        matches!(self, Source::Backup(backup) if backup.gap(GroupId::META).is_none())
+        matches!(self, Source::Archive(_))
+            || matches!(self, Source::Backup(backup) if backup.gap(GroupId::META).is_none())
     }
 
     /// What the operator must know beside the gaps of shards and tables, in sentences.
     pub(super) fn warnings(&self, view: &View) -> Vec<String> {
         let (mut warnings, mut time) =
             (Vec::new(), "this node's last contact with its cluster".to_owned());
+        if let Source::Archive(point) = self {
+            time = point.begun();
+            warnings.extend(
+                point
+                    .skipped
+                    .iter()
+                    .map(|why| format!("A newer restore point was passed over: {why}.")),
+            );
+        }
         if let Source::Backup(backup) = self {
             time = match backup.gap(GroupId::META).or(backup.gap(GroupId::TABLES)) {
                 Some(_) => "the last change that this backup holds".to_owned(),
@@ -188,6 +216,11 @@ impl Source {
     /// What a restore from this source can lose, in a sentence.
     pub(super) fn may_be_lost(&self) -> String {
         match self {
+            Source::Archive(point) => format!(
+                "Records and changes of streams that cluster {} acknowledged after {} may be lost.",
+                point.prefix,
+                point.begun()
+            ),
             Source::Backup(backup) => format!(
                 "Records and changes of streams that cluster {} acknowledged after {} may be lost.",
                 backup.cluster(),

@@ -189,8 +189,8 @@ fn grpc_doors(named: &Named) -> Vec<Door> {
                     ("Tristream", _) => wire::DeleteStreamRequest { name: stream }.encode_to_vec(),
                     _ => Vec::new(),
                 };
-                let is_for_nodes =
-                    ["Raft", "Peer", "Survivor"].contains(&service) && method != "Probe";
+                let is_for_nodes = ["Raft", "Peer", "Survivor", "Archiver"].contains(&service)
+                    && method != "Probe";
                 doors.push(Door {
                     name: if is_for_nodes { "NodeCall".to_owned() } else { method.clone() },
                     is_of_stream: ["Tristream", "ConsumerGroups", "Cursors"].contains(&service)

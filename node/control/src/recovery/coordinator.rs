@@ -156,7 +156,8 @@ impl Recovery {
         let best = best
             .ok_or(Refused("no survivor has received the metadata: restore a backup".to_owned()))?;
         let pending = all().filter_map(|it| it.pending).max();
-        let survey = Survey {
+        let mut survey = Survey {
+            archived: BTreeMap::new(),
             view: offline::decode(best.view.clone().into())?,
             voters: best.metadata.voters.clone(),
             term: all()
@@ -170,6 +171,9 @@ impl Recovery {
             members,
             heirs,
         };
+        Box::pin(super::archived::add(self.archive.as_ref(), &mut survey))
+            .await
+            .context("cannot read the archive")?;
         Ok((survey, pending))
     }
 

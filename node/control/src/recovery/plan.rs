@@ -18,7 +18,7 @@ use tristream_router::consumer_groups::lag::clamp::Ends;
 use tristream_state::metadata::{
     Stream, StreamStatus, Tables, View, cluster_version, continuation, offline,
 };
-use tristream_state::shard::salvage::End;
+use tristream_state::shard::salvage::{Archived, End};
 
 use super::Replicas;
 use super::nodes::Nodes;
@@ -46,6 +46,8 @@ pub(super) struct Survey {
     pub(super) index: u64,
     /// It has an item for each survivor.
     pub(super) replicas: BTreeMap<NodeId, Replicas>,
+    /// The shards of which the archive has more than any survivor.
+    pub(super) archived: BTreeMap<GroupId, Archived>,
     /// Whether an earlier plan may have been written in part.
     pub(super) is_interrupted: bool,
     /// The latest time of any survivor.
@@ -77,14 +79,14 @@ impl Survey {
             .filter_map(move |(node, all)| all.get(&group).map(|it| (*node, &it.0, &it.1)))
     }
 
-    fn best(&self, group: GroupId) -> Option<(NodeId, &Remains, &End)> {
+    pub(super) fn best(&self, group: GroupId) -> Option<(NodeId, &Remains, &End)> {
         self.holders(group)
             .filter(|it| it.1.last.is_some())
             .max_by_key(|it| (it.1.last, !it.1.is_damaged))
     }
 
     /// Whether entries may have been committed that no survivor has.
-    fn has_lost_majority(&self, group: GroupId) -> bool {
+    pub(super) fn has_lost_majority(&self, group: GroupId) -> bool {
         self.best(group).is_none_or(|(_, best, _)| {
             !best.voters.is_quorum(|node| self.survives(node))
                 || self.holders(group).any(|(_, other, _)| other.floor > best.last)
@@ -99,6 +101,11 @@ pub(super) fn make(survey: &Survey) -> anyhow::Result<(Plan, wire::RecoverRespon
     let mut view = View::clone(&survey.view);
     let nodes = Nodes::fence(survey, &mut view, &mut report)?;
     view.cluster_version = view.cluster_version.max(cluster_version::JOINS);
+    if let Some(state) = &mut view.archive {
+        // The lost nodes may still write to the old prefix.
+        *state = Arc::new(state.succeeded(state.halted.is_none()));
+        view.cluster_version = view.cluster_version.max(cluster_version::ARCHIVE);
+    }
     let rebuilds_all = metadata_lost_majority || survey.is_interrupted;
     if rebuilds_all {
         view.next_group += COUNTER_STEP;
@@ -106,7 +113,8 @@ pub(super) fn make(survey: &Survey) -> anyhow::Result<(Plan, wire::RecoverRespon
         view.map_version += COUNTER_STEP;
     }
     let terms = survey.replicas.values().flat_map(BTreeMap::values).map(|it| it.0.term);
-    let term = terms.max().unwrap_or(0) + TERM_STEP;
+    let term = terms.chain(survey.archived.values().map(|it| it.last().term)).max().unwrap_or(0)
+        + TERM_STEP;
     let mut planner = Planner {
         survey,
         rebuilds_all,
@@ -175,8 +183,13 @@ impl Planner<'_> {
         // The first replica is the preferred leader.
         let turn = group.0 % voters.len() as u64;
         voters.rotate_left(turn as usize);
-        let refounding =
-            Refounding::new(self.term, source, best.and_then(|it| it.1.usable), voters);
+        let archived = survey.archived.get(&group).map(|it| it.last().index);
+        let refounding = Refounding::new(
+            self.term,
+            source,
+            archived.max(best.and_then(|it| it.1.usable)),
+            voters,
+        );
         self.groups.entry(group).or_insert(refounding)
     }
 
@@ -193,14 +206,21 @@ impl Planner<'_> {
         // Work in progress ends here, and any shard that takes part in it may be sealed or unopened.
         let busy = old.all_shards().filter(|it| is_new(it) || old.reshard_of(it.id).is_some());
         broken.extend(busy.map(|shard| shard.id));
-        let end =
-            |shard: &Shard| survey.best(shard.group).map(|it| it.2.clone()).unwrap_or_default();
+        let end = |shard: &Shard| {
+            let best = || survey.best(shard.group).map(|it| it.2.clone()).unwrap_or_default();
+            survey.archived.get(&shard.group).map_or_else(best, Archived::end)
+        };
         let opened = old.all_shards().filter_map(|it| Some((it.id, end(it).creation_second?)));
         let mut stream = continuation::settle(old, &opened.collect())?;
         let (mut closed, mut ends) = (Vec::new(), BTreeMap::new());
         for shard in stream.map.shards().iter().filter(|shard| broken.contains(&shard.id)) {
             let end = ends.entry(shard.id).or_insert(end(shard));
             closed.push(end.seal(shard, survey.now, self.rebuild(shard.group))?);
+            if let Some((archived, log)) =
+                survey.archived.get(&shard.group).zip(self.groups.get_mut(&shard.group))
+            {
+                archived.continue_in(log)?;
+            }
             self.ends.insert(shard.group, end.last_number);
             self.report.sealed_shards += u32::from(shard.is_open());
             self.report.shards.extend(loss(survey, old, shard));
@@ -235,6 +255,16 @@ fn loss(survey: &Survey, stream: &Stream, shard: &Shard) -> Option<wire::Recover
         shard: shard.id.to_string(),
         ..Default::default()
     };
+    if let Some(end) = survey.archived.get(&shard.group).map(Archived::end) {
+        let last_sequence_number = end.last_number.map(|it| it.to_string()).unwrap_or_default();
+        let (source, last_arrival_ms) = ("the archive".to_owned(), end.last_arrival.0);
+        return Some(wire::RecoveredShard {
+            source,
+            last_sequence_number,
+            last_arrival_ms,
+            ..named
+        });
+    }
     let Some((source, remains, end)) = survey.best(shard.group) else {
         return Some(wire::RecoveredShard { warning: "no replica survives".to_owned(), ..named });
     };

@@ -64,7 +64,7 @@ impl Dormant {
         let before = self.router.view().streams.get(&name)?.clone();
         // Another node may have been quicker.
         self.expired(&before, &self.router.local_shard(group)?)?;
-        let shard = timeout(STEP_DEADLINE, self.led_here(group)).await.ok()??;
+        let shard = timeout(STEP_DEADLINE, led_here(&self.router, group)).await.ok()??;
         let fresh = self.router.fresh_view().await;
         let stream = fresh.view.streams.get(&name).filter(|_| fresh.is_confirmed)?;
         let upto = self.expired(stream, &shard)?;
@@ -72,25 +72,25 @@ impl Dormant {
         self.metrics.observe_trim();
         Some(upto)
     }
+}
 
-    /// The shard once this node leads it; `None` if another one does.
-    async fn led_here(&self, group: GroupId) -> Option<shard::Handle> {
-        loop {
-            let shard = self.router.local_shard(group)?;
-            shard.wake();
-            let now = shard.leadership();
-            if now.ready_here {
-                return Some(shard);
-            }
-            if !is_dormant(&shard) && now.leader != Some(self.router.members().me) {
-                return None;
-            }
-            sleep(WAKE_PAUSE).await;
+/// The shard once this node leads it; `None` if another one does.
+pub(crate) async fn led_here(router: &Router, group: GroupId) -> Option<shard::Handle> {
+    loop {
+        let shard = router.local_shard(group)?;
+        shard.wake();
+        let now = shard.leadership();
+        if now.ready_here {
+            return Some(shard);
         }
+        if !is_dormant(&shard) && now.leader != Some(router.members().me) {
+            return None;
+        }
+        sleep(WAKE_PAUSE).await;
     }
 }
 
-fn is_dormant(shard: &shard::Handle) -> bool {
+pub(crate) fn is_dormant(shard: &shard::Handle) -> bool {
     let status = shard.status();
     status.is_dormant() && status.stopped.is_none()
 }

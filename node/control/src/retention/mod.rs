@@ -14,7 +14,7 @@
 //!  ages <------> other nodes ----'              '--> trim                  on the shard's leader
 //! ```
 
-mod dormant;
+pub(crate) mod dormant;
 mod due;
 mod left_behind;
 mod seed;
@@ -156,11 +156,12 @@ impl Retention {
     }
 
     async fn checkpoint(&mut self, open: &BTreeMap<GroupId, Open>) {
-        let now = Instant::now();
+        let (now, archive) = (Instant::now(), self.parts.router.archive().map(|it| it.settings()));
+        let local = archive.map_or(Duration::MAX, |it| it.local.max(it.interval_for(0)));
         let mut due = vec![];
         for (&group, Open { handle, kept }) in open {
             let memory = self.memory.entry(group).or_default();
-            if memory.wants_checkpoint(&handle.retained(), *kept, now) {
+            if memory.wants_checkpoint(&handle.retained(), local.min(*kept), now) {
                 due.push((group, handle.clone()));
             }
         }
@@ -249,7 +250,8 @@ impl Retention {
     async fn purge(&mut self, open: &BTreeMap<GroupId, Open>) {
         let mut due = vec![];
         for (&group, Open { handle, .. }) in open {
-            if self.memory.entry(group).or_default().wants_purge(&handle.retained()) {
+            let retained = shard::Retained { trimmed: handle.dispensable(), ..handle.retained() };
+            if self.memory.entry(group).or_default().wants_purge(&retained) {
                 due.push((group, handle.clone()));
             }
         }

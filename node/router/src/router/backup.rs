@@ -21,7 +21,7 @@ use super::{Error, Router};
 const CUT_TIME: Duration = Duration::from_secs(3);
 
 /// The streams that may hold acknowledged records.
-fn serving(view: &View) -> impl Iterator<Item = &Stream> {
+pub(super) fn serving(view: &View) -> impl Iterator<Item = &Stream> {
     let streams = view.streams.values().map(|stream| &**stream);
     streams.filter(|it| matches!(it.status, StreamStatus::Active | StreamStatus::Updating))
 }
@@ -89,6 +89,7 @@ impl Router {
         begun: Timestamp,
         view: Arc<View>,
     ) -> Result<wire::BackupBeginResponse, Error> {
+        self.check_no_archive()?;
         let (members, mut shards) = (self.members(), Vec::new());
         for stream in serving(&view) {
             shards.extend(stream.map.shards().iter().map(|shard| wire::BackupShard {
@@ -118,6 +119,7 @@ impl Router {
         request: wire::BackupCutRequest,
     ) -> Result<wire::BackupCutResponse, Error> {
         self.check_cluster(&request.cluster)?;
+        self.check_no_archive()?;
         let group = GroupId(request.group);
         let is_served =
             |view: &View| serving(view).flat_map(|it| it.map.shards()).any(|it| it.group == group);
@@ -168,6 +170,15 @@ impl Router {
             return Err(Error::Unavailable("this replica is lagging".to_owned()));
         }
         Ok(wire::GroupEntries { entries, ..Default::default() })
+    }
+
+    fn check_no_archive(&self) -> Result<(), Error> {
+        let Some(archive) = self.archive() else { return Ok(()) };
+        Err(Error::Invalid(format!(
+            "no backup was written, because it would lack the records that are only in the archive. Run `tristream \
+             backup` without a directory to write a restore point, and copy {} for an independent backup",
+            archive.settings().url
+        )))
     }
 
     fn check_cluster(&self, cluster: &str) -> Result<(), Error> {

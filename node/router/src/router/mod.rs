@@ -5,6 +5,7 @@
 //! which the shard or the tables recognize. Must not know HTTP, JSON, or what a gRPC service does.
 
 mod ages;
+mod archive;
 mod attempt;
 mod backup;
 mod barrier;
@@ -208,6 +209,8 @@ struct Inner {
     /// What other nodes have last reported of the encrypted shards that have no complete replica here.
     fences: Mutex<BTreeMap<GroupId, shard::Summary>>,
     is_starting: AtomicBool,
+    /// The name of the newest restore point, and since when this node knows it.
+    last_point: Mutex<Option<(String, tokio::time::Instant)>>,
     /// Permits: reads that may still begin.
     reads: Semaphore,
     traffic: Mutex<traffic::History>,
@@ -255,6 +258,7 @@ impl Router {
             has_confirmed_keys: AtomicBool::new(false),
             fences: Mutex::default(),
             is_starting: AtomicBool::new(true),
+            last_point: Mutex::default(),
             reads: Semaphore::new(records::READS_MAX),
         };
         let router = Router { inner: Arc::new(Opaque::new(inner)) };

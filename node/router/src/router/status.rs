@@ -107,6 +107,7 @@ impl Router {
                     (found.records, found.last_sequence_number);
             }
         }
+        let archive = self.archive_status().await;
         let is_planning = self.is_planning() || answers.values().any(|answer| answer.is_planning);
         let own = self.inner.moves.lock().clone();
         let moves = own.or_else(|| answers.into_values().find_map(|answer| answer.moves));
@@ -116,6 +117,7 @@ impl Router {
             collected_by: members.me.0,
             is_planning,
             outages: Vec::new(),
+            archive,
             cluster,
             nodes,
             groups,

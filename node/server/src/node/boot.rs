@@ -18,6 +18,7 @@ use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::trust::Trust;
 use tristream_base::witness::Witness;
 use tristream_base::world::World;
+use tristream_control::archive;
 use tristream_control::durability;
 use tristream_control::founding::{Arrival, SelfPortrait};
 use tristream_control::moves;
@@ -55,6 +56,7 @@ const TABLES_FILE: &str = "db";
 pub(super) struct Boot {
     pub(super) config: Config,
     pub(super) world: World,
+    pub(super) archive: Option<tristream_archive::Archive>,
     pub(super) folder: Arc<Folder>,
     pub(super) portrait: SelfPortrait,
     pub(super) arrival: Arrival,
@@ -181,7 +183,8 @@ impl Boot {
             Duration::from_secs(self.config.on_demand_window_seconds),
             &self.budgets,
             keys.clone(),
-        );
+        )
+        .with_archive(self.archive.clone());
         let placement = replicas::start(
             replicas::Parts {
                 me: members.me,
@@ -218,6 +221,15 @@ impl Boot {
             keys,
             self.tasks.clone(),
         );
+        let (room, metrics) = (groups.room().clone(), self.metrics.clone());
+        archive::start(
+            router.clone(),
+            metadata.clone(),
+            room,
+            metrics,
+            &*self.world.entropy,
+            &self.tasks,
+        )?;
         let (set, metrics) = (self.config.durability, self.metrics.clone());
         durability::start(set, router.clone(), groups.clone(), metrics, &self.tasks);
         self.secure(&router).await?;

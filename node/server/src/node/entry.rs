@@ -133,9 +133,16 @@ impl Boot {
     /// Offers recoveries, and finishes the one for which this node has restarted.
     async fn recover(&self, roster: Roster, log: Log) -> anyhow::Result<()> {
         let (folder, portrait) = (self.folder.clone(), self.portrait.clone());
-        let recovery =
-            Recovery::open(folder, portrait, roster, log, self.world.clone(), self.tasks.clone())
-                .await?;
+        let recovery = Recovery::open(
+            folder,
+            portrait,
+            roster,
+            log,
+            self.archive.clone(),
+            self.world.clone(),
+            self.tasks.clone(),
+        )
+        .await?;
         let is_known = self.config.cluster_version_max >= metadata::cluster_version::AGREEMENT;
         self.recovery.0.get_or_init(|| is_known.then(|| recovery.clone()));
         recovery.finish(&self.ready).await;

@@ -67,6 +67,7 @@ const METHODS: &[(&str, Rule, Class)] = &[
     ("Operator/SetMoveRate", Action(ADMIN), Change),
     ("Operator/RemoveNode", Action(ADMIN), Change),
     ("Recovery/Recover", Action(ADMIN), Change),
+    ("Archive/WriteRestorePoint", Action(ADMIN), Read),
     ("Backup/Begin", Action(ADMIN), Read),
     ("Backup/Tables", Action(ADMIN), Read),
     ("Backup/Cut", Action(ADMIN), Data),

@@ -4,6 +4,7 @@
 //! floors below run: until then every service answers UNAVAILABLE.
 
 mod access;
+mod archive_service;
 mod backup_service;
 pub mod client_service;
 mod gate;
@@ -51,6 +52,7 @@ use tristream_proto::wire::group_admin_server::GroupAdminServer;
 use tristream_proto::wire::operator_server::OperatorServer;
 use tristream_proto::wire::raft_server::RaftServer;
 use tristream_proto::wire::security_server::SecurityServer;
+use tristream_proto::wire::{archive_server::ArchiveServer, archiver_server::ArchiverServer};
 use tristream_proto::wire::{cursors_server::CursorsServer, workers_server::WorkersServer};
 use tristream_proto::wire::{recovery_server::RecoveryServer, survivor_server::SurvivorServer};
 use tristream_raft::Inbound;
@@ -60,6 +62,7 @@ use tristream_router::consumer_groups::lag::Lag;
 use tristream_router::router::Router;
 
 use access::Guarded;
+use archive_service::ArchiveService;
 use backup_service::BackupService;
 use client_service::budget::Budgeted;
 use group_service::GroupService;
@@ -108,6 +111,7 @@ pub struct Services {
     operator: OperatorService,
     pub(crate) recovery: RecoveryService,
     groups: GroupService,
+    archive: ArchiveService,
     backup: Budgeted<BackupServer<BackupService>>,
     guard: Arc<Guard>,
     entropy: Arc<dyn Entropy>,
@@ -153,6 +157,7 @@ pub fn services(
         recovery: RecoveryService::default(),
         operator: OperatorService(router_rx.clone()),
         groups: GroupService { groups: groups_rx, tasks: tasks.clone() },
+        archive: ArchiveService(router_rx.clone()),
         backup: Budgeted { inner: BackupServer::new(BackupService(router_rx.clone())), budget },
         peer: PeerService::new(portrait, router_rx, securing_rx, client.clone()),
         client,
@@ -206,6 +211,8 @@ pub fn serve(
         .add_service(peer.into_server())
         .add_service(client.into_server())
         .add_service(backup)
+        .add_service(ArchiveServer::new(services.archive.clone()))
+        .add_service(ArchiverServer::new(services.archive))
         .add_service(RecoveryServer::new(services.recovery.clone()))
         .add_service(
             SurvivorServer::new(services.recovery)

@@ -35,7 +35,7 @@ pub(super) fn apply(
     nodes: &[NodeAddress],
     listen: Option<IpAddr>,
 ) -> anyhow::Result<Edited> {
-    let mut config: Config = toml::from_str(text)?;
+    let mut config = Config::parse(text)?;
     let kinesis_listen = kinesis_listen(&config, nodes, listen);
     let mut edited = Edited { text: text.to_owned(), flags: vec![], kinesis_listen };
     for (at, old) in config.nodes.iter().enumerate() {
@@ -81,10 +81,10 @@ pub(super) fn apply(
         };
         ensure!(!edited.flags.contains(&flag), by_hand());
         set(&mut edited.text, key, &setting.value);
-        config = toml::from_str(&edited.text).ok().with_context(by_hand)?;
+        config = Config::parse(&edited.text).ok().with_context(by_hand)?;
         edited.flags.push(flag);
     }
-    toml::from_str::<Config>(&edited.text)?.validate()?;
+    Config::parse(&edited.text)?.validate()?;
     Ok(edited)
 }
 

@@ -15,6 +15,9 @@ pub const NEWEST: u32 = 8;
 /// The first version that stores the settings on which nodes must agree, and marks the streams of deliveries.
 pub const AGREEMENT: u32 = 8;
 
+/// The first version with an archive.
+pub const ARCHIVE: u32 = 8;
+
 /// The first version in which a zone can have several nodes.
 pub const GROWTH: u32 = 7;
 

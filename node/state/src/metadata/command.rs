@@ -190,6 +190,11 @@ pub enum Command {
         /// The values.
         settings: SharedSettings,
     },
+    /// Changes what the cluster knows of its archive.
+    SetArchive {
+        /// It is refused unless it has the next revision.
+        state: std::sync::Arc<tristream_archive::points::State>,
+    },
     /// Records whether a stream of an older version belongs to a delivery. One that does stays so.
     MarkStream {
         /// The stream.
@@ -277,6 +282,7 @@ impl Command {
     /// The first cluster version whose nodes know the command.
     pub fn since(&self) -> u32 {
         match self {
+            Command::SetArchive { .. } => cluster_version::ARCHIVE,
             Command::Agree { version, .. } => cluster_version::AGREEMENT.max(*version),
             Command::MarkStream { .. }
             | Command::CreateStream {

@@ -62,6 +62,8 @@ struct Checkpoint {
     layout: Arc<Layout>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shared: Option<Arc<SharedSettings>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    archive: Option<Arc<tristream_archive::points::State>>,
     streams: Vec<Arc<Stream>>,
 }
 
@@ -169,6 +171,7 @@ impl raft::Machine for Machine {
             security: view.security.clone(),
             layout: view.layout.clone(),
             shared: view.shared.clone(),
+            archive: view.archive.clone(),
             streams: view.streams.values().cloned().collect(),
         };
         let bytes = serde_json::to_vec(&checkpoint).map_err(|it| MachineError(it.to_string()))?;
@@ -205,6 +208,7 @@ impl raft::Machine for Machine {
             security: from.security,
             layout: from.layout,
             shared: from.shared,
+            archive: from.archive,
         }));
         Ok(())
     }

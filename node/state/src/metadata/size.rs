@@ -128,6 +128,7 @@ fn may_grow(command: &Command) -> bool {
         | Command::AdoptSecret { .. }
         | Command::Enforce
         | Command::Agree { .. }
+        | Command::SetArchive { .. }
         | Command::MarkStream { .. }
         // The directory has limits of its own.
         | Command::ChangeAccess { .. }

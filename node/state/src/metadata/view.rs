@@ -49,6 +49,8 @@ pub struct View {
     pub security: Arc<Security>,
     /// The settings that all nodes use. Until they are stored, each node uses its own.
     pub shared: Option<Arc<SharedSettings>>,
+    /// The archive, once it is turned on.
+    pub archive: Option<Arc<tristream_archive::points::State>>,
 }
 
 /// Where the group of the lease tables is.
@@ -77,6 +79,7 @@ impl Default for View {
             tables: None,
             security: Arc::default(),
             shared: None,
+            archive: None,
         }
     }
 }

@@ -11,15 +11,18 @@
 //! 4 Trim     upto u64: the last entry whose records have expired
 //! 5 Fence    epoch u32 | since u32 (keys.rs)
 //! 6 Expire   as 4, then the last record that expires: counter u64 | second u64. Since cluster version 8.
+//! 7 Archived ArchivedShard (proto/v1/archive.proto). Since cluster version 8.
 //! ```
 //!
 //! Invariant: an unknown tag is an error, never skipped. Must not know Raft or the state of a shard.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use prost::Message;
 use tristream_proto::domain::limits::{
     BATCH_OVERHEAD_BYTES_MAX, BATCH_RECORDS_MAX, ENTRY_BYTES_MAX,
 };
 use tristream_proto::domain::{Batch, CallRun, SequenceNumber, ShardId, Timestamp};
+use tristream_proto::wire::ArchivedShard;
 use tristream_security::DataKey;
 
 use super::keys::Cipher;
@@ -31,6 +34,7 @@ const TAG_INHERIT: u8 = 3;
 const TAG_TRIM: u8 = 4;
 const TAG_FENCE: u8 = 5;
 const TAG_EXPIRE: u8 = 6;
+const TAG_ARCHIVED: u8 = 7;
 /// The tag and a batch's header, the length of its calls, and what encryption adds.
 const OVERHEAD_BYTES: usize = 1 + 13 + 4 + Batch::ENVELOPE_BYTES + Batch::TAG_BYTES;
 const _: () = assert!(OVERHEAD_BYTES <= BATCH_OVERHEAD_BYTES_MAX);
@@ -43,7 +47,7 @@ const PARENTS_MAX: usize = 2;
 pub(super) struct CommandError(pub(super) String);
 
 /// What a command does, without its records.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Outline {
     /// Records follow.
     Append {
@@ -73,6 +77,8 @@ pub(super) enum Outline {
         /// The epoch with which encryption was last turned on, or 0 if it is off.
         since: u32,
     },
+    /// Says which objects of the archive hold the records.
+    Archived(Box<ArchivedShard>),
 }
 
 /// The command that stores `batch`.
@@ -110,6 +116,11 @@ pub(super) fn trim(upto: u64) -> Bytes {
 pub(super) fn expire(upto: u64, last: SequenceNumber) -> Bytes {
     let fields = [upto, last.counter, last.record_second].map(u64::to_le_bytes);
     [&[TAG_EXPIRE][..], fields.as_flattened()].concat().into()
+}
+
+/// The command that stores which objects hold the records.
+pub(super) fn archived(archived: &ArchivedShard) -> Bytes {
+    [vec![TAG_ARCHIVED], archived.encode_to_vec()].concat().into()
 }
 
 /// The command that fences the shard.
@@ -160,7 +171,10 @@ pub(super) fn stamp_ms(command: &[u8]) -> u64 {
         Ok(Outline::Append { arrival, .. }) => arrival.0,
         Ok(Outline::Seal { stamp }) => stamp.0,
         // An invalid command fails when it is applied.
-        Ok(Outline::Inherit | Outline::Trim { .. } | Outline::Fence { .. }) | Err(_) => 0,
+        Ok(
+            Outline::Inherit | Outline::Trim { .. } | Outline::Fence { .. } | Outline::Archived(_),
+        )
+        | Err(_) => 0,
     }
 }
 
@@ -198,6 +212,7 @@ pub(super) fn outline(command: &[u8]) -> Result<Outline, CommandError> {
             Ok(Outline::Fence { epoch: rest.get_u32_le(), since: rest.get_u32_le() })
         }
         Some((&TAG_FENCE, rest)) => Err(CommandError(format!("a fence of {} bytes", rest.len()))),
+        Some((&TAG_ARCHIVED, rest)) => Ok(Outline::Archived(Message::decode(rest).map_err(bad)?)),
         Some((tag, _)) => Err(CommandError(format!("unknown tag {tag}"))),
         None => Err(CommandError("no bytes".to_owned())),
     }

@@ -4,19 +4,20 @@
 //! Owns no state of its own. Invariant: a read shows only applied records at or after the trim point. Must not know
 //! how many shards there are, or where a request came from.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
+use tristream_archive::Archive;
 use tristream_base::memory::Responses;
 use tristream_base::metrics::traffic::{Metric, Samples, Source};
 use tristream_base::metrics::{Metrics, Refusal};
 use tristream_base::tasks::Tasks;
 use tristream_boxed::boxed;
-use tristream_log::{Entry, EntryId};
+use tristream_log::EntryId;
 use tristream_proto::domain::{ReadFrom, Record, RecordPosition, SequenceNumber, Shard, Timestamp};
 use tristream_raft::{Group, Leadership, Reader, Status};
 
@@ -24,18 +25,20 @@ use super::appender::Appender;
 use super::keys::ShardKeys;
 use super::load::{Load, Observed};
 use super::machine::ShardMachine;
-use super::reader::{self, Entries, Extent};
+use super::reader::{self, Extent};
 use super::tally::{Tally, Told};
 use super::{
     AppendError, Coalesce, Inheritance, Inherited, ReadError, Sealed, WindowPart, handover,
 };
 
+pub(super) mod archiving;
 mod encryption;
 mod export;
 mod full_disk;
 pub(super) mod pages;
 mod retirement;
 mod summary;
+mod tiers;
 mod trimming;
 
 pub use summary::Summary;
@@ -43,6 +46,9 @@ pub use trimming::Retained;
 
 /// How often a trim may interrupt one read. Each trim is an entry of the shard's log.
 const HORIZON_MOVES_MAX: usize = 8;
+
+/// See [`Handle::purge_point`].
+type PurgePoint = (u64, Option<(u64, Timestamp)>);
 
 /// A handle on one open shard of this node.
 #[derive(Clone)]
@@ -63,6 +69,10 @@ struct Inner {
     metrics: Arc<Metrics>,
     responses: Responses,
     tasks: Tasks,
+    archive: Option<Archive>,
+    purge_point: Mutex<PurgePoint>,
+    /// Where the entries begin that are not archived, and when their first record arrived.
+    backlog: Mutex<Option<(u64, Timestamp)>>,
     /// Ends the appender's task.
     closing: CancellationToken,
 }
@@ -79,6 +89,7 @@ impl Handle {
         metrics: Arc<Metrics>,
         responses: Responses,
         tasks: Tasks,
+        archive: Option<Archive>,
         closing: CancellationToken,
     ) -> Handle {
         let (leader, applied) = (group.watch_leader(), group.applied());
@@ -96,6 +107,9 @@ impl Handle {
             metrics,
             responses,
             tasks,
+            archive,
+            purge_point: Mutex::default(),
+            backlog: Mutex::default(),
             closing,
         };
         Handle { inner: Arc::new(inner) }
@@ -307,9 +321,9 @@ impl Handle {
             ReadFrom::At(position) => Ok(position),
             ReadFrom::Latest => Ok(RecordPosition { index: self.extent().end(), position: 0 }),
             ReadFrom::Time(time) => {
-                let group = &self.inner.group;
+                let log = &self.tiers();
                 let seek =
-                    |extent: Extent| async move { reader::seek_time(group, &extent, time).await };
+                    |extent: Extent| async move { reader::seek_time(log, &extent, time).await };
                 self.within_horizon(seek).await
             }
         }
@@ -407,25 +421,29 @@ impl Handle {
         assert!(proposal.await.is_err());
     }
 
-    /// Repeats a failed `read` if the shard was trimmed meanwhile, because its entries may have been purged.
+    /// Repeats a failed `read` if the shard was trimmed or evicted meanwhile, because its entries may have been purged.
     async fn within_horizon<T, F: Future<Output = Result<T, ReadError>>>(
         &self,
         read: impl Fn(Extent) -> F,
     ) -> Result<T, ReadError> {
-        let mut extent = self.extent();
+        let (mut extent, mut purged) = (self.extent(), self.purged_to_archive());
         for _ in 0..HORIZON_MOVES_MAX {
             let answer = read(extent).await;
             // A handle that was replaced repairs nothing any more.
             if answer.is_err() && self.inner.closing.is_cancelled() {
                 return Err(ReadError::Unavailable("the shard closed on this node".to_owned()));
             }
-            let now = self.extent();
-            if answer.is_ok() || now.kept_from <= extent.kept_from {
+            let (now, purged_now) = (self.extent(), self.purged_to_archive());
+            if answer.is_ok() || now.kept_from <= extent.kept_from && purged_now == purged {
                 return answer;
             }
-            extent = now;
+            (extent, purged) = (now, purged_now);
         }
         Err(ReadError::Unavailable("the shard is trimmed faster than it is read".to_owned()))
+    }
+
+    fn purged_to_archive(&self) -> Option<u64> {
+        self.inner.archive.as_ref().and_then(|_| self.inner.group.purged())
     }
 
     fn extent(&self) -> Extent {
@@ -434,8 +452,9 @@ impl Handle {
         let applied = *self.inner.applied.borrow();
         let look = |machine: &ShardMachine| (machine.opened(), machine.sealed(), machine.trimmed());
         let (opened, sealed, trimmed) = self.inner.group.inspect(look);
-        // A replica that was restored from a checkpoint may be purged before it has applied the trim.
-        let gone = trimmed.max(self.inner.group.purged());
+        // A replica that was restored from a checkpoint may be purged before it has applied the trim. With an archive,
+        // a purge does not mean that records have expired.
+        let gone = trimmed.max(self.inner.group.purged().filter(|_| self.inner.archive.is_none()));
         let creation_second = opened.map_or(0, |opened| opened.creation_second);
         Extent {
             first: SequenceNumber::start_of(self.inner.shard.id, creation_second),
@@ -444,16 +463,6 @@ impl Handle {
             applied,
             seal: sealed.map(|sealed| sealed.end),
         }
-    }
-}
-
-impl Entries for Group<ShardMachine> {
-    async fn read(&self, from: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        Group::read(self, from, bytes_max).await
-    }
-
-    async fn find(&self, time: Timestamp) -> io::Result<Option<u64>> {
-        Group::find_stamp(self, time.0).await
     }
 }
 

@@ -10,12 +10,16 @@
 //! point never goes back; the same entries give the same state. Pure: no clock, no randomness, no I/O. Must not know
 //! who proposed an entry, or who reads.
 
+mod archived;
 mod checkpoint;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tristream_base::planted;
 use tristream_log::EntryId;
 use tristream_proto::domain::{Origin, RecordPosition, SequenceNumber, Shard, ShardId, Timestamp};
+use tristream_proto::wire::ArchivedShard;
 use tristream_raft::{Machine, MachineError};
 
 use super::command::{self, Outline};
@@ -55,6 +59,8 @@ pub(super) enum Outcome {
     Trimmed(u64),
     /// The shard is fenced.
     Fenced,
+    /// Whether the list of objects was changed.
+    Archived(bool),
     /// The command had no effect, because the shard was not open.
     NoEffect(Closed),
 }
@@ -97,7 +103,7 @@ pub(super) struct Opened {
 }
 
 /// The replicated state of a shard.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct ShardMachine {
     shard: ShardId,
     /// Records stored since the shard's beginning.
@@ -121,6 +127,7 @@ pub(super) struct ShardMachine {
     expired: Option<(u64, u64)>,
     window: DedupeWindow,
     key_use: KeyUse,
+    archived: Option<Arc<ArchivedShard>>,
 }
 
 impl ShardMachine {
@@ -141,6 +148,7 @@ impl ShardMachine {
             expired: None,
             window: DedupeWindow::default(),
             key_use: KeyUse::default(),
+            archived: None,
         }
     }
 
@@ -203,6 +211,11 @@ impl ShardMachine {
     }
 
     /// The newest applied entry.
+    pub(super) fn applied(&self) -> Option<EntryId> {
+        self.applied
+    }
+
+    /// Its index.
     pub(super) fn applied_index(&self) -> Option<u64> {
         self.applied.map(|applied| applied.index)
     }
@@ -392,6 +405,7 @@ impl Machine for ShardMachine {
                 self.key_use.raise(at.index, epoch, since);
                 Outcome::Fenced
             }
+            (Outline::Archived(archived), _) => self.set_archived(*archived),
         };
         self.step(at);
         Ok(Reply { outcome, forgotten: self.window.evict(self.last_arrival) })
@@ -414,9 +428,9 @@ impl Machine for ShardMachine {
         CHECKPOINT_BYTES_MIN.max(self.window.bytes() as u64 * LOG_PER_WINDOW)
     }
 
-    /// Once all records are trimmed, no applied entry is needed any more.
+    /// Once all records are trimmed or evicted, no applied entry is needed any more.
     fn purgeable(&self) -> Option<u64> {
-        let trimmed = self.trimmed?;
+        let trimmed = self.dispensable()?;
         if planted!(PurgeTooFar) {
             return self.applied_index();
         }

@@ -15,6 +15,7 @@
 //! | splits and merges: seal and handover | `handover`, `appender/control` |
 //! | backup, restore | `handle/export`, `rebuild` |
 //! | retention: trims | `handle/trimming` |
+//! | the archive: uploads, reads | `handle/archiving`, `handle/tiers` |
 //! | encryption at rest | `keys`, `handle/encryption` |
 //! | load, by which streams on demand scale | `load` |
 //! | what a shard takes and gives in a second | `appender/quota`, `tally` |

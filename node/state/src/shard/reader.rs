@@ -71,7 +71,8 @@ impl Extent {
             Outline::Seal { .. }
             | Outline::Inherit
             | Outline::Trim { .. }
-            | Outline::Fence { .. } => Ok(None),
+            | Outline::Fence { .. }
+            | Outline::Archived(_) => Ok(None),
         }
     }
 }
@@ -97,7 +98,12 @@ pub(super) async fn page(
             break;
         }
         let mut room = true;
-        for entry in read_from(log, begin, read_bytes).await? {
+        let entries = match read_from(log, begin, read_bytes).await {
+            // The next read begins here, and waits for the archive or reports its error.
+            Err(ReadError::Unavailable(_)) if filling.page.next > next => break,
+            entries => entries?,
+        };
+        for entry in entries {
             // The log may have grown, and the shard been sealed, since the extent was looked up.
             if entry.id.index >= end {
                 break;
@@ -129,7 +135,7 @@ pub(super) async fn seek_time(
 ) -> Result<RecordPosition, ReadError> {
     let end = extent.end();
     let found = log.find(time).await;
-    let found = found.map_err(|e| ReadError::Damaged(format!("looking for {}: {e}", time.0)))?;
+    let found = found.map_err(|e| unreadable(e, format!("looking for {}", time.0)))?;
     let mut index = found.map_or(end, |index| index.clamp(extent.kept_from.min(end), end));
     while let Some((append, arrival)) = first_append(log, extent, index, end).await? {
         if arrival >= time {
@@ -221,12 +227,17 @@ async fn read_from(
     let entries = log
         .read(begin, bytes_max)
         .await
-        .map_err(|e| ReadError::Damaged(format!("reading entries from {begin}: {e}")))?;
+        .map_err(|e| unreadable(e, format!("reading entries from {begin}")))?;
     let in_place = (begin..).zip(&entries).all(|(index, entry)| entry.id.index == index);
     if entries.is_empty() || !in_place {
         return Err(ReadError::Damaged(format!("entries from {begin} are missing")));
     }
     Ok(entries)
+}
+
+/// A failed read is damage, unless it carries a [`ReadError`] of its own.
+pub(super) fn unreadable(error: io::Error, doing: String) -> ReadError {
+    error.downcast().unwrap_or_else(|error| ReadError::Damaged(format!("{doing}: {error}")))
 }
 
 fn damaged(entry: &Entry, error: impl std::fmt::Display) -> ReadError {

@@ -3,7 +3,7 @@
 //! Invariant: a group has at most one appender here. Must not know why a shard is opened or destroyed (`replicas`).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tristream_archive::Archive;
 use tristream_base::clock::Clock;
 use tristream_base::memory::{Budgets, Responses};
 use tristream_base::metrics::Metrics;
@@ -44,6 +45,7 @@ struct Inner {
     depth: Arc<Depth>,
     keys: Arc<dyn Keys>,
     responses: Responses,
+    archive: OnceLock<Archive>,
     /// What each shard takes and gives in a second, if that is limited.
     figures: Option<Arc<Figures>>,
     /// The window over which the load of a shard is observed.
@@ -82,6 +84,7 @@ impl Shards {
             depth,
             keys,
             responses,
+            archive: OnceLock::new(),
             figures,
             load_window,
             open,
@@ -101,6 +104,19 @@ impl Shards {
         };
         inner.tasks.spawn(Kind::Helper, super::dedupe_budget::run(budgets.dedupe_bytes, handles));
         Shards { inner }
+    }
+
+    /// Gives the shards an archive, before the first one opens.
+    pub fn with_archive(self, archive: Option<Archive>) -> Shards {
+        if let Some(archive) = archive {
+            self.inner.archive.get_or_init(|| archive);
+        }
+        self
+    }
+
+    /// The archive, if this node has one.
+    pub fn archive(&self) -> Option<&Archive> {
+        self.inner.archive.get()
     }
 
     /// Opens the shard's group on this node. `is_new`: the group may not have any entry on any replica yet. Does
@@ -244,6 +260,7 @@ impl Shards {
             metrics.clone(),
             responses.clone(),
             tasks.clone(),
+            self.archive().cloned(),
             closing,
         );
         // Before it stands for election, which would wake its peers.

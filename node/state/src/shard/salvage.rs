@@ -3,12 +3,16 @@
 use std::io;
 
 use serde::{Deserialize, Serialize};
+use tristream_archive::{Archive, Wait, object};
 use tristream_boxed::boxed;
-use tristream_log::GroupLog;
-use tristream_proto::domain::{SequenceNumber, Shard, Timestamp};
+use tristream_log::{EntryId, GroupLog};
+use tristream_proto::domain::{NodeId, SequenceNumber, Shard, Timestamp};
+use tristream_proto::wire::{ArchivedShard, LogId, ShardCut};
+use tristream_raft::Machine;
 use tristream_raft::salvage::{self, Refounding, Remains};
 
 use super::command;
+use super::handle::archiving::last_span;
 use super::machine::ShardMachine;
 use super::rebuild::opening;
 
@@ -36,16 +40,19 @@ pub async fn examine(shard: &Shard, log: &GroupLog, epoch_max: u32) -> io::Resul
         |command| command::key_epoch(command).is_ok_and(|epoch| epoch > Some(epoch_max)),
     )
     .await?;
-    let end = End {
-        creation_second: machine.opened().map(|opened| opened.creation_second),
-        closed_second: machine.sealed().map(|sealed| sealed.closed_second),
-        last_arrival: machine.last_arrival(),
-        last_number: machine.last_sequence_number(),
-    };
-    Ok((remains, end))
+    Ok((remains, End::of(&machine)))
 }
 
 impl End {
+    fn of(machine: &ShardMachine) -> End {
+        End {
+            creation_second: machine.opened().map(|opened| opened.creation_second),
+            closed_second: machine.sealed().map(|sealed| sealed.closed_second),
+            last_arrival: machine.last_arrival(),
+            last_number: machine.last_sequence_number(),
+        }
+    }
+
     /// Adds the opening and the seal that the replica lacks. Returns the second in which the shard is closed.
     pub fn seal(&self, shard: &Shard, now: Timestamp, log: &mut Refounding) -> io::Result<u64> {
         if self.creation_second.is_none() && !shard.parents.is_empty() {
@@ -62,5 +69,69 @@ impl End {
     /// Adds the opening of a child of this shard.
     pub fn open(&self, child: &Shard, log: &mut Refounding) -> io::Result<()> {
         opening(child, self.last_arrival).map(|command| log.push::<ShardMachine>(&command))
+    }
+}
+
+/// A shard as the archive has it: its state in the newest restore point, and the objects that followed.
+pub struct Archived(ShardMachine);
+
+impl Archived {
+    /// Reads up to the first batch whose data key is newer than `epoch_max`. `None` if there is no usable record.
+    #[boxed]
+    pub async fn read(
+        archive: &Archive,
+        prefix: &str,
+        shard: &Shard,
+        cut: Option<&ShardCut>,
+        epoch_max: u32,
+    ) -> anyhow::Result<Option<Archived>> {
+        let mut machine = ShardMachine::new(shard);
+        match cut {
+            Some(cut) if cut.key_epoch > epoch_max => return Ok(None),
+            Some(cut) => machine.restore(cut.state.clone())?,
+            None => {
+                drop(machine.apply(EntryId::default(), &opening(shard, Timestamp::default())?)?)
+            }
+        }
+        let mut archived = ArchivedShard::clone(&machine.archived());
+        if machine.sealed().is_none() {
+            let span = last_span(&mut archived, prefix);
+            if span.first < span.next {
+                span.end =
+                    archive.header(&object::key(prefix, shard.group, span.next - 1)).await?.end();
+            }
+            archive.follow(shard.group, span, u64::MAX).await?;
+        }
+        let objects = archive.objects(shard.group, &archived, Wait::AndPrefetch);
+        loop {
+            let before = machine.applied_index();
+            for entry in objects.read(before.map_or(0, |last| last + 1), usize::MAX).await? {
+                if command::key_epoch(&entry.payload)? > Some(epoch_max) {
+                    break;
+                }
+                let LogId { term, node, index } = entry.id.unwrap_or_default();
+                machine.apply(EntryId { term, node: NodeId(node), index }, &entry.payload)?;
+            }
+            if machine.applied_index() == before {
+                break;
+            }
+        }
+        machine.move_to(archived);
+        Ok((machine.records() > 0).then(|| Archived(machine.without_window())))
+    }
+
+    /// Its last entry.
+    pub fn last(&self) -> EntryId {
+        self.0.applied().unwrap_or_default()
+    }
+
+    /// How it ends.
+    pub fn end(&self) -> End {
+        End::of(&self.0)
+    }
+
+    /// Makes `log` begin with this state, after the commands that it has so far.
+    pub fn continue_in(&self, log: &mut Refounding) -> io::Result<()> {
+        log.begin_with(self.0.clone())
     }
 }

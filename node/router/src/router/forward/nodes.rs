@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use tristream_base::members::Member;
 use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
+use tristream_proto::wire::archiver_client::ArchiverClient;
 use tristream_proto::wire::operator_client::OperatorClient;
 use tristream_proto::wire::refusal::Kind;
 
@@ -51,6 +53,20 @@ impl Forward {
     ) -> Result<wire::GetTrafficResponse, AttemptError> {
         let mut client = self.peer(node)?;
         repeatable(self.zone(node), client.get_traffic(bounded(request, left)), left).await
+    }
+
+    pub(in crate::router) async fn cut_shards(
+        &self,
+        node: NodeId,
+        request: wire::CutShardsRequest,
+        left: Duration,
+    ) -> anyhow::Result<wire::CutShardsResponse> {
+        let channel =
+            self.peers.requests(node).ok_or_else(|| anyhow!("node {node} is not a member"))?;
+        let response = ArchiverClient::new(channel).cut_shards(bounded(request, left)).await;
+        response
+            .map(|it| it.into_inner())
+            .map_err(|status| anyhow!("{}: {}", self.zone(node), status.message()))
     }
 
     pub(in crate::router) async fn step_move(

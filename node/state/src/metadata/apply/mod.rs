@@ -108,6 +108,12 @@ fn carry_out(view: &View, command: &Command) -> Applied {
                 View { cluster_version, shared: Some(Arc::new(settings.clone())), ..view.clone() };
             Ok((after != *view).then_some(after))
         }
+        Command::SetArchive { state } => {
+            match state.revision == view.archive.as_ref().map_or(0, |it| it.revision) + 1 {
+                true => Ok(Some(View { archive: Some(state.clone()), ..view.clone() })),
+                false => Err(invalid("another restore point was written at the same time")),
+            }
+        }
         Command::MarkStream { name, incarnation, is_of_delivery } => {
             let mut stream = known(view, name, *incarnation)?.clone();
             let before = stream.settings.is_of_delivery.replace(*is_of_delivery);

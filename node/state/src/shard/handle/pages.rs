@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::poll;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+use tristream_archive::Wait;
 use tristream_base::memory::{Responses, Share};
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_boxed::boxed;
@@ -104,8 +105,8 @@ impl Handle {
     /// When the first record that a read from `from` would find arrived. It usually reads two entries at most.
     #[boxed]
     pub async fn arrival_from(&self, from: RecordPosition) -> Result<Option<Timestamp>, ReadError> {
-        let group = &self.inner.group;
-        let look = |extent: Extent| async move { reader::arrival_from(group, &extent, from).await };
+        let log = &self.tiers();
+        let look = |extent: Extent| async move { reader::arrival_from(log, &extent, from).await };
         self.within_horizon(look).await
     }
 
@@ -118,14 +119,35 @@ impl Handle {
         let extent = self.extent();
         let first = from.index.max(extent.kept_from);
         if first >= extent.end() {
-            return reader::page(&self.inner.group, &self.inner.keys, &extent, from, 1, 0).await;
+            return reader::page(&self.tiers(), &self.inner.keys, &extent, from, 1, 0).await;
         }
         let handle = self.clone();
         unattended(&self.inner.tasks, async move { handle.fill(from, last, size).await }).await?
     }
 
+    /// Waits for the archive before the read takes a turn at the disk or room for its response.
+    #[boxed]
+    async fn fetch_first_block(&self, from: RecordPosition, wait: Wait) -> Result<(), ReadError> {
+        self.within_horizon(|extent: Extent| async move {
+            let first = from.index.max(extent.kept_from);
+            let Some(archive) = self.archive_of(first) else { return Ok(()) };
+            let read = self.read_archived(archive, first, 1, wait).await;
+            read.map(drop)
+                .map_err(|error| reader::unreadable(error, format!("reading entry {first}")))
+        })
+        .await
+    }
+
     async fn fill(&self, from: RecordPosition, last: u64, size: Size) -> Result<Page, ReadError> {
         let (group, budget) = (&self.inner.group, &self.inner.responses);
+        let is_archived = self.archive_of(from.index.max(self.kept_from())).is_some();
+        if is_archived {
+            self.fetch_first_block(
+                from,
+                if size.may_shrink { Wait::AndPrefetch } else { Wait::Yes },
+            )
+            .await?;
+        }
         // The cost of a page that turned out larger than its share.
         let mut needed = 0;
         let is_on_disk = || !group.is_in_memory(from.index.max(self.kept_from()));
@@ -144,7 +166,8 @@ impl Handle {
             }
             let mut read = pin!(self.within_horizon(|extent: Extent| async move {
                 let extent = Extent { applied: extent.applied.min(Some(last)), ..extent };
-                reader::page(group, &self.inner.keys, &extent, from, count, bytes).await
+                reader::page(&self.tiers_for_page(), &self.inner.keys, &extent, from, count, bytes)
+                    .await
             }));
             let mut page = match timeout(DISK_TURN, &mut read).await {
                 Ok(page) => page?,
@@ -158,7 +181,7 @@ impl Handle {
             if !share.try_resize(needed) {
                 continue;
             }
-            if (is_cold || !page.encrypted.is_empty()) && bytes < COPY_BYTES_MAX {
+            if is_archived || (is_cold || !page.encrypted.is_empty()) && bytes < COPY_BYTES_MAX {
                 page.records.iter_mut().for_each(detach);
             }
             attach(share, &mut page);

@@ -16,6 +16,7 @@ impl Handle {
     /// This replica's summary, without its size and without `is_expired`.
     pub fn summary(&self) -> Summary {
         let kept_from = self.kept_from();
+        let (archived, unarchived_since) = (self.archived(), self.unarchived_since());
         Summary(self.inner.group.inspect(|machine| wire::ReplicaSummary {
             group: self.inner.shard.group.0,
             records: machine.records(),
@@ -27,6 +28,9 @@ impl Handle {
             fence: machine.key_use().fence,
             encrypted_from: machine.key_use().encrypted_from,
             key_epochs: machine.key_use().used.keys().copied().collect(),
+            local_from: archived.local_from,
+            archived_bytes: tristream_archive::archived_bytes(&archived),
+            unarchived_since_ms: unarchived_since.map_or(0, |since| since.0),
             ..Default::default()
         }))
     }

@@ -1,7 +1,7 @@
 //! Retention of one shard: the leader trims the expired records by an entry in the shard's log, then each replica
 //! purges its own log up to there.
 //!
-//! Invariant: a replica purges only what an applied entry has trimmed. Must not know how long records are kept, or
+//! Invariant: a replica purges only what an applied entry has trimmed or evicted. Must not know how long records are kept, or
 //! what time it is.
 
 use std::io;
@@ -98,8 +98,8 @@ impl Handle {
                 _ if version < cluster_version::AGREEMENT => None,
                 Some(last) if last.position().index <= upto => Some(last),
                 _ => {
-                    let extent = self.extent();
-                    let look = reader::last_upto(&self.inner.group, &extent, upto);
+                    let (extent, log) = (self.extent(), self.tiers());
+                    let look = reader::last_upto(&log, &extent, upto);
                     timeout(LOOK_TIME, look).await.ok().and_then(Result::ok).flatten()
                 }
             };
@@ -119,8 +119,8 @@ impl Handle {
 
     /// Entry and stamp of the oldest record that readers see; `None` when there is none.
     pub(super) async fn oldest(&self) -> Result<Option<(u64, Timestamp)>, ReadError> {
-        let group = &self.inner.group;
-        let look = |extent: Extent| async move { reader::oldest(group, &extent).await };
+        let log = &self.tiers();
+        let look = |extent: Extent| async move { reader::oldest(log, &extent).await };
         self.within_horizon(look).await
     }
 
@@ -140,8 +140,8 @@ impl Handle {
         if self.oldest().await?.is_none_or(|(_, arrival)| arrival >= time) {
             return Ok(None);
         }
-        let group = &self.inner.group;
-        let seek = |extent: Extent| async move { reader::seek_time(group, &extent, time).await };
+        let log = &self.tiers();
+        let seek = |extent: Extent| async move { reader::seek_time(log, &extent, time).await };
         let kept = self.within_horizon(seek).await?;
         Ok(kept.index.checked_sub(1).filter(|&upto| Some(upto) > retained.trimmed))
     }

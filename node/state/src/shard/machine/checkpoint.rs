@@ -12,6 +12,7 @@
 //! 3: as 2, but after the parents: is trimmed u8 | trimmed u64
 //! 4: as 3, but before the rows: fence u32 | encrypted from u64 | epochs u32, per epoch: epoch u32 | last entry u64
 //! 5: as 4, but before the rows: counter, second u64 of the last expired record
+//! 6: format u8 | ArchivedShard, length-delimited | a checkpoint of format 3 to 5. Only with an archive.
 //! ```
 //!
 //! Fields that do not apply are zeros. Older formats can be read: 1 is that of a shard without parents, open and with
@@ -20,8 +21,10 @@
 //! Must not know when a checkpoint is made.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
+use prost::Message;
 use tristream_log::EntryId;
 use tristream_proto::domain::{NodeId, RecordPosition, SequenceNumber, ShardId, Timestamp};
+use tristream_proto::wire::ArchivedShard;
 
 use super::{Appended, Opened, Sealed, ShardMachine};
 use crate::shard::dedupe_window::{DedupeWindow, Rows};
@@ -32,10 +35,15 @@ const FORMAT_WHOLE: u8 = 2;
 const FORMAT: u8 = 3;
 const FORMAT_WITH_KEYS: u8 = 4;
 const FORMAT_WITH_EXPIRED: u8 = 5;
+const FORMAT_WITH_ARCHIVE: u8 = 6;
 
 pub(super) fn encode(machine: &ShardMachine) -> Bytes {
     let rows = machine.window.encode();
     let mut out = BytesMut::with_capacity(256 + rows.len());
+    if let Some(archived) = &machine.archived {
+        out.put_u8(FORMAT_WITH_ARCHIVE);
+        out.put_slice(&archived.encode_length_delimited_to_vec());
+    }
     let keys = Some(&machine.key_use)
         .filter(|keys| **keys != KeyUse::default() || machine.expired.is_some());
     out.put_u8(match (machine.expired, keys) {
@@ -92,12 +100,18 @@ pub(super) fn decode(machine: &ShardMachine, from: Bytes) -> Result<ShardMachine
     let (length, format) = (from.len(), from.first().copied());
     let bad = |why: &dyn std::fmt::Display| {
         format!(
-            "not a shard checkpoint of format 1 to {FORMAT_WITH_EXPIRED}: {length} bytes, format {format:?}: \
+            "not a shard checkpoint of format 1 to {FORMAT_WITH_ARCHIVE}: {length} bytes, format {format:?}: \
              {why}"
         )
     };
     let mut rest = from;
-    let restored = match format {
+    let mut archived = None;
+    if format == Some(FORMAT_WITH_ARCHIVE) {
+        rest.advance(1);
+        archived =
+            Some(ArchivedShard::decode_length_delimited(&mut rest).map_err(|it| bad(&it))?.into());
+    }
+    let restored = match rest.first().copied() {
         Some(FORMAT_PLAIN) => counters(machine, &mut rest).map(|state| (state, None)),
         Some(FORMAT_WHOLE) => {
             whole(machine, &mut rest).map(|state| (state, Some(rest.split_off(0))))
@@ -118,7 +132,7 @@ pub(super) fn decode(machine: &ShardMachine, from: Bytes) -> Result<ShardMachine
     if let Some(rows) = rows {
         state.window = Rows::decode(&rows).map_err(|error| bad(&error))?.into_window();
     }
-    Ok(state)
+    Ok(ShardMachine { archived, ..state })
 }
 
 fn counters(machine: &ShardMachine, from: &mut Bytes) -> Result<ShardMachine, TryGetError> {

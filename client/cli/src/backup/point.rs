@@ -1,0 +1,75 @@
+//! `tristream backup` without a directory: has a cluster write a restore point to its archive.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use indicatif::HumanBytes;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+use tonic::transport::Endpoint;
+use tristream_client::NodeChannel;
+use tristream_proto::domain::Timestamp;
+use tristream_proto::wire::{self, archive_client::ArchiveClient};
+
+use crate::endpoints::Endpoints;
+use crate::{screen, when};
+
+/// How long failures are retried. An election, or a point that the cluster writes by itself, causes some.
+const PATIENCE: Duration = Duration::from_secs(10);
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+pub(super) async fn run(endpoints: &Endpoints, is_json: bool) -> anyhow::Result<()> {
+    let wire::WriteRestorePointResponse { url, prefix, begun_ms, shards, bytes, secret_id } =
+        write(endpoints).await?;
+    let (begun, secret_id) =
+        (when::show(Timestamp(begun_ms)), Some(secret_id).filter(|id| !id.is_empty()));
+    screen::line(match is_json {
+        true => json!({
+            "archive": url, "cluster": prefix, "begun": begun, "shards": shards, "bytes": bytes, "secret_id": secret_id,
+        }).to_string(),
+        false => format!("{url} holds cluster {prefix} as of {begun}: {shards} shards, {}", HumanBytes(bytes)),
+    })?;
+    super::remind_of_secret(secret_id.as_ref());
+    Ok(())
+}
+
+async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointResponse> {
+    let (access, begun) = (endpoints.access()?, Instant::now());
+    let spinner =
+        indicatif::ProgressBar::new_spinner().with_message("uploading the newest records");
+    spinner.enable_steady_tick(Duration::from_millis(200));
+    loop {
+        let mut reasons = Vec::new();
+        for address in &endpoints.endpoints {
+            let endpoint = Endpoint::from_shared(format!("http://{address}"));
+            let endpoint = (endpoint.with_context(|| format!("{address:?} is not a host:port"))?)
+                .connect_timeout(SILENCE_MAX)
+                .http2_keep_alive_interval(SILENCE_MAX)
+                .keep_alive_timeout(SILENCE_MAX);
+            let mut node = ArchiveClient::new(NodeChannel::lazy(&endpoint, access.clone()));
+            let status = match node.write_restore_point(wire::WriteRestorePointRequest {}).await {
+                Ok(response) => return Ok(response.into_inner()),
+                Err(status) => status,
+            };
+            match status.code() {
+                Code::FailedPrecondition | Code::Unimplemented => {
+                    bail!(
+                        "the cluster has no archive, so name the directory of the backup: tristream backup DIR"
+                    )
+                }
+                Code::Unauthenticated | Code::PermissionDenied => {
+                    bail!("access denied: {} ({})", status.message(), endpoints.access_advice())
+                }
+                _ => reasons.push(format!("{address}: {}", status.message())),
+            }
+        }
+        if begun.elapsed() > PATIENCE {
+            bail!(
+                "no restore point was confirmed (see `tristream status`, and try again): {}",
+                reasons.join("; ")
+            );
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+}

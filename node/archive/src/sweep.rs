@@ -1,0 +1,106 @@
+//! Deletes old restore points, and then the objects that no remaining point needs.
+//!
+//! Invariant: it deletes only under the cluster's own and adopted prefixes, and only keys of the forms that it writes.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt, TryStreamExt};
+use tristream_base::planted;
+use tristream_boxed::boxed;
+use tristream_proto::domain::GroupId;
+use tristream_proto::wire::RestorePoint;
+
+use crate::object::{self, OBJECTS_PER_DIRECTORY};
+use crate::points::{self, State, running_ms};
+use crate::{Archive, Error, Result};
+
+const DELETES_AT_ONCE: usize = 16;
+
+/// For each prefix and group, the number below which earlier sweeps have deleted. It only saves listings.
+pub type Swept = BTreeMap<(String, u64), u64>;
+
+/// The number of the first object of a group under a prefix that `point` or a later one may need.
+fn needed_from(point: &RestorePoint, prefix: &str, is_own: bool, group: u64) -> u64 {
+    let Some(cut) = points::shard(point, GroupId(group)) else {
+        let is_deleted =
+            point.groups.binary_search(&group).is_err() && (group < point.next_group || !is_own);
+        return if is_deleted { u64::MAX } else { 0 };
+    };
+    match cut.archived.iter().flat_map(|it| &it.spans).find(|span| span.prefix == prefix) {
+        Some(span) => span.first,
+        None if is_own => 0,
+        None => u64::MAX,
+    }
+}
+
+impl Archive {
+    /// Does nothing unless the cluster has a point, and still owns its prefix.
+    #[boxed]
+    pub async fn sweep(&self, state: &State, swept: &mut Swept) -> Result<()> {
+        let (Some(prefix), Some(now)) = (state.writable(), running_ms(&state.newest)) else {
+            return Ok(());
+        };
+        let Ok(names) = self.own_points(prefix, state).await? else { return Ok(()) };
+        let newest = self.point(prefix, &state.newest).await?;
+        let (mut owned, mut refusal) = (Vec::new(), Ok(()));
+        for former in state.adopted.iter().rev() {
+            let owner = self.adopt(former, prefix).await?.unwrap_or_default();
+            if owner != prefix && !owned.contains(&&owner) {
+                refusal = Err(Error::Refused(format!(
+                    "the cluster {owner} has adopted {former} first, and may delete records that this cluster needs"
+                )));
+                break;
+            }
+            owned.push(former);
+        }
+        let Some(limit) = now.checked_sub(self.settings().history.as_millis() as u64) else {
+            return refusal;
+        };
+        let (old, kept) =
+            names.split_at(names.partition_point(|name| running_ms(name) < Some(limit)));
+        let Some(oldest) = kept.first() else { return refusal };
+        self.delete_all(old.iter().map(|name| points::key(prefix, name)).collect()).await?;
+        for former in &owned {
+            let names = self.points(former).await?;
+            self.delete_all(names.iter().map(|name| points::key(former, name)).collect()).await?;
+        }
+        let oldest = if planted!(DeleteByNewestManifest) { &state.newest } else { oldest };
+        let oldest = self.point(prefix, oldest).await?;
+        for within in Vec::from_iter(owned.iter().map(|it| it.as_str()).chain([prefix])) {
+            for group in self.numbers(within).await? {
+                let needed = |point| needed_from(point, within, within == prefix, group);
+                let first = needed(&oldest).min(needed(&newest));
+                let done = swept.entry((within.to_owned(), group)).or_default();
+                if *done < first || first == u64::MAX {
+                    self.delete_before(within, group, first).await?;
+                    *done = first;
+                }
+            }
+        }
+        swept.retain(|_, done| *done < u64::MAX);
+        refusal
+    }
+
+    async fn delete_before(&self, prefix: &str, group: u64, first: u64) -> Result<()> {
+        for dir in self.numbers(&format!("{prefix}/{group}")).await? {
+            if dir <= first / OBJECTS_PER_DIRECTORY {
+                let numbers = self.numbers(&format!("{prefix}/{group}/{dir}")).await?.into_iter();
+                let keys = numbers
+                    .filter(|it| *it < first)
+                    .map(|it| object::key(prefix, GroupId(group), it))
+                    .collect();
+                self.delete_all(keys).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn numbers(&self, dir: &str) -> Result<Vec<u64>> {
+        Ok(self.list(dir).await?.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    async fn delete_all(&self, keys: Vec<String>) -> Result<()> {
+        let delete = |key: String| async move { self.delete(&key).await };
+        futures::stream::iter(keys).map(Ok).try_for_each_concurrent(DELETES_AT_ONCE, delete).await
+    }
+}

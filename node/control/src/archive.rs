@@ -1,0 +1,175 @@
+//! Runs the archive: leaders of shards upload, and the leader of the metadata writes restore points and deletes.
+//!
+//! Invariant: each kind of work has a task of its own, and no put or local read waits for any of them.
+
+mod metrics;
+mod uploads;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tristream_archive::sweep::Swept;
+use tristream_archive::{Archive, Error};
+use tristream_base::disk::FreeSpace;
+use tristream_base::entropy::Entropy;
+use tristream_base::metrics::Metrics;
+use tristream_base::tasks::{Kind, Tasks};
+use tristream_proto::domain::Timestamp;
+use tristream_router::router::Router;
+use tristream_state::metadata;
+
+const TICK: Duration = Duration::from_millis(250);
+/// How often all groups are listed again, which finds objects that arrived after their deletion.
+const RELIST_PAUSE: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Starts the tasks. A node without an archive stops as soon as its cluster has one.
+pub fn start(
+    router: Router,
+    metadata: metadata::Handle,
+    room: FreeSpace,
+    metrics: Arc<Metrics>,
+    entropy: &dyn Entropy,
+    tasks: &Tasks,
+) -> anyhow::Result<()> {
+    let Some(archive) = router.archive().cloned() else {
+        let refusal = |view: &metadata::View| {
+            view.archive.as_ref().map(|state| format!(
+            "the cluster keeps records in the archive {0}, which cannot be turned off: start this node with --archive {0}",
+            state.url
+        ))
+        };
+        refusal(&router.view()).map_or(Ok(()), |why| Err(anyhow::Error::msg(why)))?;
+        let (mut views, failing) = (router.watch_view(), tasks.clone());
+        tasks.spawn(Kind::Helper, async move {
+            if let Some(why) =
+                views.wait_for(|view| view.archive.is_some()).await.ok().and_then(|it| refusal(&it))
+            {
+                failing.failed(Kind::Boot, why);
+            }
+        });
+        return Ok(());
+    };
+    let gauges = metrics::Gauges::default();
+    metrics.register_collector(gauges.clone());
+    let keeper =
+        Arc::new(Keeper { router, metadata, archive, room, metrics, gauges, tasks: tasks.clone() });
+    tasks.spawn(Kind::Helper, keeper.clone().check_setting(entropy.u64()));
+    tasks.spawn(Kind::Helper, keeper.clone().upload());
+    tasks.spawn(Kind::Helper, keeper.clone().write_points());
+    tasks.spawn(Kind::Helper, keeper.clone().sweep());
+    tasks.spawn(Kind::Helper, keeper.measure());
+    Ok(())
+}
+
+struct Keeper {
+    router: Router,
+    metadata: metadata::Handle,
+    archive: Archive,
+    room: FreeSpace,
+    metrics: Arc<Metrics>,
+    gauges: metrics::Gauges,
+    tasks: Tasks,
+}
+
+impl Keeper {
+    /// Stops a node whose setting is new and certainly wrong. No outage keeps a node from starting.
+    async fn check_setting(self: Arc<Self>, nonce: u64) {
+        while !self.router.fresh_view().await.is_confirmed {
+            sleep(TICK).await;
+        }
+        let (url, state) = (&self.archive.settings().url, self.router.view().archive.clone());
+        let why = match state {
+            None => match self.archive.probe(nonce).await {
+                Err(error @ Error::Refused(_)) => error.to_string(),
+                _ => return,
+            },
+            Some(state) => {
+                let prefix = state.prefix.as_ref().or(state.former.as_ref());
+                let Some(prefix) = prefix.filter(|_| state.url != *url) else { return };
+                let Err(error @ (Error::Missing(_) | Error::Refused(_))) =
+                    self.archive.find_marker(prefix).await
+                else {
+                    return;
+                };
+                format!("{error}, and the cluster's records are in {}", state.url)
+            }
+        };
+        self.tasks.failed(
+            Kind::Boot,
+            format!("--archive {url}: {why}. Correct the setting, and start the node again"),
+        );
+    }
+
+    fn leads(&self) -> bool {
+        self.metadata.watch_leader().borrow().ready_here
+    }
+
+    fn interval(&self) -> Duration {
+        let open =
+            self.router.view().streams.values().map(|stream| stream.map.open().count()).sum();
+        self.archive.settings().interval_for(open)
+    }
+
+    /// Shows the failure of a kind of `work` in `status`, until that work succeeds.
+    fn report(&self, work: &'static str, failure: Option<String>) {
+        let (warnings, subject) = (self.metrics.warnings(), format!("archive: {work}"));
+        let has_changed = self.gauges.set_failing(work, failure.is_some());
+        let Some(why) = failure else { return warnings.clear(&subject) };
+        let text = format!("cannot {work}, and will retry: {why}");
+        if has_changed {
+            tracing::warn!("{text}");
+        }
+        warnings.set(&subject, text);
+    }
+
+    async fn write_points(self: Arc<Self>) {
+        const WORK: &str = "write a restore point";
+        let (mut has_written, mut failures) = (false, 0);
+        loop {
+            self.tasks.tick(TICK).await;
+            let elapsed = self.router.since_last_point();
+            if !self.leads() {
+                self.report(WORK, None);
+                continue;
+            }
+            let (state, interval) =
+                (self.router.view().archive.clone().unwrap_or_default(), self.interval());
+            // Restarts must not postpone a point again and again.
+            let is_overdue =
+                !has_written && self.router.now().since(Timestamp(state.newest_ms)) >= interval;
+            if failures == 0 && elapsed < interval && !is_overdue {
+                continue;
+            }
+            let failure = self.router.write_restore_point(&self.archive).await.err();
+            has_written |= failure.is_none();
+            failures = if failure.is_some() { failures + 1 } else { 0 };
+            // A start or a failover makes a few attempts fail.
+            self.report(WORK, failure.filter(|_| failures > 2).map(|error| format!("{error:#}")));
+            sleep(self.archive.settings().patience().min(TICK * failures)).await;
+        }
+    }
+
+    async fn sweep(self: Arc<Self>) {
+        const WORK: &str = "delete from the archive";
+        let (mut swept, mut listed, mut done) = (Swept::new(), Instant::now(), None);
+        loop {
+            self.tasks.tick(TICK).await;
+            let Some(state) = self.router.view().archive.clone().filter(|_| self.leads()) else {
+                self.report(WORK, None);
+                continue;
+            };
+            if listed.elapsed() > RELIST_PAUSE {
+                (swept, listed) = (Swept::new(), Instant::now());
+            }
+            if done.as_ref() != Some(&state.newest) {
+                let failure = self.archive.sweep(&state, &mut swept).await.err();
+                done = failure.is_none().then(|| state.newest.clone());
+                self.report(WORK, failure.map(|error| error.to_string()));
+                if done.is_none() {
+                    sleep(self.archive.settings().patience()).await;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Treats the archive as one more survivor, because it may have records that no surviving replica has.
+
+use std::sync::Arc;
+
+use tristream_archive::Archive;
+use tristream_archive::points::{self, State};
+use tristream_state::shard::salvage::Archived;
+
+use super::plan::Survey;
+
+/// Adds the shards to `survey` of which the archive has more than the best replica.
+pub(super) async fn add(archive: Option<&Archive>, survey: &mut Survey) -> anyhow::Result<()> {
+    let Some(archive) = archive else {
+        anyhow::ensure!(survey.view.archive.is_none(), "this node was started without --archive");
+        return Ok(());
+    };
+    let cluster = &survey.members.cluster;
+    // The surviving metadata may precede the choice of the prefix.
+    let mut state: State = survey.view.archive.as_deref().cloned().unwrap_or_default();
+    let is_first = state.former.as_ref().is_none_or(|former| !former.starts_with(cluster));
+    if state.prefix.is_none() && is_first && archive.list(cluster).await?.len() > 1 {
+        (state.prefix, state.url) = (Some(cluster.clone()), archive.settings().url.clone());
+        Arc::make_mut(&mut survey.view).archive = Some(Arc::new(state.clone()));
+    }
+    let Some(prefix) = state.writable() else { return Ok(()) };
+    let point = match archive.points(prefix).await?.last() {
+        Some(name) => archive.point(prefix, name).await?,
+        // Only a restore point tells which objects a shard has under former prefixes.
+        None if state.former.is_some() => return Ok(()),
+        None => Default::default(),
+    };
+    for stream in survey.view.clone().streams.values() {
+        for shard in stream.map.shards() {
+            let cut = points::shard(&point, shard.group);
+            let is_deleted = shard.group.0 < point.next_group
+                && point.groups.binary_search(&shard.group.0).is_err();
+            if is_deleted || !survey.has_lost_majority(shard.group) {
+                continue;
+            }
+            let found =
+                Archived::read(archive, prefix, shard, cut, stream.settings.data_keys.newest())
+                    .await?;
+            let is_ahead = |found: &Archived| {
+                let last = found.last();
+                survey.best(shard.group).is_none_or(|(_, best, _)| {
+                    best.last < Some((last.term, last.node, last.index))
+                        || best.usable < Some(last.index)
+                })
+            };
+            if let Some(found) = found.filter(is_ahead) {
+                survey.archived.insert(shard.group, found);
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,44 @@
+//! The gRPC services of the archive.
+
+use tokio::sync::watch;
+use tonic::{Request, Response, Status};
+use tristream_proto::wire;
+use tristream_router::router::Router;
+
+/// Both services. They refuse calls until the router runs.
+#[derive(Clone)]
+pub(super) struct ArchiveService(pub(super) watch::Receiver<Option<Router>>);
+
+impl ArchiveService {
+    fn router(&self) -> Result<Router, Status> {
+        self.0.borrow().clone().ok_or_else(|| Status::unavailable("the node is starting"))
+    }
+}
+
+fn respond<T>(result: anyhow::Result<T>) -> Result<Response<T>, Status> {
+    result.map(Response::new).map_err(|error| Status::unavailable(format!("{error:#}")))
+}
+
+#[tonic::async_trait]
+impl wire::archive_server::Archive for ArchiveService {
+    async fn write_restore_point(
+        &self,
+        _: Request<wire::WriteRestorePointRequest>,
+    ) -> Result<Response<wire::WriteRestorePointResponse>, Status> {
+        let router = self.router()?;
+        let archive = router
+            .archive()
+            .ok_or_else(|| Status::failed_precondition("the cluster has no archive"))?;
+        respond(router.write_restore_point(archive).await)
+    }
+}
+
+#[tonic::async_trait]
+impl wire::archiver_server::Archiver for ArchiveService {
+    async fn cut_shards(
+        &self,
+        request: Request<wire::CutShardsRequest>,
+    ) -> Result<Response<wire::CutShardsResponse>, Status> {
+        respond(self.router()?.cut_shards(request.into_inner()).await)
+    }
+}

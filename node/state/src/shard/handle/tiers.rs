@@ -1,0 +1,151 @@
+//! Presents the local log and the archive as one log to readers.
+//!
+//! Invariant: a purged entry counts as blank only if the archive, or the checkpoint at the purge point, proves that it held
+//! no retained record. A replica that was started from a snapshot may not know yet why its log is purged.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use tristream_archive::{Archive, Wait, archived_end, object};
+use tristream_boxed::boxed;
+use tristream_log::{Entry, EntryId, EntryKind};
+use tristream_proto::domain::Timestamp;
+use tristream_raft::Machine;
+
+use super::Handle;
+use crate::shard::ReadError;
+use crate::shard::machine::ShardMachine;
+use crate::shard::reader::Entries;
+
+/// The most blank entries that one read makes up for those that the archive omits.
+const BLANKS_MAX: u64 = 4_096;
+
+/// The log of a shard.
+pub(super) struct Tiers<'a> {
+    shard: &'a Handle,
+    /// For a page, whether it has read anything. It then ends at a block that is not in memory.
+    has_begun: Option<AtomicBool>,
+}
+
+fn unavailable(why: impl ToString) -> io::Error {
+    io::Error::other(ReadError::Unavailable(why.to_string()))
+}
+
+fn entry(index: u64, kind: EntryKind, payload: Bytes) -> Entry {
+    Entry { id: EntryId { index, ..EntryId::default() }, kind, stamp_ms: 0, payload }
+}
+
+fn blanks(from: u64, end: u64) -> impl Iterator<Item = Entry> {
+    (from..end.min(from + BLANKS_MAX)).map(|index| entry(index, EntryKind::Blank, Bytes::new()))
+}
+
+impl Handle {
+    pub(super) fn tiers(&self) -> Tiers<'_> {
+        Tiers { shard: self, has_begun: None }
+    }
+
+    pub(super) fn tiers_for_page(&self) -> Tiers<'_> {
+        Tiers { shard: self, has_begun: Some(AtomicBool::new(false)) }
+    }
+
+    /// The archive, if the local log lacks this entry.
+    pub(super) fn archive_of(&self, index: u64) -> Option<&Archive> {
+        self.inner.archive.as_ref().filter(|_| self.inner.group.purged() >= Some(index))
+    }
+
+    /// The first entry of the local log, and the entry and arrival time of the newest record before it.
+    pub(super) async fn purge_point(&self) -> io::Result<super::PurgePoint> {
+        let (group, known) = (&self.inner.group, *self.inner.purge_point.lock());
+        if group.purged().map_or(0, |purged| purged + 1) == known.0 {
+            return Ok(known);
+        }
+        let (purged, state) = group.state_at_purge_point().await?;
+        let mut machine = ShardMachine::new(self.shard());
+        machine.restore(state).map_err(io::Error::other)?;
+        let found = (purged + 1, machine.newest());
+        *self.inner.purge_point.lock() = found;
+        Ok(found)
+    }
+
+    /// Consecutive entries from `from` on, without the local log. Only their indexes and payloads are real.
+    #[boxed]
+    pub(super) async fn read_archived(
+        &self,
+        archive: &Archive,
+        from: u64,
+        bytes_max: usize,
+        wait: Wait,
+    ) -> io::Result<Vec<Entry>> {
+        let (archived, trimmed) = self.inner.group.inspect(|it| (it.archived(), it.trimmed()));
+        if trimmed >= Some(from) {
+            return Err(unavailable("the records have just expired"));
+        }
+        if from >= archived_end(&archived) {
+            let (local_from, newest) = self.purge_point().await?;
+            return match newest.is_some_and(|(newest, _)| newest >= from) {
+                true => Err(unavailable(UNKNOWN_PLACE)),
+                false => Ok(blanks(from, local_from).collect()),
+            };
+        }
+        let objects = archive.objects(self.shard().group, &archived, wait);
+        let mut entries = Vec::new();
+        for found in objects.read(from, bytes_max).await.map_err(unavailable)? {
+            let index = object::index(&found);
+            entries.extend(blanks(from + entries.len() as u64, index));
+            if from + (entries.len() as u64) < index {
+                break;
+            }
+            entries.push(entry(index, EntryKind::Command, found.payload));
+        }
+        if entries.is_empty() {
+            entries.extend(blanks(from, archived_end(&archived)));
+        }
+        Ok(entries)
+    }
+
+    #[boxed]
+    async fn find_in_tiers(&self, archive: &Archive, time: Timestamp) -> io::Result<Option<u64>> {
+        // In this order, so that a purge in between is noticed.
+        let local = self.inner.group.find_stamp(time.0).await?;
+        let ((_, newest), kept_from) = (self.purge_point().await?, self.kept_from());
+        if newest.is_none_or(|(index, arrival)| index < kept_from || arrival < time) {
+            return Ok(local);
+        }
+        let archived = self.inner.group.inspect(ShardMachine::archived);
+        let found =
+            archive.objects(self.shard().group, &archived, Wait::Yes).find(time.0, kept_from).await;
+        found.map_err(unavailable)?.ok_or_else(|| unavailable(UNKNOWN_PLACE)).map(Some)
+    }
+}
+
+const UNKNOWN_PLACE: &str = "this replica has not learned yet where the archive has these records";
+
+impl Entries for Tiers<'_> {
+    async fn read(&self, from: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        let (shard, group) = (self.shard, &self.shard.inner.group);
+        let has_begun = self.has_begun.as_ref().is_some_and(|it| it.swap(true, Ordering::Relaxed));
+        let archive = match shard.archive_of(from) {
+            Some(archive) => archive,
+            // The entry may be purged in this moment, or be damaged on all replicas.
+            None => match (group.read(from, bytes_max).await, &shard.inner.archive) {
+                (Err(_), Some(archive))
+                    if from < archived_end(&group.inspect(ShardMachine::archived)) =>
+                {
+                    archive
+                }
+                (read, _) => return read,
+            },
+        };
+        shard
+            .read_archived(archive, from, bytes_max, if has_begun { Wait::No } else { Wait::Yes })
+            .await
+    }
+
+    async fn find(&self, time: Timestamp) -> io::Result<Option<u64>> {
+        match &self.shard.inner.archive {
+            Some(archive) => self.shard.find_in_tiers(archive, time).await,
+            None => self.shard.inner.group.find_stamp(time.0).await,
+        }
+    }
+}
