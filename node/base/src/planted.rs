@@ -140,6 +140,14 @@ mod table {
             "Objects are deleted although an older restore point needs them.",
         ForkUnchecked "fork-unchecked"
             "A cluster goes on writing and deleting although a copy of it writes to the same prefix.",
+        DeliverBeforeCommit "deliver-before-commit"
+            "A queue returns records before their delivery is committed.",
+        CursorWithoutRow "cursor-without-row"
+            "A queue moves past a record without noting that it awaits an acknowledgment.",
+        StaleHandleExtends "stale-handle-extends"
+            "The handle of an earlier receive changes the visibility timeout of a record.",
+        ChildStartsAtLatest "child-starts-at-latest"
+            "A queue skips the records that a new shard has before the queue first reads it.",
     }
 
     thread_local! {

@@ -273,6 +273,8 @@ impl Restore<'_> {
             let restored = self.stream(stream, &mut view, &mut ends).await;
             shards.extend(restored.with_context(|| format!("stream {}", stream.name))?);
         }
+        std::sync::Arc::make_mut(&mut view.queues)
+            .retain(|_, queue| view.streams.contains_key(&queue.stream));
         if let Some(mut rows) = rows {
             if !ends.is_empty() {
                 (rows, rewound) =

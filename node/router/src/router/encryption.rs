@@ -128,7 +128,7 @@ impl Router {
             let mut views = self.watch_view();
             loop {
                 let view = views.borrow_and_update().clone();
-                let is_done = self.settle(&view).await;
+                let is_done = self.settle_keys(&view).await;
                 let has_keys = self.inner.keys.evict() || with_keys(&view).next().is_some();
                 let idle = has_keys.then_some(CACHE_TIME);
                 pause(&mut views, if is_done { idle } else { Some(SETTLE_PAUSE) }).await;
@@ -232,7 +232,7 @@ impl Router {
 
     /// Warns of settings that are only noted, and on the metadata leader makes the keys follow the settings. Returns
     /// whether nothing is left to do.
-    async fn settle(&self, view: &View) -> bool {
+    async fn settle_keys(&self, view: &View) -> bool {
         let noted: Vec<&Arc<Stream>> = alive(view).filter(|stream| is_only_noted(stream)).collect();
         let has_secret = view.security.stage() > Stage::Open;
         self.warn_of(&noted, has_secret);

@@ -19,6 +19,7 @@ mod keys;
 mod loads;
 mod moves;
 mod puts;
+mod queues;
 mod quota;
 mod receipts;
 mod records;
@@ -59,12 +60,14 @@ pub use feed::{Feed, Portion, Portions};
 pub use join::SILENT_LEASES;
 pub use keys::Keys;
 pub use loads::observed;
+pub use queues::{Receive, Received};
 pub use replicas::Replica;
 pub use streams::Fresh;
 #[doc(hidden)]
 pub use streams::judge;
 pub use subscription_leases::{Claim, Held, Holds, Lost};
 pub use traffic::shard_level;
+pub use tristream_queues::{Action, Counts};
 pub use unreachable_peers::Absent;
 
 use barrier::Barriers;
@@ -213,6 +216,7 @@ struct Inner {
     last_point: Mutex<Option<(String, tokio::time::Instant)>>,
     /// Permits: reads that may still begin.
     reads: Semaphore,
+    queues: queues::Queues,
     traffic: Mutex<traffic::History>,
 }
 
@@ -260,6 +264,7 @@ impl Router {
             is_starting: AtomicBool::new(true),
             last_point: Mutex::default(),
             reads: Semaphore::new(records::READS_MAX),
+            queues: queues::Queues::default(),
         };
         let router = Router { inner: Arc::new(Opaque::new(inner)) };
         router.start_traffic(&tasks);

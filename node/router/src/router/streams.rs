@@ -427,7 +427,7 @@ impl Router {
     }
 
     /// Has the metadata leader carry out a command, and waits until this node has applied it.
-    async fn change(
+    pub(super) async fn change(
         &self,
         command: Command,
         name: StreamName,

@@ -96,6 +96,12 @@ impl Router {
     ) -> Result<Response, ProposeError> {
         let wire::CallTablesRequest { account, region, operation, body, is_internal, id, .. } =
             forwarded;
+        if is_internal && operation == super::queues::OPERATION {
+            return Ok(Response {
+                status: 200,
+                body: self.call_queues_for_peer(body, deadline).await?,
+            });
+        }
         let id = CallId(id[..].try_into().map_err(unavailable)?);
         let call = Call { account, region, operation, body, is_internal };
         match Request::parse(&call) {
@@ -155,13 +161,13 @@ impl Router {
         self.local_tables().ok_or_else(|| unavailable("the tables are not open on this node"))
     }
 
-    fn tables_replicas(&self) -> Vec<NodeId> {
+    pub(super) fn tables_replicas(&self) -> Vec<NodeId> {
         let view = self.view();
         let replicas = view.tables.iter().flat_map(|tables| &tables.replicas);
         replicas.map(|node| view.in_place_of(*node)).collect()
     }
 
-    async fn create_tables(&self, until: Instant) -> Result<(), Error> {
+    pub(super) async fn create_tables(&self, until: Instant) -> Result<(), Error> {
         if self.view().tables.is_some() {
             return Ok(());
         }

@@ -238,6 +238,7 @@ impl Boot {
         let consumer_groups =
             ConsumerGroups::start(router.clone(), self.world.entropy.clone(), home, &self.tasks);
         self.rpc.groups.send_replace(Some(consumer_groups));
+        router.start_queues(&self.metrics, &self.tasks);
         self.metrics.register_collector(ShardMetrics::of(&router));
         self.metrics.register_collector(MoveMetrics::of(&router));
         moves::start(

@@ -18,6 +18,9 @@ pub const AGREEMENT: u32 = 8;
 /// The first version with an archive.
 pub const ARCHIVE: u32 = 8;
 
+/// The first version with queues.
+pub const QUEUES: u32 = 8;
+
 /// The first version in which a zone can have several nodes.
 pub const GROWTH: u32 = 7;
 

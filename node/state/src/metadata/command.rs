@@ -195,6 +195,13 @@ pub enum Command {
         /// It is refused unless it has the next revision.
         state: std::sync::Arc<tristream_archive::points::State>,
     },
+    /// Creates, changes or deletes a queue.
+    ChangeQueue {
+        /// Its ID.
+        id: u64,
+        /// The change.
+        change: super::QueueChange,
+    },
     /// Records whether a stream of an older version belongs to a delivery. One that does stays so.
     MarkStream {
         /// The stream.
@@ -283,6 +290,7 @@ impl Command {
     pub fn since(&self) -> u32 {
         match self {
             Command::SetArchive { .. } => cluster_version::ARCHIVE,
+            Command::ChangeQueue { .. } => cluster_version::QUEUES,
             Command::Agree { version, .. } => cluster_version::AGREEMENT.max(*version),
             Command::MarkStream { .. }
             | Command::CreateStream {

@@ -64,6 +64,8 @@ struct Checkpoint {
     shared: Option<Arc<SharedSettings>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     archive: Option<Arc<tristream_archive::points::State>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    queues: Arc<BTreeMap<u64, Arc<super::Queue>>>,
     streams: Vec<Arc<Stream>>,
 }
 
@@ -172,6 +174,7 @@ impl raft::Machine for Machine {
             layout: view.layout.clone(),
             shared: view.shared.clone(),
             archive: view.archive.clone(),
+            queues: view.queues.clone(),
             streams: view.streams.values().cloned().collect(),
         };
         let bytes = serde_json::to_vec(&checkpoint).map_err(|it| MachineError(it.to_string()))?;
@@ -209,6 +212,7 @@ impl raft::Machine for Machine {
             layout: from.layout,
             shared: from.shared,
             archive: from.archive,
+            queues: from.queues,
         }));
         Ok(())
     }

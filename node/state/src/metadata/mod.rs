@@ -16,6 +16,7 @@ mod data_keys;
 mod machine;
 pub mod offline;
 mod placement;
+mod queues;
 #[cfg(test)]
 mod rebuild_tests;
 pub mod rescale_plan;
@@ -47,6 +48,7 @@ pub use change::Change;
 pub use command::{Command, Outcome};
 pub use data_keys::{DataKeys, Period, StoredKey};
 pub use placement::{Health, Layout, Move, Node, Order, Reason};
+pub use queues::{Queue, QueueChange, QueueStart};
 /// The released name.
 #[doc(hidden)]
 pub use rescale_plan as plan;

@@ -130,7 +130,8 @@ fn may_grow(command: &Command) -> bool {
         | Command::Agree { .. }
         | Command::SetArchive { .. }
         | Command::MarkStream { .. }
-        // The directory has limits of its own.
+        // Queues and the directory have limits of their own.
+        | Command::ChangeQueue { .. }
         | Command::ChangeAccess { .. }
         | Command::RaiseClusterVersion { .. } => false,
     }

@@ -51,6 +51,8 @@ pub struct View {
     pub shared: Option<Arc<SharedSettings>>,
     /// The archive, once it is turned on.
     pub archive: Option<Arc<tristream_archive::points::State>>,
+    /// The queues, by their IDs.
+    pub queues: Arc<BTreeMap<u64, Arc<super::Queue>>>,
 }
 
 /// Where the group of the lease tables is.
@@ -80,6 +82,7 @@ impl Default for View {
             security: Arc::default(),
             shared: None,
             archive: None,
+            queues: Arc::default(),
         }
     }
 }

@@ -19,6 +19,9 @@ pub(super) struct Batch {
     /// Oldest first.
     #[prost(message, repeated, tag = "4")]
     pub(super) calls: Vec<Call>,
+    /// The queues have a version and a time of their own. A command with this field has no other.
+    #[prost(message, optional, tag = "5")]
+    pub(super) queues: Option<tristream_queues::Batch>,
 }
 
 /// The new value of a row, which is absent if the row is deleted.

@@ -1,4 +1,4 @@
-//! The machine of the tables' group: applies batches to the rows and to the remembered calls.
+//! The machine of the tables' group: applies batches to the rows, the remembered calls and the queues.
 //!
 //! Invariants: a batch takes effect only on the state on which it was evaluated. The store is derived state, which the
 //! newest checkpoint and the entries after it rebuild. Must not know what a row means.
@@ -37,6 +37,7 @@ pub(super) struct Machine {
     bytes: u64,
     pub(super) sizes: Sizes,
     pub(super) calls: Calls,
+    pub(super) queues: tristream_queues::State,
     /// See [`Batch::version`].
     pub(super) version: u64,
     /// See [`Batch::time_ms`].
@@ -54,6 +55,7 @@ impl Machine {
             bytes: 0,
             sizes: Sizes::default(),
             calls,
+            queues: Default::default(),
             version: 0,
             time_ms: 0,
             applied: None,
@@ -86,7 +88,8 @@ impl Machine {
         if rows.iter().map(size).sum::<u64>() != self.bytes {
             return Err(io::Error::other("the store has not returned all rows"));
         }
-        Ok(Batch { version: self.version, time_ms: self.time_ms, rows, calls: Vec::new() })
+        let (calls, queues) = (Vec::new(), self.queues.checkpoint());
+        Ok(Batch { version: self.version, time_ms: self.time_ms, rows, calls, queues })
     }
 
     fn absorb(&mut self, batch: &Batch) -> Result<(), MachineError> {
@@ -117,6 +120,10 @@ impl raft::Machine for Machine {
 
     fn apply(&mut self, at: EntryId, command: &Bytes) -> Result<bool, MachineError> {
         let batch = Batch::decode(command.clone()).map_err(failed)?;
+        if let Some(queues) = &batch.queues {
+            self.advance(at);
+            return Ok(self.queues.apply(queues));
+        }
         let is_current = batch.version == self.version || planted!(EarlyUnlock);
         if is_current {
             self.absorb(&batch)?;
@@ -142,13 +149,15 @@ impl raft::Machine for Machine {
         // Readers never see a store that is filled in part.
         let mut restored = Machine::new(self.open_store.clone()).map_err(failed)?;
         restored.absorb(&batch)?;
+        restored.queues =
+            batch.queues.as_ref().map(tristream_queues::State::restore).unwrap_or_default();
         *self = Machine { version: batch.version, ..restored };
         Ok(())
     }
 
     /// In proportion to the state, so that checkpoints at most double the bytes that are written.
     fn checkpoint_every_bytes(&self) -> u64 {
-        REPLAYED_BYTES_MIN.max(self.bytes + self.calls.bytes() as u64)
+        REPLAYED_BYTES_MIN.max(self.bytes + self.calls.bytes() as u64 + self.queues.bytes())
     }
 
     /// A checkpoint holds the whole state, so no applied entry is needed. It is `None` from a restore to the next entry.
@@ -176,7 +185,9 @@ mod tests {
         let response = Response { status: 200, body: "{}".into() };
         let calls = vec![batch::Call::new(CallId([version as u8; 16]), &response)];
         let rows = rows.iter().map(row).collect();
-        Batch { version, time_ms: 5 * (version + 1), rows, calls }.encode_to_vec().into()
+        Batch { version, time_ms: 5 * (version + 1), rows, calls, queues: None }
+            .encode_to_vec()
+            .into()
     }
 
     #[test]

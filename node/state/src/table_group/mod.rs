@@ -1,4 +1,5 @@
 //! The Raft group of the lease tables, which holds the rows on which `tristream_tables` evaluates DynamoDB's calls.
+//! It also holds the state of the queues, whose batches the router makes.
 //!
 //! Invariants: entries carry changed rows, not expressions, so applying one needs no evaluator and no clock, and replicas
 //! of different versions cannot diverge. Every response to a write is in the log before it is sent, including that of a
@@ -98,6 +99,33 @@ impl Handle {
     pub async fn export(&self) -> io::Result<Bytes> {
         let _turn = self.replica.reading.acquire().await;
         self.replica.inspect(Machine::export)
+    }
+
+    /// The term in which this node leads with a majority.
+    pub fn leading_term(&self) -> Result<u64, ProposeError> {
+        self.replica.leading_term()
+    }
+
+    /// A working copy of the queues as this replica has applied them.
+    pub fn queue_ledger(&self) -> tristream_queues::Ledger {
+        blocking(|| {
+            tristream_queues::Ledger::new(self.replica.group.inspect(|it| it.queues.clone()))
+        })
+    }
+
+    /// Commits the changes of such a copy, if this node still leads in `term`.
+    #[boxed]
+    pub async fn commit_queues(
+        &self,
+        queues: tristream_queues::Batch,
+        term: u64,
+    ) -> Result<(), ProposeError> {
+        writer::propose(
+            &self.replica,
+            batch::Batch { queues: Some(queues), ..Default::default() },
+            term,
+        )
+        .await
     }
 
     /// The size of all keys and values.

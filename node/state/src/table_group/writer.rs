@@ -116,21 +116,30 @@ async fn run(replica: Arc<Replica>, mut queue: mpsc::Receiver<Waiting>, tasks: T
 
 /// Proposes a batch, and sends its responses.
 async fn commit(replica: Arc<Replica>, batch: Batch, term: u64, replies: Vec<(Reply, Response)>) {
+    let outcome = propose(&replica, batch, term).await;
+    for (reply, response) in replies {
+        let _ = reply.send(outcome.clone().map(|()| response));
+    }
+}
+
+/// Waits until a batch has taken effect.
+pub(super) async fn propose(
+    replica: &Replica,
+    batch: Batch,
+    term: u64,
+) -> Result<(), ProposeError> {
     let mut leadership = replica.group.watch_leader();
     let applied = async {
         let proposal = replica.group.propose(batch.encode_to_vec().into(), Some(term)).await?;
         let void = || ProposeError::Unavailable("another write to the tables came first".into());
         proposal.await?.1.then_some(()).ok_or_else(void)
     };
-    let outcome = tokio::select! {
+    tokio::select! {
         biased;
         outcome = applied => outcome,
         _ = leadership.wait_for(|now| now.term != term || !now.ready_here) => {
             Err(ProposeError::Unknown("the tables have another leader".into()))
         }
-    };
-    for (reply, response) in replies {
-        let _ = reply.send(outcome.clone().map(|()| response));
     }
 }
 
@@ -209,6 +218,7 @@ fn plan(
         time_ms,
         rows: draft.into_changes().into_iter().map(|(key, value)| Row { key, value }).collect(),
         calls: responses.iter().map(|(id, response)| batch::Call::new(*id, response)).collect(),
+        queues: None,
     })
 }
 

@@ -7,6 +7,7 @@
 mod modes;
 mod moves;
 mod nodes;
+mod queues;
 mod rescale;
 mod reshards;
 mod security;
@@ -114,6 +115,7 @@ fn carry_out(view: &View, command: &Command) -> Applied {
                 false => Err(invalid("another restore point was written at the same time")),
             }
         }
+        Command::ChangeQueue { id, change } => queues::change(view, *id, change),
         Command::MarkStream { name, incarnation, is_of_delivery } => {
             let mut stream = known(view, name, *incarnation)?.clone();
             let before = stream.settings.is_of_delivery.replace(*is_of_delivery);

@@ -22,7 +22,7 @@ pub(super) fn set(
     if serves && stream.mode == mode {
         return Ok(None);
     }
-    if stream.status != StreamStatus::Active {
+    if stream.status != StreamStatus::Active || view.queues_of(&stream.name).next().is_some() {
         return Err(Outcome::NotActive);
     }
     let changed = recent(&stream.mode_changed, now);

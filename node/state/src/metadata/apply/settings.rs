@@ -1,6 +1,6 @@
 //! Changes a stream's settings, and the commitments of accounts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tristream_proto::domain::limits::{
     COMMITTED_CONSUMERS_MAX, CONSUMERS_MAX, RETENTION_HOURS_DEFAULT, RETENTION_HOURS_MAX, TAGS_MAX,
@@ -36,12 +36,7 @@ pub(super) fn change(
                 None => &mut after.tags,
                 Some(id) => &mut consumer_mut(&mut after, *id)?.tags,
             };
-            tags.extend(set.clone());
-            tags.retain(|key, _| !remove.contains(key));
-            if tags.len() > TAGS_MAX && !set.is_empty() {
-                let reason = format!("more than {TAGS_MAX} tags");
-                return Err(Outcome::ChangeLimit { reason });
-            }
+            set_tags(tags, set, remove)?;
         }
         Change::Policy { consumer, text } => match consumer {
             None => after.settings.policy = text.clone(),
@@ -191,22 +186,46 @@ fn register(
     if stream.status == StreamStatus::Creating {
         return Err(Outcome::NotActive);
     }
+    if stream.settings.consumer(name).is_some() {
+        return Err(Outcome::AlreadyExists);
+    }
+    check_readers(view, stream, now, "registered consumers")?;
+    let (consumers, tags) = (&mut stream.settings.consumers, tags.clone());
+    consumers.push(Consumer { name: name.to_owned(), id, created: now, tags, policy: None });
+    consumers.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(())
+}
+
+/// Refuses another consumer or queue at their common limit.
+pub(super) fn check_readers(
+    view: &View,
+    stream: &Stream,
+    now: Timestamp,
+    what: &str,
+) -> Result<(), Outcome> {
     let commitment = view.commitments.get(account_of(&stream.name));
-    let consumers_max = match commitment.is_some_and(|commitment| commitment.holds(now)) {
+    let limit = match commitment.is_some_and(|commitment| commitment.holds(now)) {
         true => COMMITTED_CONSUMERS_MAX,
         false => CONSUMERS_MAX,
     };
-    let consumers = &mut stream.settings.consumers;
-    if consumers.iter().any(|consumer| consumer.name == name) {
-        return Err(Outcome::AlreadyExists);
+    if stream.settings.consumers.len() + view.queues_of(&stream.name).count() >= limit {
+        return Err(Outcome::ChangeLimit {
+            reason: format!("a stream has at most {limit} {what}"),
+        });
     }
-    if consumers.len() >= consumers_max {
-        let reason = format!("a stream has at most {consumers_max} registered consumers");
-        return Err(Outcome::ChangeLimit { reason });
+    Ok(())
+}
+
+pub(super) fn set_tags(
+    tags: &mut BTreeMap<String, String>,
+    set: &BTreeMap<String, String>,
+    remove: &BTreeSet<String>,
+) -> Result<(), Outcome> {
+    tags.extend(set.clone());
+    tags.retain(|key, _| !remove.contains(key));
+    if tags.len() > TAGS_MAX && !set.is_empty() {
+        return Err(Outcome::ChangeLimit { reason: format!("more than {TAGS_MAX} tags") });
     }
-    let tags = tags.clone();
-    consumers.push(Consumer { name: name.to_owned(), id, created: now, tags, policy: None });
-    consumers.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(())
 }
 

@@ -120,6 +120,7 @@ pub(super) fn delete(view: &View, name: &StreamName, incarnation: Option<Incarna
     let stream = view.streams.get(name).filter(meant).ok_or(Outcome::NotFound)?;
     match stream.status {
         StreamStatus::Deleting => Ok(None),
+        _ if view.queues_of(name).next().is_some() => Err(Outcome::NotActive),
         _ => {
             let ended = Stream { goal: None, ..Stream::clone(stream) };
             Ok(Some(with_status(view, &ended, StreamStatus::Deleting)))
