@@ -36,6 +36,7 @@
 //! | clients that compete for the leases of a table | `table_clients.rs` |
 //! | their calls in DynamoDB's JSON, with repeats | `dynamodb.rs` |
 //! | the members of a consumer group | `members.rs` |
+//! | the receivers of a queue | `receivers.rs` |
 //! | connections of one client that can be held up | `link.rs` |
 //! | one subscription to one node | `subscription.rs` |
 //! | creates and deletes streams, and removes nodes | `operator.rs` |
@@ -70,6 +71,7 @@ mod operator;
 pub mod pinned;
 mod place;
 mod plant;
+mod receivers;
 mod recoverer;
 mod recovery;
 mod replacement;

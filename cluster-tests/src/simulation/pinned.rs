@@ -11,7 +11,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 31] = planted![
+pub const PLANTED: [(&str, &str); 35] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -38,6 +38,10 @@ pub const PLANTED: [(&str, &str); 31] = planted![
     "learner-counts-in-a-quorum",
     "joiner-founds-a-group",
     "returned-replica-votes-empty",
+    "deliver-before-commit",
+    "cursor-without-row",
+    "stale-handle-extends",
+    "child-starts-at-latest",
     "table-read-without-barrier",
     "early-unlock",
     "effect-before-bounds",

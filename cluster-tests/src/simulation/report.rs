@@ -34,7 +34,7 @@ pub struct Report {
 }
 
 /// Events that a sweep must show, besides a fault of each kind.
-const MUST_HAPPEN: [&str; 56] = [
+const MUST_HAPPEN: [&str; 59] = [
     "acked_records",
     "terms",
     "elections",
@@ -57,6 +57,9 @@ const MUST_HAPPEN: [&str; 56] = [
     "entries_repaired",
     "leader_moves",
     "rides_on_demand",
+    "queue_deliveries",
+    "dead_letters",
+    "stale_handles",
     "iterators_latest",
     "iterators_at_timestamp",
     "iterators_at_sequence_number",

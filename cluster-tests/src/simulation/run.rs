@@ -32,6 +32,7 @@ use super::fault::{Event, Fault, Milestone};
 use super::names::{AZS, NODES_MAX, name};
 use super::onlooker::Onlooker;
 use super::plant::Plant;
+use super::receivers;
 use super::recoverer::{self, Stage, interrupted, reading};
 use super::report::Report;
 use super::script::Workload;
@@ -103,6 +104,10 @@ pub struct Settings {
 }
 
 impl Settings {
+    fn has_queue(&self) -> bool {
+        self.workloads.contains(&Workload::Queue) && self.older.is_empty() && !self.recovers()
+    }
+
     fn recovers(&self) -> bool {
         self.script.iter().any(|event| matches!(event.fault, Fault::LostMajority { .. }))
     }
@@ -132,13 +137,14 @@ pub fn older_nodes(seed: u64) -> Vec<usize> {
     }
 }
 
-/// The clients of a seed besides those of streams: a table in every seed, a consumer group in one of two,
+/// The clients of a seed besides those of streams: a table in every seed, a consumer group and a queue each in one of two,
 /// encryption in one of three, and frequent renewals in one of four.
 pub fn workloads(seed: u64) -> Vec<Workload> {
     let has_group = SmallRng::seed_from_u64(seed ^ 0x6209).random();
     let all = [
         (Workload::Table, true),
         (Workload::Group, has_group),
+        (Workload::Queue, SmallRng::seed_from_u64(seed ^ 0x90e1).random()),
         (Workload::Encryption, seed.is_multiple_of(3)),
         (Workload::Renewal, seed % 4 == 1),
     ];
@@ -279,6 +285,11 @@ fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
         all.extend((0..3).map(|node| surveyor::surveyor(node, board.clone()).boxed_local()));
     }
     all.extend(settings.workloads.iter().filter_map(|workload| match workload {
+        Workload::Queue => {
+            settings.has_queue().then(|| {
+                receivers::run(seed, settings.retention_seconds, board.clone()).boxed_local()
+            })
+        }
         Workload::Table => Some(table_clients::run(seed, board.clone()).boxed_local()),
         Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
@@ -301,7 +312,7 @@ fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
     all.extend(settings.workloads.iter().filter_map(|workload| match workload {
         Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
-        Workload::Table | Workload::Renewal => None,
+        Workload::Queue | Workload::Table | Workload::Renewal => None,
     }));
     all
 }
@@ -332,6 +343,10 @@ fn phases(
         let all_know =
             |it: &Cluster| (0..3).all(|node| it.places[node].window().view().is_some_and(knows));
         until(cluster, FORMING_MAX_MS, board, all_know)?;
+    }
+    // In the other seeds the queue is created under faults.
+    if settings.has_queue() && !settings.seed.is_multiple_of(7) {
+        until(cluster, FORMING_MAX_MS, board, |_| board.counts().contains_key(receivers::CREATED))?;
     }
     for node in AZS.len()..settings.nodes {
         cluster.add_node(node);

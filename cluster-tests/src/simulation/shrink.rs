@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 
 /// The name of what a violation breaks: a promise, or another end of a run.
 fn word(violation: &str) -> &str {
-    const OTHERS: [(&str, &str); 7] = [
+    const OTHERS: [(&str, &str); 8] = [
         ("panic", "panic"),
+        (super::receivers::PROMISE, super::receivers::PROMISE),
         ("no cluster", "no_cluster"),
         ("the simulation stopped", "simulation_stopped"),
         ("the process ended", "process_ended"),

@@ -118,6 +118,10 @@ pinned! {
     learner_promoted_early "learner-promoted-early",
     joiner_founds_a_group "joiner-founds-a-group",
     returned_replica_votes_empty "returned-replica-votes-empty",
+    deliver_before_commit "deliver-before-commit",
+    cursor_without_row "cursor-without-row",
+    stale_handle_extends "stale-handle-extends",
+    child_starts_at_latest "child-starts-at-latest",
     table_read_without_barrier "table-read-without-barrier",
     // The next four need no faults: the clients race, give up on responses, and commit after they were cut off.
     early_unlock "early-unlock",
