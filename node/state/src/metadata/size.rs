@@ -89,7 +89,7 @@ impl State {
             }
             *bytes
         });
-        streams.sum::<usize>() + json_bytes(&view.commitments)
+        streams.sum::<usize>() + json_bytes(&view.commitments) + json_bytes(&view.queues)
     }
 }
 
@@ -101,6 +101,9 @@ fn may_grow(command: &Command) -> bool {
         }
         Command::SplitShard { while_updating, .. }
         | Command::MergeShards { while_updating, .. } => !while_updating,
+        Command::ChangeQueue { change, .. } => {
+            !matches!(change, super::QueueChange::Attributes { .. })
+        }
         Command::ChangeStream { change, .. } => matches!(
             change,
             Change::Tags { .. }
@@ -130,8 +133,7 @@ fn may_grow(command: &Command) -> bool {
         | Command::Agree { .. }
         | Command::SetArchive { .. }
         | Command::MarkStream { .. }
-        // Queues and the directory have limits of their own.
-        | Command::ChangeQueue { .. }
+        // The directory has limits of its own.
         | Command::ChangeAccess { .. }
         | Command::RaiseClusterVersion { .. } => false,
     }

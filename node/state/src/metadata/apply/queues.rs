@@ -6,7 +6,7 @@ use super::settings::{check_readers, set_tags};
 use super::{Applied, invalid, known};
 use crate::metadata::{Outcome, Queue, QueueChange, StreamMode, StreamStatus, View};
 
-/// The limit for the cluster. It also bounds their share of the metadata.
+/// The limit for the cluster.
 const QUEUES_MAX: usize = 1_000;
 
 pub(super) fn change(view: &View, id: u64, change: &QueueChange) -> Applied {

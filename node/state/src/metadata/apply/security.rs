@@ -36,10 +36,15 @@ pub(super) fn change_access(view: &View, change: &Change) -> Applied {
     Ok(after)
 }
 
-/// Ends what the policies of streams and consumers grant to a user or role.
+/// Ends what the policies of streams, consumers and queues grant to a user or role.
 fn end_grants(view: &mut View, account: &str, name: &str) {
     let principal = name.strip_prefix(ROLE_PREFIX).map_or(("user", name), |role| ("role", role));
     let ended = |policy: &Option<String>| without_grants_to(policy.as_ref()?, account, principal);
+    for queue in Arc::make_mut(&mut view.queues).values_mut() {
+        if let Some(text) = ended(&queue.policy) {
+            Arc::make_mut(queue).policy = Some(text);
+        }
+    }
     for stream in view.streams.values_mut() {
         if let Some(text) = ended(&stream.settings.policy) {
             Arc::make_mut(stream).settings.policy = Some(text);
