@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::domain::{Durability, GroupId, ShardId};
 use crate::load::{HotKey, hot_key};
-use crate::wire::{ClusterStatusResponse, GroupStatus, MoveStatus, NodeStatus};
+use crate::wire::{ArchiveStatus, ClusterStatusResponse, GroupStatus, MoveStatus, NodeStatus};
 
 pub use whole::shortfall;
 
@@ -33,6 +33,9 @@ pub struct Cluster {
     /// Present only while groups have no majority: which nodes they lack, and the remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     outages: Vec<String>,
+    /// Present only with an archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archive: Option<ArchiveStatus>,
 }
 
 #[derive(Serialize)]
@@ -136,6 +139,7 @@ impl From<ClusterStatusResponse> for Cluster {
             move_bytes_per_second: Some(status.move_bytes_per_second).filter(|rate| *rate > 0),
             tables: status.tables.map(Group::from),
             outages: status.outages,
+            archive: status.archive,
         }
     }
 }

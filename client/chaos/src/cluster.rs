@@ -4,9 +4,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
 use tokio::time::{Instant, sleep};
+use tristream_cli::backup::request_point;
 use tristream_cli::{endpoints, first_shortfall};
 use tristream_client::domain::{Durability, StreamName};
 use tristream_client::wire::ClusterStatusResponse as Status;
@@ -26,6 +27,7 @@ pub struct Cluster {
     /// Sorted by zone and name.
     pub(crate) nodes: Vec<Node>,
     pub(crate) durability: Durability,
+    pub(crate) has_archive: bool,
     token: Option<String>,
 }
 
@@ -60,8 +62,13 @@ impl Cluster {
     /// Finds the nodes, and waits until all of them have caught up.
     pub async fn connect(client: Client, token: Option<String>) -> anyhow::Result<Cluster> {
         let status = client.cluster_status().await?;
-        let mut cluster =
-            Cluster { client, nodes: Vec::new(), durability: Durability::default(), token };
+        let mut cluster = Cluster {
+            client,
+            nodes: Vec::new(),
+            durability: Durability::default(),
+            has_archive: status.archive.is_some(),
+            token,
+        };
         // A refusal is reported without waiting for the other nodes.
         cluster.admit(&status).await?;
         let status = cluster.wait_whole().await;
@@ -141,6 +148,12 @@ impl Cluster {
             let mut faults = listed.body["faults"].as_array().into_iter().flatten();
             faults.any(|fault| fault["id"] == id && fault["hits"].as_u64() > Some(0))
         })
+    }
+
+    /// Has the node write a restore point, for which every acknowledged record must be archived.
+    pub(crate) async fn write_point(&self, node: &Node) -> anyhow::Result<()> {
+        let written = Box::pin(request_point(&node.peer, self.client.access().cloned())).await;
+        written.map(drop).map_err(|why| anyhow!("no restore point was written: {}", why.message()))
     }
 
     /// The node's current id, which rises when it is replaced.

@@ -179,6 +179,10 @@ async fn connect(arguments: &Arguments, script: Option<&Script>) -> anyhow::Resu
     };
     let cluster = Cluster::connect(client, token.read()?).await?;
     script.iter().try_for_each(|script| script.check(&cluster.nodes, !faults_only))?;
+    ensure!(
+        cluster.has_archive || !script.is_some_and(Script::needs_archive),
+        "the scenario needs an archive: start the cluster with --archive"
+    );
     Ok(cluster)
 }
 

@@ -44,6 +44,8 @@ pub enum Kind {
     FlipBit,
     /// Not a fault: a shard of the run's stream is split.
     Split,
+    /// No node can reach the archive.
+    ArchiveOutage,
 }
 
 impl Kind {
@@ -56,7 +58,7 @@ impl Kind {
             Kind::Loss => FaultKind::Lossy,
             Kind::SlowDisk | Kind::StalledDisk => FaultKind::SlowDisk,
             Kind::FullDisk | Kind::FlipBit => FaultKind::BadDisk,
-            Kind::Split => FaultKind::Other,
+            Kind::Split | Kind::ArchiveOutage => FaultKind::Other,
         }
     }
 }
@@ -124,6 +126,10 @@ impl Fault {
     pub(crate) fn new(kind: Kind, targets: Vec<(Target, Duration)>) -> Fault {
         let at = Duration::ZERO;
         Fault { kind, at, targets, peer: None, is_inbound: false, delay_ms: (0, 0), permille: 0 }
+    }
+
+    pub(crate) fn archive_outage(lasts: Duration) -> Fault {
+        Fault::new(Kind::ArchiveOutage, (0..3).map(|zone| (Target::Zone(zone), lasts)).collect())
     }
 
     pub(crate) fn needs_leader(&self) -> bool {
@@ -196,6 +202,7 @@ impl Fault {
             Kind::FullDisk => format!("disk of {who} full"),
             Kind::FlipBit => format!("record corrupted on the disk of {who}"),
             Kind::Split => format!("split of a shard that {who} leads"),
+            Kind::ArchiveOutage => "archive unreachable".to_owned(),
         }
     }
 }

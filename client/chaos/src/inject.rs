@@ -172,6 +172,10 @@ impl Run<'_> {
                 let lasting = async {
                     while !hit && Instant::now() < end + GRACE {
                         sleep(POLL_PAUSE).await;
+                        if kind == Kind::ArchiveOutage {
+                            // The node may have no other reason to call the archive for minutes.
+                            let _ = self.cluster.write_point(node).await;
+                        }
                         hit = self.cluster.has_hit(node, id).await;
                     }
                     // The fault also ends with the node's process.

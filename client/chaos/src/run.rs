@@ -196,7 +196,9 @@ impl<'a> Run<'a> {
     async fn rounds(&self, until: Instant) -> anyhow::Result<()> {
         let (mut rng, mut is_first) = (SmallRng::seed_from_u64(self.seed), true);
         loop {
-            for step in self.plan.round(&mut rng, &self.cluster.nodes, is_first) {
+            let outage = self.plan.archive_outage().filter(|_| self.cluster.has_archive);
+            let round = self.plan.round(&mut rng, &self.cluster.nodes, is_first);
+            for step in round.into_iter().chain(outage) {
                 if self.stop.is_cancelled() || !is_first && Instant::now() >= until {
                     return Ok(());
                 }
@@ -214,7 +216,12 @@ impl<'a> Run<'a> {
     pub(crate) async fn recover(&self) -> anyhow::Result<()> {
         self.say("the faults are over; waiting for every replica to catch up");
         try_join_all(self.cluster.nodes.iter().map(Node::wait_ready)).await?;
-        self.cluster.wait_whole().await.map(drop)
+        self.cluster.wait_whole().await?;
+        if self.cluster.has_archive {
+            self.say("waiting for the archive to catch up");
+            eventually(async || self.cluster.write_point(&self.cluster.nodes[0]).await).await?;
+        }
+        Ok(())
     }
 
     /// Waits until every node says that the stream is active.

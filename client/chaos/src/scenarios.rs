@@ -6,7 +6,7 @@ pub(crate) struct Scenario {
     pub(crate) script: &'static str,
 }
 
-pub(crate) const SCENARIOS: [Scenario; 10] = [
+pub(crate) const SCENARIOS: [Scenario; 11] = [
     Scenario {
         name: "leader-crash",
         shows: "A leader is killed. Followers take over, and retried puts are stored once.",
@@ -77,5 +77,12 @@ pub(crate) const SCENARIOS: [Scenario; 10] = [
         name: "lost-disk",
         shows: "One node's copy of ALL streams is deleted, and rebuilt from the other zones.",
         script: r#"[{"at": 2000, "fault": "lost_disk", "node": "leader", "back_after": 1000}]"#,
+    },
+    Scenario {
+        name: "archive-outage",
+        shows: "The archive is unreachable. Puts and a split continue, and uploads catch up.",
+        script: r#"[
+            {"at": 1000, "fault": "archive_outage", "lasts": 5000},
+            {"at": 2000, "fault": "split"}]"#,
     },
 ];

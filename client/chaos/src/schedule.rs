@@ -33,6 +33,12 @@ pub enum Plan {
 pub(crate) type Step = Vec<Fault>;
 
 impl Plan {
+    /// The step that ends a round in a cluster with an archive.
+    pub(crate) fn archive_outage(&self) -> Option<Step> {
+        let is_random = !matches!(self, Plan::Script(_));
+        is_random.then(|| vec![Fault::archive_outage(Duration::from_secs(3))])
+    }
+
     pub(crate) fn round(&self, rng: &mut SmallRng, nodes: &[Node], is_first: bool) -> Vec<Step> {
         let mut kinds = [&OF_MESSAGES[..], &OF_PROCESSES].concat();
         match self {

@@ -23,7 +23,7 @@ const IGNORED: [&str; 8] =
     ["plant", "breaks", "seeds", "seconds", "retention_seconds", "nodes", "older", "workloads"];
 const EVENTS: &str = "process_crash, stop, pause, power_loss, power_loss_everywhere, isolate, \
     one_way, bridge, delay, slow_zone, loss, slow_sync, stalled_sync, stalled_disk, \
-    nearly_full_disk, rot, lost_disk, split and wait";
+    nearly_full_disk, rot, lost_disk, archive_outage, split and wait";
 
 /// Faults at fixed times.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,6 +78,10 @@ impl Script {
             );
         }
         Ok(())
+    }
+
+    pub(crate) fn needs_archive(&self) -> bool {
+        self.steps.iter().flatten().any(|fault| fault.kind == Kind::ArchiveOutage)
     }
 
     /// How long it takes without the waits for recovery.
@@ -151,6 +155,7 @@ fn fault(name: &Value, fields: &mut Fields) -> anyhow::Result<Fault> {
             ensure!(fields.0.remove("bits").is_none_or(|it| it == 1), "\"bits\" must be 1");
             Fault::new(Kind::FlipBit, vec![(target(&fields.take("node")?)?, Duration::ZERO)])
         }
+        "archive_outage" => Fault::archive_outage(lasts("lasts", &fields.take("lasts")?)?),
         "split" => Fault::new(Kind::Split, vec![(Target::Leader, Duration::ZERO)]),
         _ => bail!("a real cluster does not support {name}; it supports {EVENTS}"),
     })

@@ -29,6 +29,7 @@ use directory::Writer;
 use manifest::Manifest;
 
 pub use directory::{Backup, Part, lock_for_reading};
+pub use point::request_point;
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\

@@ -134,6 +134,16 @@ enum What {
     /// Make the disks of these nodes report no free space.
     #[command(after_help = "Example:\n  tristream fault full-disk --az az-b --for 30s")]
     FullDisk(Timed),
+    /// Make the archive unreachable.
+    #[command(after_help = "Example:\n  tristream fault archive-outage --for 5m")]
+    ArchiveOutage {
+        /// Affect only these nodes. By default, all nodes.
+        #[arg(long, visible_alias = "node", value_name = "NAME", value_delimiter = ',')]
+        az: Vec<String>,
+        /// End the fault after this time, such as 30s or 2m. At most 10m.
+        #[arg(long = "for", value_name = "TIME", value_parser = millis, default_value = "60s")]
+        last: u64,
+    },
     /// Corrupt one record on a node's disk. Requires that the other two zones have caught up.
     #[command(after_help = "Example:\n  tristream fault flip-bit az-b --stream orders")]
     FlipBit {
@@ -222,6 +232,7 @@ impl What {
             What::Stop(it) => timed("stop", &it.az, it.last),
             What::StalledDisk(it) => timed("stalled_disk", &it.az, it.last),
             What::FullDisk(it) => timed("full_disk", &it.az, it.last),
+            What::ArchiveOutage { az, last } => timed("archive_outage", az, *last),
             What::SlowDisk { nodes, by } => {
                 (&nodes.az, json!({ "fault": "slow_disk", "delay_ms": by, "for_ms": nodes.last }))
             }

@@ -32,8 +32,8 @@ const FAULTS_MAX: Duration = Duration::from_millis(500);
 /// What `--help` adds to the flags.
 const HELP: &str = "\
 The first table shows the nodes. The second shows the Raft group of each shard: its leader, and the
-lag of its replicas in log entries. Below them appear drains, moves of replicas, nearly full disks,
-hot keys, injected faults, deliveries and mappings.
+lag of its replicas in log entries. Below them appear the archive, drains, moves of replicas,
+nearly full disks, hot keys, injected faults, deliveries and mappings.
 
 Examples:
   tristream status
@@ -122,6 +122,7 @@ fn show(status: &wire::ClusterStatusResponse, faults: &Faults, colours: Colours)
         .extend(Durability::from_wire(&status.durability).warning().map(|line| colours.bad(&line)));
     lines.push(String::new());
     lines.extend(bold_head(&nodes::table(status), colours));
+    lines.extend(archive(status));
     if let Some(moving) = &status.moves {
         // These moves leave every group its three copies.
         let is_routine = |it: &wire::MoveRoute| matches!(&*it.reason, "balance" | "removal");
@@ -183,6 +184,26 @@ fn groups(status: &wire::ClusterStatusResponse, names: &BTreeMap<u64, &str>) -> 
         ]);
     }
     table
+}
+
+/// Lines about the archive, if there is one.
+fn archive(status: &wire::ClusterStatusResponse) -> Option<String> {
+    let archive @ wire::ArchiveStatus { url, prefix, .. } = status.archive.as_ref()?;
+    if prefix.is_empty() {
+        return Some(format!("archive {url}: waiting until every node can use it"));
+    }
+    let age = |seconds: Option<u64>| {
+        seconds.map_or_else(|| "none".to_owned(), |it| format!("{} old", when::lasting(it)))
+    };
+    Some(format!(
+        "archive {url}/{prefix}\n  {} archived, {} on the nodes, which keep records for {}\n  \
+         oldest unarchived record: {}; newest restore point: {}",
+        size(archive.archived_bytes),
+        size(status.nodes.iter().map(|node| node.log_bytes).sum()),
+        when::lasting(archive.local_seconds),
+        age(archive.unarchived_age_seconds),
+        age(archive.restore_point_age_seconds),
+    ))
 }
 
 /// A line about nodes whose program is older than that of others.

@@ -11,6 +11,7 @@
 
 mod cache;
 mod directory;
+mod faulty;
 pub mod object;
 pub mod points;
 mod read;

@@ -10,10 +10,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tristream_base::faults::Halt;
 use tristream_proto::domain::{GroupId, MapVersion, NodeId, Shard, ShardId, StreamName, Timestamp};
+use tristream_proto::wire::ArchiveStatus;
 use tristream_state::metadata::{StreamMode, StreamStatus};
 
 use super::Console;
-use super::report::{Health, Lag, Led, Link, Missing, Report};
+use super::report::{Health, Lag, Led, Link, Missing, PATIENCE, Report};
 use super::sample::Point;
 
 #[derive(Serialize)]
@@ -34,6 +35,8 @@ struct Cluster {
     holders: BTreeMap<GroupId, Vec<usize>>,
     /// The `MoveStatus`, while replicas are being moved.
     moves: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archive: Option<ArchiveStatus>,
 }
 
 #[derive(Serialize)]
@@ -69,8 +72,8 @@ type Group = (Option<usize>, Led);
 impl Console {
     /// The cluster now.
     pub async fn cluster(self: &Arc<Self>) -> impl Serialize + use<> {
-        let (peers, own, halts) =
-            tokio::join!(self.reports_of_peers(), self.report(), self.halts());
+        let (peers, own, halts, archive) =
+            tokio::join!(self.reports_of_peers(), self.report(), self.halts(), self.archive());
         let (members, me, view) = (self.members(), self.me(), self.parts.router.view());
         let report =
             |at| if at == me { Some(&own) } else { peers.get(at).and_then(Option::as_deref) };
@@ -119,7 +122,15 @@ impl Console {
                 .collect(),
             moves: (reports.iter().flatten().find_map(|report| report.moves.clone()))
                 .or_else(|| self.parts.router.unreported_moves().map(|moves| json!(moves))),
+            archive,
         }
+    }
+
+    async fn archive(&self) -> Option<ArchiveStatus> {
+        let router = self.parts.router.clone();
+        router.archive()?;
+        let ask = async move { router.archive_status().await };
+        self.archive.get(&self.parts.tasks, PATIENCE, ask).await?
     }
 
     /// A group as this node's replica sees it.

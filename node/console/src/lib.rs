@@ -38,6 +38,7 @@ use tristream_base::net::Net;
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_log::Log;
 use tristream_proto::domain::{GroupId, NodeId, StreamName};
+use tristream_proto::wire::ArchiveStatus;
 use tristream_raft::Groups;
 use tristream_router::access::Guard;
 use tristream_router::router::{self, Router};
@@ -77,6 +78,7 @@ pub struct Console {
     hour: Mutex<hour::Hour>,
     /// What came into shards at this node during the newest sample.
     loads: Mutex<BTreeMap<GroupId, sample::Load>>,
+    archive: latest::Latest<Option<ArchiveStatus>>,
     halts: [latest::Latest<Option<Halt>>; NODES_MAX],
     pings: [latest::Latest<report::Ping>; NODES_MAX],
     reports: [latest::Latest<Option<Arc<report::Report>>>; NODES_MAX],
@@ -105,6 +107,7 @@ impl Console {
         let console = Arc::new(Console {
             hour: Mutex::new(hour::Hour::new(parts.clock.now())),
             loads: Mutex::default(),
+            archive: latest::Latest::default(),
             halts: std::array::from_fn(|_| Default::default()),
             pings: std::array::from_fn(|_| Default::default()),
             reports: std::array::from_fn(|_| Default::default()),

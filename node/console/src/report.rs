@@ -17,7 +17,7 @@ use super::Console;
 use super::sample::Sample;
 
 /// How long a report waits for the answers of the other nodes.
-const PATIENCE: Duration = Duration::from_millis(40);
+pub(super) const PATIENCE: Duration = Duration::from_millis(40);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -55,6 +55,9 @@ pub(super) struct Health {
     pub(super) durability: String,
     /// For how much longer it is drained.
     pub(super) drained_ms: u64,
+    /// The size of its replicas, if it has an archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) local_bytes: Option<u64>,
 }
 
 /// How another node answers at its peer port.
@@ -95,6 +98,7 @@ impl Console {
             is_disk_low: parts.groups.room().storage().is_some_and(|disk| disk.is_low),
             durability: parts.groups.copies().levels().set.to_string(),
             drained_ms: parts.groups.drained_for().as_millis() as u64,
+            local_bytes: parts.router.archive().map(|_| parts.groups.stored_bytes()),
         };
         let (led, lags, missing) = self.led_here();
         let moves = parts.router.driven_moves().map(|moves| json!(moves));

@@ -125,6 +125,7 @@ impl Node {
             world.disk = faults.on_disk(world.disk.clone());
             world.net = Arc::new(FaultyNet::new(world.net.clone(), faults.clone()));
         }
+        let archive = archive.map(|it| it.with_faults(faults.as_ref()));
         let trust = Trust::default();
         world.net = Arc::new(SecuredNet(world.net.clone(), trust.clone()));
         let peer_listener = bind(&*world.net, &peer_at, "peers").await?;

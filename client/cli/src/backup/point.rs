@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use indicatif::HumanBytes;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-use tonic::Code;
 use tonic::transport::Endpoint;
-use tristream_client::NodeChannel;
+use tonic::{Code, Status};
+use tristream_client::{Access, NodeChannel};
 use tristream_proto::domain::Timestamp;
 use tristream_proto::wire::{self, archive_client::ArchiveClient};
 
@@ -42,14 +42,8 @@ async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointR
     loop {
         let mut reasons = Vec::new();
         for address in &endpoints.endpoints {
-            let endpoint = Endpoint::from_shared(format!("http://{address}"));
-            let endpoint = (endpoint.with_context(|| format!("{address:?} is not a host:port"))?)
-                .connect_timeout(SILENCE_MAX)
-                .http2_keep_alive_interval(SILENCE_MAX)
-                .keep_alive_timeout(SILENCE_MAX);
-            let mut node = ArchiveClient::new(NodeChannel::lazy(&endpoint, access.clone()));
-            let status = match node.write_restore_point(wire::WriteRestorePointRequest {}).await {
-                Ok(response) => return Ok(response.into_inner()),
+            let status = match request_point(address, access.clone()).await {
+                Ok(response) => return Ok(response),
                 Err(status) => status,
             };
             match status.code() {
@@ -61,6 +55,7 @@ async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointR
                 Code::Unauthenticated | Code::PermissionDenied => {
                     bail!("access denied: {} ({})", status.message(), endpoints.access_advice())
                 }
+                Code::InvalidArgument => bail!("{}", status.message()),
                 _ => reasons.push(format!("{address}: {}", status.message())),
             }
         }
@@ -72,4 +67,18 @@ async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointR
         }
         sleep(Duration::from_millis(200)).await;
     }
+}
+
+/// Asks the node at a peer address once to write a restore point.
+pub async fn request_point(
+    address: &str,
+    access: Option<Access>,
+) -> Result<wire::WriteRestorePointResponse, Status> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(|_| Status::invalid_argument(format!("{address:?} is not a host:port")))?
+        .connect_timeout(SILENCE_MAX)
+        .http2_keep_alive_interval(SILENCE_MAX)
+        .keep_alive_timeout(SILENCE_MAX);
+    let mut node = ArchiveClient::new(NodeChannel::lazy(&endpoint, access));
+    Ok(node.write_restore_point(wire::WriteRestorePointRequest {}).await?.into_inner())
 }

@@ -3,7 +3,7 @@
 //! Invariants: a node halts only through a [`Host`] that its program has lent it, so an embedded node never ends its
 //! process; a fault that destroys data runs only under a [`Claim`]. Must not know how either works.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -75,6 +75,7 @@ pub(super) struct Local {
     host: OnceLock<Box<dyn Host>>,
     /// Weak, because the node's disk and network refer to the faults.
     data: OnceLock<Weak<dyn Data>>,
+    has_archive: AtomicBool,
 }
 
 pub(super) struct Active {
@@ -99,6 +100,16 @@ impl Faults {
     /// Allows faults that name a stream or destroy data.
     pub fn lend_data(&self, data: Weak<dyn Data>) {
         self.inner.local.data.get_or_init(|| data);
+    }
+
+    /// Allows outages of the archive.
+    pub fn allow_archive_outages(&self) {
+        self.inner.local.has_archive.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether an outage hits a call to the archive.
+    pub fn hits_archive(&self) -> bool {
+        self.meet(LocalKind::ArchiveOutage, |_| true).is_some()
     }
 
     /// Injects a fault of any kind, and returns its status.
@@ -130,6 +141,9 @@ impl Faults {
         if kind.halts() {
             let why = "this node is embedded in another program, whose process it never halts";
             self.host().ok_or_else(|| Declined::invalid(why))?.check(kind)?;
+        }
+        if kind == LocalKind::ArchiveOutage && !local.has_archive.load(Ordering::Relaxed) {
+            return Err(Declined::invalid("this node has no archive: start it with --archive"));
         }
         let data = local.data.get().and_then(Weak::upgrade);
         let starting = || Declined::NotNow("the node is starting".to_owned());

@@ -42,6 +42,8 @@ pub enum LocalKind {
     PartialPut,
     /// A put is stored, and gets no response.
     LostResponse,
+    /// Every call to the archive fails.
+    ArchiveOutage,
 }
 
 impl LocalKind {
@@ -62,6 +64,7 @@ impl LocalKind {
             Self::ExpiredIterator => "expired_iterator",
             Self::PartialPut => "partial_put",
             Self::LostResponse => "lost_response",
+            Self::ArchiveOutage => "archive_outage",
         }
     }
 
@@ -77,6 +80,7 @@ impl LocalKind {
 
     fn affects_calls(self) -> bool {
         !self.halts()
+            && self != Self::ArchiveOutage
             && !matches!(self, Self::SlowDisk | Self::StalledDisk | Self::FullDisk | Self::FlipBit)
     }
 }
@@ -172,6 +176,7 @@ impl LocalOrder {
             LocalKind::ExpiredIterator => calls("GetRecords calls", "find their iterator expired"),
             LocalKind::PartialPut => calls("PutRecords calls", "fail in part"),
             LocalKind::LostResponse => calls("puts", "are stored, but get no response"),
+            LocalKind::ArchiveOutage => "the archive is unreachable".to_owned(),
         }
     }
 }

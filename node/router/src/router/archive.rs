@@ -257,7 +257,7 @@ impl Router {
 
     /// The archive of the whole cluster, according to one replica of each shard.
     #[boxed]
-    pub(super) async fn archive_status(&self) -> Option<wire::ArchiveStatus> {
+    pub async fn archive_status(&self) -> Option<wire::ArchiveStatus> {
         let (settings, view) = (self.archive()?.settings(), self.view());
         let shards = Vec::from_iter(serving(&view).flat_map(|stream| stream.map.shards()));
         let summaries = self.summaries(&shards, None).await;

@@ -1,17 +1,34 @@
-// The view of the cluster: a sentence, the lanes, the hour, and the nodes' warnings.
+// The view of the cluster: a sentence, the lanes, the hour, the archive, and the nodes' warnings.
 
 import { condition } from './condition.js';
 import { $, fill, link, make, theirs } from './dom.js';
 import { drawHour } from './hour.js';
 import { drawLanes } from './lanes.js';
 import { cluster } from './model.js';
+import { SECOND, bytes, lasting } from './words.js';
 
 export { fetchHour as load } from './model.js';
+
+function archiveNotes({ archive, zones }) {
+  if (!archive) return [];
+  const note = (name, value) => make('li', `${name}: `, make('strong', value));
+  const age = (seconds) => (seconds === null ? 'none' : `${lasting(seconds * SECOND)} old`);
+  const place = note('Archive', theirs(archive.url));
+  if (!archive.prefix) return [place, make('li', 'Waiting until every node can use it')];
+  return [
+    place,
+    note('Archived', bytes(archive.archived_bytes)),
+    note('On the nodes', bytes(zones.reduce((sum, { health }) => sum + (health?.local_bytes ?? 0), 0))),
+    note('Oldest unarchived record', age(archive.unarchived_age_seconds)),
+    note('Newest restore point', age(archive.restore_point_age_seconds)),
+  ];
+}
 
 export function draw() {
   fill('condition', ...condition(), ' ', cluster.streams.length ? '' : link('#stream', 'Create a stream'));
   drawLanes($('cluster-lanes'));
   drawHour();
+  fill('archive', ...archiveNotes(cluster));
   const warnings = ({ name, health }) => health?.warnings.map((text) => make('li', make('strong', `${name} warns: `), theirs(text))) ?? [];
   fill('warnings', ...cluster.zones.flatMap(warnings));
 }

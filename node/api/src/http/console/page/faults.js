@@ -50,6 +50,7 @@ function drawForm() {
     radio.disabled = !isOfLink(radio.value) && target().length > 1;
     if (radio.disabled && radio.checked) kind.value = 'partition';
   }
+  $('archive-outage').hidden = !cluster.archive;
   offer(stream, cluster.streams.map(({ name }) => [name, name]));
   const shown = [kind.value, ...settings().map(({ field }) => field.name)];
   for (const select of [disk, calls, stream, delay, loss, seconds]) select.parentNode.hidden = !shown.includes(select.name);

@@ -24,8 +24,8 @@ export function lasting(time) {
 }
 
 export function bytes(value) {
-  const power = Math.min(3, Math.floor(Math.log2(Math.max(1, value)) / 10));
-  return `${count(value / 1024 ** power)}\u00a0${['B', 'KiB', 'MiB', 'GiB'][power]}`;
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, value)) / 10));
+  return `${count(value / 1024 ** power)}\u00a0${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
 }
 
 export const received = ({ groups, groups_left }) => `${count(groups - groups_left)} of ${several(groups, 'group')}`;

@@ -1,0 +1,48 @@
+//! A store that fails while the fault `archive_outage` is active.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tristream_base::faults::Faults;
+
+use crate::{Error, Result, Settings, Store};
+
+struct Faulty(Arc<dyn Store>, Faults);
+
+impl Settings {
+    /// Subjects the store to the node's faults, if it allows any.
+    pub fn with_faults(self, faults: Option<&Faults>) -> Settings {
+        let Some(faults) = faults else { return self };
+        faults.allow_archive_outages();
+        Settings { store: Arc::new(Faulty(self.store, faults.clone())), ..self }
+    }
+}
+
+impl Faulty {
+    fn reach(&self, key: &str) -> Result<&dyn Store> {
+        match self.1.hits_archive() {
+            true => Err(Error::Unavailable(format!("{key}: an outage was injected"))),
+            false => Ok(&*self.0),
+        }
+    }
+}
+
+#[async_trait::async_trait]
+impl Store for Faulty {
+    async fn create(&self, key: &str, body: Bytes) -> Result<bool> {
+        self.reach(key)?.create(key, body).await
+    }
+
+    async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        self.reach(key)?.read(key, range).await
+    }
+
+    async fn list(&self, dir: &str) -> Result<Vec<String>> {
+        self.reach(dir)?.list(dir).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<()> {
+        self.reach(key)?.delete(key).await
+    }
+}
