@@ -45,6 +45,18 @@ impl Bucket {
         }
     }
 
+    /// The same bucket, with an expected owner and a storage class. A directory has neither.
+    pub(crate) fn with_owner_and_class(
+        self,
+        owner: &str,
+        class: Option<&'static str>,
+    ) -> Result<Bucket, Trouble> {
+        match self {
+            Bucket::S3(bucket) => bucket.with_owner_and_class(owner, class).map(Bucket::S3),
+            directory => Ok(directory),
+        }
+    }
+
     /// Stores an object, unless its key exists.
     pub(crate) async fn put(&self, key: &str, body: Bytes) -> Result<(), Trouble> {
         match self.clone() {

@@ -11,7 +11,7 @@ use tristream_jobs::extras::Extras;
 use tristream_jobs::mapping::{Mapping, OnFailure};
 use tristream_jobs::{Job, Plan};
 
-use crate::firehose::Firehose;
+use crate::firehose::{ChannelWork, Firehose};
 use crate::mapping::{self, Handler, Sink, Source};
 use crate::progress::{Progress, Trouble};
 use crate::runner::{self, Work};
@@ -84,29 +84,47 @@ impl Order {
                 (options.batch_bytes_max, options.batch_window) =
                     (delivery.buffer_bytes, delivery.buffer_time);
                 options.batch_records_max = usize::MAX;
-                let mut firehose =
-                    Firehose::new(job, *delivery, extras, settings).ok_or_else(unlisted)?;
-                firehose.prepare(settings).await?;
-                Arc::new(firehose)
+                if let Some(channel) = extras.channel {
+                    Arc::new(ChannelWork::new(
+                        job,
+                        *delivery,
+                        channel,
+                        extras.kms_key.as_deref(),
+                        settings,
+                    )?)
+                } else {
+                    let mut firehose =
+                        Firehose::new(job, *delivery, extras, settings).ok_or_else(unlisted)?;
+                    firehose.prepare(settings).await?;
+                    Arc::new(firehose)
+                }
+            }
+        };
+        // A channel must not read a later stream of the same name, not even one that appears while it joins.
+        let describe = || async {
+            let found = Box::pin(client.describe_stream(&stream)).await?;
+            match job.incarnation() {
+                Some(own) if own != found.incarnation => {
+                    Err(Error::StreamNotFound(job.stream.to_string()))
+                }
+                _ => Ok(found),
             }
         };
         let join = async {
-            let shards = client.describe_stream(&stream).await?.map.open().count().max(1);
+            let shards = describe().await?.map.open().count().max(1);
             options.batch_bytes_max =
                 options.batch_bytes_max.min((BATCHES_BYTES_MAX / shards).max(1 << 20));
             let records_max = options.batch_bytes_max / RECORD_BYTES_MIN;
             options.batch_records_max = options.batch_records_max.min(records_max);
-            Ok((client.group_with(&stream, &job.group(), options).await?, shards))
+            let member = client.group_with(&stream, &job.group(), options).await?;
+            describe().await.map(|_| (member, shards))
         };
         let Some(member) = stop.run_until_cancelled(Box::pin(join)).await else { return Ok(()) };
         let (member, shards) = member.map_err(of_cluster)?;
         progress.set_failing(false);
         // The size of the batches depends on the number of shards, so the job starts over when that has doubled.
         let has_grown = async {
-            let count = || async {
-                Box::pin(client.describe_stream(&stream)).await.map(|it| it.map.open().count())
-            };
-            while !count().await.is_ok_and(|count| count >= 2 * shards) {
+            while !describe().await.is_ok_and(|it| it.map.open().count() >= 2 * shards) {
                 tokio::time::sleep(GROWTH_PERIOD).await;
             }
         };

@@ -20,6 +20,7 @@ pub mod partition;
 pub mod query;
 pub mod request;
 pub mod rest;
+pub mod shape;
 pub mod signature;
 pub mod validate;
 

@@ -176,9 +176,9 @@ impl StreamName {
 /// The hidden stream of a DirectPut delivery has this before the name of the delivery.
 pub const DIRECT_PUT_PREFIX: &str = "tristream.firehose.";
 
-/// Whether a consumer group has the kind of name that the groups of deliveries and mappings have.
+/// Whether a consumer group has the kind of name that the groups of jobs have.
 pub fn is_job_group(name: &str) -> bool {
-    name.starts_with("firehose.") || name.starts_with("lambda.")
+    ["firehose.", "lambda.", "channel."].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Whether the text is an account id: 12 digits.

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::catalog::is_queue;
+use crate::channel::Channel;
 use crate::delivery::{Delivery, Processor, Target};
 use crate::prefix::KeySource;
 use crate::{Fields, Invalid, unsupported};
@@ -33,6 +34,8 @@ pub struct Extras {
     pub lanes: Option<usize>,
     /// The ARN of the SQS queue or SNS topic that is a mapping's failure destination.
     pub failure_queue: Option<String>,
+    /// The settings of a channel, which replace the keys, compression and error output of its delivery.
+    pub channel: Option<Channel>,
 }
 
 /// How a record is split.
@@ -149,14 +152,14 @@ impl Extras {
 
 fn kms_key(bucket: &Fields<'_>) -> Result<Option<String>, Invalid> {
     let settings = bucket.at("EncryptionConfiguration").at("KMSEncryptionConfig");
-    if !settings.is_set() {
-        return Ok(None);
-    }
-    let field = settings.at("AWSKMSKeyARN");
+    settings.is_set().then(|| kms_arn(&settings.at("AWSKMSKeyARN"))).transpose()
+}
+
+pub(crate) fn kms_arn(field: &Fields<'_>) -> Result<String, Invalid> {
     field.arn("kms", "")?;
     let arn = field.required()?;
     if arn.len() > 512 || !arn.chars().all(|c| c.is_ascii_alphanumeric() || ":/_-".contains(c)) {
         return Err(field.invalid("must be at most 512 of a-z A-Z 0-9 : / _ -"));
     }
-    Ok(Some(arn.to_owned()))
+    Ok(arn.to_owned())
 }

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tristream_proto::domain::{StreamName, Timestamp};
+use tristream_proto::domain::{Incarnation, StreamName, Timestamp};
 
 use crate::catalog::{Catalog, Name};
 use crate::delivery::{Delivery, Processor};
 use crate::extras::Extras;
 use crate::mapping::{Mapping, OnFailure};
-use crate::{Fields, Invalid};
+use crate::{Fields, Invalid, channel};
 
-/// A delivery or a mapping.
+/// A delivery, a channel or a mapping.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     /// Identifies it in the cluster.
@@ -40,7 +40,8 @@ pub struct Job {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Kind {
-    /// A Firehose delivery.
+    /// A Firehose delivery, or a [`channel`].
+    #[serde(alias = "channel")]
     Delivery {
         /// `KinesisStreamSourceConfiguration`, or null for DirectPut.
         source: Value,
@@ -71,6 +72,9 @@ impl Job {
     /// Checks the configuration, and says what it means.
     pub fn plan(&self) -> Result<Plan, Invalid> {
         Ok(match &self.kind {
+            Kind::Delivery { configuration, .. } if self.is_channel() => {
+                Plan::Delivery(Box::new(channel::plan(configuration)?.0))
+            }
             Kind::Delivery { source, destination, configuration, .. } => {
                 Plan::Delivery(Box::new(Delivery::new(source, destination, configuration)?))
             }
@@ -81,6 +85,9 @@ impl Job {
     /// The settings that are not in its plan.
     pub fn extras(&self) -> Result<Extras, Invalid> {
         match &self.kind {
+            Kind::Delivery { configuration, .. } if self.is_channel() => {
+                Ok(channel::plan(configuration)?.1)
+            }
             Kind::Delivery { destination, configuration, .. } => {
                 Extras::of_delivery(destination, &Fields::new(configuration))
             }
@@ -90,8 +97,9 @@ impl Job {
 
     /// All that its plan and its extras name.
     pub fn names(&self) -> Result<Vec<Name>, Invalid> {
-        let mut names = self.plan()?.names();
-        names.extend(self.extras()?.failure_queue.map(Name::Domain));
+        let (mut names, extras) = (self.plan()?.names(), self.extras()?);
+        names.extend(extras.failure_queue.map(Name::Domain));
+        names.extend(extras.channel.map(|it| Name::Bucket(it.error_bucket)));
         Ok(names)
     }
 
@@ -112,9 +120,48 @@ impl Job {
     /// The native consumer group that has its checkpoints.
     pub fn group(&self) -> String {
         match self.kind {
+            // The ID keeps the workers of a deleted channel out of the group of its successor.
+            _ if self.is_channel() => {
+                format!(
+                    "channel.{:.64}.{}",
+                    self.name,
+                    self.arn.rsplit('/').next().unwrap_or_default()
+                )
+            }
             Kind::Delivery { .. } => format!("firehose.{}", self.name),
             Kind::Mapping { .. } => format!("lambda.{}", self.name),
         }
+    }
+
+    /// Whether it is a channel.
+    pub fn is_channel(&self) -> bool {
+        self.incarnation().is_some()
+    }
+
+    /// For a channel, the only incarnation of its stream that it may read.
+    pub fn incarnation(&self) -> Option<Incarnation> {
+        match &self.kind {
+            Kind::Delivery { source, destination, .. } if destination == channel::DESTINATION => {
+                source["Incarnation"].as_u64().map(Incarnation)
+            }
+            _ => None,
+        }
+    }
+
+    /// `delivery`, `channel` or `mapping`.
+    pub fn kind_name(&self) -> &'static str {
+        match self.kind {
+            _ if self.is_channel() => "channel",
+            Kind::Delivery { .. } => "delivery",
+            Kind::Mapping { .. } => "mapping",
+        }
+    }
+
+    /// The JSON that workers get. A channel has a kind of its own in it, so workers of release 0.7.0 skip it.
+    pub fn to_order(&self) -> String {
+        let mut order = serde_json::to_value(self).unwrap_or_default();
+        order["kind"] = self.kind_name().into();
+        order.to_string()
     }
 
     /// Whether it is a delivery with a hidden stream of its own.
@@ -182,6 +229,9 @@ impl Plan {
                 let prefixes = buckets
                     .flat_map(|it| [&it.prefix, &it.error_prefix].map(|prefix| (it, prefix)));
                 let puts = prefixes.map(|(bucket, prefix)| put(&bucket.name, prefix.fixed_part()));
+                let errors =
+                    extras.channel.map(|it| put(&it.error_bucket, it.error_prefix.fixed_part()));
+                let puts = puts.chain(errors);
                 let deliver = |resource: String| {
                     Some(("tristream:Deliver", job.arn_of("tristream", &resource)))
                 };

@@ -1,4 +1,4 @@
-//! The definitions of jobs: Firehose deliveries and Lambda event source mappings. This crate does no I/O.
+//! The definitions of jobs: Firehose deliveries, Kinesis channels and Lambda event source mappings. This crate does no I/O.
 //!
 //! A job keeps its configuration as the API received it, without secrets. Nodes and workers derive the same plan from it:
 //! a node to refuse a bad configuration, and a worker to run it.
@@ -8,12 +8,14 @@
 //!  delivery     a destination's configuration -> `Delivery`      prefix, copy
 //!  description  the same configuration as the API describes and updates it
 //!  mapping      a mapping's configuration -> `Mapping`           filter
-//!  extras       further settings of both -> `Extras`
+//!  channel      a channel's configuration -> `Delivery` and `Channel`
+//!  extras       further settings of jobs -> `Extras`
 //!  catalog      the names that a worker's operator allows
 //!  value        converts a record's values exactly, or refuses   json
 //! ```
 
 pub mod catalog;
+pub mod channel;
 pub mod copy;
 pub mod delivery;
 pub mod description;

@@ -55,6 +55,11 @@ impl Prefix {
         Prefix::pair_in(Tz::UTC, prefix, error_prefix)
     }
 
+    /// Exactly this text, which the caller has checked.
+    pub(crate) fn literal(text: &str) -> Prefix {
+        Prefix { pieces: vec![Piece::Text(text.to_owned())], zone: Tz::UTC, is_extended: true }
+    }
+
     pub(crate) fn pair_in(
         zone: Tz,
         prefix: &str,

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::header::ETAG;
-use http::{HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::BodyExt;
 use md5::{Digest, Md5};
 use object_store::aws::{
@@ -25,7 +25,9 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{
+    Attribute, ClientOptions, ObjectStore, ObjectStoreExt, PutMode, PutOptions, RetryConfig,
+};
 use tristream_cli::credentials;
 use tristream_client::Credentials;
 use tristream_http::{Limits, Web};
@@ -42,6 +44,7 @@ const LIMITS: Limits = Limits::new(Duration::from_secs(600), 1 << 20);
 pub(crate) struct S3 {
     store: AmazonS3,
     builder: Arc<AmazonS3Builder>,
+    storage_class: Option<&'static str>,
     /// Whether the server has refused `If-None-Match`.
     lacks_conditions: Arc<AtomicBool>,
 }
@@ -63,9 +66,7 @@ impl S3 {
             .with_endpoint(endpoint)
             .with_virtual_hosted_style_request(entry.virtual_host)
             .with_region(header("region", region)?)
-            .with_client_options(
-                ClientOptions::new().with_default_content_type("application/octet-stream"),
-            )
+            .with_client_options(client_options())
             // The job retries, and reports each error.
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
             .with_http_connector(Transport(entry.proxy.clone().unwrap_or_default().0));
@@ -73,8 +74,27 @@ impl S3 {
         Ok(S3 {
             store: builder.clone().build()?,
             builder: builder.into(),
+            storage_class: None,
             lacks_conditions: Arc::default(),
         })
+    }
+
+    /// The same bucket, whose server checks its owner and gives new objects this class. A KMS key is set afterward.
+    pub(super) fn with_owner_and_class(
+        self,
+        owner: &str,
+        storage_class: Option<&'static str>,
+    ) -> Result<S3, Trouble> {
+        let build = || {
+            let mut headers = HeaderMap::new();
+            headers.insert("x-amz-expected-bucket-owner", owner.parse()?);
+            let options = client_options().with_default_headers(headers);
+            let builder = AmazonS3Builder::clone(&self.builder).with_client_options(options);
+            anyhow::Ok((builder.clone().build()?, Arc::new(builder)))
+        };
+        let (store, builder) =
+            build().map_err(|error| Trouble::new("Worker.Unsupported", error))?;
+        Ok(S3 { store, builder, storage_class, ..self })
     }
 
     /// The same bucket, whose server encrypts new objects with this KMS key.
@@ -112,7 +132,11 @@ impl S3 {
 
     async fn upload(&self, path: &Path, body: Bytes, mode: PutMode) -> Result<(), Failure> {
         let (store, path) = (self.store.clone(), path.clone());
-        let mut put = async move { store.put_opts(&path, body.into(), mode.into()).await }.boxed();
+        let mut options = PutOptions::from(mode);
+        if let Some(class) = self.storage_class {
+            options.attributes.insert(Attribute::StorageClass, class.into());
+        }
+        let mut put = async move { store.put_opts(&path, body.into(), options).await }.boxed();
         // The first poll hashes the body, which takes too long for a thread of the runtime.
         let result = match compute(move || ((&mut put).now_or_never(), put)).await {
             (Some(result), _) => result,
@@ -120,6 +144,10 @@ impl S3 {
         };
         result.map(drop).map_err(Failure::from)
     }
+}
+
+fn client_options() -> ClientOptions {
+    ClientOptions::new().with_default_content_type("application/octet-stream")
 }
 
 fn with_credentials(

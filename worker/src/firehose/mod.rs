@@ -3,6 +3,7 @@
 //! Invariant: rejected records are in the error output before the destination can recognize the batch as done. If a repeat
 //! of a transformation responds differently, a record may therefore be in both places, but never in neither.
 
+mod channel;
 mod decode;
 mod endpoint;
 mod objects;
@@ -28,6 +29,7 @@ use tristream_jobs::delivery::{Delivery, Target};
 use tristream_jobs::extras::Extras;
 use tristream_jobs::prefix::KeySource;
 
+pub(crate) use self::channel::ChannelWork;
 use self::objects::{Objects, Place};
 pub(crate) use self::parquet::Column;
 pub(crate) use self::partitions::value as partition_value;

@@ -1,4 +1,4 @@
-//! What Firehose and Lambda share: one call on a job, with its input and output as JSON.
+//! What Firehose, Lambda and channels share: one call on a job, with its input and output as JSON.
 //!
 //! Invariants: a job is stored only if it has a plan whose names a worker has listed. A retried call that has already
 //! stored its job succeeds. Must not know the members of either API.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde_json::Value as Json;
 use tristream_aws::{Exception, Members, Value, partition};
 use tristream_jobs::{Fields, Invalid, Job, Kind, Plan};
-use tristream_proto::domain::{CallId, Incarnation, StreamName};
+use tristream_proto::domain::{CallId, Incarnation, StreamName, Timestamp};
 use tristream_router::access::{Call, Need, Resource};
 use tristream_router::consumer_groups::jobs::Jobs;
 use tristream_router::router;
@@ -76,7 +76,15 @@ impl<'a> JobCall<'a> {
         caller: Caller<'a>,
         input: &Members,
     ) -> Result<JobCall<'a>, Exception> {
-        let (api, input) = (context.cluster()?, members_to_json(input));
+        JobCall::of_json(context, caller, members_to_json(input))
+    }
+
+    pub(super) fn of_json(
+        context: &'a Context<'a>,
+        caller: Caller<'a>,
+        input: Json,
+    ) -> Result<JobCall<'a>, Exception> {
+        let api = context.cluster()?;
         let jobs = context
             .jobs()
             .ok_or_else(|| Exception::unavailable().with_message("The node is starting."))?;
@@ -148,7 +156,7 @@ impl<'a> JobCall<'a> {
     }
 
     /// Refuses a caller to whom a policy denies the stream that a job reads.
-    async fn check_source(&self, job: &Job) -> Result<(), Exception> {
+    pub(super) async fn check_source(&self, job: &Job) -> Result<(), Exception> {
         let Some(call) = self.caller.call.filter(|_| !job.is_direct_put()) else { return Ok(()) };
         call.permit_reader_of(&job.stream).await
     }
@@ -300,9 +308,15 @@ impl From<Exception> for Failure {
     }
 }
 
+impl From<kinesis::Error> for Failure {
+    fn from(error: kinesis::Error) -> Failure {
+        Failure::Other(Exception::from(&error))
+    }
+}
+
 impl From<router::Error> for Failure {
     fn from(error: router::Error) -> Failure {
-        Failure::Other(Exception::from(&kinesis::Error::from(error)))
+        kinesis::Error::from(error).into()
     }
 }
 
@@ -336,6 +350,7 @@ fn to_json(value: &Value) -> Json {
     }
 }
 
+/// An integer whose name ends in `CreationTimestamp` is a time in milliseconds, which each protocol writes in its own way.
 fn from_json(json: Json) -> Value {
     match json {
         Json::Null => Value::Null,
@@ -348,7 +363,11 @@ fn from_json(json: Json) -> Value {
         Json::Object(all) => {
             let mut members = Members::new();
             let present = all.into_iter().filter(|(_, value)| !value.is_null());
-            present.for_each(|(name, value)| members.push(name, from_json(value)));
+            for (name, value) in present {
+                let time = value.as_u64().filter(|_| name.ends_with("CreationTimestamp"));
+                members
+                    .push(name, time.map_or_else(|| from_json(value), |ms| Timestamp(ms).into()));
+            }
             members.into()
         }
     }

@@ -28,17 +28,21 @@ pub enum Per {
 }
 
 /// AWS's limits: the operation, its calls per second, and for whom they are counted.
-const RATES: [(&str, u64, Per); 22] = [
+const RATES: [(&str, u64, Per); 27] = [
     ("AddTagsToStream", 5, Per::Account),
+    ("CreateChannel", 5, Per::Account),
     ("CreateStream", 5, Per::Account),
+    ("DeleteChannel", 5, Per::Account),
     ("DeleteStream", 5, Per::Account),
     ("DeregisterStreamConsumer", 5, Per::Stream),
     ("DescribeAccountSettings", 5, Per::Account),
+    ("DescribeChannel", 5, Per::Account),
     ("DescribeLimits", 1, Per::Account),
     ("DescribeStream", 10, Per::Account),
     ("DescribeStreamConsumer", 20, Per::Stream),
     ("DescribeStreamSummary", 20, Per::Account),
     ("GetShardIterator", 5, Per::Shard),
+    ("ListChannels", 5, Per::Account),
     ("ListShards", 1_000, Per::Stream),
     ("ListStreamConsumers", 5, Per::Stream),
     ("ListStreams", 5, Per::Account),
@@ -49,6 +53,7 @@ const RATES: [(&str, u64, Per); 22] = [
     ("SplitShard", 5, Per::Account),
     ("SubscribeToShard", 1, Per::Consumer),
     ("UpdateAccountSettings", 5, Per::Account),
+    ("UpdateChannel", 5, Per::Account),
     ("UpdateShardCount", 10, Per::Account),
     ("UpdateStreamWarmThroughput", 5, Per::Account),
 ];

@@ -334,6 +334,10 @@ impl Call {
         let (mut postures, mut views) = (trust.watch(), metadata.views.clone());
         Box::pin(async move {
             loop {
+                if call.first_denial(&principal, &needs).is_some() {
+                    // The right to read for a channel has to be renewed. If that fails, the call ends.
+                    let _ = call.guard.find_channels(&principal, &needs).await;
+                }
                 let posture = postures.borrow_and_update().clone();
                 let view = views.borrow_and_update().clone();
                 let is_lost = !call.guard.still_holds(&principal, &view)
@@ -400,6 +404,7 @@ impl Call {
         }
         // Another node may have just confirmed the policy, the tag or the stream that allows it.
         let is_confirmed = self.guard.confirm().await || self.principal.is_none();
+        let is_confirmed = is_confirmed && self.guard.find_channels(principal, needs).await.is_ok();
         match self.first_denial(principal, needs) {
             None => Ok(()),
             Some((need, denial)) if is_confirmed => Err(self.deny(need, denial)),

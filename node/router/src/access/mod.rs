@@ -12,8 +12,10 @@
 
 mod authenticate;
 mod call;
+mod channel;
 mod delivery;
 mod need;
+mod queue;
 mod role;
 mod session;
 mod source;
@@ -26,6 +28,7 @@ use futures::future::BoxFuture;
 use ipnet::IpNet;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tristream_base::clock::{Clock, SystemClock};
 use tristream_base::trust::Trust;
 use tristream_boxed::boxed;
@@ -43,6 +46,7 @@ pub use crate::consumer_groups::jobs::tags::stored_tags;
 pub use authenticate::{Principal, Proof};
 pub use call::{Attempt, Call, Running};
 pub use need::{ADMIN, FAULTS, Need, OBSERVE, Part, Resource, WORK};
+pub use queue::QueueArn;
 pub use session::assumed_role_arn;
 pub use source::{Remote, parse_networks};
 
@@ -87,6 +91,8 @@ pub struct Guard {
     signing_keys: RwLock<HashMap<String, SigningKey>>,
     /// Resource policies by their text.
     policies: Mutex<HashMap<String, Arc<Policy>>>,
+    /// By stream: the ARN of the role of its channel, and until when that is trusted.
+    channel_readers: Mutex<HashMap<Incarnation, (String, Instant)>>,
 }
 
 impl Guard {
@@ -99,6 +105,7 @@ impl Guard {
             is_caught_up: AtomicBool::new(false),
             signing_keys: RwLock::default(),
             policies: Mutex::default(),
+            channel_readers: Mutex::default(),
         })
     }
 

@@ -13,7 +13,7 @@ use tristream_state::metadata::View;
 
 use super::authenticate::{Holder, Principal};
 use super::role::ASSUME;
-use super::{Guard, Remote, cache};
+use super::{Guard, QueueArn, Remote, cache};
 
 /// Watching the cluster: its status, metrics and console.
 pub const OBSERVE: &str = "tristream:Observe";
@@ -28,7 +28,7 @@ pub const WORK: &str = "tristream:Work";
 pub(super) const READ: &str = "kinesis:GetRecords";
 
 /// The actions that a resource policy can grant to another account.
-const SHARED: [&str; 10] = [
+const SHARED: [&str; 18] = [
     "kinesis:DescribeStream",
     "kinesis:DescribeStreamConsumer",
     "kinesis:DescribeStreamSummary",
@@ -38,6 +38,14 @@ const SHARED: [&str; 10] = [
     "kinesis:PutRecord",
     "kinesis:PutRecords",
     "kinesis:SubscribeToShard",
+    "kinesis:DescribeQueue",
+    "kinesis:ReceiveQueueRecords",
+    "kinesis:AcknowledgeQueueRecords",
+    "kinesis:UpdateQueueRecordsVisibility",
+    "kinesis:ReceiveDeadLetterQueueRecords",
+    "kinesis:AcknowledgeDeadLetterQueueRecords",
+    "kinesis:UpdateDeadLetterQueueRecordsVisibility",
+    "kinesis:RestoreDeadLetterQueueRecords",
     "tristream:UseGroup",
 ];
 
@@ -48,7 +56,7 @@ pub enum Resource {
     Account,
     /// The cluster, which belongs to its own account: `*`.
     Cluster,
-    /// Something with this ARN that has no policy, and whose tags are not in the metadata.
+    /// Something else with this ARN. Only a queue has a policy, and tags in the metadata.
     Other(String),
     /// The stream that has or would have this name in the metadata, or a part of it.
     Stream(StreamName, Part),
@@ -177,7 +185,12 @@ impl Guard {
                     Some(true) => Decision::Allow,
                     Some(false) => Decision::ImplicitDeny(Kind::Identity),
                     None => match principal.facts.decide(request, identity, resource) {
-                        Decision::ImplicitDeny(_) if terms.needs_no_allow => Decision::Allow,
+                        Decision::ImplicitDeny(_)
+                            if terms.needs_no_allow
+                                || self.reads_for_channel(view, principal, need) =>
+                        {
+                            Decision::Allow
+                        }
                         decision => decision,
                     },
                 };
@@ -192,7 +205,7 @@ impl Guard {
         )
     }
 
-    /// The message of the explicit Deny on a stream that covers a request for one of its consumers or groups.
+    /// The message of the explicit Deny on a stream that covers a request for one of its consumers, groups or queues.
     fn inherited(
         &self,
         view: &View,
@@ -201,9 +214,10 @@ impl Guard {
         request: &Request<'_>,
         identity: &[(&str, &Policy)],
     ) -> Option<String> {
-        let Resource::Stream(name, part @ (Part::Consumer(_) | Part::Group(_))) = &need.resource
-        else {
-            return None;
+        let (name, part) = match &need.resource {
+            Resource::Stream(name, part @ (Part::Consumer(_) | Part::Group(_))) => (name, part),
+            Resource::Other(arn) => (&self.queue(view, arn)?.stream, &Part::Whole),
+            _ => return None,
         };
         let whole = Resource::Stream(name.clone(), Part::Whole);
         let stream = self.describe(view, request.principal_account, &whole);
@@ -252,7 +266,7 @@ impl Guard {
         }
         Some(self.evaluate(view, (&principal, remote), (need, tags), &|request, identity, resource| {
             if let Some(why) = self.inherited(view, need, &principal.facts, request, identity) {
-                let verdict = "The request is denied explicitly, because a Deny on a stream covers its consumers and groups.";
+                let verdict = "The request is denied explicitly, because a Deny on a stream covers its consumers, groups and queues.";
                 return (false, request.resource.to_owned(), vec![verdict.to_owned(), why + "."]);
             }
             let is_allowed = principal.facts.decide(request, identity, resource) == Decision::Allow;
@@ -283,6 +297,9 @@ impl Guard {
     ) -> T {
         let identity = principal.policies(view);
         let resource = self.describe(view, &principal.account, &need.resource);
+        // As in AWS, a queue that is being created already has the tags of the request.
+        let is_new = matches!(&need.resource, Resource::Other(arn) if QueueArn::parse(arn).is_some_and(QueueArn::is_new));
+        let tags = if is_new { &need.tags } else { tags };
         let may_grant = resource.owner == principal.account
             || SHARED.iter().any(|it| it.eq_ignore_ascii_case(&need.action));
         let policy = resource.policy.filter(|_| may_grant).map(|text| self.parsed(text));
@@ -308,6 +325,10 @@ impl Guard {
         let (name, part) = match of {
             Resource::Account => return bare("*", account),
             Resource::Cluster => return bare("*", self.home(view).0),
+            Resource::Other(arn) if let Some(queue) = self.queue(view, arn) => {
+                let (tags, policy) = (Some(&queue.tags), queue.policy.as_deref());
+                return Described { tags, policy, ..bare(arn, self.queue_scope(view, queue).0) };
+            }
             Resource::Other(arn) => {
                 // The ARN of a bucket names no account.
                 return bare(

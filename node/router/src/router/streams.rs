@@ -308,6 +308,7 @@ impl Router {
     /// the change.
     #[boxed]
     pub async fn delete_stream(&self, stream: &Stream, deadline: Duration) -> Result<(), Error> {
+        self.check_no_channel(stream).await?;
         self.outlast_arns(stream.settings.consumers.iter()).await;
         let incarnation = Some(stream.incarnation);
         let command = Command::DeleteStream { name: stream.name.clone(), incarnation };
@@ -390,6 +391,9 @@ impl Router {
         mode: StreamMode,
         deadline: Duration,
     ) -> Result<(), Error> {
+        if mode == StreamMode::Provisioned {
+            self.check_no_channel(stream).await?;
+        }
         let command = Command::SetMode {
             name: stream.name.clone(),
             incarnation: stream.incarnation,
@@ -398,6 +402,11 @@ impl Router {
             limited: self.inner.limited,
         };
         self.change(command, stream.name.clone(), deadline).await
+    }
+
+    /// Whether AWS's limits on changes apply, which `quotas = false` lifts.
+    pub fn has_quotas(&self) -> bool {
+        self.inner.limited
     }
 
     /// Proposes a metadata command on this node. Succeeds only on the metadata leader.

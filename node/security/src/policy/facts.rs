@@ -93,12 +93,13 @@ impl Facts {
     ) -> Result<Option<&'a str>, Unknown> {
         let start = request.action.get(..fact.actions().len()).unwrap_or_default();
         let region = request.resource.split(':').nth(3).filter(|it| !it.is_empty());
+        let value = self.0.iter().find(|it| it.0 == fact).map(|it| it.1.as_deref());
         match fact {
             _ if !start.eq_ignore_ascii_case(fact.actions()) => Ok(None),
             Fact::Region if region.is_some() => Ok(region),
-            // Only deliveries are given a role.
-            Fact::PassedToService => Ok(Some("firehose.amazonaws.com")),
-            _ => self.0.iter().find(|it| it.0 == fact).map(|it| it.1.as_deref()).ok_or(Unknown),
+            // A role is for a delivery, unless the call says otherwise.
+            Fact::PassedToService => Ok(value.unwrap_or(Some("firehose.amazonaws.com"))),
+            _ => value.ok_or(Unknown),
         }
     }
 }

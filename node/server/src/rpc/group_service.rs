@@ -181,7 +181,7 @@ pub(super) async fn permit(
     let has_job = async { groups?.has_job(Incarnation(incarnation), group).await };
     if is_job_group(group) && !is_worker() && has_job.await.map_err(|it| refusal_of(&it))? {
         let why = format!(
-            "the group {group} belongs to a delivery or a mapping, so only workers may use it: choose another name"
+            "the group {group} belongs to a channel, a delivery or a mapping, so only workers may use it: choose another name"
         );
         if let Some(call) = grant.call().filter(|call| call.is_enforced()) {
             call.refuse(&why);

@@ -49,7 +49,7 @@ impl JobService {
         }
         let enforced = grant.call().filter(|call| call.is_enforced());
         let order = |job: &Job| wire::JobOrder {
-            job: serde_json::to_string(job).unwrap_or_default(),
+            job: job.to_order(),
             denial: enforced.and_then(|call| denial(call, job, &catalog)).unwrap_or_default(),
         };
         let all = match request.wants_jobs {

@@ -4,8 +4,8 @@
 
 use super::*;
 
-/// docs/reference/kinesis-api.md lists them too.
-const IGNORED: [&str; 1] = ["StreamId"];
+/// docs/reference/kinesis-api.md lists them too. The second is refused without reading its members.
+const IGNORED: [&str; 2] = ["StreamId", "S3TablesDestinationConfiguration"];
 
 #[tokio::test]
 async fn every_member_is_read_or_listed_as_ignored() {

@@ -4,6 +4,7 @@ use tristream_router::router;
 use tristream_state::metadata::StreamStatus;
 
 use super::address::Address;
+use super::control::Changeable;
 use super::validate::Checks;
 use super::{Api, CONTROL_DEADLINE, Error, Members, Reply};
 
@@ -16,10 +17,12 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     checks.finish()?;
 
     let name = address.resolve(api)?;
-    let stream = api.newest(&name).await?.stream;
+    let Changeable { view, stream } = api.newest(&name).await?;
+    super::queues::check_none(&view, &stream, "deleted")?;
     if stream.status == StreamStatus::Deleting {
         return Err(api.not_active(&name, stream.status));
     }
+    super::channels::check_none(api, &stream).await?;
     if !with_consumers && !stream.settings.consumers.is_empty() {
         return Err(Error::InUse(format!(
             "DeleteStream can't delete {} because there are consumers associated with this data \
@@ -32,6 +35,9 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     match api.streams.delete_stream(&stream, CONTROL_DEADLINE).await {
         Ok(()) => Ok(Reply::default()),
         Err(router::Error::StreamNotFound(_)) => Err(api.no_such_stream(&name)),
+        Err(router::Error::NotActive(_)) => Err(Error::InUse(format!(
+            "Stream {name} was not deleted, because it has just got a queue or a channel."
+        ))),
         Err(other) => Err(other.into()),
     }
 }

@@ -12,9 +12,12 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     checks.finish()?;
 
     let stream = api.described(&address.resolve(api)?).await?;
+    let queues = stream.name.queues(&api.streams.watch_view().borrow()).count();
     let summary = shapes::description(api, &stream)
         .with("OpenShardCount", stream.map.open().count())
         .with("ConsumerCount", stream.settings.consumers.len())
+        .with("QueueCount", queues)
+        .with_some("ChannelCount", super::channels::count(api, &stream).await)
         .with_some("WarmThroughput", shapes::warm_throughput(&stream))
         .with("MaxRecordSizeInKiB", stream.record_bytes_max / 1024)
         .with_some("RecordDistributionStrategy", shapes::told_distribution(&stream));

@@ -33,6 +33,7 @@ mod access;
 mod address;
 mod aws_sequence_number;
 mod call;
+mod channels;
 mod consumers;
 mod control;
 mod encryption;
@@ -47,6 +48,7 @@ mod named;
 mod page_token;
 mod put;
 mod put_body;
+mod queues;
 mod rates;
 mod record_lists;
 mod request;
@@ -117,9 +119,10 @@ use tristream_proto::domain::limits::HTTP_BODY_BYTES_MAX;
 use tristream_proto::domain::{Incarnation, ShardId, TokenKey};
 use tristream_state::metadata::StreamStatus;
 
-use self::Work::{NotYet, OfCall, Plain};
+use self::Work::{OfCall, Plain};
 use self::access::Target;
 use self::named::Stream;
+use self::queues::{Side, Verb};
 use super::{Handler, Service};
 
 pub use call::Call;
@@ -128,6 +131,7 @@ pub(crate) use injected::LostResponse;
 pub use named::Name;
 pub use put::Put;
 pub use put_body::read as read_put;
+pub(crate) use queues::is_receive;
 pub use record_lists::Records;
 pub use request::{denied, refused, serve};
 pub use streams::Streams;
@@ -139,7 +143,12 @@ pub static SERVICE: Service = Service {
     model: MODEL,
     handler: Handler::Custom {
         serve: |request| Box::pin(serve(request)),
-        small_responses: &["PutRecord", "PutRecords"],
+        small_responses: &[
+            "PutRecord",
+            "PutRecords",
+            "AcknowledgeQueueRecords",
+            "UpdateQueueRecordsVisibility",
+        ],
     },
 };
 
@@ -218,8 +227,8 @@ enum Work {
     Plain(Run),
     /// With the call that the request is an attempt of, so that a retry is not carried out twice.
     OfCall(RunCall),
-    /// Not in this version.
-    NotYet,
+    /// By `channels::serve`, which also decides on its permissions.
+    Channel,
 }
 
 /// All operations of the model. The search is linear, so the puts come first.
@@ -265,23 +274,23 @@ const OPERATIONS: &[(&str, Target, Work)] = &[
     ("UpdateStreamMode", Target::Stream, Plain(|api, input| Box::pin(update_stream_mode::run(api, input)))),
     ("UpdateStreamRecordDistributionStrategy", Target::Stream, Plain(|api, input| Box::pin(update_stream_record_distribution_strategy::run(api, input)))),
     ("UpdateStreamWarmThroughput", Target::Stream, Plain(|api, input| Box::pin(update_stream_warm_throughput::run(api, input)))),
-    ("AcknowledgeDeadLetterQueueRecords", Target::Account, NotYet),
-    ("AcknowledgeQueueRecords", Target::Account, NotYet),
-    ("CreateChannel", Target::Account, NotYet),
-    ("CreateQueue", Target::Account, NotYet),
-    ("DeleteChannel", Target::Account, NotYet),
-    ("DeleteQueue", Target::Account, NotYet),
-    ("DescribeChannel", Target::Account, NotYet),
-    ("DescribeQueue", Target::Account, NotYet),
-    ("ListChannels", Target::Account, NotYet),
-    ("ListQueues", Target::Account, NotYet),
-    ("ReceiveDeadLetterQueueRecords", Target::Account, NotYet),
-    ("ReceiveQueueRecords", Target::Account, NotYet),
-    ("RestoreDeadLetterQueueRecords", Target::Account, NotYet),
-    ("UpdateChannel", Target::Account, NotYet),
-    ("UpdateDeadLetterQueueRecordsVisibility", Target::Account, NotYet),
-    ("UpdateQueue", Target::Account, NotYet),
-    ("UpdateQueueRecordsVisibility", Target::Account, NotYet),
+    ("AcknowledgeDeadLetterQueueRecords", Target::QueueRecords, Plain(|api, input| Box::pin(queues::settle(api, input, Side::Dead, Verb::Acknowledge)))),
+    ("AcknowledgeQueueRecords", Target::QueueRecords, Plain(|api, input| Box::pin(queues::settle(api, input, Side::Live, Verb::Acknowledge)))),
+    ("CreateChannel", Target::Account, Work::Channel),
+    ("CreateQueue", Target::NewQueue, Plain(|api, input| Box::pin(queues::create(api, input)))),
+    ("DeleteChannel", Target::Account, Work::Channel),
+    ("DeleteQueue", Target::Queue, Plain(|api, input| Box::pin(queues::delete(api, input)))),
+    ("DescribeChannel", Target::Account, Work::Channel),
+    ("DescribeQueue", Target::Queue, Plain(|api, input| Box::pin(queues::describe(api, input)))),
+    ("ListChannels", Target::Account, Work::Channel),
+    ("ListQueues", Target::Account, Plain(|api, input| Box::pin(queues::list(api, input)))),
+    ("ReceiveDeadLetterQueueRecords", Target::QueueRecords, Plain(|api, input| Box::pin(queues::receive(api, input, Side::Dead)))),
+    ("ReceiveQueueRecords", Target::QueueRecords, Plain(|api, input| Box::pin(queues::receive(api, input, Side::Live)))),
+    ("RestoreDeadLetterQueueRecords", Target::QueueRecords, Plain(|api, input| Box::pin(queues::settle(api, input, Side::Dead, Verb::Restore)))),
+    ("UpdateChannel", Target::Account, Work::Channel),
+    ("UpdateDeadLetterQueueRecordsVisibility", Target::QueueRecords, Plain(|api, input| Box::pin(queues::settle(api, input, Side::Dead, Verb::Hide)))),
+    ("UpdateQueue", Target::Queue, Plain(|api, input| Box::pin(queues::update(api, input)))),
+    ("UpdateQueueRecordsVisibility", Target::QueueRecords, Plain(|api, input| Box::pin(queues::settle(api, input, Side::Live, Verb::Hide)))),
 ];
 
 impl Operation {
@@ -306,7 +315,7 @@ impl Operation {
                 run(api, input).await
             }
             OfCall(run) => run(api, input, call).await,
-            NotYet => Err(Error::NotYet(self.name)),
+            Work::Channel => Err(Error::NotYet(self.name)),
         }
     }
 }

@@ -13,7 +13,7 @@ use tristream_aws::{Exception, Members, Protocol, event_stream};
 
 use super::access::Named;
 use super::injected::{Injected, LostResponse};
-use super::{Call, Error, MODEL, Operation, Put, Reply, put_body, put_records};
+use super::{Call, Error, MODEL, Operation, Put, Reply, channels, put_body, put_records};
 use crate::services::{Done, NO_OPERATION, Request};
 
 const DENIED: &str = "<AccessDeniedException>\n  <Message>Unable to determine service/operation \
@@ -32,8 +32,20 @@ pub async fn serve(request: Request<'_>) -> Done {
         Ok(parsed) => parsed,
         Err(refused) => return refused.done(name),
     };
+    let input = match input {
+        Input::Members(members) if channels::serves(operation, &members) => {
+            return match Box::pin(channels::serve(&request, operation, members)).await {
+                Ok(output) => {
+                    let body = output.map(|it| protocol.encode(&it)).unwrap_or_default();
+                    Done::new(protocol.response(StatusCode::OK, body), name, "ok")
+                }
+                Err(exception) => Refused::Exception(exception, protocol).done(name),
+            };
+        }
+        other => other,
+    };
     let named = match &input {
-        Input::Members(members) => Named::of(members),
+        Input::Members(members) => Named::of(operation, members),
         Input::Put(put) => put.named(),
     };
     let permit = async {
@@ -61,7 +73,15 @@ pub async fn serve(request: Request<'_>) -> Done {
         Some(injected) => injected.run(Box::pin(work)).await,
     };
     let reply = reply.and_then(|it| put_records::fail_in_doubt(&api, &request.parts.headers, it));
-    running.finish(reply.as_ref().err().map(|it| Exception::from(it).name));
+    // The caller may have lost its key or its permission while it waited.
+    if super::is_receive(name)
+        && admitted.is_enforced()
+        && let Err(denied) = Box::pin(admitted.permit(&needs)).await
+    {
+        running.finish(Some(denied.name));
+        return Refused::Exception(denied, protocol).done(name);
+    }
+    running.finish(reply.as_ref().err().map(|it| operation.exception(it).name));
     match reply {
         Ok(Reply { events: Some(events), .. }) => {
             let head = response(StatusCode::OK, Some(event_stream::CONTENT_TYPE), Bytes::new());
@@ -91,7 +111,7 @@ pub async fn serve(request: Request<'_>) -> Done {
             {
                 tracing::warn!("{text}");
             }
-            let exception = Exception::from(&error);
+            let exception = operation.exception(&error);
             if exception.status.is_server_error() {
                 tracing::info!(request_id = %request.id, operation = name, %error, "request failed");
             }

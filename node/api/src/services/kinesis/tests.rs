@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::{OPERATIONS, Work};
+use super::OPERATIONS;
 
 /// The operations of the service model (botocore 1.45.3, kinesis/2013-12-02).
 const MODEL: &str = "
@@ -24,8 +24,7 @@ const MODEL: &str = "
 ";
 
 fn answered() -> BTreeSet<&'static str> {
-    let supported = OPERATIONS.iter().filter(|(.., work)| !matches!(work, Work::NotYet));
-    supported.map(|(name, ..)| *name).collect()
+    OPERATIONS.iter().map(|(name, ..)| *name).collect()
 }
 
 /// The rows under the heading "Operations": `| NAME | yes | ...` or `| NAME | no | ...`.

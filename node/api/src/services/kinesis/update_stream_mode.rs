@@ -37,9 +37,11 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         // Terraform sets the mode that is set already, also while the stream is UPDATING.
         return Ok(Reply::default());
     }
+    super::queues::check_none(&view, &stream, "switched to provisioned mode")?;
     if stream.status != StreamStatus::Active {
         return Err(api.not_active(&name, stream.status));
     }
+    super::channels::check_none(api, &stream).await?;
     if let Err(error) = api.streams.update_mode(&stream, mode, CONTROL_DEADLINE).await {
         return Err(api.refused(&name, error).await);
     }

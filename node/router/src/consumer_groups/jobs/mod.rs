@@ -1,8 +1,9 @@
-//! Jobs: the deliveries and mappings of all accounts. Each is an item in the tables, and a native group that workers join.
+//! Jobs: the deliveries, channels and mappings of all accounts. Each is an item in the tables, and a native group that workers join.
 //!
 //! The table belongs to an account that no caller can have. Invariant: the node runs no command and contacts no
 //! destination. Must not know the APIs through which jobs are defined.
 
+mod channels;
 pub(crate) mod tags;
 mod workers;
 
@@ -19,6 +20,7 @@ use tristream_proto::domain::{Incarnation, ReadFrom, StreamName, Timestamp};
 use tristream_proto::wire::{JobReport, JobStatus};
 use tristream_tables::Call;
 
+pub use self::channels::channel_status;
 use self::workers::Workers;
 use super::items::{self, Key, text};
 use super::{ConsumerGroups, store};
@@ -80,7 +82,7 @@ impl Jobs {
         let (count, bytes) = others.fold((1, new.len()), |(count, sum), it| (count + 1, sum + it));
         if count > JOBS_MAX || bytes > JOBS_BYTES_MAX || new.len() > JOB_BYTES_MAX {
             return Err(Error::ChangeLimit(format!(
-                "A cluster has at most {JOBS_MAX} deliveries and mappings, whose definitions have \
+                "A cluster has at most {JOBS_MAX} channels, deliveries and mappings, whose definitions have \
                  at most 64 KiB each, and 4 MiB together."
             )));
         }
@@ -103,10 +105,11 @@ impl Jobs {
         }
         let item = json!({"arn": text(&job.arn), "writer": text(&job.call), "job": text(new)});
         let mut put = json!({"Item": item, "ConditionExpression": "attribute_not_exists(arn)"});
-        if let Some(old) = old {
-            put["ConditionExpression"] = "writer = :writer".into();
-            put["ExpressionAttributeValues"] = json!({":writer": text(&old.call)});
-        }
+        let Some(old) = old else {
+            return store::write(self.router(), vec![channels::creation(job, put)]).await;
+        };
+        put["ConditionExpression"] = "writer = :writer".into();
+        put["ExpressionAttributeValues"] = json!({":writer": text(&old.call)});
         store::write(self.router(), vec![call("PutItem", put)]).await
     }
 
@@ -124,7 +127,7 @@ impl Jobs {
     /// Deletes a job, and then its checkpoints.
     #[boxed]
     pub async fn delete(&self, job: &Job) -> Result<(), Error> {
-        let mut calls = vec![call("DeleteItem", json!({"Key": {"arn": text(&job.arn)}}))];
+        let mut calls = vec![channels::deletion(job)];
         if let Some(key) = self.key(job) {
             calls.extend(key.delete(&store::load(self.router(), &key).await?));
         }
@@ -162,7 +165,8 @@ impl Jobs {
     fn key(&self, job: &Job) -> Option<Key> {
         let (view, (account, region)) = (self.router().view(), &self.groups.inner.home);
         let stream = view.streams.get(&job.stream)?;
-        Key::new(&stream.name, stream.incarnation, &job.group(), view.home_or(account, region)).ok()
+        let incarnation = job.incarnation().unwrap_or(stream.incarnation);
+        Key::new(&stream.name, incarnation, &job.group(), view.home_or(account, region)).ok()
     }
 }
 
@@ -188,7 +192,7 @@ async fn list(router: &Router) -> Result<Vec<Job>, Error> {
     Ok(jobs)
 }
 
-async fn get(router: &Router, arn: &str) -> Result<Option<Job>, Error> {
+pub(crate) async fn get(router: &Router, arn: &str) -> Result<Option<Job>, Error> {
     if router.confirmed_view().await?.tables.is_none() {
         return Ok(None);
     }

@@ -1,4 +1,4 @@
-//! Reads the tags that are not in the metadata: those of deliveries, mappings and tables.
+//! Reads the tags that are not in the metadata: those of jobs and tables.
 //!
 //! Invariant: the read is linearizable, and a failed read never passes for a resource without tags.
 
@@ -11,7 +11,7 @@ use crate::access::Resource;
 use crate::consumer_groups::{items, jobs, store};
 use crate::router::{Error, Router};
 
-/// The tags of a delivery, a mapping or a table. An index has those of its table, and anything else has none.
+/// The tags of a job or a table. An index has those of its table, and anything else has none.
 #[boxed]
 pub async fn stored_tags(
     router: &Router,
@@ -19,7 +19,9 @@ pub async fn stored_tags(
 ) -> Result<BTreeMap<String, String>, Error> {
     let Resource::Other(arn) = resource else { return Ok(BTreeMap::new()) };
     match arn.splitn(6, ':').collect::<Vec<_>>()[..] {
-        [_, _, "firehose" | "lambda", ..] => {
+        [_, _, service, _, _, name]
+            if matches!(service, "firehose" | "lambda") || name.starts_with("channel/") =>
+        {
             Ok(jobs::get(router, arn).await?.map(|job| job.tags).unwrap_or_default())
         }
         [_, _, "dynamodb", region, account, _]

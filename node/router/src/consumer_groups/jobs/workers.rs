@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tristream_jobs::catalog::{Catalog, Name};
-use tristream_jobs::{Invalid, Job, Kind};
+use tristream_jobs::{Invalid, Job};
 use tristream_proto::wire::{JobReport, JobStatus};
 
 use super::JOBS_MAX;
@@ -103,8 +103,7 @@ impl Workers {
         };
         let total = self.totals.get(&job.arn).cloned().unwrap_or_default();
         JobStatus {
-            kind: if matches!(job.kind, Kind::Mapping { .. }) { "mapping" } else { "delivery" }
-                .into(),
+            kind: job.kind_name().to_owned(),
             target: plan
                 .and_then(|plan| Some(plan.names().first()?.to_string()))
                 .unwrap_or_default(),

@@ -1,0 +1,87 @@
+//! The claims of a channel on its name and on its stream, which are further items in the table of jobs.
+//!
+//! Invariant: one transaction creates or deletes a channel and both claims, so concurrent calls cannot give two channels
+//! the same name or stream.
+
+use serde_json::{Value, json};
+use tristream_boxed::boxed;
+use tristream_jobs::Job;
+use tristream_proto::domain::Incarnation;
+use tristream_state::metadata::{Stream, StreamMode, StreamStatus, View};
+use tristream_tables::Call;
+
+use super::{SCOPE, TABLE, call, items, store, text};
+use crate::router::{Error, Router};
+
+impl Router {
+    /// The ARN of the channel of a stream, which the caller took from a confirmed view.
+    #[boxed]
+    pub async fn channel_of(&self, stream: &Stream) -> Result<Option<String>, Error> {
+        if stream.mode != StreamMode::OnDemand
+            || stream.is_of_delivery()
+            || self.view().tables.is_none()
+        {
+            return Ok(None);
+        }
+        let get = json!({"Key": {"arn": stream_claim(stream.incarnation)}, "ConsistentRead": true});
+        let found = store::run(self, call("GetItem", get)).await?.unwrap_or_default();
+        Ok(found["Item"]["channel"]["S"].as_str().map(str::to_owned))
+    }
+
+    /// Fails with `Invalid` if a channel keeps the stream from being deleted or provisioned.
+    #[boxed]
+    pub async fn check_no_channel(&self, stream: &Stream) -> Result<(), Error> {
+        let Some(arn) = self.channel_of(stream).await? else { return Ok(()) };
+        let name = stream.name.plain();
+        Err(Error::Invalid(format!(
+            "Stream {name} has the channel {arn}. Delete the channel first."
+        )))
+    }
+}
+
+/// The `ChannelStatus`. A channel fails if its creation loses a race with the deletion of its stream.
+pub fn channel_status(view: &View, job: &Job) -> &'static str {
+    match view.stream(&job.stream) {
+        Some(it)
+            if Some(it.incarnation) == job.incarnation() && it.status != StreamStatus::Deleting =>
+        {
+            "ACTIVE"
+        }
+        _ => "FAILED",
+    }
+}
+
+/// The call that stores a new job, with its claims if it is a channel.
+pub(super) fn creation(job: &Job, put: Value) -> Call {
+    with_claims(
+        job,
+        "Put",
+        put,
+        |key| json!({"Item": {"arn": key, "channel": text(&job.arn)}, "ConditionExpression": "attribute_not_exists(arn)"}),
+    )
+}
+
+/// The call that deletes a job. A repeat leaves the claims of a later channel alone.
+pub(super) fn deletion(job: &Job) -> Call {
+    with_claims(job, "Delete", json!({"Key": {"arn": text(&job.arn)}}), |key| {
+        json!({
+            "Key": {"arn": key},
+            "ConditionExpression": "channel = :own",
+            "ExpressionAttributeValues": {":own": text(&job.arn)},
+        })
+    })
+}
+
+fn with_claims(job: &Job, action: &str, own: Value, claim: impl Fn(Value) -> Value) -> Call {
+    let Some(stream) = job.incarnation() else { return call(&format!("{action}Item"), own) };
+    let name = text(format!("name/{}/{}/{}", job.account(), job.region(), job.name));
+    let parts = [own, claim(name), claim(stream_claim(stream))].map(|mut part| {
+        part["TableName"] = TABLE.into();
+        json!({action: part})
+    });
+    items::call(SCOPE, SCOPE, "TransactWriteItems", &json!({"TransactItems": parts}))
+}
+
+fn stream_claim(stream: Incarnation) -> Value {
+    text(format!("stream/{}", stream.0))
+}
