@@ -19,6 +19,7 @@ mod identity;
 mod moves;
 pub mod pid_file;
 mod put;
+mod queue;
 mod recording;
 mod recover;
 pub mod remove;
@@ -59,6 +60,8 @@ pub enum Command {
     Tail(tail::Args),
     /// Show the lag of KCL applications and consumer groups, and move their checkpoints.
     Group(group::Args),
+    /// List queues, receive their records, and restore dead letters.
+    Queue(queue::Args),
     /// Show nodes, leaders and lag.
     Status(status::Args),
     /// Print the link to the web console.
@@ -94,6 +97,7 @@ impl Command {
                 Command::Put(args) => put::run(args).await,
                 Command::Tail(args) => tail::run(args).await,
                 Command::Group(args) => group::run(args).await,
+                Command::Queue(args) => Box::pin(queue::run(args)).await,
                 Command::Status(args) => status::run(args).await,
                 Command::Console(args) => identity::console::run(args).await,
                 Command::Secure(args) => secure::run(args).await,

@@ -2,7 +2,7 @@
 //! history of their shards.
 
 mod account;
-mod api;
+pub(crate) mod api;
 mod change;
 mod consumers;
 mod create;
@@ -350,7 +350,7 @@ pub(super) fn print(table: &Table, colours: Colours) -> anyhow::Result<()> {
 }
 
 /// Prints named values, as one JSON object or one per line.
-fn print_fields(fields: &[(&str, Value)], json: bool) -> anyhow::Result<()> {
+pub(super) fn print_fields(fields: &[(&str, Value)], json: bool) -> anyhow::Result<()> {
     if json {
         return Ok(screen::line(Value::from_iter(fields.iter().cloned()).to_string())?);
     }

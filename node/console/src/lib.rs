@@ -1,6 +1,6 @@
 //! What the console shows of a cluster, and what its buttons do.
 //!
-//! Invariants: looking proposes nothing and asks for no read barrier, so idle groups stay idle; a picture of the cluster
+//! Invariants: looking proposes nothing and asks for no read barrier, so idle groups stay idle (except to count queues); a picture of the cluster
 //! does not wait for a node that is away; while nobody looks, only the `recorder` runs. Must not know who may ask, or how
 //! things are drawn.
 //!
@@ -20,6 +20,7 @@ mod faults;
 mod hour;
 mod latest;
 mod peers;
+mod queues;
 mod recorder;
 mod records;
 mod report;

@@ -115,7 +115,8 @@ impl Node {
         let own = config.own().clone();
         let peer_at = config.peer_listen.clone().unwrap_or(own.peer);
         let kinesis_at = config.kinesis_listen.clone().unwrap_or(own.kinesis);
-        let admission = Admission::new(world.net.descriptors_max());
+        let descriptors_max = world.net.descriptors_max();
+        let admission = Admission::new(descriptors_max);
         // Before the net is wrapped: faults between nodes must not touch clients.
         let clients_net = world.net.clone();
         let kinesis_listener = bind(&*clients_net, &kinesis_at, "Kinesis").await?;
@@ -191,6 +192,7 @@ impl Node {
         let clients_max = limits.connections_max;
         let reported = reported.unwrap_or_else(|| ready.clone());
         let mut server = http::Server::new(api, reported.clone(), metrics.clone(), entropy, limits)
+            .with_descriptors(descriptors_max)
             .with_guard(guard.clone());
         if let Some(faults) = &faults {
             server = server.with_faults(faults.clone(), config.fault_token.clone());

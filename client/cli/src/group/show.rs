@@ -126,7 +126,7 @@ pub(super) fn full_json(group: &GroupLag) -> Value {
     json
 }
 
-pub(super) fn several(count: usize, noun: &str) -> String {
+pub(crate) fn several(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

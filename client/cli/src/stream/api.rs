@@ -17,13 +17,15 @@ use super::{WAIT_MAX, WAIT_STEP};
 use crate::http::{Connection, Limits, Port, Region, kinesis};
 
 const CONNECT: Limits = Limits::new(Duration::from_secs(5), 0);
+/// A queue can deliver 10 MiB, which Base64 makes larger.
+const RESPONSE: Limits = Limits::new(Duration::from_secs(60), 16 << 20);
 /// How long a call is repeated while the nodes refuse it because of a rate limit or a missing quorum.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The Kinesis ports of a cluster, as one account and region sees them.
 #[derive(Clone)]
-pub(super) struct Api {
+pub(crate) struct Api {
     ports: Vec<Port>,
     /// The account and region; `None` for the cluster's own.
     scope: Option<(String, String)>,
@@ -82,7 +84,7 @@ impl Api {
     }
 
     /// The API of the nodes that are alive.
-    pub(super) async fn of(client: &Client) -> anyhow::Result<Api> {
+    pub(crate) async fn of(client: &Client) -> anyhow::Result<Api> {
         let nodes = client.cluster_status().await?.nodes.into_iter();
         let ports = nodes.filter(|node| node.alive).map(|node| Port::of(client, node.kinesis));
         Ok(Api { ports: ports.collect(), scope: None })
@@ -94,7 +96,7 @@ impl Api {
     }
 
     /// The API as another account and region sees it.
-    pub(super) fn within(self, scope: Option<(&str, &str)>) -> Api {
+    pub(crate) fn within(self, scope: Option<(&str, &str)>) -> Api {
         Api { scope: scope.map(|(account, region)| (account.into(), region.into())), ..self }
     }
 
@@ -112,13 +114,13 @@ impl Api {
     }
 
     /// Calls an operation. An error response becomes a [`Refusal`].
-    pub(super) async fn call(&self, operation: &str, input: Value) -> anyhow::Result<Value> {
+    pub(crate) async fn call(&self, operation: &str, input: Value) -> anyhow::Result<Value> {
         let until = Instant::now() + RETRY_MAX;
         let mut first = 0;
         loop {
             let head = self.head(operation);
             let mut connection = self.connect(first).await?;
-            let response = connection.send(head, input.to_string().into(), Limits::KINESIS).await;
+            let response = connection.send(head, input.to_string().into(), RESPONSE).await;
             let (status, body) = response.with_context(|| {
                 format!("no response to {operation}: check whether it took effect")
             })?;
@@ -139,6 +141,25 @@ impl Api {
             sleep(RETRY_PAUSE).await;
             first += 1;
         }
+    }
+
+    /// One of the nodes' own JSON pages, from the first node that serves it.
+    pub(crate) async fn page(&self, path: &str) -> anyhow::Result<Value> {
+        let mut failure = anyhow!("no node is alive");
+        for port in &self.ports {
+            failure =
+                match port.request(http::Request::get(path), Default::default(), RESPONSE).await {
+                    Ok((StatusCode::OK, body)) => return Ok(serde_json::from_slice(&body)?),
+                    Ok((StatusCode::NOT_FOUND, _)) => {
+                        anyhow!("the nodes need an upgrade for this command")
+                    }
+                    Ok((status, body)) => {
+                        anyhow!("{status}: {}", String::from_utf8_lossy(&body).trim())
+                    }
+                    Err(error) => error,
+                };
+        }
+        Err(anyhow!("cannot read {path}: {failure:#} (see `tristream status`)"))
     }
 
     /// Connects to the first node that accepts, starting at the index `first`.
@@ -228,7 +249,7 @@ impl Stream {
 }
 
 /// A value as it is shown in text: a string without quotes, and `-` for a missing one.
-pub(super) fn text(value: &Value) -> String {
+pub(crate) fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => "-".to_owned(),
@@ -237,6 +258,6 @@ pub(super) fn text(value: &Value) -> String {
 }
 
 /// The items of a list; none if it is missing.
-pub(super) fn items(value: &Value) -> &[Value] {
+pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }

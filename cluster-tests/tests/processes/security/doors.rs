@@ -18,7 +18,7 @@ use super::*;
 
 /// What any valid key may call.
 const FOR_ANY_KEY: [&str; 3] = ["GetCallerIdentity", "Probe", "IssueToken"];
-/// The operations of Kinesis that have no stream, and those that are not implemented and so have no known resource.
+/// The operations of Kinesis that do not act on a stream.
 const OF_THE_ACCOUNT: [&str; 5] =
     ["AccountSettings", "DescribeLimits", "ListStreams", "Queue", "Channel"];
 
@@ -209,6 +209,7 @@ fn page_doors(named: &Named) -> Vec<Door> {
             .to_string();
     let mut pages = vec![
         ("GetMetrics", Http::page("GET", "/metrics", "")),
+        ("GetQueues", Http::page("GET", "/admin/v1/queues", "")),
         ("GetCluster", Http::page("GET", "/admin/v1/cluster", "")),
         ("ListFaults", Http::page("GET", "/admin/v1/faults", "")),
         ("InjectFault", Http::page("POST", "/admin/v1/faults", "{}")),

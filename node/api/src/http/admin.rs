@@ -1,4 +1,4 @@
-//! The node's own pages: `/healthz`, `/readyz`, `/metrics` and `/admin/v1/cluster`.
+//! The node's own pages: `/healthz`, `/readyz`, `/metrics`, `/admin/v1/cluster` and `/admin/v1/queues`.
 //!
 //! Must not know how the cluster status is gathered. `tristream_proto::status` defines its JSON.
 
@@ -11,6 +11,7 @@ use super::access::Head;
 use super::reply::{Answer, answer};
 use super::server::Server;
 
+const QUEUES: &str = "/admin/v1/queues";
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -21,10 +22,11 @@ const CATCH_UP_TIME: Duration = Duration::from_millis(250);
 pub(super) async fn get(head: Head<'_>) -> Option<Answer> {
     let (server, method, uri) = (head.server, &head.parts.method, &head.parts.uri);
     let path = uri.path();
-    if path.starts_with("/admin/") && path != "/admin/v1/cluster" {
+    let is_admin_page = matches!(path, "/admin/v1/cluster" | QUEUES);
+    if path.starts_with("/admin/") && !is_admin_page {
         return Some(answer(StatusCode::NOT_FOUND, Some(TEXT), "no such page\n"));
     }
-    if !matches!(path, "/healthz" | "/readyz" | "/metrics" | "/admin/v1/cluster") {
+    if !matches!(path, "/healthz" | "/readyz" | "/metrics") && !is_admin_page {
         return None;
     }
     if method != Method::GET && method != Method::HEAD {
@@ -36,6 +38,7 @@ pub(super) async fn get(head: Head<'_>) -> Option<Answer> {
     let name = match path {
         "/healthz" | "/readyz" => None,
         "/metrics" => Some("GetMetrics"),
+        QUEUES => Some("GetQueues"),
         _ => Some("GetCluster"),
     };
     if let Some(name) = name
@@ -47,6 +50,7 @@ pub(super) async fn get(head: Head<'_>) -> Option<Answer> {
         "/healthz" => answer(StatusCode::OK, Some(TEXT), "ok\n"),
         "/readyz" => ready(server, uri.query().unwrap_or_default()).await,
         "/metrics" => answer(StatusCode::OK, Some(OPEN_METRICS), server.metrics.encode()),
+        QUEUES => server.console.as_ref()?.queues().await,
         _ => cluster(server).await,
     })
 }

@@ -110,6 +110,8 @@ pub struct Server {
     pub(super) bodies: Arc<Semaphore>,
     /// Permits: requests that may still begin.
     pub(super) requests: Semaphore,
+    /// Permits: receives of queues. Each may occupy a connection, so they get half of those.
+    pub(super) long_polls: Semaphore,
     /// Permits: checks of `/readyz?whole`, which anyone may ask for, and which query all nodes.
     pub(super) whole_checks: Semaphore,
     /// Subscriptions.
@@ -155,6 +157,7 @@ impl Server {
             metrics,
             entropy,
             guard: Guard::open(),
+            long_polls: Semaphore::new(limits.connections_max / 2),
             limits,
             bodies,
             requests,
@@ -168,6 +171,14 @@ impl Server {
     /// Takes the node's own state from `standing`.
     pub fn with_standing(self, standing: impl Fn() -> Standing + Send + Sync + 'static) -> Server {
         Server { standing: Box::new(standing), ..self }
+    }
+
+    /// Lets receives occupy at most a quarter of the file descriptors that the process may have.
+    pub fn with_descriptors(self, max: usize) -> Server {
+        Server {
+            long_polls: Semaphore::new(self.long_polls.available_permits().min(max / 4)),
+            ..self
+        }
     }
 
     /// Admits requests by `guard`.

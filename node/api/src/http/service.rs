@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use http::header::ORIGIN;
+use http::header::{CONNECTION, ORIGIN};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, StatusCode};
+use http::{HeaderValue, Method, Request, StatusCode, Version};
 use hyper::body::Body;
 use tokio::time::Instant;
 use tracing::Instrument;
@@ -23,6 +23,9 @@ use super::body::{self, Refusal};
 use super::reply::{Answer, answer, complete, finish, preflight};
 use super::{admin, faults, server::Server, standing};
 use crate::services::{Context, Destination, Done, NO_OPERATION, kinesis};
+
+/// The largest body of a long poll, which waits outside the budget for bodies.
+const LONG_POLL_BYTES_MAX: usize = 4 << 10;
 
 /// Answers a request.
 pub(super) async fn serve<B>(server: &Server, remote: Remote, request: Request<B>) -> Answer
@@ -122,13 +125,21 @@ where
     B: Body<Data = Bytes> + Unpin,
 {
     let limits = &server.limits;
-    let taken = body::take(body, limits.body_bytes_max, &server.bodies, limits.body_wait).await;
+    let is_long_poll = destination.is_long_poll();
+    let (bytes_max, permits) = match is_long_poll {
+        true => (LONG_POLL_BYTES_MAX, &server.long_polls),
+        false => (limits.body_bytes_max, &server.requests),
+    };
+    let taken = body::take(body, bytes_max, &server.bodies, limits.body_wait).await;
     let body = match taken {
         Ok(body) => body,
         Err(refusal) => return no_body(server, destination, refusal),
     };
     // After the body: a slow client does not occupy a permit.
-    let Ok(_permit) = server.requests.try_acquire() else {
+    let Ok(_permit) = permits.try_acquire() else {
+        if is_long_poll {
+            return too_many_long_polls(server, parts, destination);
+        }
         return no_body(server, destination, Refusal::Busy);
     };
     let begin = Instant::now();
@@ -143,6 +154,10 @@ where
         biased;
         done = destination.serve(&context, body) => done,
         isolated = standing::give_up(server, parts) => return refuse(server, destination, &isolated),
+        () = server.event_streams.stop.cancelled(), if is_long_poll => {
+            let why = "The node is stopping. Try again.";
+            return refuse(server, destination, &Exception::unavailable().with_message(why));
+        }
     };
     let (answer, code) = match events {
         None => (complete(response), code),
@@ -155,6 +170,18 @@ where
     tracing::Span::current().record("operation", operation);
     tracing::debug!(code, "answered");
     answer
+}
+
+/// Also closes the connection, which a producer may need.
+fn too_many_long_polls(server: &Server, parts: &Parts, destination: Destination<'_>) -> Answer {
+    let why =
+        "Too many receives are waiting on this node. Try again later, or use fewer receivers.";
+    let mut response =
+        refuse(server, destination, &Exception::new("ThrottlingException").with_message(why));
+    if parts.version == Version::HTTP_11 {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 /// Puts and health checks, which go on while the budget for responses is exhausted.

@@ -66,6 +66,11 @@ impl<'a> Destination<'a> {
         })
     }
 
+    /// Whether the operation waits for the records of a queue.
+    pub(crate) fn is_long_poll(&self) -> bool {
+        self.operation.is_some_and(kinesis::is_receive)
+    }
+
     /// The refusal of a request for a service that is not included.
     pub(crate) fn foreign(&self) -> Option<Response<Bytes>> {
         foreign::refusal(self.foreign_scope()?, self.parts, self.request_id)

@@ -190,6 +190,9 @@ impl Securing {
 
     /// What an ARN names, or the name of a stream in `account`.
     fn resource(&self, text: &str, account: &str) -> Option<Resource> {
+        if let Some(queue) = tristream_router::access::QueueArn::parse(text) {
+            return Some(Resource::Other(queue.to_string()));
+        }
         let view = self.router.view();
         let home = self.guard.home(&view);
         let (scope, path) = match text.splitn(6, ':').collect::<Vec<_>>()[..] {
@@ -223,7 +226,8 @@ fn broken_policies(view: &View) -> Vec<String> {
             .map(|it| (format!("consumer {} of stream {}", it.name, stream.name), &it.policy));
         [of_stream].into_iter().chain(of_consumers)
     });
-    let broken = policies.filter_map(|(owner, text)| {
+    let of_queues = view.queues.values().map(|it| (format!("queue {}", it.name), &it.policy));
+    let broken = policies.chain(of_queues).filter_map(|(owner, text)| {
         let error = Policy::parse(text.as_ref()?, Kind::Resource).err()?;
         Some(format!("The policy of {owner} denies everyone but root: {error}"))
     });

@@ -37,6 +37,7 @@ const FILES: &[(&str, &str)] = files![
     "receipt.js",
     "records.js",
     "consumers.js",
+    "queues.js",
     "links.js",
     "faults.js",
 ];

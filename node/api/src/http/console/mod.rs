@@ -122,6 +122,11 @@ impl Site {
         answer
     }
 
+    /// The queues with their counts, for a caller who may observe.
+    pub(super) async fn queues(&self) -> Answer {
+        self.work(|console| async { Ok(told(StatusCode::OK, &console.queues().await)) }).await
+    }
+
     async fn get(&self, path: &str, head: Head<'_>) -> Result<Answer, Answer> {
         let Some(question) = path.strip_prefix("api/") else {
             return files::get(path).ok_or_else(not_found);

@@ -44,6 +44,7 @@ pub(super) async fn answer(
         }
         "records" => told(ok, &console.records(&stream()?, query.search()?).await?),
         "receipt" => told(ok, &console.receipt(&stream()?, query.required("number")?).await?),
+        "queues" => told(ok, &console.queues().await),
         "consumers" => {
             let lag =
                 lag.ok_or_else(|| router::Error::Unavailable("the node is starting".into()))?;

@@ -43,16 +43,6 @@ async fn a_content_type_counts_up_to_its_semicolon() {
 }
 
 #[tokio::test]
-async fn an_operation_of_a_later_version_is_known_but_refused() {
-    let server = TestServer::with_stream("s", 1).await;
-    server.call("CreateQueue", json!({"StreamName": "s"})).await.is_error(
-        400,
-        "UnknownOperationException",
-        "Tristream does not support the operation CreateQueue yet.",
-    );
-}
-
-#[tokio::test]
 async fn pages_of_other_origins_may_ask() {
     let server = TestServer::new().await;
     let mut asks = server.request("OPTIONS", "/", "");

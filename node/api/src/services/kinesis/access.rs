@@ -11,10 +11,10 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tristream_aws::Exception;
 use tristream_proto::domain::{ShardIterator, is_account};
-use tristream_router::access::{Call, Class, Need, Part, Resource};
+use tristream_router::access::{Call, Class, Need, Part, QueueArn, Resource};
 
 use super::resource::ConsumerArn;
-use super::{Api, Error, Members, Name, Operation, Value, page_token};
+use super::{Api, Error, Members, Name, Operation, Value, page_token, queues};
 
 /// How an operation names what it acts on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,14 +29,22 @@ pub(super) enum Target {
     Pages,
     /// By `ShardIterator`.
     Iterator,
-    /// A stream or a consumer, by `ResourceARN`.
+    /// A stream, a consumer or a queue, by `ResourceARN`.
     Resource,
     /// By `ConsumerARN`, or by `StreamARN` and `ConsumerName`.
     Consumer,
+    /// A queue without an ARN yet, and the stream in `StreamConfigurationList`.
+    NewQueue,
+    /// By `QueueARN`.
+    Queue,
+    /// The records of a queue, by `QueueARN`.
+    QueueRecords,
 }
 
 /// The members that the audit log shows. None holds data, keys, hash keys or tokens.
-const AUDITED: [&str; 18] = [
+const AUDITED: [&str; 20] = [
+    "QueueName",
+    "QueueARN",
     "StreamName",
     "StreamARN",
     "ResourceARN",
@@ -81,6 +89,7 @@ impl Operation {
             "PutRecord" | "PutRecords" | "GetRecords" | "GetShardIterator" | "SubscribeToShard" => {
                 Class::Data
             }
+            _ if self.target == Target::QueueRecords => Class::Data,
             name if ["Describe", "Get", "List"].iter().any(|verb| name.starts_with(verb)) => {
                 Class::Read
             }
@@ -90,11 +99,16 @@ impl Operation {
 }
 
 impl Named {
-    pub(super) fn of(input: &Members) -> Named {
+    pub(super) fn of(operation: Operation, input: &Members) -> Named {
         let mut named = Members::new();
         let is_wanted = |name: &&str| AUDITED.contains(name) || UNAUDITED.contains(name);
         for (name, value) in input.iter().filter(|(name, _)| is_wanted(name)) {
             named.push(name.to_owned(), value.clone());
+        }
+        if operation.target == Target::NewQueue {
+            // The last member of a name counts, so this hides a stray one.
+            let stream = queues::first_stream(&mut input.clone());
+            named = named.with("StreamARN", stream.map_or(Value::Null, Value::Text));
         }
         Named(named)
     }
@@ -108,6 +122,9 @@ impl Named {
         let first = |names: &[&str]| names.iter().find_map(|name| self.0.peek(name));
         if let Some(token) = first(&["ShardIterator", "NextToken"]) {
             return stream_in(token, operation, api).ok();
+        }
+        if let Some(arn) = first(&["QueueARN"]) {
+            return Some(api.queue_in(&api.streams.watch_view().borrow(), arn).ok()?.1.name);
         }
         let in_arn = || first(&["StreamARN", "ConsumerARN", "ResourceARN"])?.split('/').nth(1);
         api.stream_name(first(&["StreamName"]).or_else(in_arn)?)
@@ -136,10 +153,26 @@ impl Named {
         cluster: &Arc<Api>,
         own: Arc<Api>,
     ) -> Result<(Arc<Api>, Vec<Need>), Exception> {
+        let need = || needs(operation, Vec::new(), &mut self.0.clone()).swap_remove(0);
+        let queue = match operation.target {
+            Target::NewQueue => {
+                let stream = self.0.peek("StreamARN");
+                return Box::pin(queues::permit_creation(call, own, need(), stream)).await;
+            }
+            Target::Queue | Target::QueueRecords => self.0.peek("QueueARN"),
+            Target::Resource => self.0.peek("ResourceARN"),
+            _ => None,
+        };
+        if let Some(arn) = queue.and_then(QueueArn::parse) {
+            return Box::pin(queues::permit(call, (cluster, own), arn, need)).await;
+        }
+
         let mut input = self.0.clone();
         let mut text = |name| input.text(name).ok().flatten();
         let (plain, arn, consumer, token) = match operation.target {
-            Target::Account => (None, None, None, None),
+            Target::Account | Target::NewQueue | Target::Queue | Target::QueueRecords => {
+                (None, None, None, None)
+            }
             Target::NewStream => (text("StreamName"), None, None, None),
             Target::Stream => (text("StreamName"), text("StreamARN"), None, None),
             Target::Pages => (text("StreamName"), text("StreamARN"), None, text("NextToken")),
@@ -226,7 +259,11 @@ fn needs(operation: Operation, mut resources: Vec<Resource>, input: &mut Members
     }
     let mut need = Need::new(format!("kinesis:{}", operation.name), Resource::Account);
     match operation.name {
-        "CreateStream" | "RegisterStreamConsumer" | "AddTagsToStream" | "TagResource" => {
+        "CreateStream"
+        | "CreateQueue"
+        | "RegisterStreamConsumer"
+        | "AddTagsToStream"
+        | "TagResource" => {
             let tags = input.map("Tags").ok().flatten().unwrap_or_default().into_iter();
             need.tags = tags.map(|(key, value)| (key, value.unwrap_or_default())).collect();
             need.tag_keys = need.tags.keys().cloned().collect();

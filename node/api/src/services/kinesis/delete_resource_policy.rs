@@ -1,12 +1,10 @@
-//! DeleteResourcePolicy: removes the policy of a stream or consumer, which must have one.
-
-use tristream_state::metadata::Change;
+//! DeleteResourcePolicy: removes the policy of a stream, consumer or queue, which must have one.
 
 use super::resource::ResourceArn;
 use super::validate::Checks;
 use super::{Api, Error, Members, Reply};
 
-/// Removes the policy of a stream or consumer.
+/// Removes the policy of a stream, consumer or queue.
 pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let resource = ResourceArn::take(&mut input)?;
     let mut checks = Checks::new();
@@ -19,6 +17,5 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     if resource.policy().is_none() {
         return Err(Error::NotFound(format!("No resource policy found for resource ARN {arn}.")));
     }
-    let change = Change::Policy { consumer: resource.consumer_id(), text: None };
-    api.change(&resource.stream, change).await
+    resource.set_policy(api, None).await
 }

@@ -6,8 +6,10 @@
 
 use tristream_aws::Exception;
 
-use super::Error;
+use super::access::Target;
+use super::{Error, Operation};
 
+pub(super) const INVALID: &str = "InvalidArgumentException";
 const THROTTLED: &str = "ProvisionedThroughputExceededException";
 /// The exceptions for KMS's refusals, the most general one first.
 const OF_KMS: [&str; 6] = [
@@ -37,7 +39,7 @@ impl From<&Error> for Exception {
             Error::Validation(_) => Exception::validation(),
             Error::NotYet(_) => Exception::unknown_operation(),
             Error::InvalidArgument(_) | Error::InvalidIterator | Error::InvalidPageToken => {
-                Exception::new("InvalidArgumentException")
+                Exception::new(INVALID)
             }
             Error::DryRun => Exception::new("DryRunOperationException"),
             Error::StreamNotFound { .. }
@@ -55,6 +57,22 @@ impl From<&Error> for Exception {
             Error::Throttled { .. } | Error::ReadThrottled { .. } => Exception::new(THROTTLED),
         };
         exception.with_message(error)
+    }
+}
+
+impl Operation {
+    /// The exception for an error of this operation. Those on queues have other names for some.
+    pub(super) fn exception(self, error: &Error) -> Exception {
+        let mut exception = Exception::from(error);
+        exception.name = match (error, self.target) {
+            (Error::LimitExceeded(_), Target::QueueRecords) => "ThrottlingException",
+            (Error::Validation(_), Target::QueueRecords) => INVALID,
+            (Error::Unknown(_) | Error::Internal(_), _) if self.name.contains("Queue") => {
+                "InternalFailureException"
+            }
+            _ => exception.name,
+        };
+        exception
     }
 }
 

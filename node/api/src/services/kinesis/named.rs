@@ -73,6 +73,14 @@ impl Name {
         Resource::Stream(view.stream(&self.0).map_or(&self.0, |stream| &stream.name).clone(), part)
     }
 
+    /// The queues of the stream that has exactly this name.
+    pub(super) fn queues<'a>(
+        &'a self,
+        view: &'a View,
+    ) -> impl Iterator<Item = &'a Arc<metadata::Queue>> {
+        view.queues_of(&self.0)
+    }
+
     /// Whether callers of `account` find the stream by its name. `home` is the cluster's own account.
     pub(super) fn is_within(&self, view: &View, account: &str, home: &str) -> bool {
         self.0.scope().map_or(home, |(owner, _)| owner) == account

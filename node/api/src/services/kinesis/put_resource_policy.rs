@@ -1,4 +1,4 @@
-//! PutResourcePolicy: keeps a policy for a stream or consumer, word by word.
+//! PutResourcePolicy: keeps a policy for a stream, consumer or queue, word by word.
 //!
 //! A secured cluster refuses a policy that it cannot evaluate. An open one accepts it, and it admits nobody.
 
@@ -6,14 +6,13 @@ use serde_json::Value as Json;
 use tristream_base::trust::Stage;
 use tristream_proto::domain::limits::POLICY_BYTES_MAX;
 use tristream_security::policy::{Kind, Policy};
-use tristream_state::metadata::Change;
 
 use super::consumers::check_active;
 use super::resource::ResourceArn;
 use super::validate::Checks;
 use super::{Api, Error, Members, Reply};
 
-/// Sets the policy of a stream or consumer.
+/// Sets the policy of a stream, consumer or queue.
 pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let resource = ResourceArn::take(&mut input)?;
     let policy = input.text("Policy")?;
@@ -36,8 +35,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     check_form(&policy).and_then(evaluable).map_err(|why| {
         Error::InvalidArgument(format!("Policy is not a resource policy: {why}."))
     })?;
-    let change = Change::Policy { consumer: resource.consumer_id(), text: Some(policy) };
-    api.change(&resource.stream, change).await
+    resource.set_policy(api, Some(policy)).await
 }
 
 /// Checks that each statement says whom it concerns, and what they may do.

@@ -1,19 +1,24 @@
-//! Streams and registered consumers as ARNs name them: `ResourceARN` and `ConsumerARN` (docs/reference/kinesis-api.md, "Addressing
+//! Streams, consumers and queues as ARNs name them: `ResourceARN` and `ConsumerARN` (docs/reference/kinesis-api.md, "Addressing
 //! streams").
 //!
 //! Invariant: what is found is of the caller's account and region. Must not know what is done with it.
 
-use tristream_state::metadata::{Consumer, StreamStatus};
+use std::sync::Arc;
+
+use tristream_router::access::QueueArn;
+use tristream_state::metadata::{Change, Consumer, Queue, QueueChange, StreamStatus};
 
 use super::address::name_in;
 use super::validate::{Checks, RESOURCE_ARN};
-use super::{Api, Error, Members, Name, Stream};
+use super::{Api, Error, Members, Name, Reply, Stream};
 
 /// What `ResourceARN` names.
 pub(super) struct Resource {
     pub(super) stream: Stream,
     /// The consumer, if it is one.
     pub(super) consumer: Option<Consumer>,
+    /// The queue, if it is one.
+    pub(super) queue: Option<Arc<Queue>>,
 }
 
 /// A member `ResourceARN`.
@@ -47,13 +52,17 @@ impl ResourceArn {
     /// What it names, from a view that a quorum confirms. Only after `check`.
     pub(super) async fn find(self, api: &Api) -> Result<Resource, Error> {
         let arn = self.0.unwrap_or_default();
+        if QueueArn::parse(&arn).is_some() {
+            let (queue, stream) = api.newest_queue(&arn).await?;
+            return Ok(Resource { stream, consumer: None, queue: Some(queue) });
+        }
         let Some(of) = ConsumerArn::split(&arn) else {
             let stream = api.newest(&api.stream_in(&arn)?).await?.stream;
-            return Ok(Resource { stream, consumer: None });
+            return Ok(Resource { stream, consumer: None, queue: None });
         };
         let stream = api.newest(&api.stream_in(of.stream)?).await?.stream;
         let consumer = of.find(&stream).cloned().ok_or_else(|| api.no_such_consumer(&arn))?;
-        Ok(Resource { stream, consumer: Some(consumer) })
+        Ok(Resource { stream, consumer: Some(consumer), queue: None })
     }
 }
 
@@ -83,7 +92,19 @@ impl Resource {
     pub(super) fn policy(&self) -> Option<&str> {
         match &self.consumer {
             Some(consumer) => consumer.policy.as_deref(),
+            None if let Some(queue) = &self.queue => queue.policy.as_deref(),
             None => self.stream.settings.policy.as_deref(),
+        }
+    }
+
+    /// Sets or removes the policy.
+    pub(super) async fn set_policy(&self, api: &Api, text: Option<String>) -> Result<Reply, Error> {
+        match &self.queue {
+            Some(queue) => api.change_queue(queue, QueueChange::Policy { text }).await,
+            None => {
+                api.change(&self.stream, Change::Policy { consumer: self.consumer_id(), text })
+                    .await
+            }
         }
     }
 
@@ -91,6 +112,7 @@ impl Resource {
     pub(super) fn title(&self) -> String {
         match &self.consumer {
             Some(consumer) => format!("consumer {}", consumer.name),
+            None if let Some(queue) = &self.queue => format!("queue {}", queue.name),
             None => format!("stream {}", self.stream.name),
         }
     }

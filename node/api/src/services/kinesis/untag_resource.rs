@@ -1,14 +1,14 @@
-//! UntagResource: removes tags of a stream or consumer, which an ARN names.
+//! UntagResource: removes tags of a stream, consumer or queue, which an ARN names.
 
 use std::collections::BTreeMap;
 
-use tristream_state::metadata::Change;
+use tristream_state::metadata::{Change, QueueChange};
 
 use super::resource::ResourceArn;
 use super::validate::Checks;
 use super::{Api, Error, Members, Reply, tags};
 
-/// Removes tags from a stream or consumer.
+/// Removes tags from a stream, consumer or queue.
 pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let resource = ResourceArn::take(&mut input)?;
     let keys = tags::take_keys(&mut input)?;
@@ -24,6 +24,9 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let remove = keys.unwrap_or_default();
     tags::check_texts(remove.iter(), &failed)?;
     let remove = remove.into_iter().collect();
+    if let Some(queue) = &resource.queue {
+        return api.change_queue(queue, QueueChange::Tags { set: BTreeMap::new(), remove }).await;
+    }
     let change = Change::Tags { consumer: resource.consumer_id(), set: BTreeMap::new(), remove };
     api.change_tags(&resource.stream, change, &failed).await
 }

@@ -7,11 +7,12 @@ import { $, all, fill, link, offer } from './dom.js';
 import * as empty from './empty.js';
 import * as faults from './faults.js';
 import { address, cluster, fetchCluster, place } from './model.js';
+import * as queues from './queues.js';
 import * as records from './records.js';
 import * as stream from './stream.js';
 import { SECOND, clock } from './words.js';
 
-const VIEWS = { cluster: clusterView, stream, records, consumers, faults };
+const VIEWS = { cluster: clusterView, stream, records, consumers, queues, faults };
 /** A larger cluster is asked less often than once a second, so that looking costs it no more. */
 const GROUPS_PER_SECOND = 2_500;
 
