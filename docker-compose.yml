@@ -47,6 +47,16 @@ x-environment: &environment
   # Every level but the default can lose acknowledged records: see docs/guides/durability.md.
   TRISTREAM_DURABILITY: "${TRISTREAM_DURABILITY:-}"
   TRISTREAM_QUOTAS: "${TRISTREAM_QUOTAS:-}"
+  # s3://BUCKET/PREFIX, or /var/lib/tristream-archive for a volume. An archive cannot be turned off, so keep these in
+  # `.env`: see docs/operating/archive.md.
+  TRISTREAM_ARCHIVE: "${TRISTREAM_ARCHIVE:-}"
+  TRISTREAM_ARCHIVE_LOCAL: "${TRISTREAM_ARCHIVE_LOCAL:-}"
+  TRISTREAM_ARCHIVE_INTERVAL: "${TRISTREAM_ARCHIVE_INTERVAL:-}"
+  TRISTREAM_ARCHIVE_HISTORY: "${TRISTREAM_ARCHIVE_HISTORY:-}"
+  TRISTREAM_ARCHIVE_ENDPOINT: "${TRISTREAM_ARCHIVE_ENDPOINT:-}"
+  TRISTREAM_ARCHIVE_REGION: "${TRISTREAM_ARCHIVE_REGION:-}"
+  TRISTREAM_ARCHIVE_ACCESS_KEY_ID: "${TRISTREAM_ARCHIVE_ACCESS_KEY_ID:-}"
+  TRISTREAM_ARCHIVE_SECRET_ACCESS_KEY: "${TRISTREAM_ARCHIVE_SECRET_ACCESS_KEY:-}"
   # For `docker compose exec az-a tristream put ...`: any living node will do.
   TRISTREAM_ENDPOINTS: az-a:5567,az-b:5567,az-c:5567
 
@@ -85,6 +95,7 @@ services:
       - tls:/var/lib/tristream-tls
       - secrets:/var/lib/tristream-secrets
       - worker-key:/var/lib/tristream-secrets/worker
+      - archive:/var/lib/tristream-archive
   az-b:
     <<: *node
     environment:
@@ -96,6 +107,7 @@ services:
       - tls:/var/lib/tristream-tls
       - secrets:/var/lib/tristream-secrets
       - worker-key:/var/lib/tristream-secrets/worker
+      - archive:/var/lib/tristream-archive
   az-c:
     <<: *node
     environment:
@@ -107,6 +119,7 @@ services:
       - tls:/var/lib/tristream-tls
       - secrets:/var/lib/tristream-secrets
       - worker-key:/var/lib/tristream-secrets/worker
+      - archive:/var/lib/tristream-archive
   endpoint:
     <<: *node
     entrypoint: [haproxy, -db, -f, /etc/tristream/haproxy.cfg]
@@ -148,3 +161,4 @@ volumes:
   secrets:
   worker-key:
   buckets:
+  archive:

@@ -188,3 +188,24 @@ groups:
         annotations:
           summary: "The TLS certificate of {{ $labels.instance }} expires within 14 days, or has expired"
           description: "Clients refuse an expired certificate. Replace the files; the node reloads them without a restart."
+      - alert: TristreamArchiveFailing
+        expr: max by (job) (tristream_archive_failing) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} cannot write to its archive, or delete from it"
+          description: "`tristream status` shows the error. Old records may be unreadable."
+      - alert: TristreamArchiveFallsBehind
+        expr: max by (job) (tristream_archive_backlog_age_seconds / tristream_archive_restore_point_interval_seconds) > 3
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Records of {{ $labels.job }} have waited for their upload for more than three intervals"
+          description: "They stay on the nodes, whose disks fill up. Check the archive and the link to it."
+      - alert: TristreamRestorePointOld
+        expr: max by (job) (tristream_archive_restore_point_age_seconds / tristream_archive_restore_point_interval_seconds) > 3
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "The newest restore point of {{ $labels.job }} is more than three intervals old"
+          description: "A restore would lose everything since. `tristream backup` says why no point is written."

@@ -23,7 +23,8 @@ const OF_PROMETHEUS: [&str; 2] = ["job", "instance"];
 async fn the_dashboard_and_the_alerts_ask_for_what_nodes_tell() -> anyhow::Result<()> {
     let queries = queries()?;
     ensure!(queries.len() > 40, "only {} queries were found", queries.len());
-    let cluster = start_with_tls().await?;
+    let archive = tempfile::tempdir()?;
+    let cluster = start_with_tls(&[&format!("--archive={}", archive.path().display())]).await?;
     command::stdout(&mut cluster.tristream("stream create orders --wait"), LIMIT).await?;
     let address = &cluster.addresses()[0];
     leases::create(address).await?;
@@ -76,9 +77,10 @@ async fn firehose(address: &str, operation: &str, mut input: Value) -> anyhow::R
 }
 
 /// Only a node with a TLS port has the metric of its certificate, and the default ports may be in use.
-async fn start_with_tls() -> anyhow::Result<Cluster> {
+async fn start_with_tls(flags: &[&str]) -> anyhow::Result<Cluster> {
     let first = ports::free(9, None)?;
-    let up_arguments = vec!["--tls-port".to_owned(), (first + 6).to_string()];
+    let mut up_arguments = vec!["--tls-port".to_owned(), (first + 6).to_string()];
+    up_arguments.extend(flags.iter().copied().map(str::to_owned));
     Cluster::start(Options { ports: Some((first, first + 3)), up_arguments, ..Options::default() })
         .await
 }

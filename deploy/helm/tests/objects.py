@@ -26,6 +26,9 @@ def test_wrong_values_are_refused(release):
         ({"zones": {"az-d": "south"}}, "'az-d' not allowed"),
         ({"nodesPerZone": 0}, "minimum"),
         ({"nodesPerZone": 17}, "maximum"),
+        ({"archive": {"url": "/mnt/archive"}}, "does not match"),
+        ({"archive": {"url": "s3://records"}}, "archive.keySecret or"),
+        ({"archive": {"local": "2h"}}, "archive.url is required"),
         ({"replicas": 2}, "'replicas' not allowed"),
         ({"terminationGracePeriodSeconds": 30}, "minimum"),
         ({"workers": {"replicas": 1}}, "workers.configSecret is required"),
@@ -61,6 +64,17 @@ def test_workers_get_a_ca_bundle_and_a_service_account(release):
     [mount] = [it["mountPath"] for it in worker["volumeMounts"] if it["name"] == volume["name"]]
     assert {"name": "AWS_CA_BUNDLE", "value": f"{mount}/ca.crt"} in worker["env"]
     assert pod["serviceAccountName"] == "loader"
+
+
+def test_nodes_get_the_archive(release):
+    values = {"url": "s3://records", "local": "2h", "keySecret": "s3", "serviceAccountName": "own"}
+    pod = release.render({"archive": values})["StatefulSet", "ts-az-b"]["spec"]["template"]["spec"]
+    env = {it["name"]: it.get("value") or it["valueFrom"] for it in pod["containers"][0]["env"]}
+    assert (env["TRISTREAM_ARCHIVE"], env["TRISTREAM_ARCHIVE_LOCAL"]) == ("s3://records", "2h")
+    for name, key in [("ACCESS_KEY_ID", "accessKeyId"), ("SECRET_ACCESS_KEY", "secretAccessKey")]:
+        assert env[f"TRISTREAM_ARCHIVE_{name}"] == {"secretKeyRef": {"name": "s3", "key": key}}
+    assert pod["serviceAccountName"] == "own"
+    assert "ARCHIVE" not in str(release.render({"archive": None}))
 
 
 def test_the_alerts_are_those_of_the_manual(release):

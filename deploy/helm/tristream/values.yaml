@@ -36,6 +36,21 @@ clusterSecret: ""
 # A Secret with `tls.crt` and `tls.key`. It opens the TLS port, 6567.
 tlsSecret: ""
 
+# Old records and restore points in S3: see docs/operating/archive.md. It cannot be turned off again.
+archive:
+  # s3://BUCKET/PREFIX
+  url: ""
+  # These are the flags --archive-local and so on. Empty for their defaults.
+  local: ""
+  interval: ""
+  history: ""
+  endpoint: ""
+  region: ""
+  # One is required with `url`: a Secret with the keys `accessKeyId` and `secretAccessKey`, or an existing
+  # ServiceAccount with a web identity.
+  keySecret: ""
+  serviceAccountName: ""
+
 # The job that restarts the nodes in turn after `helm upgrade` and `helm rollback`.
 restart:
   # Without the job, a node keeps its old image and settings until you delete its pod.

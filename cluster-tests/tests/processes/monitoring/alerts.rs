@@ -457,7 +457,7 @@ async fn a_certificate_that_nobody_renews() -> anyhow::Result<()> {
     if !has_promtool() {
         return Ok(());
     }
-    let cluster = super::start_with_tls().await?;
+    let cluster = super::start_with_tls(&[]).await?;
     let mut prometheus = Prometheus::new(vec![cluster.kinesis(ZONES[0])?]);
     let node = instance(0);
     let expires = Fires("TristreamCertificateExpires", &node);
@@ -486,4 +486,28 @@ async fn a_delivery_that_is_blocked_and_then_cannot_start() -> anyhow::Result<()
     prometheus.wait(&[Fires("TristreamJobBlocked", job), Silent("TristreamJobFailing")]).await?;
     std::fs::write(cluster.data_dir().join("worker/worker.toml"), "# No bucket is listed.")?;
     prometheus.wait(&[Fires("TristreamJobFailing", job), Silent("TristreamJobBlocked")]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archive_that_disappears_and_returns() -> anyhow::Result<()> {
+    if !has_promtool() {
+        return Ok(());
+    }
+    let parent = tempfile::tempdir()?;
+    let [archive, away] = ["archive", "away"].map(|name| parent.path().join(name));
+    let flag = format!("--archive={}", archive.display());
+    let cluster =
+        super::start_with_tls(&[&flag, "--archive-interval=1s", "--stream=orders:1"]).await?;
+    let mut prometheus = Prometheus::new(cluster.addresses().to_vec());
+    command::stdout(&mut cluster.tristream("backup"), PATIENCE).await?;
+    std::fs::rename(&archive, &away)?;
+    command::stdout(&mut cluster.tristream("put orders one"), PATIENCE).await?;
+    let all = [
+        Fires("TristreamArchiveFailing", JOB),
+        Fires("TristreamArchiveFallsBehind", JOB),
+        Fires("TristreamRestorePointOld", JOB),
+    ];
+    prometheus.wait(&all).await?;
+    std::fs::rename(&away, &archive)?;
+    prometheus.wait(&[Silent("Tristream(Archive|RestorePoint).+")]).await
 }

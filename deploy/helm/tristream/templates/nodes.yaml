@@ -23,6 +23,12 @@
 {{- end }}
 {{- end }}
 {{- end }}
+{{- /* `helm upgrade --reuse-values` from an older chart leaves the value unset. */}}
+{{- $archive := .Values.archive | default dict }}
+{{- if values $archive | compact }}
+{{- $_ := required "archive.url is required with the other values of archive" $archive.url }}
+{{- $_ := required "archive.keySecret or archive.serviceAccountName is required" (or $archive.keySecret $archive.serviceAccountName) }}
+{{- end }}
 {{- $domain := include "tristream.domain" . }}
 {{- range $az, $zone := .Values.zones }}
 {{- with $ }}
@@ -49,6 +55,9 @@ spec:
     spec:
       {{- include "tristream.pod" . | nindent 6 }}
       automountServiceAccountToken: false
+      {{- with $archive.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       nodeSelector:
         {{ quote .Values.zoneLabel }}: {{ quote $zone }}
       affinity:
@@ -92,6 +101,20 @@ spec:
             - { name: TRISTREAM_TLS_LISTEN, value: "0.0.0.0:6567" }
             - { name: TRISTREAM_TLS_CERTIFICATE, value: /etc/tristream/tls/tls.crt }
             - { name: TRISTREAM_TLS_KEY, value: /etc/tristream/tls/tls.key }
+            {{- end }}
+            {{- with $archive.url }}
+            - { name: TRISTREAM_ARCHIVE, value: {{ quote . }} }
+            {{- end }}
+            {{- range $key := list "local" "interval" "history" "endpoint" "region" }}
+            {{- with get $archive $key }}
+            - { name: TRISTREAM_ARCHIVE_{{ upper $key }}, value: {{ quote . }} }
+            {{- end }}
+            {{- end }}
+            {{- with $archive.keySecret }}
+            - name: TRISTREAM_ARCHIVE_ACCESS_KEY_ID
+              valueFrom: { secretKeyRef: { name: {{ quote . }}, key: accessKeyId } }
+            - name: TRISTREAM_ARCHIVE_SECRET_ACCESS_KEY
+              valueFrom: { secretKeyRef: { name: {{ quote . }}, key: secretAccessKey } }
             {{- end }}
             {{- range .Values.env }}
             - {{ toJson . }}
