@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import duckdb_cli
 import pytest
 
+from archived import Bucket
 from harness import (
     BINARY,
     KIT,
@@ -39,6 +40,7 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     config.addinivalue_line("markers", "servers: needs programs from outside PyPI")
     config.addinivalue_line("markers", "bench: measures")
+    config.addinivalue_line("markers", "archive: tests the archive, and needs MinIO")
     # Fixtures then stop their processes.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
@@ -166,7 +168,30 @@ def minio(root):
             for key in (entry["Key"] for page in pages for entry in page.get("Contents", [])):
                 yield api.get_object(Bucket=name, Key=key)["Body"].read().decode()
 
-        yield SimpleNamespace(api=api, bucket=bucket, text=lambda name: "".join(text(name)))
+        yield SimpleNamespace(
+            api=api,
+            bucket=bucket,
+            text=lambda name: "".join(text(name)),
+            server=server,
+            url=url,
+            keys=keys,
+        )
+
+
+@pytest.fixture
+def place(root):
+    """A directory that is deleted after the test."""
+    with tempfile.TemporaryDirectory(dir=root) as name:
+        yield Path(name)
+
+
+@pytest.fixture
+def bucket(minio, monkeypatch):
+    """A new bucket for an archive. Every s3:// URL then means MinIO."""
+    monkeypatch.setenv("AWS_ENDPOINT_URL_S3", minio.url)
+    monkeypatch.setenv("TRISTREAM_ARCHIVE_ACCESS_KEY_ID", minio.keys[0])
+    monkeypatch.setenv("TRISTREAM_ARCHIVE_SECRET_ACCESS_KEY", minio.keys[1])
+    return Bucket(minio.api)
 
 
 @pytest.fixture(scope="session")

@@ -21,6 +21,7 @@ from botocore.exceptions import ClientError
 HERE = Path(__file__).resolve().parent
 KIT = HERE.parents[1] / "target/pipeline"
 BINARY = os.environ["TRISTREAM_BIN"]
+PORTS = [int(port) for port in os.environ.get("PIPELINE_PORTS", "20000-32000").split("-")]
 ACCOUNT = "000000000000"
 ROLE = f"arn:aws:iam::{ACCOUNT}:role/delivery"
 SOON = {"IntervalInSeconds": 0, "SizeInMBs": 1}
@@ -42,7 +43,7 @@ def wait(what, check, seconds=60):
 def free_ports(count=1):
     """The first of `count` free ports, below those that outgoing connections take."""
     while True:
-        first = random.randrange(20_000, 32_000)
+        first = random.randrange(PORTS[0], PORTS[1] - count)
         with contextlib.suppress(OSError), contextlib.ExitStack() as held:
             for port in range(first, first + count):
                 held.enter_context(socket.socket()).bind(("127.0.0.1", port))

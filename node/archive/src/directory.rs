@@ -83,7 +83,9 @@ fn create(root: &Path, key: &str, body: &[u8]) -> io::Result<bool> {
     let publish = || {
         let mut file = File::create_new(&draft)?;
         file.write_all(body).and_then(|()| file.sync_all())?;
-        fs::create_dir_all(path.parent().unwrap_or(root))?;
+        for (end, _) in rest.match_indices('/') {
+            unless(ErrorKind::AlreadyExists, fs::create_dir(prefix.join(&rest[..end])))?;
+        }
         // Unlike a rename, a link never overwrites.
         unless(ErrorKind::AlreadyExists, fs::hard_link(&draft, &path))
     };
