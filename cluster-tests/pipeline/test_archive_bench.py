@@ -65,6 +65,8 @@ def test_cost_of_puts_and_reads(place, bucket, capsys):
 
 def test_memory_and_replacement_with_ten_times_the_data(place, bucket, capsys):
     with Archived(place, "--archive", bucket.url, "--archive-local", "1s", shards=4) as c:
+        # The smaller amount then fills the caches too.
+        c.restart_with(f"memory_limit_bytes = {1024 * MIB}")
         for times, more, zone in ((1, 1, 1), (10, 9, 2)):
             for _ in range(more):
                 c.write(SIZE * MIB)
