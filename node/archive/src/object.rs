@@ -114,10 +114,21 @@ fn decode_block(key: &str, block: &ObjectBlock, bytes: &[u8]) -> Result<Vec<LogE
     let raw =
         zstd::bulk::decompress(bytes, block.raw_bytes as usize).map_err(|it| damaged(key, it))?;
     let entries = GroupEntries::decode(Bytes::from(raw)).map_err(|it| damaged(key, it))?.entries;
-    match entries.last().map(|last| index(last) + 1) == Some(block.end) {
+    match entries.last().and_then(|last| index(last).checked_add(1)) == Some(block.end) {
         true => Ok(entries),
         false => Err(damaged(key, "a block does not match the header")),
     }
+}
+
+/// The entries of a whole object.
+pub fn decode(key: &str, bytes: &[u8]) -> Result<Vec<LogEntry>> {
+    let (header, mut entries) = (Header::decode(key, bytes)?, Vec::new());
+    for (at, block) in header.fields.blocks.iter().enumerate() {
+        let Range { start, end } = header.range(at);
+        let bytes = bytes.get(start as usize..end as usize).unwrap_or_default();
+        entries.extend(decode_block(key, block, bytes)?);
+    }
+    Ok(entries)
 }
 
 /// An object that is being made.

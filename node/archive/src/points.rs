@@ -84,6 +84,12 @@ pub(crate) fn key(prefix: &str, name: &str) -> String {
     format!("{prefix}/points/{name}")
 }
 
+/// Parses a stored point.
+pub fn decode(key: &str, bytes: &[u8]) -> Result<RestorePoint> {
+    let raw = zstd::decode_all(unwrap(MAGIC, key, bytes)?).map_err(|it| damaged(key, it))?;
+    RestorePoint::decode(bytes::Bytes::from(raw)).map_err(|it| damaged(key, it))
+}
+
 /// The state of a shard in a point.
 pub fn shard(point: &RestorePoint, group: GroupId) -> Option<&ShardCut> {
     point.shards.binary_search_by_key(&group.0, |cut| cut.group).ok().map(|at| &point.shards[at])
@@ -103,12 +109,7 @@ impl Archive {
     pub async fn point(&self, prefix: &str, name: &str) -> Result<RestorePoint> {
         let key = key(prefix, name);
         let bytes = self.read(&key, None).await?;
-        blocking(move || {
-            let raw =
-                zstd::decode_all(unwrap(MAGIC, &key, &bytes)?).map_err(|it| damaged(&key, it))?;
-            RestorePoint::decode(bytes::Bytes::from(raw)).map_err(|it| damaged(&key, it))
-        })
-        .await
+        blocking(move || decode(&key, &bytes)).await
     }
 
     /// Stores a point.

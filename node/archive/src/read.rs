@@ -133,6 +133,8 @@ impl Objects<'_> {
     /// The shard without the objects that end before the entry `kept_from`.
     #[boxed]
     pub async fn without_expired(&self, kept_from: u64) -> Result<ArchivedShard> {
+        // An interrupted upload may still add an object that has expired.
+        let kept_from = kept_from.min(archived_end(self.shard));
         let mut shard = ArchivedShard { kept_from, ..self.shard.clone() };
         // The newest span stays, because its numbers continue.
         let expired = shard.spans.partition_point(|span| span.end <= kept_from);

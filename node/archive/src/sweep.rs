@@ -53,12 +53,10 @@ impl Archive {
             }
             owned.push(former);
         }
-        let Some(limit) = now.checked_sub(self.settings().history.as_millis() as u64) else {
-            return refusal;
-        };
-        let (old, kept) =
-            names.split_at(names.partition_point(|name| running_ms(name) < Some(limit)));
-        let Some(oldest) = kept.first() else { return refusal };
+        // The point at which the history begins stays, so one within the history is complete however late it arrives.
+        let limit = now.checked_sub(self.settings().history.as_millis() as u64);
+        let before = &names[..names.partition_point(|name| running_ms(name) <= limit)];
+        let Some((oldest, old)) = before.split_last() else { return refusal };
         self.delete_all(old.iter().map(|name| points::key(prefix, name)).collect()).await?;
         for former in &owned {
             let names = self.points(former).await?;

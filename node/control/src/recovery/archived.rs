@@ -15,10 +15,10 @@ pub(super) async fn add(archive: Option<&Archive>, survey: &mut Survey) -> anyho
         return Ok(());
     };
     let cluster = &survey.members.cluster;
-    // The surviving metadata may precede the choice of the prefix.
+    // The surviving metadata may precede the choice of the prefix. The marker is enough, because uploads may still arrive.
     let mut state: State = survey.view.archive.as_deref().cloned().unwrap_or_default();
     let is_first = state.former.as_ref().is_none_or(|former| !former.starts_with(cluster));
-    if state.prefix.is_none() && is_first && archive.list(cluster).await?.len() > 1 {
+    if state.prefix.is_none() && is_first && !archive.list(cluster).await?.is_empty() {
         (state.prefix, state.url) = (Some(cluster.clone()), archive.settings().url.clone());
         Arc::make_mut(&mut survey.view).archive = Some(Arc::new(state.clone()));
     }

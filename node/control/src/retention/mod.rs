@@ -97,9 +97,17 @@ struct Open {
 
 impl Retention {
     async fn run(mut self, tasks: Tasks) {
-        loop {
-            tasks.tick(pause_between_passes(TICK, self.memory.len())).await;
+        // Records that are to leave the nodes within a tick need further passes.
+        let is_brief = self.parts.router.archive().is_some_and(|it| it.settings().local < TICK);
+        let passes = if is_brief { 4 } else { 1 };
+        for pass in (0..passes).cycle() {
+            tasks.tick(pause_between_passes(TICK / passes, self.memory.len())).await;
             let open = self.open();
+            if pass > 0 {
+                self.checkpoint(&open).await;
+                self.purge(&open).await;
+                continue;
+            }
             self.memory.retain(|group, _| open.contains_key(group));
             self.see(&open);
             self.ask(&open).await;

@@ -1,7 +1,9 @@
 //! The shard's state, after commands in every order.
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use tristream_proto::domain::{Batch, NodeId, Record};
+use tristream_proto::wire::ArchivedSpan;
 
 use super::*;
 use crate::shard::testing::{child, origin, records, sent, shard};
@@ -283,6 +285,7 @@ enum Happening {
     Seal,
     Inherit(u64, u64, bool),
     Trim(u64),
+    Archived(u64, u64),
     Blank,
 }
 
@@ -295,6 +298,7 @@ fn happening() -> impl Strategy<Value = Happening> {
         3 => (0u64..5, 0u64..8, any::<bool>())
             .prop_map(|(after, more, opens)| Happening::Inherit(after, after + more, opens)),
         2 => (0u64..25).prop_map(Happening::Trim),
+        2 => (1u64..3, 0u64..25).prop_map(|(revision, end)| Happening::Archived(revision, end)),
         2 => Just(Happening::Blank),
     ]
 }
@@ -321,6 +325,7 @@ proptest! {
             let command = match happening {
                 Happening::Append(call, ordinals) => append_of(now, sent(call, &ordinals)),
                 Happening::Seal => command::seal(Timestamp(now)),
+                Happening::Archived(revision, end) => archived(revision, end, end / 2),
                 Happening::Trim(upto) => command::trim(upto),
                 Happening::Inherit(after, upto, opens) => {
                     let (parent, rows) = (ShardId::from(PARENT), rows.clone());
@@ -340,5 +345,57 @@ proptest! {
             prop_assert_eq!(one, other);
         }
         prop_assert_eq!(straight, restored);
+    }
+}
+
+fn archived(revision: u64, end: u64, local_from: u64) -> Bytes {
+    let spans = vec![ArchivedSpan { prefix: "p".to_owned(), next: 1, end, ..Default::default() }];
+    command::archived(&ArchivedShard { revision, spans, local_from, kept_from: 0 })
+}
+
+#[test]
+fn only_an_eviction_of_the_next_revision_allows_a_purge() {
+    let mut machine = ShardMachine::new(&shard());
+    outcome(&mut machine, 9, &append(50, &["a"]));
+    assert_eq!(machine.checkpoint().unwrap()[0], 3, "older releases can read it");
+    let steps =
+        [(1, 0, true, None), (1, 4, false, None), (3, 4, false, None), (2, 4, true, Some(3))];
+    for (index, (revision, local_from, is_next, purgeable)) in (10..).zip(steps) {
+        let outcome = outcome(&mut machine, index, &archived(revision, 6, local_from));
+        assert_eq!((outcome, machine.purgeable()), (Outcome::Archived(is_next), purgeable));
+    }
+    assert_eq!((machine.trimmed(), machine.unarchived_from()), (None, 6));
+}
+
+#[test]
+fn a_restore_point_has_nothing_that_followed_its_cut() {
+    let mut machine = ShardMachine::new(&shard());
+    outcome(&mut machine, 1, &append(50, &["a"]));
+    let before = machine.without_window();
+    outcome(&mut machine, 2, &append(50, &["b"]));
+    outcome(&mut machine, 3, &archived(1, 3, 0));
+    machine.restore(before.cut(&machine).state).unwrap();
+    assert_eq!(
+        (machine.records(), machine.unarchived_from(), machine.purgeable()),
+        (1, 2, Some(1))
+    );
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+    #[test]
+    fn damaged_lists_of_objects_are_refused_without_effect(end: u64, place: prop::sample::Index, byte: u8) {
+        let mut whole = parent(PARENT, 7);
+        outcome(&mut whole, 7, &archived(1, end, end / 2));
+        let (checkpoint, mut machine) = (whole.checkpoint().unwrap(), whole.clone());
+        let changed = |bytes: &[u8]| {
+            let at = place.index(bytes.len());
+            Bytes::from([&bytes[..at], &[byte], &bytes[at + 1..]].concat())
+        };
+        prop_assert!(machine.restore(checkpoint.slice(..place.index(100))).is_err());
+        prop_assert!(machine.restore(changed(&checkpoint)).is_ok() || machine == whole);
+        machine = whole.clone();
+        prop_assert!(machine.apply(at(8), &changed(&archived(2, end, 0))).is_ok() || machine == whole);
     }
 }
