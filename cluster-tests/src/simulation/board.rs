@@ -3,7 +3,7 @@
 //! Invariant: an attempt is in the history before it is sent. Must not know how clients send it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -67,6 +67,7 @@ pub(super) struct Board {
     pub(super) stream: StreamName,
     /// Shards at the beginning.
     pub(super) shard_count: u32,
+    pub(super) has_archive: OnceLock<()>,
     state: Mutex<State>,
     secrecy: Mutex<Secrecy>,
     recovery: Mutex<Call>,
@@ -119,6 +120,7 @@ impl Board {
         Ok(Arc::new(Board {
             stream,
             shard_count,
+            has_archive: OnceLock::new(),
             state: Mutex::new(state),
             secrecy: Mutex::default(),
             recovery: Mutex::default(),

@@ -15,6 +15,7 @@ use tristream_base::disk::{Damage, SimulatedDisk};
 use tristream_server::config::Log;
 use turmoil::Sim;
 
+use super::archive::Archive;
 use super::blocks::Copy;
 use super::board::Board;
 use super::census::Observer;
@@ -106,6 +107,7 @@ pub(super) struct Cluster {
     pub(super) replacement: Replacement,
     pub(super) growth: Growth,
     pub(super) recovery: Recovery,
+    pub(super) archive: Option<Archive>,
     pub(super) observer: Observer,
     coverage: BTreeMap<String, u64>,
     /// Violations by the nodes.
@@ -163,6 +165,7 @@ impl Cluster {
             replacement: Replacement::default(),
             growth: Growth::new(nodes),
             recovery: Recovery::default(),
+            archive: None,
             observer: Observer::default(),
             coverage: BTreeMap::new(),
             violations: Vec::new(),
@@ -287,6 +290,7 @@ impl Cluster {
         self.fire_armed();
         self.operate();
         self.follow_recovery(board);
+        self.check_archive(board);
         Ok(())
     }
 
@@ -415,6 +419,7 @@ impl Cluster {
     pub(super) fn mend(&mut self) {
         tracing::info!("calm");
         self.armed.clear();
+        self.archive.iter().for_each(|archive| archive.bucket.lock().troubles.clear());
         self.places.iter().for_each(|place| place.traps.clear());
         for undo in std::mem::take(&mut self.undo).into_values() {
             if !matches!(undo, Undo::StopByForce(..)) {

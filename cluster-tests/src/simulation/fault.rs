@@ -85,6 +85,8 @@ pub enum Fault {
     /// One node in each of these zones is lost for good, and the first two share a group. An operator starts at least
     /// `waiting` empty nodes under their names, and calls `recover`. At most once in a run.
     LostMajority { zones: Vec<usize>, waiting: usize },
+    /// The bucket of the archive misbehaves, if the run has one.
+    Bucket { trouble: super::Trouble, lasts: u64 },
     /// A node loses power when a move reaches this step, after `skip` moves have passed it.
     CrashInMove {
         step: Step,
@@ -228,6 +230,7 @@ impl Fault {
             Fault::LostNode { .. } => "lost_node",
             Fault::DamagedFile { .. } => "damaged_file",
             Fault::LostMajority { .. } => "lost_majority",
+            Fault::Bucket { .. } => "bucket",
             Fault::Wait { .. } => "wait",
         }
     }
@@ -267,6 +270,7 @@ impl Fault {
             | Fault::RemoveNode { .. }
             | Fault::LostNode { .. }
             | Fault::LostMajority { .. }
+            | Fault::Bucket { .. }
             | Fault::Wait { .. } => Vec::new(),
         }
     }

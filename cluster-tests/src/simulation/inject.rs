@@ -77,6 +77,10 @@ impl Cluster {
                 self.damage_file(node, (file, harm), power_loss, back_after)
             }
             Fault::LostMajority { zones, waiting } => self.lose_majority(&zones, waiting),
+            Fault::Bucket { trouble, lasts } => self.archive.as_ref().is_some_and(|archive| {
+                archive.bucket.lock().troubles.insert(trouble, self.now + lasts);
+                true
+            }),
             Fault::AddNode { node } => self.add_node(node),
             Fault::RemoveNode { node, cancel_after } => self.remove_node(node, cancel_after),
             Fault::LostNode { node } => self.lose_node(node),

@@ -44,11 +44,14 @@
 //! | watches each node's list of shards | `surveyor.rs` |
 //! | changes retention, sizes, tags and consumers | `tuner.rs` |
 //! | starts, rotates and stops encryption, and checks the disks | `encryption.rs` |
+//! | the archive: its checks, its bucket, and a reader of old records | `archive.rs`, `bucket.rs`, `rereader.rs` |
 //! | notes leaders and faults for a recording | `onlooker.rs` |
 //! | the log of a run, as a hash | `trace.rs` |
 
+mod archive;
 mod blocks;
 mod board;
+mod bucket;
 mod census;
 mod clients;
 mod cluster;
@@ -76,6 +79,7 @@ mod recoverer;
 mod recovery;
 mod replacement;
 mod report;
+mod rereader;
 mod resharder;
 mod rot;
 mod run;
@@ -90,6 +94,8 @@ mod tuner;
 mod watched;
 mod world;
 
+pub use archive::{archive_workload, has_archive};
+pub use bucket::{Trouble, with_troubles};
 pub use damage::{FileKind, Harm};
 pub use fault::{Event, Fault, Milestone, Step, Storm, Victim, schedule};
 pub use growth_faults::{recovers, with_growth, with_recovery};

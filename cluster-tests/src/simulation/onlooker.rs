@@ -169,6 +169,7 @@ fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, Stri
         | Fault::LostNode { .. }
         | Fault::DamagedFile { .. }
         | Fault::LostMajority { .. }
+        | Fault::Bucket { .. }
         | Fault::Wait { .. } => return None,
         Fault::Isolate { node, clients: true, lasts } => {
             on(Cut, node, lasts, "is cut off from nodes and clients")

@@ -99,6 +99,10 @@ async fn cycle(
         data: Bytes::from_static(b"passing"),
     };
     insist(|| client.put(name, record.clone()), |_| false).await?;
+    if board.has_archive.get().is_some() && board.phase() == Phase::Storm {
+        // Often enough for an upload, which must then be deleted.
+        sleep(Duration::from_millis(600)).await;
+    }
     board.operator_waits_for(format!("the deletion of {name}"));
     insist(|| client.delete_stream(name), |error| matches!(error, Error::StreamNotFound(_)))
         .await?;

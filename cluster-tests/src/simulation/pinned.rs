@@ -11,7 +11,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 35] = planted![
+pub const PLANTED: [(&str, &str); 41] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -47,6 +47,12 @@ pub const PLANTED: [(&str, &str); 35] = planted![
     "effect-before-bounds",
     "forgotten-call",
     "old-epoch-accepted",
+    "archived-before-put",
+    "adopt-own-end",
+    "purge-past-archive",
+    "skip-missing-object",
+    "delete-by-newest-manifest",
+    "fork-unchecked",
 ];
 
 /// The faults that take records at every lower level of durability, whoever leads and however the timing falls: each

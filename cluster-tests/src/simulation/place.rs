@@ -18,6 +18,7 @@ use tristream_server::node::Window;
 use tristream_server::node::{self, Node};
 use tristream_state::metadata::cluster_version;
 
+use super::archive::Setting;
 use super::encryption::SECRET_FILE;
 use super::names::{AZS, KINESIS_PORT, PEER_PORT, first_in, kinesis_address, name, peer_address};
 use super::traps::Traps;
@@ -75,6 +76,8 @@ pub(super) struct Place {
     pub(super) renews_often: OnceLock<()>,
     /// The disk with the secret file, if the node has that setting.
     pub(super) secrets: OnceLock<SimulatedDisk>,
+    /// The archive, and whether the node's first process lacks that setting.
+    pub(super) archive: OnceLock<(Setting, bool)>,
     pub(super) clock: Arc<SimulatedClock>,
     pub(super) stop: Notify,
     /// The failpoints of its processes.
@@ -135,6 +138,7 @@ impl Place {
             begins_older,
             durability: OnceLock::new(),
             secrets: OnceLock::new(),
+            archive: OnceLock::new(),
             renews_often: OnceLock::new(),
             clock,
             stop,
@@ -148,6 +152,9 @@ impl Place {
     /// Another machine with the same settings and this disk.
     pub(super) fn twin(&self, seed: u64, disk: WatchedDisk) -> Place {
         let twin = Place::new(self.node, seed, self.log.clone(), self.retention_seconds, disk);
+        if let Some((setting, _)) = self.archive.get() {
+            twin.archive.get_or_init(|| (setting.clone(), false));
+        }
         Place { secrets: self.secrets.clone(), ..twin }
     }
 
@@ -159,6 +166,12 @@ impl Place {
     /// Whether the running process is one of an older program.
     pub(super) fn is_older(&self) -> bool {
         self.state.lock().lives == 1 && self.begins_older.get().is_some()
+    }
+
+    /// Whether the node gets the archive only with its next start.
+    pub(super) fn awaits_archive(&self) -> bool {
+        let is_first = self.state.lock().lives == 1;
+        self.archive.get().is_some_and(|(_, is_late)| is_first && *is_late || self.is_older())
     }
 
     /// Replaces the node's disk for good. Only while no process runs.
@@ -248,7 +261,9 @@ impl Place {
             entropy: SeededEntropy::new(self.seed.wrapping_mul(1_000_003).wrapping_add(process)),
             failpoints: self.traps.clone(),
         };
-        let node = match Node::start_with(self.config(), world, node::Options::core_only()).await {
+        let archive = self.archive.get().filter(|_| !self.awaits_archive());
+        let options = node::Options::core_only().with_archive(archive.map(|it| it.0.of(process)));
+        let node = match Node::start_with(self.config(), world, options).await {
             Ok(node) => node,
             Err(error) => return Ended::NotStarted(format!("{error:#}")),
         };

@@ -180,6 +180,10 @@ fn note_outcome(board: &Board, plans: &[RecoverResponse]) -> bool {
     let (keys, kept) = (&before.settings.data_keys.all, &after.settings.data_keys.all);
     let has_lost_key = plan.metadata_lost_majority && keys.iter().any(|key| !kept.contains(key));
     board.count("recoveries", 1);
+    board.count(
+        "recoveries_from_archive",
+        plan.shards.iter().any(|it| it.source == "the archive").into(),
+    );
     board.count("recoveries_of_metadata", plan.metadata_lost_majority.into());
     board.count("recoveries_that_lost_a_key", has_lost_key.into());
     board.count("recoveries_that_lost_shards", (!gone.is_empty()).into());

@@ -34,7 +34,7 @@ pub struct Report {
 }
 
 /// Events that a sweep must show, besides a fault of each kind.
-const MUST_HAPPEN: [&str; 59] = [
+const MUST_HAPPEN: [&str; 73] = [
     "acked_records",
     "terms",
     "elections",
@@ -81,6 +81,20 @@ const MUST_HAPPEN: [&str; 59] = [
     "damaged_files_tolerated",
     "recoveries",
     "lost_nodes_refused",
+    "archive_seeds_turned_on_later",
+    "archive_uploads_under_faults",
+    "archive_uploads_repeated",
+    "archive_evictions_under_faults",
+    "archive_points_under_faults",
+    "archive_deletions_under_faults",
+    "archive_blocks_read",
+    "bucket_calls_in_outages",
+    "bucket_hangs",
+    "bucket_lost_responses",
+    "bucket_late_puts",
+    "bucket_damaged_reads",
+    "bucket_missing_objects",
+    "bucket_forks",
     "table_calls",
     "table_calls_refused",
     "table_calls_repeated",
@@ -180,6 +194,7 @@ impl fmt::Display for Sum {
             count("everywhere_writes_torn"),
         );
         let (acked, faults) = (self.median_acked_puts, self.median_faults);
+        writeln!(f, "{} seeds had an archive", count("archive_seeds"))?;
         writeln!(f, "the median seed has {acked} acked puts and {faults} faults")?;
         writeln!(
             f,

@@ -62,6 +62,7 @@ const MOVING_MAX_MS: u64 = 5_000;
 /// The clients of the tables have finished within this time of the audit.
 const SERVED_MAX_MS: u64 = 30_000;
 const SERVED: &str = "the tables and consumer groups served";
+const ARCHIVED: &str = "every record in a restore point, and unneeded objects deleted";
 /// Every group has three complete voters within this time of the audit.
 const CENSUS_MAX_MS: u64 = 10_000;
 /// How long faults wait for encryption to start, in the seeds in which they do.
@@ -200,11 +201,14 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     }
     let is_watched = settings.history.is_some() || settings.durability.is_some();
     cluster.onlooker = is_watched.then(Onlooker::default);
-    cluster.add_clients(all_clients(settings, &board));
+    let mut clients = all_clients(settings, &board);
+    clients.extend(cluster.add_archive(settings, &board));
+    cluster.add_clients(clients);
     let (mut violations, mut fault_notes) = (Vec::new(), Vec::new());
     if let Err(error) = phases(settings, &mut cluster, &board, &mut fault_notes) {
         violations.push(error);
     }
+    cluster.report_archive();
     violations.append(&mut cluster.violations);
     violations.append(&mut panics.lock());
     violations.extend(board.secrecy().violations());
@@ -293,7 +297,7 @@ fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
         Workload::Table => Some(table_clients::run(seed, board.clone()).boxed_local()),
         Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
-        Workload::Renewal => None,
+        Workload::Renewal | Workload::Archive | Workload::LateArchive => None,
     }));
     all
 }
@@ -312,7 +316,11 @@ fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
     all.extend(settings.workloads.iter().filter_map(|workload| match workload {
         Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
-        Workload::Queue | Workload::Table | Workload::Renewal => None,
+        Workload::Queue
+        | Workload::Table
+        | Workload::Renewal
+        | Workload::Archive
+        | Workload::LateArchive => None,
     }));
     all
 }
@@ -359,6 +367,8 @@ fn phases(
     if settings.plant == Some(Plant::DisksLie) {
         cluster.let_disks_lie();
     }
+    until(cluster, FORMING_MAX_MS, board, |it| !it.is_beginning_archive())?;
+    cluster.turn_archive_on();
     let mut begin = cluster.now();
     let last = settings.script.last().map_or(0, |event| event.at);
     let mut events = settings.script.iter().peekable();
@@ -407,6 +417,9 @@ fn phases(
             && !cluster.places.iter().any(|place| place.is_older())
         {
             hope(cluster, board, SERVED, SERVED_MAX_MS, |_| board.owed())?;
+        }
+        if cluster.archive.is_some() {
+            hope(cluster, board, ARCHIVED, SERVED_MAX_MS, |it| it.archive.as_ref()?.owed.clone())?;
         }
     }
     let is_whole =

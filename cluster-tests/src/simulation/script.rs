@@ -67,6 +67,10 @@ pub enum Workload {
     Encryption,
     /// No client: the nodes reopen their replicas after a few entries and a short quiet.
     Renewal,
+    /// The nodes have an archive, and a client reads old records.
+    Archive,
+    /// The same, but the nodes are restarted with that setting when the faults begin.
+    LateArchive,
 }
 
 impl Script {

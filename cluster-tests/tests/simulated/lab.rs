@@ -9,6 +9,7 @@ pub(crate) static LINKS_AND_CLOCKS: LazyLock<Report> =
     LazyLock::new(|| scripted("links_and_clocks.json"));
 pub(crate) static ROT: LazyLock<Report> =
     LazyLock::new(|| scripted("rot_under_the_longest_log.json"));
+pub(crate) static ARCHIVE: LazyLock<Report> = LazyLock::new(|| scripted("archive.json"));
 pub(crate) static REPAIR: LazyLock<Report> = LazyLock::new(|| scripted("repair.json"));
 pub(crate) static DAMAGED_FILES: LazyLock<Report> =
     LazyLock::new(|| scripted("damaged_files.json"));
@@ -96,6 +97,7 @@ pub(crate) fn sum_of_scripts() -> Sum {
     let single = [
         &*LINKS_AND_CLOCKS,
         &*ROT,
+        &*ARCHIVE,
         &*REPAIR,
         &*DAMAGED_FILES,
         &*RECOVERY,

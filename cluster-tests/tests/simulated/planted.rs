@@ -123,6 +123,12 @@ pinned! {
     stale_handle_extends "stale-handle-extends",
     child_starts_at_latest "child-starts-at-latest",
     table_read_without_barrier "table-read-without-barrier",
+    archived_before_put "archived-before-put",
+    adopt_own_end "adopt-own-end",
+    purge_past_archive "purge-past-archive",
+    skip_missing_object "skip-missing-object",
+    delete_by_newest_manifest "delete-by-newest-manifest",
+    fork_unchecked "fork-unchecked",
     // The next four need no faults: the clients race, give up on responses, and commit after they were cut off.
     early_unlock "early-unlock",
     forgotten_call "forgotten-call",

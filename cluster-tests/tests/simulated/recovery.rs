@@ -27,3 +27,9 @@ fn six_nodes_lose_two_during_moves_and_lose_power_during_the_recovery() {
     let counts = ["recoveries", "lost_nodes_refused"].map(|what| count([&report], what));
     assert_eq!(counts, [1, 2], "{report:?}");
 }
+
+#[test]
+fn a_recovery_keeps_the_records_that_only_the_archive_has() {
+    let report = scripted("recovery_from_archive.json");
+    assert_eq!(count([&report], "recoveries_from_archive"), 1, "{report:?}");
+}

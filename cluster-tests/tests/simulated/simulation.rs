@@ -5,8 +5,8 @@ use std::process::Command;
 use tristream_cluster_tests::simulation::Sum;
 
 use crate::lab::{
-    DISKS, OF_DISKS, REPLACEMENTS, ROT, count, lab, report, reports, script, scripted, stdout,
-    sum_of_scripts, with_page,
+    ARCHIVE, DISKS, OF_DISKS, REPLACEMENTS, ROT, count, lab, report, reports, script, scripted,
+    stdout, sum_of_scripts, with_page,
 };
 
 /// Simulated seconds of faults in each random seed. Long sweeps are a job for `tristream-lab`.
@@ -20,7 +20,7 @@ const SEEDS_OF_COMMIT: &str = "2";
 /// The second run is watched for a recording, which must not change it either.
 #[test]
 fn a_seed_is_one_run_in_every_process() {
-    let run = ["--from", "2", "--seconds", "5", "--full"];
+    let run = ["--from", "2", "--seconds", "5", "--full", "--archive=false"];
     let (first, (second, page)) = (report(&run), with_page(&run));
     assert!(first.log_lines > 50_000, "everything is in the hash: {}", first.log_lines);
     assert_eq!(first, second);
@@ -35,7 +35,10 @@ fn a_seed_is_one_run_in_every_process() {
 #[test]
 fn seeds_keep_every_promise_and_meet_every_fault() {
     let sweep = |from: u64, seeds: u64| {
-        reports(&["--from", &from.to_string(), "--seeds", &seeds.to_string(), "--seconds", SECONDS])
+        let (first, seeds) = (from.to_string(), seeds.to_string());
+        let mut run = vec!["--from", &first, "--seeds", &seeds, "--seconds", SECONDS];
+        run.extend(SEEDS.contains(&from).then_some("--archive=false"));
+        reports(&run)
     };
     let first = sweep(SEEDS.start, SEEDS.end - SEEDS.start);
     assert_ne!(first[0].hash, first[1].hash);
@@ -89,6 +92,13 @@ fn power_fails_everywhere_in_every_seed_that_is_to_have_it() {
 fn disks_fail_in_every_way_that_a_node_is_to_survive() {
     for what in OF_DISKS {
         assert!(count(DISKS.iter(), what) > 0, "{what}: {:?}", *DISKS);
+    }
+}
+
+#[test]
+fn an_archive_is_turned_on_and_outlasts_the_faults_of_its_bucket() {
+    for what in ["archive_evictions_under_faults", "archive_blocks_read", "encrypted_batches"] {
+        assert!(count([&*ARCHIVE], what) > 0, "{what}: {:?}", *ARCHIVE);
     }
 }
 

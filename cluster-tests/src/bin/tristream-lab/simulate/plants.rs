@@ -136,6 +136,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
 
 fn settings(plant: &Plant, arguments: &Arguments) -> Run {
     Run {
+        archive: None,
         seconds: Some(arguments.seconds),
         faults: Faults::Mixed,
         script: None,

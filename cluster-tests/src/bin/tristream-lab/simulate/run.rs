@@ -58,6 +58,9 @@ pub(super) struct Run {
     /// script says, and one seed of three adds up to six.
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=48), conflicts_with = "durability")]
     pub(super) nodes: Option<u8>,
+    /// Whether the cluster has an archive. By default one seed of three has, unless options fix the cluster or its faults.
+    #[arg(long, value_name = "BOOL", conflicts_with_all = ["durability", "script", "pinned"])]
+    pub(super) archive: Option<bool>,
 }
 
 /// Places in a list of faults.
@@ -138,14 +141,27 @@ impl Run {
         Ok(self.seconds.map_or_else(written, |seconds| Ok(Some(seconds)))?.unwrap_or(SECONDS))
     }
 
-    /// Whether the seed loses a majority. None does in a run whose options fix the cluster or its faults.
-    fn recovers(&self, seed: u64) -> bool {
-        let is_fixed = self.script.is_some()
+    /// Whether options fix the cluster or its faults.
+    fn is_fixed(&self) -> bool {
+        self.script.is_some()
             || self.plant.is_some()
             || self.durability.is_some()
             || self.shards.is_some()
-            || self.nodes.is_some();
-        !is_fixed && self.faults == Faults::Mixed && simulation::recovers(seed)
+            || self.nodes.is_some()
+            || self.faults != Faults::Mixed
+    }
+
+    /// Whether the seed loses a majority.
+    fn recovers(&self, seed: u64) -> bool {
+        !self.is_fixed() && simulation::recovers(seed)
+    }
+
+    /// Whether the seed draws an archive. Every seed does for a planted bug that needs one.
+    fn has_archive(&self, seed: u64) -> anyhow::Result<bool> {
+        let pinned = self.plant.as_deref().map(pinned::script).transpose()?.flatten();
+        let is_needed = pinned.is_some_and(|script| script.workloads.contains(&Workload::Archive));
+        let by_default = is_needed || !self.is_fixed() && simulation::has_archive(seed);
+        Ok(self.script()?.is_none() && self.archive.unwrap_or(by_default))
     }
 
     /// A script's, or the seed's where there is none.
@@ -180,6 +196,7 @@ impl Run {
         // A group cannot be handed a record that its shard has lost. The tables are durable at every level.
         let loses_records = self.durability.is_some_and(|level| !level.is_full());
         workloads.retain(|workload| !(loses_records && *workload == Workload::Group));
+        workloads.extend(self.has_archive(seed)?.then(|| simulation::archive_workload(seed)));
         Ok(workloads)
     }
 
@@ -189,7 +206,7 @@ impl Run {
 
     /// The faults of a seed.
     pub(super) fn faults(&self, seed: u64) -> anyhow::Result<Vec<Event>> {
-        let all = match self.script()? {
+        let mut all = match self.script()? {
             Some(script) => script.events,
             None if self.recovers(seed) => simulation::with_recovery(seed, self.seconds()? * 1000),
             None => {
@@ -201,6 +218,9 @@ impl Run {
                 simulation::with_growth(events, seed, span_ms, nodes)
             }
         };
+        if self.has_archive(seed)? {
+            all = simulation::with_troubles(all, seed, self.seconds()? * 1000);
+        }
         let Some(Only(places)) = &self.only else { return Ok(all) };
         let found = places.iter().map(|place| all.get(*place).cloned());
         let found: Option<Vec<Event>> = found.collect();
@@ -217,8 +237,9 @@ impl Run {
         let durability = self.durability.map(|level| ("durability", level.to_string()));
         let shards = self.shards.map(|count| ("shards", count.to_string()));
         let nodes = self.nodes.map(|count| ("nodes", count.to_string()));
+        let archive = self.archive.map(|is_on| ("archive", is_on.to_string()));
         let options =
-            [faults, script, plant, only, durability, shards, nodes].into_iter().flatten();
+            [faults, script, plant, only, durability, shards, nodes, archive].into_iter().flatten();
         let options = options.map(|(name, value)| format!(" --{name} {value}"));
         let (seconds, options) = (self.seconds()?, options.collect::<String>());
         Ok(format!(
@@ -275,6 +296,9 @@ pub(super) fn in_a_process(seed: u64, run: &Run) -> anyhow::Result<Report> {
     }
     if let Some(count) = run.nodes {
         command.args(["--nodes", &count.to_string()]);
+    }
+    if let Some(is_on) = run.archive {
+        command.args(["--archive", &is_on.to_string()]);
     }
     if let Some(level) = run.durability {
         command.args(["--durability", level.name()]);

@@ -1,0 +1,62 @@
+//! Reads shards from their beginning again and again while faults come, because other readers rarely need the archive then.
+//!
+//! Must not know faults.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use tokio::time::{sleep, timeout};
+use tristream_checker::history::{Event, History, Position, Stored};
+use tristream_client::wire::subscribe_request::From as WireFrom;
+
+use super::board::{Board, Phase};
+use super::bucket::Bucket;
+use super::subscription::Subscription;
+
+const READ_TIME: Duration = Duration::from_millis(400);
+
+pub(super) async fn run(
+    seed: u64,
+    board: Arc<Board>,
+    bucket: Arc<Mutex<Bucket>>,
+) -> turmoil::Result {
+    let mut random = SmallRng::seed_from_u64(seed ^ 0xa2c3);
+    board.reached(Phase::Storm).await;
+    for round in (1..).take_while(|_| board.phase() == Phase::Storm) {
+        // The shards grow, so it reads them less and less often.
+        sleep(Duration::from_millis(60 * round)).await;
+        let (shard, mut records) = (random.random_range(0..board.shard_count), Vec::new());
+        let node = board.holder(shard.into(), random.random_range(0..3));
+        let read = async {
+            let from = WireFrom::TrimHorizon(true);
+            let mut replica = Subscription::begin(&board, node, shard, from).await?;
+            while replica.next(&mut records).await?.millis_behind > 0 {}
+            anyhow::Ok(())
+        };
+        let result = timeout(READ_TIME, read).await;
+        tracing::info!(node, shard, records = records.len(), ?result, "read again");
+        board.count("records_read_again", records.len() as u64);
+        if let Some(at) = board.with_history(|history| skipped(history, &records)) {
+            bucket.lock().breach("archive_reads_skip_nothing", format!("node {node} skipped {at}"));
+        }
+    }
+    Ok(())
+}
+
+/// An acknowledged record before the last of `records` that they lack, unless it may have expired or been lost.
+fn skipped(history: &History, records: &[Stored]) -> Option<Position> {
+    let last =
+        &records.last().filter(|_| !history.expires() && history.recovery.is_none())?.position;
+    let is_skipped = |at: &Position| {
+        at.shard == last.shard
+            && at < last
+            && records.binary_search_by_key(&at, |it| &it.position).is_err()
+    };
+    history.events().find_map(|event| match event {
+        Event::Acked(_, at) if is_skipped(at) => Some(at.clone()),
+        _ => None,
+    })
+}
