@@ -52,6 +52,10 @@ impl Router {
         if self.watch_view().wait_for(|view| !view.queues.is_empty()).await.is_err() {
             return;
         }
+        // A partial backup can have queues and lack the tables.
+        while self.create_tables(Instant::now() + TICK).await.is_err() {
+            sleep(TICK).await;
+        }
         let mut replicas = self.inner.tables.clone();
         while let Ok(Some(tables)) = replicas.wait_for(Option::is_some).await.map(|it| it.clone()) {
             // The replica may be opened anew meanwhile.
