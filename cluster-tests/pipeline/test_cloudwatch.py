@@ -148,3 +148,15 @@ def test_throttling_is_counted_and_an_incomplete_sum_is_never_returned(root):
             data = api.get_metric_data(MetricDataQueries=[query(named)], **window())
             (result,) = data["MetricDataResults"]
             assert (result["StatusCode"], result["Values"]) == ("PartialData", [])
+
+
+def test_default_labels_name_what_differs(c):
+    for pairs, endings in [
+        ([("a", "Sum")], [""]),
+        ([("a", "Sum"), ("b", "Sum")], [" a", " b"]),
+        ([("a", "Sum"), ("a", "Maximum")], [" Sum", " Maximum"]),
+    ]:
+        queries = [query(metric("IncomingBytes", it), it + stat, stat) for it, stat in pairs]
+        got = client("cloudwatch", c.urls[0]).get_metric_data(MetricDataQueries=queries, **window())
+        labels = [it["Label"] for it in got["MetricDataResults"]]
+        assert labels == ["IncomingBytes" + it for it in endings]

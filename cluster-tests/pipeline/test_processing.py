@@ -215,3 +215,11 @@ def test_duckdb_reads_nested_columns(c):
     table = f"SELECT * REPLACE (price::TEXT AS price) FROM '{c.buckets}/nested-cols/**/*.parquet'"
     rows = [it["r"] for it in duckdb(f"SELECT to_json(t) AS r FROM ({table}) t")]
     assert rows == [dict.fromkeys(["price", "code", "grid", "items"]) | it for it in good]
+
+
+def test_a_map_whose_names_become_one_key_is_set_aside(c):
+    c.allow(section('tables."db.keyed"', columns=["m map<int,string>"]))
+    group = deliver(c, "map-keys", "t/", **parquet("keyed"))
+    put(c, "map-keys", [{"m": {"1": "a", other: "b"}} for other in ("01", "02")])
+    assert c.job(group, "the batch", lambda it: it.get("delivered"))["delivered"] == 1
+    assert "are the same key" in c.rows("map-keys", 1, "errors/")[0]["errorMessage"]

@@ -57,6 +57,7 @@ def test_a_stream_in_another_region_is_reported_to_the_operator(c):
         ("ec2", "describe_regions"),
         ("route53", "list_hosted_zones"),
         ("eks", "list_clusters"),
+        ("dynamodbstreams", "list_streams"),
     ],
 )
 def test_other_services_say_that_they_are_not_included(c, service, operation):

@@ -140,6 +140,22 @@ def test_the_agent_assumes_its_role(s, tmp_path, way):
     assert s.read(way) == [{"n": 1}]
 
 
+@pytest.mark.parametrize("year", [2001, 2999])
+def test_the_agent_renews_a_session_by_its_expiration(c, mock, tmp_path, year):
+    key = {"AccessKeyId": "i", "SecretAccessKey": "s", "SessionToken": "t"}
+    key["Expiration"] = f"{year}-01-01T00:00:00Z"
+    xml, name = "".join(f"<{tag}>{it}</{tag}>" for tag, it in key.items()), f"sts{year}"
+    mock.scripts[f"/{name}"] = lambda _: (200, xml)
+    c.stream(name)
+    (tmp_path / "log").write_text("1\n" * 501)
+    flow = {"filePattern": "log", "kinesisStream": name, "initialPosition": "START_OF_FILE"}
+    settings = {"assumeRoleARN": role("app"), "flows": [flow], "kinesis.endpoint": c.urls[0]}
+    settings["sts.endpoint"] = f"{mock.url}/{name}"
+    (tmp_path / "agent.json").write_text(json.dumps(settings))
+    run("tristream", "agent", "--config", "agent.json", "--once", cwd=tmp_path, env=c.env)
+    assert (len(mock.seen(f"/{name}")) > 1) == (year == 2001)
+
+
 def test_conditions_see_the_region_the_namespace_and_the_function(s):
     key = create(
         s,

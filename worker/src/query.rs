@@ -4,6 +4,7 @@
 //! child parses the query. A record fails only by its own evaluation, never because the machine is busy or the child was killed.
 
 mod child;
+mod dialect;
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};

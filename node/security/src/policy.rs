@@ -5,6 +5,7 @@
 //!  statement  the grammar of a policy, and whether a statement applies to a request
 //!  condition  the Condition element
 //!  facts      the condition keys whose values only some callers know
+//!  paths      the paths in the ARNs of roles and users
 //!  pattern    wildcards in strings and ARNs
 //!  evaluate   combines statements into a decision, and explains it
 //!  deleted    ends the grants to a user or role that is deleted
@@ -16,6 +17,7 @@ mod deleted;
 mod evaluate;
 mod facts;
 mod json;
+mod paths;
 mod pattern;
 mod statement;
 mod templates;
@@ -30,6 +32,8 @@ use tristream_proto::domain::Timestamp;
 pub use deleted::without_grants_to;
 pub use evaluate::{decide, explain, inherited_denial};
 pub use facts::{Fact, Facts};
+pub use paths::without_path;
+pub use pattern::Shape;
 use statement::Statement;
 pub use templates::{administrator, consumer, observer, producer};
 

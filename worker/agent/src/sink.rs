@@ -32,7 +32,7 @@ use crate::role::{self, Key, Role};
 
 const FIREHOSE_DEFAULT: &str = "http://127.0.0.1:4567";
 const LIMITS: Limits = Limits::new(Duration::from_secs(60), 1 << 20);
-/// Half the life of a session.
+/// A session is renewed after half of its life, and at the latest after this time.
 const RENEWAL: Duration = Duration::from_secs(1_800);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -47,8 +47,8 @@ pub(crate) struct Http {
     destination: Destination,
     key: Key,
     role: Option<Role>,
-    /// The role's key, and when it was issued.
-    session: Mutex<Option<(Key, Instant)>>,
+    /// The role's key, when it was issued, and how long it is used.
+    session: Mutex<Option<(Key, Instant, Duration)>>,
     region: String,
 }
 
@@ -228,7 +228,7 @@ impl Http {
     async fn current_key(&self) -> Result<Key, Failure> {
         let Some(role) = &self.role else { return Ok(self.key.clone()) };
         let mut session = self.session.lock().await;
-        if let Some((key, _)) = session.as_ref().filter(|it| it.1.elapsed() < RENEWAL) {
+        if let Some((key, ..)) = session.as_ref().filter(|it| it.1.elapsed() < it.2) {
             return Ok(key.clone());
         }
         let url = role.endpoint.as_ref().unwrap_or(&self.url);
@@ -245,7 +245,11 @@ impl Http {
             let error = anyhow!("cannot assume {}: {url} returned {status}: {why}", role.arn);
             if status.is_server_error() { Failure::Passing(error) } else { Failure::Lasting(error) }
         })?;
-        *session = Some((key.clone(), Instant::now()));
+        let now = when::now();
+        let end = role::element(&xml, "Expiration")
+            .and_then(|it| when::parse(it.trim_end_matches("+00:00"), now));
+        let half = end.map_or(RENEWAL, |it| Duration::from_millis(it.0.saturating_sub(now.0) / 2));
+        *session = Some((key.clone(), Instant::now(), half.min(RENEWAL)));
         Ok(key)
     }
 

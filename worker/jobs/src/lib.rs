@@ -28,6 +28,7 @@ pub mod value;
 
 mod fields;
 mod job;
+mod objects;
 #[cfg(test)]
 mod tests;
 

@@ -9,6 +9,7 @@ use chrono::{DateTime, Utc};
 use chrono_tz::Tz;
 use tristream_proto::domain::Timestamp;
 
+use crate::objects::{DIGITS, ID, SEGMENT, Shape};
 use crate::{Invalid, unsupported};
 
 const PREFIX_BYTES_MAX: usize = 512;
@@ -128,6 +129,57 @@ impl Prefix {
     /// The text with which all of its expansions begin.
     pub fn fixed_part(&self) -> &str {
         if let Some(Piece::Text(text)) = self.pieces.first() { text } else { "" }
+    }
+
+    /// All that [`key`](Self::key) can return, followed by `extension`.
+    pub(crate) fn shape(&self, delivery: &str, error_type: &str, extension: &str) -> Shape {
+        let (mut shape, mut is_named) = (Shape::new(), false);
+        for piece in &self.pieces {
+            match piece {
+                Piece::Text(text) => {
+                    is_named =
+                        text.rfind(['/', '=']).map_or(is_named, |at| text[at..].starts_with('='));
+                    shape.push((text.clone(), ""));
+                }
+                Piece::Time(pattern) => {
+                    is_named = false;
+                    shape.extend(self.shape_of_time(pattern));
+                }
+                Piece::ErrorType => shape.push((error_type.to_owned(), "")),
+                Piece::Random => shape.push((String::new(), ID)),
+                Piece::Key(..) if is_named => shape.push((String::new(), SEGMENT)),
+                Piece::Key(..) => {
+                    shape.extend([SEGMENT, "0123456789/"].map(|it| (String::new(), it)))
+                }
+            }
+        }
+        shape.extend([(format!("{delivery}-1-"), ID), (extension.to_owned(), "")]);
+        shape
+    }
+
+    /// A segment in which more than the digits vary, as with the name of a month, can be any text.
+    fn shape_of_time(&self, pattern: &str) -> Shape {
+        // These differ in the month, the weekday, the half of the day and daylight saving time.
+        let samples = [0, 2_400, 2_412].map(|hours: u64| {
+            let at = utc(Timestamp(SAMPLE_TIME.0 + hours * 3_600_000)).with_timezone(&self.zone);
+            time::format(pattern, &at).unwrap_or_default().0
+        });
+        let is_digit = |c: char| c.is_ascii_digit();
+        let mut shape = Shape::new();
+        for (at, segment) in samples[0].split('/').enumerate() {
+            let words = samples
+                .each_ref()
+                .map(|it| it.split('/').nth(at).map(|it| it.replace(is_digit, "")));
+            shape.extend((at > 0).then(|| ("/".to_owned(), "")));
+            if words.iter().all(|it| *it == words[0]) {
+                let part =
+                    |c: char| if is_digit(c) { (String::new(), DIGITS) } else { (c.into(), "") };
+                shape.extend(segment.chars().map(part));
+            } else {
+                shape.push((String::new(), SEGMENT));
+            }
+        }
+        shape
     }
 
     fn render(&self, time: Timestamp, id: u128, error_type: &str, values: &[String]) -> String {

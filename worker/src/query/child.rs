@@ -5,21 +5,17 @@
 use std::io::{self, BufRead, Read, Write};
 
 use jaq_core::data::JustLut;
-use jaq_core::load::{self, Arena, File, Loader};
-use jaq_core::{Compiler, Ctx, Vars};
+use jaq_core::{Ctx, Vars};
 use jaq_json::Val;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use tristream_jobs::json::Json;
 
+use super::dialect::{Filter, compile, print};
 use super::{Task, Values};
 use crate::firehose::partition_value;
 
-type Filter = jaq_core::Filter<JustLut<Val>>;
-
 const MEMORY_BYTES_MAX: u64 = 512 << 20;
-/// It precedes every query. `now` is the arrival time of the record.
-const PRELUDE: &str = "def now: $__arrival; def env: {}; {} as $ENV | ";
 
 /// Evaluates the records on standard input.
 pub(crate) fn serve() -> anyhow::Result<()> {
@@ -34,7 +30,7 @@ pub(crate) fn serve() -> anyhow::Result<()> {
     input.read_line(&mut line)?;
     let Task { query, keys } = serde_json::from_str(&line)?;
     grant_time()?;
-    let filter = match compile(&format!("{PRELUDE}{query}")) {
+    let filter = match compile(&query) {
         Ok(filter) => filter,
         Err(why) => return respond(Err(why)),
     };
@@ -67,28 +63,6 @@ fn limit(resource: Resource, value: u64) -> io::Result<()> {
     Ok(setrlimit(resource, Rlimit { current: Some(value.min(maximum.unwrap_or(value))), maximum })?)
 }
 
-fn compile(code: &str) -> Result<Filter, String> {
-    let loader = Loader::new(jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs()));
-    let arena = Arena::default();
-    let modules = loader.load(&arena, File { code, path: () }).map_err(|errors| {
-        let first = errors.first().and_then(|(_, error)| match error {
-            load::Error::Lex(all) => all.first().map(|(wanted, at)| (wanted.as_str(), *at)),
-            load::Error::Parse(all) => all.first().map(|(wanted, at)| (wanted.as_str(), *at)),
-            load::Error::Io(_) => None,
-        });
-        match first.unwrap_or(("a query", "")) {
-            (wanted, "") => format!("expected {wanted} at the end"),
-            (wanted, at) => format!("expected {wanted} at `{at:.40}`"),
-        }
-    })?;
-    let functions = jaq_core::funs().chain(jaq_std::funs()).chain(jaq_json::funs());
-    let compiler = Compiler::default().with_funs(functions).with_global_vars(["$__arrival"]);
-    compiler.compile(modules).map_err(|errors| {
-        let names = errors.iter().flat_map(|(_, all)| all).map(|(name, _)| *name);
-        format!("{} is not defined", Vec::from_iter(names).join(", "))
-    })
-}
-
 fn evaluate(filter: &Filter, keys: &[String], arrival_ms: u64, data: &[u8]) -> Values {
     let mut found = None;
     for input in
@@ -106,7 +80,9 @@ fn evaluate(filter: &Filter, keys: &[String], arrival_ms: u64, data: &[u8]) -> V
             let members =
                 Json::parse(&text).map_err(|_| format!("the result {text} is not JSON"))?.members();
             let value = |key: &String| {
-                partition_value(key, members.iter().find(|it| it.0 == *key).map(|it| it.1))
+                let member = members.iter().find(|it| it.0 == *key).map(|it| it.1);
+                let number = member.and_then(|it| it.raw().parse().ok());
+                number.map_or_else(|| partition_value(key, member), |it| Ok(print(it)))
             };
             let values = keys.iter().map(value).collect::<Values>()?;
             if *found.get_or_insert_with(|| values.clone()) != values {
@@ -130,7 +106,7 @@ mod tests {
             br#"{"id": 12345678901234567890, "ms": 1772600767089, "at": "2026-03-04T05:06:07Z",
             "day": "2026-03-04", "a-b": {"c": "X y"}, "ok": true}"#;
         for (query, expected) in [
-            (".id", "12345678901234567890"),
+            (".id", "12345678901234567000"),
             (".ok", "true"),
             ("(20 / 10)", "2"),
             (r#".ms | (. / 1000) | strftime("%Y/%m/%d")"#, "2026/03/04"),
@@ -144,7 +120,7 @@ mod tests {
             ("now", "7"),
             ("[env, $ENV] | tojson", "[{},{}]"),
         ] {
-            let filter = compile(&format!("{PRELUDE}{{k: {query}, other: 1}}")).unwrap();
+            let filter = compile(&format!("{{k: {query}, other: 1}}")).unwrap();
             assert_eq!(
                 evaluate(&filter, &["k".into()], 7000, record),
                 Ok(vec![expected.into()]),

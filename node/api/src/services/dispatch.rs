@@ -80,6 +80,12 @@ impl<'a> Destination<'a> {
         if self.operation.is_some() {
             return None;
         }
+        // This service has the signing name of DynamoDB.
+        if request::target(&self.parts.headers)
+            .is_some_and(|it| it.0.starts_with("DynamoDBStreams"))
+        {
+            return Some("dynamodbstreams");
+        }
         let scope = Credential::of(self.parts)?.service.filter(|it| *it != NATIVE_SERVICE)?;
         self.services.iter().all(|it| it.model.signing_name != scope).then_some(scope)
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tristream_aws::partition;
 use tristream_proto::domain::StreamName;
-use tristream_security::policy::{Decision, Facts, Kind, Policy, Request};
+use tristream_security::policy::{Decision, Facts, Kind, Policy, Request, without_path};
 use tristream_state::metadata::View;
 
 use super::authenticate::{Holder, Principal};
@@ -331,10 +331,8 @@ impl Guard {
             }
             Resource::Other(arn) => {
                 // The ARN of a bucket names no account.
-                return bare(
-                    arn,
-                    arn.split(':').nth(4).filter(|it| !it.is_empty()).unwrap_or(account),
-                );
+                let owner = arn.split(':').nth(4).filter(|it| !it.is_empty()).unwrap_or(account);
+                return Described { arn: without_path(arn), ..bare(arn, owner) };
             }
             Resource::Stream(name, part) => (name, part),
         };

@@ -9,7 +9,7 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::is_job_group;
 use tristream_proto::sigv4::ROLE_HEADER;
 use tristream_security::directory::ROLE_PREFIX;
-use tristream_security::policy::Fact;
+use tristream_security::policy::{Fact, Shape};
 use tristream_state::metadata::View;
 
 use super::authenticate::{Principal, unconfirmed};
@@ -46,13 +46,24 @@ impl Guard {
     }
 
     /// Why an account has no such role, or why that role does not meet all `needs`.
-    pub fn denial_of_role(&self, (account, name): (&str, &str), needs: &[Need]) -> Option<String> {
+    pub fn denial_of_role(&self, role: (&str, &str), needs: &[Need]) -> Option<String> {
+        self.denial_of_writer(role, needs, Vec::new())
+    }
+
+    /// The same for a role that writes objects of these `shapes`.
+    pub fn denial_of_writer(
+        &self,
+        (account, name): (&str, &str),
+        needs: &[Need],
+        shapes: Vec<Shape>,
+    ) -> Option<String> {
         let view = self.view();
-        let role = match self.role(&view, name) {
+        let mut role = match self.role(&view, name) {
             Ok(role) if role.account == account => role,
             Ok(_) => return Some(format!("The role {name} does not belong to account {account}.")),
             Err(why) => return Some(why),
         };
+        role.facts.set_objects(shapes);
         let remote = Remote { is_over_tls: true, ..Remote::default() };
         let denial =
             |role: &Principal, need| Some(self.decide(&view, (role, remote), need).err()?.message);

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 
 use super::json::Json;
 use super::pattern::{ArnPattern, Pattern};
-use super::{Fact, Facts, Request};
+use super::{Fact, Facts, Request, Shape, paths};
 
 /// One operator applied to one key.
 #[derive(Clone, Debug)]
@@ -54,6 +54,8 @@ enum Operand {
     Bool(bool),
     Network(IpNet),
     Null(bool),
+    /// A number or binary data. No key that can be evaluated has these types.
+    Unused,
 }
 
 /// A value in the request.
@@ -68,7 +70,7 @@ enum Value<'a> {
 type OperandParser = fn(&str) -> Result<Operand, String>;
 
 /// Parses a Condition element. A statement applies only if all of the results hold.
-pub(super) fn parse(element: &Json) -> Result<Vec<Condition>, String> {
+pub(super) fn parse(element: &Json, denies: bool) -> Result<Vec<Condition>, String> {
     let mut conditions = Vec::new();
     for (operator, keys) in element.object("Condition")? {
         let keys = keys.object(&format!("the condition {operator:?}"))?;
@@ -76,14 +78,14 @@ pub(super) fn parse(element: &Json) -> Result<Vec<Condition>, String> {
             return Err(format!("the condition {operator:?} has no keys"));
         }
         for (key, values) in keys {
-            conditions.push(Condition::parse(operator, key, values)?);
+            conditions.push(Condition::parse(operator, key, values, denies)?);
         }
     }
     Ok(conditions)
 }
 
 impl Condition {
-    fn parse(operator: &str, name: &str, values: &Json) -> Result<Condition, String> {
+    fn parse(operator: &str, name: &str, values: &Json, denies: bool) -> Result<Condition, String> {
         let unknown = || format!("the condition operator {operator:?} is not supported");
         let (quantifier, rest) = match operator.split_once(':') {
             Some(("ForAnyValue", rest)) => (Some(Quantifier::Any), rest),
@@ -105,8 +107,11 @@ impl Condition {
             ));
         }
         let label = format!("{operator} on {name}");
-        let operands = values.each(&label, parser)?;
         let (is_negated, if_exists) = (base.contains("Not"), base != rest);
+        let operands = values.each(&label, |text| match key {
+            Key::PrincipalArn => parser(&paths::resolve(text, denies != is_negated)),
+            _ => parser(text),
+        })?;
         Ok(Condition { label, key, quantifier, is_negated, if_exists, operands })
     }
 
@@ -131,6 +136,12 @@ impl Condition {
             Key::PrincipalArn => Some(Value::Text(request.principal_arn)),
             Key::PrincipalAccount => Some(Value::Text(request.principal_account)),
             Key::Fact(fact) => match facts.get(*fact, request) {
+                Ok(Some(arn))
+                    if denies != self.is_negated
+                        && facts.objects(arn).any(|it| self.overlaps(it)) =>
+                {
+                    return denies;
+                }
                 Ok(text) => text.map(Value::Text),
                 Err(_) => return denies,
             },
@@ -141,6 +152,14 @@ impl Condition {
             }
         };
         self.test(value.into_iter(), denies)
+    }
+
+    fn overlaps(&self, shape: &Shape) -> bool {
+        self.operands.iter().any(|operand| match operand {
+            Operand::Text(it) | Operand::TextIgnoringCase(it) => it.overlaps(shape),
+            Operand::Arn(it) => it.overlaps(shape),
+            _ => false,
+        })
     }
 
     fn test<'a>(&self, values: impl Iterator<Item = Value<'a>>, denies: bool) -> bool {
@@ -237,6 +256,15 @@ fn operand_parser(operator: &str) -> Option<OperandParser> {
         "IpAddress" | "NotIpAddress" => |it| {
             network(it).map(Operand::Network).ok_or("must be an IP address or a CIDR block".into())
         },
+        "NumericEquals"
+        | "NumericNotEquals"
+        | "NumericLessThan"
+        | "NumericLessThanEquals"
+        | "NumericGreaterThan"
+        | "NumericGreaterThanEquals" => {
+            |it| it.parse::<f64>().map(|_| Operand::Unused).map_err(|_| "must be a number".into())
+        }
+        "BinaryEquals" => |_| Ok(Operand::Unused),
         "Bool" => |it| boolean(it).map(Operand::Bool),
         "Null" => |it| boolean(it).map(Operand::Null),
         _ => return None,

@@ -4,6 +4,7 @@
 //! reason it must not depend on which policies the evaluator accepts.
 
 use super::json::Json;
+use super::without_path;
 
 /// The policy with `KIND/deleted/NAME`, which nobody can be named, wherever it allows this principal or exempts it from a
 /// Deny. `kind` is `user` or `role`. Returns `None` if nothing changes.
@@ -23,7 +24,7 @@ pub fn without_grants_to(text: &str, account: &str, (kind, name): (&str, &str)) 
             favored.and_then(|it| it.member_mut("AWS")).into_iter().flat_map(Json::items_mut)
         {
             if let Json::String(arn) = principal
-                && arn.ends_with(&suffix)
+                && without_path(arn).ends_with(&suffix)
             {
                 arn.insert_str(arn.len() - name.len(), "deleted/");
                 is_changed = true;

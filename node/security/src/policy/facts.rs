@@ -3,7 +3,7 @@
 //! Invariant: a value that nobody has supplied is unknown, which is not the same as absent. A condition on it never
 //! widens access: it fails in an Allow, and holds in a Deny.
 
-use super::Request;
+use super::{Request, Shape};
 
 /// A condition key that depends on the operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum Fact {
 /// The services whose keys are all accepted, because policies for streams, deliveries and functions mention them.
 const SERVICES: &str = "cloudwatch dynamodb ec2 es firehose glue iam kinesis kms lambda logs s3 secretsmanager sns sqs sts";
 /// The accepted keys that begin with `aws:`. Any other is more likely a mistake.
-const GLOBAL_KEYS: &str = "calledvia calledviafirst calledvialast multifactorauthpresent principalisawsservice \
+const GLOBAL_KEYS: &str = "calledvia calledviafirst calledvialast epochtime multifactorauthage multifactorauthpresent principalisawsservice \
     principalorgid principalorgpaths principalservicename principaltag principaltype resourceaccount resourceorgid \
     sourceaccount sourcearn sourceidentity sourceorgid sourcevpc sourcevpce tokenissuetime userid username \
     viaawsservice vpcsourceip";
@@ -71,7 +71,7 @@ impl Fact {
 
 /// What is known about a call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Facts(Vec<(Fact, Option<String>)>);
+pub struct Facts(Vec<(Fact, Option<String>)>, Vec<Shape>);
 
 /// The value of a key cannot be determined.
 pub(super) struct Unknown;
@@ -84,6 +84,19 @@ impl Facts {
         if value.is_none_or(|it| it.len() <= 1_224) {
             self.0.push((fact, value.map(str::to_owned)));
         }
+    }
+
+    /// States which objects the ARNs of the form `BUCKET/PREFIX*` stand for. A restriction on any of them applies.
+    pub fn set_objects(&mut self, objects: Vec<Shape>) {
+        self.1 = objects;
+    }
+
+    /// The objects that `arn` stands for.
+    pub(super) fn objects(&self, arn: &str) -> impl Iterator<Item = &Shape> {
+        self.1.iter().filter(move |shape| {
+            let pair = shape.first().zip(arn.strip_suffix('*'));
+            pair.is_some_and(|(first, prefix)| first.0.starts_with(prefix))
+        })
     }
 
     pub(super) fn get<'a>(

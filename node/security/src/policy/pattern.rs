@@ -1,4 +1,4 @@
-//! Wildcards in strings and ARNs. Matching does not allocate, and its time is polynomial in the lengths.
+//! Wildcards in strings and ARNs. Matching a text does not allocate, and its time is polynomial in the lengths.
 //!
 //! The errors complete the sentence "the value V of E ...".
 
@@ -13,6 +13,10 @@ enum Token<T> {
     /// Matches any number of items.
     Many,
 }
+
+/// The ARNs that a job can give its objects: texts, each followed by any number of characters from a set. A set that
+/// begins with `^` has all characters except the listed ones. The first text includes the bucket.
+pub type Shape = Vec<(String, &'static str)>;
 
 impl Pattern {
     pub(super) fn parse(text: &str) -> Result<Pattern, String> {
@@ -43,6 +47,39 @@ impl Pattern {
 
     pub(super) fn matches(&self, text: &str) -> bool {
         glob(&self.0, text.chars(), |wanted, found| wanted.is_none_or(|it| it == found))
+    }
+
+    /// Whether it matches any text of this shape.
+    pub(super) fn overlaps(&self, shape: &Shape) -> bool {
+        // The positions in the pattern that some text can have reached.
+        let mut reached = vec![false; self.0.len() + 1];
+        reached[0] = true;
+        let repeat = |reached: &mut [bool], set: &str| {
+            for (at, token) in self.0.iter().enumerate() {
+                reached[at + 1] |= reached[at]
+                    && match *token {
+                        Token::Many => true,
+                        Token::One(None) => !set.is_empty(),
+                        Token::One(Some(c)) => {
+                            set.trim_start_matches('^').contains(c) != set.starts_with('^')
+                        }
+                    };
+            }
+        };
+        for (text, set) in shape {
+            for c in text.chars() {
+                repeat(&mut reached, "");
+                reached[self.0.len()] = false;
+                for (at, token) in self.0.iter().enumerate().rev() {
+                    if let Token::One(wanted) = token {
+                        reached[at + 1] |= reached[at] && wanted.is_none_or(|it| it == c);
+                        reached[at] = false;
+                    }
+                }
+            }
+            repeat(&mut reached, set);
+        }
+        reached[self.0.len()]
     }
 
     pub(super) fn matches_ignoring_case(&self, text: &str) -> bool {
@@ -95,6 +132,25 @@ impl ArnPattern {
             }
         }
         Ok(ArnPattern(tokens))
+    }
+
+    /// Whether it matches any ARN of this shape.
+    pub(super) fn overlaps(&self, shape: &Shape) -> bool {
+        let start = shape.first().map_or("", |it| it.0.as_str());
+        let Some((head, rest @ [Token::One(_), ..])) = self.0.split_at_checked(5) else {
+            return self.matches(start);
+        };
+        let fields = start.split(':').take(5);
+        let text = Vec::from_iter(fields.clone()).join(":");
+        let mut tokens = Vec::from_iter(text.chars().map(|c| Token::One(Some(c))));
+        for token in rest {
+            if let Token::One(segment) = token {
+                tokens.push(Token::One(Some(':')));
+                tokens.extend(&segment.0);
+            }
+        }
+        glob(head, fields, |pattern, field| pattern.matches(field))
+            && Pattern(tokens).overlaps(shape)
     }
 
     pub(super) fn matches(&self, arn: &str) -> bool {

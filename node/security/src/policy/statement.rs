@@ -7,7 +7,7 @@ use tristream_proto::domain::is_account;
 use super::condition::{self, Condition};
 use super::json::Json;
 use super::pattern::{ArnPattern, Pattern};
-use super::{Facts, Kind, Request};
+use super::{Facts, Kind, Request, paths};
 
 /// The current version of the language, which introduced `${...}`.
 pub(super) const VERSION: &str = "2012-10-17";
@@ -119,12 +119,17 @@ impl Statement {
             "Deny" => true,
             other => return Err(format!("Effect must be Allow or Deny, not {other:?}")),
         };
-        let principals = Element::parse(&members, "Principal", principals)?;
+        let restricts = |element: &str| denies != element.starts_with("Not");
+        let principals = Element::parse(&members, "Principal", |it, name| {
+            principals(it, name, restricts(name))
+        })?;
         let actions = Element::parse(&members, "Action", |it, name| it.each(name, action))?;
         let actions = actions.ok_or("Action or NotAction is missing")?;
-        let resources =
-            Element::parse(&members, "Resource", |it, name| it.each(name, ArnPattern::parse))?;
-        let conditions = members.get("Condition").map_or(Ok(vec![]), |it| condition::parse(it))?;
+        let resources = Element::parse(&members, "Resource", |it, name| {
+            it.each(name, |arn| ArnPattern::parse(&paths::resolve(arn, restricts(name))))
+        })?;
+        let conditions =
+            members.get("Condition").map_or(Ok(vec![]), |it| condition::parse(it, denies))?;
         let cause = match (kind, &principals) {
             (Kind::Identity, Some(_)) => {
                 "an identity policy must not have Principal or NotPrincipal"
@@ -171,7 +176,14 @@ impl Statement {
             }
             Some(_) => return Match::OtherPrincipal,
         };
-        if self.resources.as_ref().is_some_and(|all| !all.covers(|it| it.matches(request.resource)))
+        let (arn, objects) = (request.resource, || facts.objects(request.resource));
+        let names = |it: &ArnPattern, restricts| match restricts {
+            true => it.matches(arn) || objects().any(|shape| it.overlaps(shape)),
+            // A `?` matches the `*` that stands for the objects, but not their keys.
+            false => it.matches(arn) && objects().all(|shape| it.overlaps(shape)),
+        };
+        if let Some(all) = &self.resources
+            && !all.covers(|it| names(it, self.denies != all.is_negated))
         {
             return Match::OtherResource;
         }
@@ -214,7 +226,7 @@ fn action(text: &str) -> Result<Pattern, String> {
     Err("must be * or SERVICE:ACTION".to_owned())
 }
 
-fn principals(json: &Json, name: &str) -> Result<Vec<Principal>, String> {
+fn principals(json: &Json, name: &str, restricts: bool) -> Result<Vec<Principal>, String> {
     if json.string(name) == Ok("*") {
         return Ok(vec![Principal::Everyone]);
     }
@@ -222,7 +234,7 @@ fn principals(json: &Json, name: &str) -> Result<Vec<Principal>, String> {
     if let Json::Object(_) = json {
         for (key, values) in members(json, name, &["AWS", "Service", "Federated"])? {
             let parse = |it: &str| {
-                if key == "AWS" { Principal::parse(it) } else { Ok(Principal::External) }
+                if key == "AWS" { Principal::parse(it, restricts) } else { Ok(Principal::External) }
             };
             all.extend(values.each(name, parse)?);
         }
@@ -234,7 +246,7 @@ fn principals(json: &Json, name: &str) -> Result<Vec<Principal>, String> {
 }
 
 impl Principal {
-    fn parse(text: &str) -> Result<Principal, String> {
+    fn parse(text: &str, restricts: bool) -> Result<Principal, String> {
         let is_name = |name: &str| {
             let is_legal = |it: char| it.is_ascii_alphanumeric() || "+=,.@_-/".contains(it);
             matches!(name.split_once('/'), Some(("user" | "role", rest)) if !rest.is_empty())
@@ -246,7 +258,9 @@ impl Principal {
                 Ok(Principal::Account(account.to_owned()))
             }
             ["arn", _, "iam", "", account, name] if is_account(account) && is_name(name) => {
-                Ok(Principal::Named { account: account.to_owned(), name: name.to_owned() })
+                let arn = paths::resolve(text, restricts);
+                let name = arn.rsplit(':').next().unwrap_or(name).to_owned();
+                Ok(Principal::Named { account: account.to_owned(), name })
             }
             _ => Err("must be *, an account, or the exact ARN of a root, user or role".to_owned()),
         }

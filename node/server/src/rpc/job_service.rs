@@ -126,8 +126,10 @@ fn denial(call: &Call, job: &Job, catalog: &Catalog) -> Option<String> {
     };
     let need = |(action, arn)| Need::new(action, Resource::Other(arn));
     let needs: Vec<_> = plan.permissions(job, catalog).into_iter().map(need).collect();
-    let denial = |role, needs| call.guard().denial_of_role((job.account(), role), needs);
-    denial(reader, &[]).or_else(|| denial(writer, &needs))
+    let (guard, account) = (call.guard(), job.account());
+    guard
+        .denial_of_role((account, reader), &[])
+        .or_else(|| guard.denial_of_writer((account, writer), &needs, plan.objects(job)))
 }
 
 #[tonic::async_trait]

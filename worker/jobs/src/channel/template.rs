@@ -6,6 +6,7 @@
 use tristream_proto::domain::Timestamp;
 
 use crate::Invalid;
+use crate::objects::{DIGITS, ID, Shape};
 use crate::prefix::{is_key, utc, uuid};
 
 const KEY_BYTES_MAX: usize = 1024;
@@ -73,6 +74,16 @@ impl Template {
     /// The key for a batch with this `id`, whose oldest record arrived at `time`.
     pub fn key(&self, time: Timestamp, id: u128) -> String {
         format!("{}-{}{}", utc(time).format(&self.format), uuid(id), self.extension)
+    }
+
+    /// All that [`key`](Self::key) can return.
+    pub(crate) fn shape(&self) -> Shape {
+        let mut shape = vec![(self.fixed_part().to_owned(), "")];
+        for part in self.format.split('%').skip(1) {
+            shape.extend([(String::new(), DIGITS), (part[1..].to_owned(), "")]);
+        }
+        shape.extend([("-".to_owned(), ID), (self.extension.clone(), "")]);
+        shape
     }
 
     /// The text with which all of its keys begin.

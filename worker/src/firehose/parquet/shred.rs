@@ -117,16 +117,25 @@ impl<'a> Node<'a> {
         Ok(())
     }
 
-    /// The entries of a map. Readers refuse a repeated key, so its last value counts.
+    /// The entries of a map. Readers refuse a repeated key, so its last value counts, as in JSON. Different
+    /// names that become one key, such as `1` and `01`, are refused.
     fn entries<'j>(&self, map: Json<'j>) -> Result<Vec<(Cell, Json<'j>)>, String> {
         Rule::Json.for_database(map).map_err(|misfit| self.refusal(map, misfit))?;
         let mut entries = BTreeMap::new();
-        for (key, value) in map.members() {
+        for (name, value) in map.members() {
             let key =
-                self.children[0].cell(Json::parse(&quote(&key)).map_err(|it| it.to_string())?)?;
-            entries.insert(format!("{key:?}"), (key, value));
+                self.children[0].cell(Json::parse(&quote(&name)).map_err(|it| it.to_string())?)?;
+            if let Some((other, _)) =
+                entries.insert(format!("{key:?}"), (name.clone(), (key, value)))
+                && other != name
+            {
+                let column = &self.column.name;
+                return Err(format!(
+                    "`{other:.64}` and `{name:.64}` are the same key of a map in the column {column}"
+                ));
+            }
         }
-        Ok(entries.into_values().collect())
+        Ok(entries.into_values().map(|it| it.1).collect())
     }
 
     fn cell(&self, value: Json<'_>) -> Result<Cell, String> {

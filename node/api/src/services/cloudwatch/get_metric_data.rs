@@ -41,6 +41,7 @@ pub(super) async fn run(context: &Context<'_>, caller: Caller<'_>, mut input: Me
     };
     series::read(context, caller, &mut input, &mut all).await?;
 
+    let is_mixed = queries.iter().any(|it| it.statistic.0 != queries[0].statistic.0);
     let (mut results, mut next) = (Vec::new(), None);
     for (at, (query, one)) in queries.into_iter().zip(&all).enumerate().skip(from.0) {
         if !query.is_returned || next.is_some() {
@@ -57,9 +58,10 @@ pub(super) async fn run(context: &Context<'_>, caller: Caller<'_>, mut input: Me
         let message =
             |gap| vec![Value::from(Members::new().with("Code", "PartialData").with("Value", gap))];
         let is_partial = next.is_some() || one.gap.is_some();
+        let statistic = is_mixed.then_some(query.statistic.0);
         let result = Members::new()
             .with("Id", query.id)
-            .with("Label", query.label.unwrap_or_else(|| one.name.clone()))
+            .with("Label", query.label.unwrap_or_else(|| one.label(&all, statistic)))
             .with("Timestamps", Vec::from_iter(points.iter().map(|it| Value::Time(it.1))))
             .with("Values", values)
             .with("StatusCode", if is_partial { "PartialData" } else { "Complete" })

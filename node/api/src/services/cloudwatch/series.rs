@@ -102,6 +102,14 @@ impl Series {
         })
     }
 
+    /// Its name, the dimensions that distinguish it among `all`, and `statistic`.
+    pub(super) fn label(&self, all: &[Series], statistic: Option<&str>) -> String {
+        let varies = |name, value| all.iter().any(|it| it.dimensions.get(name) != Some(value));
+        let own = self.dimensions.iter().filter(|it| varies(it.0, it.1));
+        let words = own.filter_map(|it| it.1.as_deref()).chain(statistic);
+        words.fold(self.name.clone(), |label, word| label + " " + word)
+    }
+
     pub(super) fn unit(&self) -> &'static str {
         match &self.name {
             name if name.ends_with("Bytes") => "Bytes",

@@ -89,7 +89,7 @@ fn malformed_conditions_are_refused() {
     let table = r#"
         "Bool": {} => has no keys
         "stringEquals": {"aws:PrincipalArn": "a"} => operator "stringEquals" is not supported
-        "NumericEquals": {"aws:CurrentTime": "1"} => operator "NumericEquals" is not supported
+        "NumericEquals": {"aws:CurrentTime": "1"} => operator NumericEquals does not fit the type of aws:CurrentTime
         "NullIfExists": {"aws:TagKeys": true} => operator "NullIfExists" is not supported
         "ForAll:StringLike": {"aws:TagKeys": "a"} => operator "ForAll:StringLike" is not supported
         "Null": {"aws:SourceVcp": true} => key "aws:SourceVcp" is not supported
