@@ -60,8 +60,10 @@ def settings(name, stream=None, form="JSON", seconds=0, **storage):
 
 def on_demand(c, *names):
     for name in names:
-        c.stream(name)
-        c.cli("stream", "mode", name, "on-demand")
+        c.kinesis.create_stream(StreamName=name, StreamModeDetails={"StreamMode": "ON_DEMAND"})
+    for name in names:
+        often = {"Delay": 0.1, "MaxAttempts": 600}
+        c.kinesis.get_waiter("stream_exists").wait(StreamName=name, WaiterConfig=often)
 
 
 def start(api, request):
@@ -238,6 +240,7 @@ def test_each_record_is_delivered_once_through_kills_and_a_split(o, mock):
 
     mock.scripts["/once/"] = store
     on_demand(o, "once")
+    o.kinesis.update_account_settings(MinimumThroughputBillingCommitment={"Status": "ENABLED"})
     arn = start(o.kinesis, settings("once"))[0]
     for at in 0, 200:
         is_failing = True
@@ -246,13 +249,14 @@ def test_each_record_is_delivered_once_through_kills_and_a_split(o, mock):
         o.process.kill()
         o.put("once", rows[at + 100 : at + 150])
         if not at:
-            o.kinesis.update_stream_warm_throughput(StreamName="once", WarmThroughputMiBps=2)
-            wait("a split", lambda: len(o.kinesis.list_shards(StreamName="once")["Shards"]) > 2)
+            o.kinesis.update_stream_warm_throughput(StreamName="once", WarmThroughputMiBps=8)
+            wait("a split", lambda: len(o.kinesis.list_shards(StreamName="once")["Shards"]) > 4)
             o.kinesis.update_channel(ChannelARN=arn, **{S3: {"DataFreshnessInSeconds": 1}})
         o.put("once", rows[at + 150 : at + 200])
-        is_failing = False
+        is_failing, earlier, count = False, set(stored), len(mock.requests)
         o.process.start()
         wait_for(at + 200)
+        assert earlier & {it.path for it in mock.requests[count:]}, "no batch was repeated"
     assert ns(lines("kinesis-channel")) == list(range(400))
     assert len(lines("kinesis-channel-errors")) == 2
 
