@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -65,8 +66,11 @@ def test_a_wrong_setting_is_refused_with_its_cause(place, bucket):
 def test_a_running_cluster_gets_an_archive_and_every_reader_uses_it(place, bucket):
     rows = [{"n": n, "text": "x" * 20_000} for n in range(150)]
     with Archived(place) as c:
-        for part in (rows[:100], rows[100:]):
-            c.put("orders", part)
+        c.put("orders", rows[:100])
+        # boto3 may send whole seconds.
+        second = int(time.time()) + 1
+        wait("the next second", lambda: time.time() > second)
+        c.put("orders", rows[100:])
         before = list(c.records())
         assert "archive" not in c.status() and "no archive" in c.refuses("backup")
         for zone in ZONES:
@@ -77,7 +81,7 @@ def test_a_running_cluster_gets_an_archive_and_every_reader_uses_it(place, bucke
                 config.write_text(plain + section("archive", url="s3://absent"))
                 assert "NoSuchBucket" in c.refuses("node", "--config", config)
             assert not bucket.find(), "records are archived before every node can read them"
-            config.write_text(plain + section("archive", url=bucket.url, local="1s"))
+            config.write_text(plain + section("archive", url=bucket.url, local="1s", interval="1s"))
             c.revive()
         c.evict()
         stored = sum(len(bucket.get(key)) for key in bucket.find())
@@ -86,11 +90,11 @@ def test_a_running_cluster_gets_an_archive_and_every_reader_uses_it(place, bucke
         c.refuses("restore", place / "copy", "--data-dir", place / "partial")
 
         assert all(list(c.records(node)) == before for node in range(3))
-        number, time = before[100]["SequenceNumber"], before[100]["ApproximateArrivalTimestamp"]
+        number = before[100]["SequenceNumber"]
         for at, expected in [
             (c.iterator("AT_SEQUENCE_NUMBER", StartingSequenceNumber=number), [before[100]]),
             (c.iterator("AFTER_SEQUENCE_NUMBER", StartingSequenceNumber=number), [before[101]]),
-            (c.iterator("AT_TIMESTAMP", Timestamp=time), [before[100]]),
+            (c.iterator("AT_TIMESTAMP", Timestamp=second), [before[100]]),
             (c.iterator("LATEST"), []),
         ]:
             assert c.kinesis.get_records(ShardIterator=at, Limit=1)["Records"] == expected

@@ -199,7 +199,8 @@ def test_puts_and_recent_reads_continue_while_the_bucket_is_down(place, bucket, 
 def shows_the_outage(c, backlog):
     wait("a warning", lambda: "archive is unavailable" in c.cli("status"))
     wait("the backlog", lambda: min(c.metric("archive_backlog_bytes")) >= backlog)
-    assert any(c.metric("archive_failing")) and c.local() >= backlog
+    wait("a failure", lambda: any(c.metric("archive_failing")))
+    assert c.local() >= backlog
     for name in ("stored_bytes", "backlog_age_seconds", "restore_point_age_seconds"):
         assert all(c.metric(f"archive_{name}"))
     shown = r"KiB archived, [1-9].* on the nodes.*\n.*record: .* old; newest restore point: .* old"
