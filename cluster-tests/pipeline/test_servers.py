@@ -238,8 +238,8 @@ def reshard(c):
         c.cli("stream", "split", "chaos", random.choice(ids))
 
 
-def kill_node(c):
-    node = random.randrange(3)
+def kill_node(c, node=None):
+    node = random.randrange(3) if node is None else node
     file = c.data / f"az-{'abc'[node]}/node.pid"
     pid = file.read_text()
     os.kill(int(pid), signal.SIGKILL)

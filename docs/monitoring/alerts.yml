@@ -149,6 +149,27 @@ groups:
         annotations:
           summary: "Records of {{ $labels.stream }} will expire before {{ $labels.consumer }} has processed them"
           description: "Its lag exceeds 75% of the retention period. Extend the retention, and see `tristream group show`."
+      - alert: TristreamQueueFull
+        expr: max by (job, queue, stream) (tristream_queue_full) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Queue {{ $labels.queue }} delivers no new records"
+          description: "Too many records are unacknowledged. See `tristream queue list`."
+      - alert: TristreamQueueHasDeadLetters
+        expr: max by (job, queue, stream) (tristream_queue_dead_records) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Queue {{ $labels.queue }} has dead letters"
+          description: "Restore or discard them before they expire. See `tristream queue receive --dead`."
+      - alert: TristreamQueueRecordsExpire
+        expr: max by (job, queue, stream) (delta(tristream_queue_expired_records[15m])) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Queue {{ $labels.queue }} loses unacknowledged records to expiry"
+          description: "Extend the retention of {{ $labels.stream }}, and add or repair receivers."
       - alert: TristreamJobBlocked
         expr: max by (job, consumer, stream) (tristream_job_blocked_seconds) > 0
         for: 5m

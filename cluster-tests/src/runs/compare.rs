@@ -16,7 +16,7 @@ use tokio::process::Command;
 
 pub use self::chart::chart;
 use self::nats::Nats;
-use crate::clusters::processes::{Cluster, Options};
+use crate::clusters::processes::{Cluster, Options, ZONES};
 use crate::clusters::secured;
 use crate::command;
 
@@ -35,6 +35,8 @@ pub struct Load {
     pub shards: u32,
     batch: u32,
     rate: Option<u32>,
+    /// For a queue: how many times more records it holds than are received.
+    backlog: Option<u32>,
     http: bool,
     secured: bool,
     #[serde(skip)]
@@ -47,6 +49,7 @@ const PUT_RECORD: Load = Load {
     shards: 4,
     batch: 1,
     rate: None,
+    backlog: None,
     http: true,
     secured: false,
     on_nats: false,
@@ -66,6 +69,12 @@ pub const TABLE: [Load; 8] = [
     PUT_RECORDS,
     Load { name: "put-records-128", shards: 128, ..PUT_RECORDS },
 ];
+
+const QUEUE: Load =
+    Load { name: "queue", calls: 64, batch: 10, backlog: Some(1), on_nats: true, ..PUT_RECORD };
+
+/// The loads that receive and acknowledge the records of a queue.
+pub const QUEUES: [Load; 2] = [QUEUE, Load { name: "queue-backlog", backlog: Some(10), ..QUEUE }];
 
 /// The loads of the [`chart()`]. PutRecord stays within the usual limit of 1,024 open files.
 pub fn chart_loads() -> Vec<Load> {
@@ -96,6 +105,8 @@ pub struct Figures {
     pub cpu_us: f64,
     /// The median latency of a call.
     pub p50_ms: f64,
+    /// The resident memory of all servers at the end. It is measured only for queues, and is 0 otherwise.
+    pub memory_mib: f64,
 }
 
 /// One load on one system.
@@ -141,6 +152,9 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
             let row = &mut rows[(turn + turn / count) % count];
             let what = format!("{} on {}", row.load.name, row.system);
             let figures = match row.binary {
+                Some(at) if row.load.backlog.is_some() => {
+                    measure(&binaries[at], &nats.generator, &row.load, *seconds).await
+                }
                 Some(at) => measure(&binaries[at], &binaries[0], &row.load, *seconds).await,
                 None => nats.measure(&row.load, *seconds).await,
             };
@@ -148,7 +162,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
             row.runs.push(figures);
             row.median = Figures::median(&row.runs);
             done += 1;
-            let Figures { records_per_second: rate, cpu_us, p50_ms } = figures;
+            let Figures { records_per_second: rate, cpu_us, p50_ms, .. } = figures;
             progress(&format!(
                 "{done}/{total} {what}: {rate:.0}/s, {cpu_us:.0} µs, {p50_ms:.2} ms"
             ));
@@ -167,6 +181,18 @@ async fn measure(
     let options =
         Options { binary: Some(binary.into()), variables, ..secured::options(load.secured) };
     let mut cluster = Cluster::start(options).await?;
+    if load.backlog.is_some() {
+        command::stdout(
+            &mut cluster.tristream("stream create work --mode on-demand --wait"),
+            SETUP_LIMIT,
+        )
+        .await?;
+        let pids = ZONES.iter().map(|zone| Ok(cluster.pid(zone)?.as_raw_nonzero().to_string()));
+        let pids = pids.collect::<anyhow::Result<Vec<_>>>()?.join(",");
+        let mut generator = Command::new(generator);
+        generator.args(["--kinesis", "--server", &cluster.addresses().join(","), "--pids", &pids]);
+        return load.generate(&mut generator, seconds).await;
+    }
     cluster.use_binary(std::path::absolute(generator)?);
     let mut bench = cluster.tristream(&format!("bench put --json --batch {}", load.batch));
     bench.args(load.http.then_some("--http"));
@@ -180,8 +206,10 @@ impl Load {
     async fn generate(&self, generator: &mut Command, seconds: u32) -> anyhow::Result<Figures> {
         let flags = [("calls", self.calls), ("shards", self.shards), ("seconds", seconds)];
         generator.args(flags.map(|(flag, value)| format!("--{flag}={value}")));
+        generator.args(self.backlog.map(|times| format!("--backlog={times}")));
+        let setup = SETUP_LIMIT * self.backlog.unwrap_or(1);
         let output =
-            command::output(generator, SETUP_LIMIT + Duration::from_secs(seconds.into())).await?;
+            command::output(generator, setup + Duration::from_secs(seconds.into())).await?;
         let [report, errors] =
             [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
         ensure!(output.status.success(), "the load generator failed: {report}{errors}");
@@ -195,6 +223,7 @@ impl Load {
             records_per_second: figure("/records_per_second")?,
             cpu_us: figure("/core_seconds_per_million/nodes")?,
             p50_ms: figure("/p50_ms")?,
+            memory_mib: figure("/memory_mib").unwrap_or_default(),
         })
     }
 }
@@ -210,6 +239,7 @@ impl Figures {
             records_per_second: median(|run| run.records_per_second),
             cpu_us: median(|run| run.cpu_us),
             p50_ms: median(|run| run.p50_ms),
+            memory_mib: median(|run| run.memory_mib),
         }
     }
 }
@@ -219,7 +249,7 @@ mod tests {
     use super::*;
 
     fn figures([records_per_second, cpu_us, p50_ms]: [f64; 3]) -> Figures {
-        Figures { records_per_second, cpu_us, p50_ms }
+        Figures { records_per_second, cpu_us, p50_ms, memory_mib: 0.0 }
     }
 
     #[test]

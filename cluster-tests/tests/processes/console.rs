@@ -58,6 +58,7 @@ async fn walk(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
     visit(page, "cluster").await?;
     page.sees("#condition", "All 5 groups have a leader").await?;
     consumers(cluster, page).await?;
+    queues(cluster, page).await.context("queues")?;
     ensure!(page.errors.is_empty(), "the browser's log: {:#?}", page.errors);
     Ok(())
 }
@@ -104,6 +105,16 @@ async fn records(page: &mut Browser) -> anyhow::Result<()> {
     }
     let made = page.value("document.querySelectorAll('main :is(img, script)').length").await?;
     ensure!(made == 0, "a user's text became elements");
+    Ok(())
+}
+
+async fn queues(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
+    visit(page, "queues").await?;
+    page.sees("#queue-words", "no queues yet").await?;
+    let queue = crate::monitoring::queues::create(cluster).await?;
+    crate::monitoring::queues::fail_one(&cluster.kinesis(ZONES[0])?, &queue).await?;
+    page.sees("#queue-rows .trouble", "1").await?;
+    page.sees("#queue-command", "tristream queue receive --dead tasks").await?;
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 mod alerts;
 mod names;
 mod prometheus;
+pub(crate) mod queues;
 
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ async fn the_dashboard_and_the_alerts_ask_for_what_nodes_tell() -> anyhow::Resul
     leases::create(address).await?;
     crate::lag::put_lease(address, "shardId-000000000000", "TRIM_HORIZON", "worker").await?;
     create_delivery(address).await?;
+    queues::create(&cluster).await?;
     // Some metrics are renewed once a second.
     let told = admin::wait("all metrics", LIMIT, async || {
         let mut told = String::new();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use tristream_cluster_tests::command::interruptible;
-use tristream_cluster_tests::runs::compare::{self, Figures, Load, Row, Settings, TABLE};
+use tristream_cluster_tests::runs::compare::{self, Figures, Load, QUEUES, Row, Settings, TABLE};
 
 use super::simulate::complain;
 
@@ -13,7 +13,8 @@ const NOTES: &str = "
 Records have 1 KiB, and are acknowledged once two of three servers have synced them to disk.
 CPU is the time of all three servers per record. A put-records call carries 500 records.
 NATS has one stream for each shard. It multiplexes all calls on one connection, so its equal is
-the native client: in the other rows, Tristream serves HTTP with one connection for each call.";
+the native client: in the other rows, Tristream serves HTTP with one connection for each call.
+The queue rows receive and acknowledge ten records at a time; on NATS, from one work queue.";
 
 #[derive(Args)]
 pub(super) struct Arguments {
@@ -23,8 +24,9 @@ pub(super) struct Arguments {
     /// The `nats-server` to run; by default NATS 2.15 is built in target/compare. Go is needed either way.
     #[arg(long, value_name = "PATH")]
     nats: Option<PathBuf>,
-    /// Measure only this row. Repeat the flag, or separate names with commas.
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = TABLE.map(|load| load.name))]
+    /// Measure only this row. Repeat the flag, or separate names with commas. The queue rows run only if named, and
+    /// receive 50,000 records for each of --seconds; queue-backlog stores ten times as many.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(TABLE.iter().chain(&QUEUES).map(|load| load.name)))]
     workload: Vec<String>,
     /// Report the medians of this many runs.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
@@ -44,6 +46,7 @@ pub(super) struct Arguments {
 pub(super) fn run(arguments: Arguments) -> anyhow::Result<bool> {
     let Arguments { binary, nats, workload, runs, seconds, chart, json } = arguments;
     let mut loads = if chart.is_some() { compare::chart_loads() } else { TABLE.to_vec() };
+    loads.extend(QUEUES.into_iter().filter(|_| !workload.is_empty()));
     loads.retain(|load| workload.is_empty() || workload.iter().any(|name| name == load.name));
     let settings = Settings { binaries: binary, nats, loads, runs, seconds };
     let work = interruptible(Box::pin(compare::run(&settings, &complain)));
@@ -60,9 +63,14 @@ fn in_words(rows: &[Row]) -> String {
     let mut text =
         "workload            calls  shards  records/s   CPU µs  median ms  system\n".to_owned();
     for Row { load: Load { name, calls, shards, .. }, system, median, .. } in rows {
-        let Figures { records_per_second: rate, cpu_us, p50_ms } = median;
+        let Figures { records_per_second: rate, cpu_us, p50_ms, memory_mib } = median;
+        let memory = if *memory_mib > 0.0 {
+            format!(" ({memory_mib:.0} MiB resident)")
+        } else {
+            String::new()
+        };
         text += &format!(
-            "{name:<18} {calls:>6} {shards:>7} {rate:>10.0} {cpu_us:>8.1} {p50_ms:>10.2}  {system}\n"
+            "{name:<18} {calls:>6} {shards:>7} {rate:>10.0} {cpu_us:>8.1} {p50_ms:>10.2}  {system}{memory}\n"
         );
     }
     text + NOTES

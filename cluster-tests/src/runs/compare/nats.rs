@@ -19,7 +19,7 @@ const BUILD_LIMIT: Duration = Duration::from_secs(1_800);
 
 pub(super) struct Nats {
     server: PathBuf,
-    generator: PathBuf,
+    pub(super) generator: PathBuf,
     /// The output of `nats-server --version`.
     pub(super) version: String,
 }

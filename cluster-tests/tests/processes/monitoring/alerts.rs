@@ -33,7 +33,8 @@ const GIB: u64 = 1 << 30;
 
 #[test]
 fn every_rule_has_a_test_and_a_row_in_the_manual() {
-    let tests: String = include_str!("alerts.rs").split_whitespace().collect();
+    let tests: String =
+        concat!(include_str!("alerts.rs"), include_str!("queues.rs")).split_whitespace().collect();
     let manual = std::fs::read_to_string(
         tristream_cluster_tests::clusters::binary::workspace_root()
             .join("docs/operating/monitoring.md"),

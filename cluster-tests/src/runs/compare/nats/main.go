@@ -41,6 +41,10 @@ func main() {
 	if *server == "" || *pids == "" {
 		log.Fatal("--server and --pids are required")
 	}
+	if *kinesis {
+		measureQueue(kinesisQueue())
+		return
+	}
 	connection := must(nats.Connect(*server, nats.NoReconnect(), nats.Timeout(callLimit)))
 	js := must(jetstream.New(connection, jetstream.WithDefaultTimeout(callLimit)))
 	streams := make([]string, *shards)
@@ -48,6 +52,10 @@ func main() {
 		streams[number] = fmt.Sprint("stream-", number)
 	}
 	create(js, streams[0], 250*time.Millisecond)
+	if *backlog > 0 {
+		measureQueue(natsQueue(js, streams[0]))
+		return
+	}
 	var group sync.WaitGroup
 	for _, name := range streams[1:] {
 		group.Go(func() { create(js, name, 2*time.Second) })
@@ -81,6 +89,9 @@ func main() {
 // create retries, because a cluster that is still forming rejects or ignores the request.
 func create(js jetstream.JetStream, name string, timeout time.Duration) {
 	config := jetstream.StreamConfig{Name: name, Replicas: 3, Storage: jetstream.FileStorage}
+	if *backlog > 0 {
+		config.Retention = jetstream.WorkQueuePolicy
+	}
 	began := time.Now()
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout+time.Since(began)/4)

@@ -53,6 +53,7 @@ async fn a_stream_is_described_as_aws_does() {
     let common = expected["StreamDescription"].as_object_mut().unwrap();
     common.retain(|name, _| name != "Shards" && name != "HasMoreShards");
     common["StreamStatus"] = json!("ACTIVE");
+    common.insert("QueueCount".to_owned(), json!(0));
     common.insert("ChannelCount".to_owned(), json!(0));
     for (name, value) in [("OpenShardCount", 3), ("ConsumerCount", 0), ("MaxRecordSizeInKiB", 1024)]
     {

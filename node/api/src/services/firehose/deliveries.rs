@@ -68,6 +68,9 @@ pub(super) async fn create(call: &JobCall<'_>) -> Output {
 pub(super) async fn delete(call: &JobCall<'_>) -> Output {
     let (name, job) = (name(call)?, call.jobs.get(&arn(call.caller, name(call)?)).await?);
     if let Some(job) = &job {
+        if job.is_direct_put() {
+            direct_put::check_unused(call, &job.stream).await?;
+        }
         call.delete(job).await?;
     }
     // A call that was interrupted may have left the stream without its delivery.

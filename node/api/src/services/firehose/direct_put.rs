@@ -191,6 +191,21 @@ pub(super) async fn create_stream(
     Err(Exception::unavailable().with_message(why).into())
 }
 
+/// Fails if a queue or a channel would keep the delivery's stream from being deleted.
+pub(super) async fn check_unused(call: &JobCall<'_>, name: &StreamName) -> Result<(), Failure> {
+    let router = call.jobs.router();
+    let view = router.confirmed_view().await?;
+    let Some(stream) = view.streams.get(name).filter(|it| is_own(it)) else { return Ok(()) };
+    if let Some(queue) = view.queues_of(name).next() {
+        let why = format!(
+            "The delivery's stream has the queue {}. Delete that first with DeleteQueue.",
+            queue.name
+        );
+        return Err(Exception::new("ResourceInUseException").with_message(why).into());
+    }
+    Ok(router.check_no_channel(stream).await?)
+}
+
 pub(super) async fn delete_stream(call: &JobCall<'_>, name: &StreamName) -> Result<(), Failure> {
     let router = call.jobs.router();
     let stream: Option<Arc<Stream>> = router.confirmed_view().await?.streams.get(name).cloned();

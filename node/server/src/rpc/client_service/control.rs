@@ -10,7 +10,7 @@ use tristream_proto::domain::{HashKey, ShardId, limits};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
 use tristream_router::access::Need;
-use tristream_router::router::{NewStream, Router};
+use tristream_router::router::{Error, NewStream, Router};
 use tristream_state::metadata::{Stream, StreamMode};
 
 use super::{ClientService, Grant, Right, stream_name};
@@ -46,6 +46,14 @@ impl ClientService {
         request: wire::DeleteStreamRequest,
     ) -> Result<(), wire::Refusal> {
         let (router, stream) = self.newest((grant, "kinesis:DeleteStream"), &request.name).await?;
+        if let Some(queue) = router.view().queues_of(&stream.name).next() {
+            let why = format!(
+                "stream {} has the queue {}: delete that first with DeleteQueue",
+                stream.name.plain(),
+                queue.name
+            );
+            return Err(status::of_router(&Error::Invalid(why)));
+        }
         let deleted = router.delete_stream(&stream, self.deadline_default).await;
         deleted.map_err(|e| status::of_router(&e))
     }
