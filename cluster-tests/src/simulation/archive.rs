@@ -169,6 +169,7 @@ impl Cluster {
         let windows = Vec::from_iter(self.places.iter().map(|place| place.window()));
         let view = windows.iter().filter_map(|it| it.view()).max_by_key(|view| view.applied);
         let (view, phase) = (view.unwrap_or_default(), board.phase());
+        archive.bucket.lock().slows_points = phase == Phase::Audit;
         let shards = view.stream(&board.stream).map_or(&[][..], |stream| stream.map.shards());
         for shard in shards {
             archive.shards.entry(shard.group.0).or_insert_with(|| shard.id.to_string());

@@ -76,6 +76,8 @@ pub(super) struct Bucket {
     written: BTreeSet<String>,
     /// The processes that have written a point during this fork. Each may finish the one that it had begun.
     warned: BTreeSet<u64>,
+    /// Whether a restore point takes two seconds, so that a quiet cluster costs little to simulate.
+    pub(super) slows_points: bool,
     pub(super) changes: Vec<Change>,
     pub(super) counts: BTreeMap<&'static str, u64>,
     /// The first breach of each check.
@@ -103,6 +105,7 @@ impl Bucket {
             prefixes: Vec::new(),
             written: BTreeSet::new(),
             warned: BTreeSet::new(),
+            slows_points: false,
             changes: Vec::new(),
             counts: BTreeMap::new(),
             breaches: BTreeMap::new(),
@@ -196,6 +199,9 @@ impl Access {
 #[async_trait::async_trait]
 impl Store for Access {
     async fn create(&self, key: &str, body: Bytes) -> Result<bool> {
+        if key.contains("/points/") && self.bucket.lock().slows_points {
+            sleep(Duration::from_secs(2)).await;
+        }
         let began = Instant::now();
         let create = |bucket: &mut Bucket| {
             if let Some((prefix, _)) = key.split_once("/points/")

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
+use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 use tokio::time::{sleep, timeout};
 use tristream_checker::history::{Event, History, Position, Stored};
@@ -28,7 +29,12 @@ pub(super) async fn run(
     for round in (1..).take_while(|_| board.phase() == Phase::Storm) {
         // The shards grow, so it reads them less and less often.
         sleep(Duration::from_millis(60 * round)).await;
-        let (shard, mut records) = (random.random_range(0..board.shard_count), Vec::new());
+        let acked = |event: &Event| match event {
+            Event::Acked(_, at) => at.shard.strip_prefix("shardId-")?.parse::<u32>().ok(),
+            _ => None,
+        };
+        let shard = board.with_history(|it| it.events().filter_map(acked).choose(&mut random));
+        let (shard, mut records) = (shard.unwrap_or(0), Vec::new());
         let node = board.holder(shard.into(), random.random_range(0..3));
         let read = async {
             let from = WireFrom::TrimHorizon(true);

@@ -67,6 +67,8 @@ const ARCHIVED: &str = "every record in a restore point, and unneeded objects de
 const CENSUS_MAX_MS: u64 = 10_000;
 /// How long faults wait for encryption to start, in the seeds in which they do.
 const ENCRYPTED_MAX_MS: u64 = 10_000;
+/// Ends a run before its audit, without which the history cannot be judged.
+const FOUND: &str = "the simulation stopped early, because it has found the planted bug";
 const PRODUCERS: u64 = 2;
 /// Stories that are told of one promise.
 const STORIES_MAX: usize = 2;
@@ -220,6 +222,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
         violations.push("histories_differ between a replica and its leader".to_owned());
     }
     let verdicts = board.change_history(|history| match history.recovery {
+        _ if violations.iter().any(|it| it == FOUND) => Vec::new(),
         Some(_) => promises::after_recovery::verdicts(history, verdicts),
         None => losses::verdicts(history, level, verdicts),
     });
@@ -393,6 +396,10 @@ fn phases(
             cluster.look_at(&fault, hit, board);
         }
         step(cluster, board)?;
+    }
+    let archive = cluster.archive.as_ref().filter(|_| settings.plant.is_some());
+    if archive.is_some_and(|archive| !archive.bucket.lock().breaches.is_empty()) {
+        return Err(FOUND.to_owned());
     }
     cluster.mend();
     let unrecovered = |_: &Cluster| {
