@@ -49,9 +49,9 @@ impl Setting {
         let mut random = SmallRng::seed_from_u64(self.seed ^ 0xa2c2);
         let store = Arc::new(Access { bucket: self.bucket.clone(), process });
         let mut settings = Settings::new("s3://simulated".to_owned(), store);
-        settings.object_bytes = [8 << 10, 64 << 10, 1 << 20][random.random_range(0..3)];
+        settings.object_bytes = [24 << 10, 64 << 10, 1 << 20][random.random_range(0..3)];
         let mut time = |ms: [u64; 3]| Duration::from_millis(ms[random.random_range(0..3)]);
-        (settings.local, settings.history) = (time([0, 0, 400]), time([0, 500, 1_500]));
+        (settings.local, settings.history) = (time([0, 0, 400]), time([0, 0, 1_500]));
         settings.interval = Some(time([200, 450, 700]));
         settings.deadline = Duration::from_millis(2_400);
         settings

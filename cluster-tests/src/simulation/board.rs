@@ -214,6 +214,10 @@ impl Board {
         self.state.lock().owed.values().next().cloned()
     }
 
+    pub(super) fn owed_by(&self, client: &str) -> Option<String> {
+        self.state.lock().owed.get(client).cloned()
+    }
+
     pub(super) fn cycled_in_calm(&self) {
         self.state.lock().calm_cycle = true;
     }

@@ -210,6 +210,13 @@ pub(super) async fn auditor(board: Arc<Board>) -> turmoil::Result {
     board.count("cluster_version_raised", u64::from(status.cluster_version > 1));
     board.count("dormant_groups", status.dormant_groups.len() as u64);
     board.count("terms", status.groups.iter().map(|group| group.term).sum());
+    // The readers end with the audit, and a page of tiny archived blocks has only a few records.
+    while board.has_archive.get().is_some()
+        && let Some(unread) = board.owed_by(super::recoverer::NAME)
+    {
+        board.wait_for(unread);
+        sleep(PAUSE).await;
+    }
     board.enter(Phase::Done);
     Ok(())
 }

@@ -24,7 +24,7 @@ use super::names::peer_address;
 use super::world::SimulatedNet;
 use super::{clients, fan_out, kinesis};
 
-const NAME: &str = "recoverer";
+pub(super) const NAME: &str = "recoverer";
 const PAUSE: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Why a recovery is refused if a move has just taken the lost nodes' only common group away.

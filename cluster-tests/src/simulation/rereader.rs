@@ -42,7 +42,7 @@ pub(super) async fn run(
             while replica.next(&mut records).await?.millis_behind > 0 {}
             anyhow::Ok(())
         };
-        let result = timeout(READ_TIME, read).await;
+        let result = timeout(READ_TIME, read).await.map(|it| it.map_err(|why| why.to_string()));
         tracing::info!(node, shard, records = records.len(), ?result, "read again");
         board.count("records_read_again", records.len() as u64);
         if let Some(at) = board.with_history(|history| skipped(history, &records)) {
