@@ -204,11 +204,12 @@ class Cluster:
         root.mkdir(exist_ok=True)
         self.root, self.data = root, root / "tristream-data"
         self.config, self.buckets = self.data / "worker/worker.toml", self.data / "buckets"
-        port = free_ports(9)
-        self.urls = [f"http://127.0.0.1:{port + node}" for node in range(3)]
-        peers = ",".join(f"127.0.0.1:{port + 3 + node}" for node in range(3))
+        nodes = int(flags[flags.index("--nodes") + 1]) if "--nodes" in flags else 3
+        port = free_ports(3 * nodes)
+        self.urls = [f"http://127.0.0.1:{port + node}" for node in range(nodes)]
+        peers = ",".join(f"127.0.0.1:{port + nodes + node}" for node in range(nodes))
         self.env = {**os.environ, "TRISTREAM_ENDPOINTS": peers, "AWS_ENDPOINT_URL": self.urls[0]}
-        ports = ["--port", port, "--peer-port", port + 3, "--tls-port", port + 6]
+        ports = ["--port", port, "--peer-port", port + nodes, "--tls-port", port + 2 * nodes]
         self.up = self.spawn("up", "up", "--data-dir", self.data, *ports, *flags)
         LOGS.append(self.data / "worker/worker.log")
 

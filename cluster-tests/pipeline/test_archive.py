@@ -188,3 +188,10 @@ def test_chaos_interrupts_the_archive(place):
         c.start()
         events = json.loads(c.cli(*scenario))["events"]
         assert {it["kind"] for it in events if it["hit"]} == {"archive_outage", "split"}
+
+
+def test_nodes_without_the_tables_write_restore_points(place):
+    with Archived(place, "--nodes", "6", "--secure", "--archive", place / "archive") as c:
+        c.cli("tail", "orders", "--group", "readers", "--no-follow")
+        for peer in c.env["TRISTREAM_ENDPOINTS"].split(","):
+            assert json.loads(c.cli("backup", "--endpoint", peer, "--json"))["shards"] == 1

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};
@@ -178,26 +179,29 @@ async fn settled(client: &Client, board: &Board) -> Arc<StreamDescription> {
 }
 
 /// Reads every replica of every shard whole, from the node that keeps it.
-pub(super) async fn auditor(board: Arc<Board>) -> turmoil::Result {
+pub(super) async fn auditor(board: Arc<Board>, reads_max: usize) -> turmoil::Result {
     board.reached(Phase::Audit).await;
     let client = native_client()?;
     let description = settled(&client, &board).await;
     board.count("shards", description.map.shards().len() as u64);
     board.push(Event::Map(description.map.shards().iter().map(ShardSeen::from).collect()));
-    for shard in description.map.shards() {
-        let ends = board.newest_ack(&shard.id.to_string());
-        for (zone, az) in AZS.into_iter().enumerate() {
-            let upto = ends.as_ref().map_or("its end".to_owned(), ToString::to_string);
-            board.wait_for(format!("{} of {az}, up to {upto}", shard.id));
-            let records = read_replica(&client, &board, zone, shard, ends.as_ref()).await;
-            let Some(records) = records else { break };
-            records.into_iter().for_each(|record| board.push(Event::Read(az, record)));
-            board.push(Event::ReadAll(az, shard.id.to_string()));
-        }
+    let replicas = description.map.shards().iter().flat_map(|it| [0, 1, 2].map(|zone| (it, zone)));
+    let (client, board) = (&client, &*board);
+    let reads = replicas.map(|(shard, zone)| async move {
+        let (ends, az) = (board.newest_ack(&shard.id.to_string()), AZS[zone]);
+        let upto = ends.as_ref().map_or("its end".to_owned(), ToString::to_string);
+        board.wait_for(format!("{} of {az}, up to {upto}", shard.id));
+        (shard, az, read_replica(client, board, zone, shard, ends.as_ref()).await)
+    });
+    let mut reads = futures::stream::iter(reads).buffered(reads_max);
+    while let Some((shard, az, records)) = reads.next().await {
+        let Some(records) = records else { continue };
+        records.into_iter().for_each(|record| board.push(Event::Read(az, record)));
+        board.push(Event::ReadAll(az, shard.id.to_string()));
     }
     if board.expires() {
         board.wait_for("the last list of shards".to_owned());
-        let stream = described(&client, &board).await;
+        let stream = described(client, board).await;
         board.push(Event::Map(stream.map.shards().iter().map(ShardSeen::from).collect()));
     }
     board.wait_for("the status of the cluster".to_owned());
@@ -211,7 +215,7 @@ pub(super) async fn auditor(board: Arc<Board>) -> turmoil::Result {
     board.count("dormant_groups", status.dormant_groups.len() as u64);
     board.count("terms", status.groups.iter().map(|group| group.term).sum());
     // The readers end with the audit, and a page of tiny archived blocks has only a few records.
-    while board.has_archive.get().is_some()
+    while (reads_max > 1 || board.has_archive.get().is_some())
         && let Some(unread) = board.owed_by(super::recoverer::NAME)
     {
         board.wait_for(unread);

@@ -261,9 +261,11 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
 
 fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
     let seed = settings.seed;
+    // A short run would otherwise spend half of its time in the audit.
+    let reads_max = if settings.storm_ms <= 3_000 { 6 } else { 1 };
     let (mut founder, mut auditor) = (
         clients::founder(board.clone()).boxed_local(),
-        clients::auditor(board.clone()).boxed_local(),
+        clients::auditor(board.clone(), reads_max).boxed_local(),
     );
     if let Some(shards) = settings.shards {
         founder = crowd::create(shards).and_then(|()| founder).boxed_local();

@@ -235,11 +235,18 @@ impl Archive {
         self.find_marker(&span.prefix).await?;
         while span.end < end {
             match self.header(&key(&span.prefix, group, span.next)).await {
-                Err(Error::Missing(_)) => break,
+                Err(Error::Missing(_)) if !self.has_later(group, span).await? => break,
                 header => header?.extend(span),
             }
         }
         span.end = span.end.min(end);
         Ok(())
+    }
+
+    /// Whether the span's next object leaves a gap if it is missing.
+    async fn has_later(&self, group: GroupId, span: &ArchivedSpan) -> Result<bool> {
+        let later = key(&span.prefix, group, span.next + 1);
+        let names = self.list(later.rsplit_once('/').map_or("", |(dir, _)| dir)).await?;
+        Ok(names.iter().any(|name| name.parse().is_ok_and(|number: u64| number > span.next)))
     }
 }

@@ -272,3 +272,16 @@ async fn only_the_first_adopter_deletes_under_a_former_prefix() {
         assert_eq!(archive.own_points("p", &old).await.unwrap().is_err(), adopts);
     }
 }
+
+#[test]
+fn a_recovery_does_not_take_a_lost_object_for_the_end() {
+    block_on(async {
+        let (archive, store) = archive();
+        upload(&archive, &[1, 2, 3].map(|index| entry(index, 1)), 1).await;
+        let span = || ArchivedSpan { prefix: "p".to_owned(), ..Default::default() };
+        archive.mark("p").await.unwrap();
+        assert_eq!(archive.follow(GROUP, &mut span(), u64::MAX).await, Ok(()));
+        let (key, _) = store.objects.lock().remove_entry("p/7/0/1").unwrap();
+        assert_eq!(archive.follow(GROUP, &mut span(), u64::MAX).await, Err(Error::Missing(key)));
+    });
+}

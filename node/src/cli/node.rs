@@ -412,6 +412,7 @@ mod tests {
 
     fn args() -> Args {
         Args {
+            archive: Default::default(),
             faults: FaultFlags::default(),
             memory_limit_mib: None,
             nodes_on_machine: NonZeroU64::MIN,

@@ -55,7 +55,8 @@ impl Router {
         };
         archive.confirm(&prefix).await?;
         self.check_ownership(archive, &prefix, &mut state).await?;
-        let tables = if before.tables.is_some() { Some(self.export_tables().await?) } else { None };
+        let tables =
+            if before.tables.is_some() { Some(self.fetch_tables(archive).await?) } else { None };
         let view = self.confirmed_view().await?;
         let mut shards = self.cut_all(archive, &prefix, &view).await?;
         keep_newer(archive, &prefix, &state, &mut shards).await?;
@@ -95,6 +96,20 @@ impl Router {
         state.newest_ms = begun_ms;
         self.set_archive(&mut state).await?;
         Ok(response)
+    }
+
+    /// The current rows of the tables, of which this node may have no replica.
+    async fn fetch_tables(&self, archive: &Archive) -> anyhow::Result<bytes::Bytes> {
+        let mut rows = self.export_tables().await.map_err(anyhow::Error::from);
+        for node in self.tables_replicas() {
+            if rows.is_err()
+                && node != self.inner.me
+                && self.inner.groups.neighbours().responds(node)
+            {
+                rows = self.inner.forward.export_tables(node, archive.settings().deadline).await;
+            }
+        }
+        rows
     }
 
     async fn set_archive(&self, state: &mut State) -> anyhow::Result<()> {

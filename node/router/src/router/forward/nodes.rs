@@ -7,6 +7,7 @@ use tristream_base::members::Member;
 use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 use tristream_proto::wire::archiver_client::ArchiverClient;
+use tristream_proto::wire::backup_client::BackupClient;
 use tristream_proto::wire::operator_client::OperatorClient;
 use tristream_proto::wire::refusal::Kind;
 
@@ -66,6 +67,21 @@ impl Forward {
         let response = ArchiverClient::new(channel).cut_shards(bounded(request, left)).await;
         response
             .map(|it| it.into_inner())
+            .map_err(|status| anyhow!("{}: {}", self.zone(node), status.message()))
+    }
+
+    pub(in crate::router) async fn export_tables(
+        &self,
+        node: NodeId,
+        left: Duration,
+    ) -> anyhow::Result<bytes::Bytes> {
+        let channel =
+            self.peers.requests(node).ok_or_else(|| anyhow!("node {node} is not a member"))?;
+        let mut client =
+            BackupClient::new(channel).max_decoding_message_size(tristream_log::PAYLOAD_BYTES_MAX);
+        let response = client.tables(bounded(wire::BackupTablesRequest::default(), left)).await;
+        response
+            .map(|it| it.into_inner().rows)
             .map_err(|status| anyhow!("{}: {}", self.zone(node), status.message()))
     }
 
