@@ -315,8 +315,12 @@ def test_permissions_follow_the_queue_its_tags_and_its_stream(s):
     assert "AccessDenied" in refusal(owner.receive_queue_records, QueueARN=q.arn)
     s.cli("policy", "check", "owner", "kinesis:ReceiveQueueRecords", owned.arn)
 
-    for name, resource in ("not-queue", q.arn), ("not-stream", q.stream):
-        deny = allow("kinesis:*", Effect="Deny", Resource=resource)
+    for name, action, resource in [
+        ("not-queue", "kinesis:*", q.arn),
+        ("not-stream", "kinesis:*", q.stream),
+        ("not-reader", "kinesis:GetRecords", q.stream),
+    ]:
+        deny = allow(action, Effect="Deny", Resource=resource)
         api = client("kinesis", s.urls[0], *create(s, name, allow("kinesis:*"), deny))
         api.describe_queue(QueueARN=owned.arn)
         for arn in q.arn, q.arn.replace("arn:aws:", "arn:aws-cn:"):
@@ -398,3 +402,13 @@ def test_a_queue_blocks_the_other_ways_to_delete_its_stream(c):
     assert "has the queue blocker" in refusal(c.firehose.delete_delivery_stream, **delivery)
     c.kinesis.delete_queue(QueueARN=q.arn)
     c.firehose.delete_delivery_stream(**delivery)
+
+
+def test_a_rare_receiver_gets_repeats_before_its_backlog(c):
+    stream = on_demand(c.kinesis, "rare")
+    queues = [Queue(c.kinesis, f"rare-{n}", stream) for n in range(8)]
+    queues[0].put(range(100))
+    first = [numbers(q.take(1, VisibilityTimeoutSeconds=0)) for q in queues]
+    # By then the leader has dropped what it had read ahead.
+    time.sleep(3.5)
+    assert [numbers(q.take(1)) for q in queues] == first

@@ -169,11 +169,13 @@ impl Queue {
         }
     }
 
-    /// Returns `false` if the action needs the record's newest handle, and this is not it.
+    /// Returns `false` if the handle is too old for the action.
     pub fn settle(&mut self, handle: Handle, action: Action) -> bool {
-        let newest = self.delivery(handle.place).filter(|it| it.token == handle.token);
+        let row = self.delivery(handle.place);
+        let is_restored = handle.is_dead && row.is_some_and(|it| !it.is_dead);
+        let newest = row.filter(|it| it.token == handle.token);
         let after = match (action, newest) {
-            (Action::Acknowledge, _) => None,
+            (Action::Acknowledge, _) if !is_restored => None,
             (Action::Hide { seconds }, Some(it)) if it.is_dead == handle.is_dead => {
                 Some(Delivery { deadline_ms: self.deadline(seconds), ..it })
             }

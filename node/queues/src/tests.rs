@@ -41,6 +41,7 @@ fn a_record_returns_after_its_deadline_then_dies_and_can_be_restored() {
     let dead = handle(at(1), after(ledger, 2002).deliver_again(at(1), true, 9).unwrap());
     assert!(after(ledger, 2002).settle(dead, Action::Restore));
     assert!(after(ledger, 2002).settle(dead, Action::Restore), "a retry succeeds");
+    assert!(!after(ledger, 2002).settle(dead, Action::Acknowledge));
     assert_eq!(after(ledger, 2002).deliver_again(at(1), false, 1).unwrap().count, 1);
     assert!(!after(ledger, 2002).settle(dead, Action::Restore));
     assert!(after(ledger, 2002).settle(first, Action::Acknowledge));

@@ -231,8 +231,10 @@ impl Guard {
         }
         // A policy that was written for AWS denies `kinesis:*`, which does not match the action of a group.
         let read = Request { action: READ, ..on_stream };
-        match (part, facts.decide(&read, identity, policy.as_deref())) {
-            (Part::Group(_), denial @ Decision::ExplicitDeny(_)) => denial.message(&read),
+        // One that is older than queues must keep their records closed, too.
+        let reads = matches!(part, Part::Group(_)) || need.action.starts_with("kinesis:Receive");
+        match facts.decide(&read, identity, policy.as_deref()) {
+            denial @ Decision::ExplicitDeny(_) if reads => denial.message(&read),
             _ => None,
         }
     }

@@ -34,6 +34,7 @@ const DUE_MAX: usize = 100;
 const DUE_TICK: Duration = Duration::from_millis(50);
 /// A read that takes longer leaves its turn to another shard.
 const TURN_TIME: Duration = Duration::from_millis(100);
+const HEAD_START: Duration = Duration::from_millis(500);
 const READ_TIME: Duration = Duration::from_secs(10);
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 /// Reading ends this long after the last receive.
@@ -79,20 +80,50 @@ impl Supply {
         term: &Arc<Term>,
         call: &Call,
     ) -> Option<Vec<Delivered>> {
-        let (line, arrived) = &self.lines[usize::from(call.is_dead)];
-        let _first = line.lock().await;
+        let _first = self.lines[usize::from(call.is_dead)].0.lock().await;
+        // Repeats go first. Without dead letters they may never end, and must share the calls with new records.
+        let (is_contested, is_endless) = term.with_queue(self.id, |state, queue, _| {
+            (!call.is_dead && state.due(false).next().is_some(), queue.receives_max.is_none())
+        })?;
+        let kinds: &[usize] = match call.is_dead {
+            true => &[DEAD],
+            false if is_contested && is_endless && term.router.inner.entropy.u64() & 1 == 0 => {
+                &[NEW, DUE]
+            }
+            false => &[DUE, NEW],
+        };
+        // A rare receiver finds no pages, and must not always get the kind that is read faster.
+        if is_contested
+            && self.sources.lock()[kinds[0]].stop.is_none()
+            && let Ok(delivered) = timeout(HEAD_START, self.take_of(&kinds[..1], term, call)).await
+        {
+            return delivered;
+        }
+        self.take_of(kinds, term, call).await
+    }
+
+    async fn take_of(
+        self: &Arc<Self>,
+        kinds: &[usize],
+        term: &Arc<Term>,
+        call: &Call,
+    ) -> Option<Vec<Delivered>> {
         loop {
-            let delivered = self.try_take(term, call)?;
+            let delivered = self.try_take(kinds, term, call)?;
             if !delivered.is_empty() {
                 return Some(delivered);
             }
-            arrived.notified().await;
+            self.lines[usize::from(call.is_dead)].1.notified().await;
         }
     }
 
-    fn try_take(self: &Arc<Self>, term: &Arc<Term>, call: &Call) -> Option<Vec<Delivered>> {
+    fn try_take(
+        self: &Arc<Self>,
+        kinds: &[usize],
+        term: &Arc<Term>,
+        call: &Call,
+    ) -> Option<Vec<Delivered>> {
         let (mut sources, now) = (self.sources.lock(), term.router.now());
-        let kinds: &[usize] = if call.is_dead { &[DEAD] } else { &[DUE, NEW] };
         for &kind in kinds {
             sources[kind].wanted = Some(Instant::now());
             sources[kind].stop.get_or_insert_with(|| Reader::start(self, term, kind));
@@ -101,11 +132,10 @@ impl Supply {
             let seconds = call.visibility_seconds.unwrap_or(queue.visibility_seconds);
             let (mut delivered, mut bytes) = (Vec::new(), 0);
             while delivered.len() < call.limit as usize {
-                // The page that was read first goes first, so that neither kind can starve the other.
-                let open = kinds.iter().filter(|kind| **kind != NEW || !state.is_full());
-                let oldest =
-                    open.filter_map(|kind| Some((sources[*kind].pages.front()?.read, *kind))).min();
-                let Some((_, kind)) = oldest else { break };
+                let mut open = kinds.iter().filter(|kind| **kind != NEW || !state.is_full());
+                let Some(&kind) = open.find(|kind| !sources[**kind].pages.is_empty()) else {
+                    break;
+                };
                 let pages = &mut sources[kind].pages;
                 let fits = |it: &mut StoredRecord| {
                     bytes == 0 || bytes + it.data.len() <= GET_RECORDS_BYTES_MAX
@@ -137,18 +167,10 @@ impl Supply {
 
     /// Stops the readers that are not needed, and drops their pages.
     pub(super) fn prune(&self) {
-        let mut sources = self.sources.lock();
-        // One kind at a time, so that a slow receiver then gets the other.
-        let stale = |kind: usize| {
-            sources[kind]
-                .pages
-                .front()
-                .map(|it| (it.read, kind))
-                .filter(|it| it.0.elapsed() > PAGE_AGE_MAX)
-        };
-        let oldest = (NEW..=DEAD).filter_map(stale).min().map(|(_, kind)| kind);
-        for (kind, source) in sources.iter_mut().enumerate() {
-            if oldest == Some(kind) || source.wanted.is_some_and(|it| it.elapsed() > IDLE_TIME) {
+        for (kind, source) in self.sources.lock().iter_mut().enumerate() {
+            if source.pages.front().is_some_and(|page| page.read.elapsed() > PAGE_AGE_MAX)
+                || source.wanted.is_some_and(|it| it.elapsed() > IDLE_TIME)
+            {
                 std::mem::take(source).stop.iter().for_each(CancellationToken::cancel);
                 self.lines[usize::from(kind == DEAD)].1.notify_one();
             }
