@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import shutil
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -195,3 +196,34 @@ def test_nodes_without_the_tables_write_restore_points(place):
         c.cli("tail", "orders", "--group", "readers", "--no-follow")
         for peer in c.env["TRISTREAM_ENDPOINTS"].split(","):
             assert json.loads(c.cli("backup", "--endpoint", peer, "--json"))["shards"] == 1
+
+
+def test_lost_objects_are_uploaded_again_or_reported_and_a_stale_copy_is_refused(place):
+    archive = place / "archive"
+
+    def lose():
+        for file in archive.glob("*/*/0/*"):
+            file.unlink()
+
+    with Archived(place, "--archive", archive) as c:
+        c.write(MIB)
+        c.cli("backup")
+        c.stop()
+        shutil.copytree(archive, place / "stale")
+        lose()
+        c.up.words = [*c.up.words, *QUICK]
+        c.start()
+        c.evict()
+        c.check()
+        c.cli("backup")
+        c.stop()
+        c.cli("restore", archive, "--verify")
+        lose()
+        c.start()
+        assert "lacks the object" in refusal(c.check)
+        wait("a warning", lambda: "cannot read archived records" in str(c.status()))
+        c.stop()
+        c.up.words = [place / "stale" if str(it) == str(archive) else it for it in c.up.words]
+        c.up.start()
+        log = c.data / "az-a/node.log"
+        wait("the refusal", lambda: "the cluster's records are in" in log.read_text())

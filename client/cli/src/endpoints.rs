@@ -87,7 +87,9 @@ pub fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
             endpoints.endpoints.join(", ")
         ),
         // These name their own remedy.
-        Error::Unavailable(why) | Error::StorageFull(why) if why.contains("lease tables") => {
+        Error::Unavailable(why) | Error::StorageFull(why)
+            if why.contains("lease tables") || why.contains("the archive") =>
+        {
             return anyhow!(error);
         }
         Error::Unavailable(_) => {

@@ -380,7 +380,7 @@ impl Point {
         let cut = points::shard(&self.content, GroupId(group));
         let mut spans = cut.iter().flat_map(|cut| &cut.archived).flat_map(|it| &it.spans);
         group < self.content.next_group && !self.content.groups.contains(&group)
-            || spans.any(|span| span.prefix == prefix && number < span.first)
+            || spans.find(|span| span.prefix == prefix).is_some_and(|span| number < span.first)
     }
 }
 

@@ -133,6 +133,7 @@ struct Inner {
     cache: cache::Cache,
     uploads: cache::Budget,
     readers: Semaphore,
+    lost: Mutex<Option<read::Lost>>,
     /// The prefix whose marker was last confirmed, and when.
     confirmed: Mutex<Option<(String, Instant)>>,
     /// For each shard, the entry for whose upload a restore point waits.
@@ -150,6 +151,7 @@ impl Archive {
             tasks,
             uploads: cache::Budget::new(half),
             readers: Semaphore::new(READERS_MAX),
+            lost: Mutex::default(),
             confirmed: Mutex::default(),
             wanted: Mutex::default(),
             is_wanted: Notify::new(),

@@ -112,6 +112,20 @@ impl Archive {
         blocking(move || decode(&key, &bytes)).await
     }
 
+    /// Fails if the location has changed, and the new one lacks the cluster's marker or its newest point.
+    #[boxed]
+    pub async fn check_location(&self, state: &State) -> Result<()> {
+        let prefix = state.prefix.as_ref().or(state.former.as_ref());
+        let Some(prefix) = prefix.filter(|_| state.url != self.settings().url) else {
+            return Ok(());
+        };
+        self.find_marker(prefix).await?;
+        match self.points(prefix).await?.pop().unwrap_or_default() >= state.newest {
+            true => Ok(()),
+            false => Err(Error::Missing(key(prefix, &state.newest))),
+        }
+    }
+
     /// Stores a point.
     #[boxed]
     pub async fn write_point(&self, prefix: &str, name: &str, point: RestorePoint) -> Result<()> {

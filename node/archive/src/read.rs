@@ -2,10 +2,12 @@
 //!
 //! Invariant: an object that is missing or damaged fails the reads of its own entries, and no others.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tristream_base::planted;
 use tristream_base::tasks::Kind;
 use tristream_boxed::boxed;
@@ -19,6 +21,7 @@ use crate::{Archive, Error, Result};
 /// How many unreadable objects in a row a search looks past.
 const UNREADABLE_MAX: u64 = 16;
 const PREFETCHED_BLOCKS: usize = 4;
+const LOST_REPORT_TIME: Duration = Duration::from_secs(3600);
 
 /// The entry before which all retained records of a shard are archived.
 pub fn archived_end(shard: &ArchivedShard) -> u64 {
@@ -75,7 +78,24 @@ pub struct Objects<'a> {
     wait: Wait,
 }
 
+/// The last read that met a missing or damaged object.
+pub(crate) struct Lost {
+    at: (GroupId, u64),
+    seen: Instant,
+    error: Error,
+}
+
 impl Archive {
+    /// The missing or damaged object that a reader has met within the last hour, unless that read has succeeded since.
+    pub fn lost(&self) -> Option<Error> {
+        self.0
+            .lost
+            .lock()
+            .as_ref()
+            .filter(|it| it.seen.elapsed() < LOST_REPORT_TIME)
+            .map(|it| it.error.clone())
+    }
+
     /// The objects that `shard` lists.
     pub fn objects<'a>(
         &'a self,
@@ -91,6 +111,40 @@ impl Objects<'_> {
     /// The first entries at or after `from`, up to about `bytes_max`. There are none if no archived record follows.
     #[boxed]
     pub async fn read(&self, from: u64, bytes_max: usize) -> Result<Vec<LogEntry>> {
+        let read = self.entries(from, bytes_max).await;
+        let mut lost = self.archive.0.lost.lock();
+        match &read {
+            Err(error @ (Error::Missing(_) | Error::Damaged(..))) => {
+                *lost = Some(Lost {
+                    at: (self.group, from),
+                    seen: Instant::now(),
+                    error: error.clone(),
+                });
+            }
+            _ => drop(lost.take_if(|lost| read.is_ok() && lost.at == (self.group, from))),
+        }
+        read
+    }
+
+    /// Asks the store, and not the cache, for the objects of these entries. It asks for the first even if the range is empty.
+    #[boxed]
+    pub async fn check(&self, entries: Range<u64>) -> Result<()> {
+        for span in self.shard.spans.iter().filter(|span| entries.start < span.end) {
+            let Some((first, ..)) = self.locate(span, Target::Index(entries.start)).await? else {
+                continue;
+            };
+            for number in first..span.next {
+                let header =
+                    self.archive.header(&object::key(&span.prefix, self.group, number)).await?;
+                if header.end().min(span.end) >= entries.end {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn entries(&self, from: u64, bytes_max: usize) -> Result<Vec<LogEntry>> {
         for span in self.shard.spans.iter().filter(|span| from < span.end) {
             let Some(place) = self.locate(span, Target::Index(from)).await? else { continue };
             let fetch = self.archive.cached_block(place.1.clone(), place.2);
@@ -115,19 +169,21 @@ impl Objects<'_> {
     /// The first entry that arrived at or after a time, in the spans that reach beyond the entry `kept_from`.
     #[boxed]
     pub async fn find(&self, time_ms: u64, kept_from: u64) -> Result<Option<u64>> {
-        for span in self.shard.spans.iter().filter(|span| kept_from < span.end) {
-            let Some((_, header, at)) = self.locate(span, Target::TimeMs(time_ms)).await? else {
-                continue;
-            };
+        // Newest first, so that a lost span does not hide later ones.
+        let (target, mut first) = (Target::TimeMs(time_ms), None);
+        let spans = self.shard.spans.iter().rev();
+        for span in spans.filter(|span| kept_from < span.end && span.first < span.next) {
+            let Some((_, header, at)) = self.locate(span, target).await? else { break };
             let block = self
                 .arrived(&header.fields.key, self.archive.cached_block(header.clone(), at))
                 .await?;
             let found = block.iter().find(|entry| entry.stamp_ms >= time_ms).map(index);
-            if found.is_some_and(|found| found < span.end) {
-                return Ok(found);
+            first = found.filter(|found| *found < span.end).or(first);
+            if target.is_from(&header) || header.fields.bytes_before > 0 {
+                break;
             }
         }
-        Ok(None)
+        Ok(first)
     }
 
     /// The shard without the objects that end before the entry `kept_from`.

@@ -85,10 +85,8 @@ impl Keeper {
                 _ => return,
             },
             Some(state) => {
-                let prefix = state.prefix.as_ref().or(state.former.as_ref());
-                let Some(prefix) = prefix.filter(|_| state.url != *url) else { return };
                 let Err(error @ (Error::Missing(_) | Error::Refused(_))) =
-                    self.archive.find_marker(prefix).await
+                    self.archive.check_location(&state).await
                 else {
                     return;
                 };

@@ -20,6 +20,9 @@ use crate::restore::{self, Outcome, RestoredShard};
 /// The zones of `tristream up`. The first one gets the restored directory.
 const UP_ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
 
+const UNCHECKED: &str = "the archived records were not read, which --verify does. Set --archive-history and \
+    --archive-local again, or the new cluster uses their defaults";
+
 /// What `--help` adds to the flags.
 const HELP: &str = "\
 The command works offline and does not change SOURCE. It writes the data directory of one node. Start
@@ -145,7 +148,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let now = SystemClock.now();
     let choice = restore::Choice { point, accepts_partial: args.partial, adopts: args.adopt };
     let restoring = restore::run_newest(&args.source, choice, secrets.as_ref(), &dir, az, now);
-    let outcome = Box::pin(restoring).await?;
+    let mut outcome = Box::pin(restoring).await?;
+    outcome.warnings.extend(archive.as_ref().map(|_| UNCHECKED.to_owned()));
     archive.filter(|_| args.az.is_none()).map_or(Ok(()), |archive| archive.save(&dir))?;
     let Outcome { report, rewound_groups, warnings } = &outcome;
     if let (Some(_), Some(secrets), Some(dir)) = (&report.secret_id, &secrets, &up_secrets) {

@@ -66,6 +66,7 @@ impl Keeper {
                 figures.backlog_age =
                     figures.backlog_age.max(now.since(shard.unarchived_since().unwrap_or(now)));
             }
+            self.report("read archived records", self.archive.lost().map(|it| it.to_string()));
             *self.gauges.figures.lock() = figures;
             self.tasks.tick(pause).await;
         }
@@ -111,7 +112,7 @@ impl Collector for Gauges {
                 "archive_failing",
                 None,
                 failing,
-                "Whether this node fails to upload, delete or write a restore point",
+                "Whether this node fails to upload, read, delete or write a restore point",
             ),
         ] {
             ConstGauge::new(value).encode(encoder.encode_descriptor(

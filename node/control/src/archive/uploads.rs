@@ -169,7 +169,7 @@ impl Keeper {
         let _awake = shard.keep_awake();
         match step {
             Step::Upload => shard.upload(&self.archive, prefix, state.former.as_deref()).await?,
-            Step::Evict(time) => shard.evict(time).await?,
+            Step::Evict(time) => shard.evict(&self.archive, prefix, time).await?,
             Step::Release => shard.release_expired(&self.archive).await?,
         }
         Ok(true)

@@ -53,6 +53,7 @@ impl Router {
             Some(prefix) => prefix,
             None => self.begin_prefix(archive, &mut state).await?,
         };
+        archive.check_location(&state).await?;
         archive.confirm(&prefix).await?;
         self.check_ownership(archive, &prefix, &mut state).await?;
         let tables =

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use tokio::time::timeout;
 use tristream_archive::object::{self, Builder, Header};
-use tristream_archive::{Archive, Wait, archived_end};
+use tristream_archive::{Archive, Error, Wait, archived_end};
 use tristream_base::planted;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{RecordPosition, Timestamp};
@@ -172,13 +172,28 @@ impl Handle {
         Ok(self.trim(newest, RAFT_TIME).await.map(drop)?)
     }
 
-    /// Lets the replicas purge the archived records that arrived before `time`.
+    /// Lets the replicas purge the archived records that arrived before `time`, unless the archive has lost them.
     #[boxed]
-    pub async fn evict(&self, time: Timestamp) -> anyhow::Result<()> {
+    pub async fn evict(
+        &self,
+        archive: &Archive,
+        prefix: &str,
+        time: Timestamp,
+    ) -> anyhow::Result<()> {
         let (archived, records_end) = (self.archived(), self.unarchived().end);
         let end = if planted!(PurgePastArchive) { records_end } else { archived_end(&archived) };
         let local_from =
             self.inner.group.find_stamp(time.0).await?.map_or(end, |young| young.min(end));
+        let retained_from = self.inner.group.inspect(ShardMachine::retained_from);
+        let from = archived.local_from.max(retained_from);
+        let checked =
+            archive.objects(self.shard().group, &archived, Wait::Yes).check(from..local_from).await;
+        if let Err(error @ Error::Missing(_)) = checked {
+            archive.find_marker(prefix).await?;
+            self.commit(rewound(archived, prefix, retained_from..from)).await?;
+            bail!("{error}, so the records that the nodes still have are uploaded again");
+        }
+        checked?;
         if local_from <= archived.local_from {
             return Ok(());
         }
@@ -228,8 +243,33 @@ impl Handle {
                 applied.changed().await?;
             }
         }
-        Ok(ShardCut { group: group.0, ..self.inner.group.inspect(|later| state.cut(later)) })
+        let cut = self.inner.group.inspect(|later| {
+            let is_whole =
+                state.newest().is_none_or(|(newest, _)| newest < later.unarchived_from());
+            is_whole.then(|| state.cut(later))
+        });
+        Ok(ShardCut { group: group.0, ..cut.context("its records are being uploaded again")? })
     }
+}
+
+/// The state in which only the entries `evicted` count as archived. The later ones go to a new span. Its numbers follow a gap,
+/// so that it neither meets a late upload nor passes for the rest of the old span.
+fn rewound(mut archived: ArchivedShard, prefix: &str, evicted: Range<u64>) -> ArchivedShard {
+    let (next, mut before) = (last_span(&mut archived, prefix).next + 2, evicted.start);
+    archived.spans.retain_mut(|span| {
+        span.end = span.end.min(evicted.end);
+        let is_needed = span.end > before;
+        before = before.max(span.end);
+        is_needed
+    });
+    archived.spans.push(ArchivedSpan {
+        prefix: prefix.to_owned(),
+        first: next,
+        next,
+        end: evicted.end,
+        ..Default::default()
+    });
+    archived
 }
 
 /// The span to which the objects under `prefix` are added.

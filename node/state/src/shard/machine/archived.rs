@@ -19,8 +19,12 @@ impl ShardMachine {
 
     /// The first entry that may hold a retained record which the archive lacks.
     pub(in crate::shard) fn unarchived_from(&self) -> u64 {
-        let kept_from = self.trimmed.max(self.opened.map(|it| it.index)).map_or(0, |last| last + 1);
-        kept_from.max(self.archived.as_deref().map_or(0, archived_end))
+        self.retained_from().max(self.archived.as_deref().map_or(0, archived_end))
+    }
+
+    /// The first entry that may hold a retained record.
+    pub(in crate::shard) fn retained_from(&self) -> u64 {
+        self.trimmed.max(self.opened.map(|it| it.index)).map_or(0, |last| last + 1)
     }
 
     pub(super) fn set_archived(&mut self, archived: ArchivedShard) -> Outcome {
