@@ -143,9 +143,9 @@ def test_a_channel_is_described_updated_tagged_listed_and_deleted(o):
 
 
 def test_a_refusal_names_its_cause(c):
-    on_demand(c, "refused")
+    on_demand(c, "bad-channel")
     c.stream("fixed")
-    ask = partial(settings, "refused", seconds=300)
+    ask = partial(settings, "bad-channel", seconds=300)
     table = {"TableBucketARN": "arn", "Namespace": "n", "TableName": "t", "CompressionType": "ZSTD"}
     tables = {"DeadLetterQueueS3Configuration": bucket("abc"), "S3TablesConfigurationList": [table]}
     key = {"EncryptionType": "KMS", "KeyId": "alias/aws/kinesis"}

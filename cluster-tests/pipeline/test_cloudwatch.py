@@ -37,43 +37,43 @@ def query(named, name="a", stat="Sum"):
 
 
 def test_each_node_returns_the_exact_sums_of_the_cluster(c):
-    c.stream("counted", 3)
+    c.stream("metered", 3)
     c.kinesis.enable_enhanced_monitoring(
-        StreamName="counted", ShardLevelMetrics=["IncomingRecords"]
+        StreamName="metered", ShardLevelMetrics=["IncomingRecords"]
     )
     for size, url in zip((20, 30, 100), c.urls, strict=True):
         kinesis = client("kinesis", url)
-        kinesis.put_records(StreamName="counted", Records=RECORDS[:size])
+        kinesis.put_records(StreamName="metered", Records=RECORDS[:size])
         # Three attempts of one call.
         same = {"amz-sdk-invocation-id": "one"}
         kinesis.meta.events.register(
             "before-send", lambda request, same=same, **_: request.headers.update(same)
         )
-        kinesis.put_record(StreamName="counted", **RECORDS[0])
+        kinesis.put_record(StreamName="metered", **RECORDS[0])
     api = client("cloudwatch", c.urls[0])
-    assert total(api, "IncomingBytes", "counted") == 1510
-    c.put("counted", numbered(9))
+    assert total(api, "IncomingBytes", "metered") == 1510
+    c.put("metered", numbered(9))
     for number, url in enumerate(c.urls):
         shard = {"ShardId": f"shardId-{number:012}"}
         start = c.kinesis.get_shard_iterator(
-            StreamName="counted", ShardIteratorType="TRIM_HORIZON", **shard
+            StreamName="metered", ShardIteratorType="TRIM_HORIZON", **shard
         )
         read = client("kinesis", url).get_records(ShardIterator=start["ShardIterator"])["Records"]
         api = client("cloudwatch", url)
-        assert total(api, "IncomingRecords", "counted") == 160
-        assert total(api, "IncomingRecords", "counted", **shard) == len(read)
-        assert total(api, "IncomingBytes", "counted", **shard) == 0
-    (point,) = statistics(api, metric("PutRecords.TotalRecords", "counted"))["Datapoints"]
+        assert total(api, "IncomingRecords", "metered") == 160
+        assert total(api, "IncomingRecords", "metered", **shard) == len(read)
+        assert total(api, "IncomingBytes", "metered", **shard) == 0
+    (point,) = statistics(api, metric("PutRecords.TotalRecords", "metered"))["Datapoints"]
     assert [point[it] for it in ("SampleCount", "Minimum", "Average", "Maximum")] == [
         3,
         20,
         50,
         100,
     ]
-    assert total(client("cloudwatch", c.urls[0], "999999999999"), "IncomingBytes", "counted") == 0
+    assert total(client("cloudwatch", c.urls[0], "999999999999"), "IncomingBytes", "metered") == 0
 
     names = {"a": "GetRecords.Records", "b": "PutRecord.Success", "c": "PutRecords.Bytes"}
-    queries = [query(metric(name, "counted"), key) for key, name in names.items()]
+    queries = [query(metric(name, "metered"), key) for key, name in names.items()]
     sums, pages = dict.fromkeys(names, 0), api.get_paginator("get_metric_data")
     for page in pages.paginate(MetricDataQueries=queries, MaxDatapoints=1, **window()):
         assert sum(len(it["Values"]) for it in page["MetricDataResults"]) == 1
@@ -85,7 +85,7 @@ def test_each_node_returns_the_exact_sums_of_the_cluster(c):
     form = (
         "Action=GetMetricStatistics&Version=2010-08-01&Namespace=AWS/Kinesis"
         "&MetricName=IncomingRecords&Statistics.member.1=Sum&Period=1800000000"
-        "&Dimensions.member.1.Name=StreamName&Dimensions.member.1.Value=counted"
+        "&Dimensions.member.1.Name=StreamName&Dimensions.member.1.Value=metered"
         "&StartTime=2020-01-01T00:00:00Z&EndTime=2070-01-01T00:00:00.000Z"
     )
     with urllib.request.urlopen(c.urls[1], form.encode(), 30) as response:
