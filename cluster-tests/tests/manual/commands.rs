@@ -290,7 +290,7 @@ mod tests {
             "cargo x chek",
             "cargo x check --test",
             "aws kinesis put-recrod --stream-name s",
-            "x=\"$(aws --region r kinesis create-queue)\"",
+            "x=\"$(aws --region r kinesis create-topic)\"",
         ] {
             assert_eq!(found("sh", bad), 1, "{bad}");
         }

@@ -101,7 +101,7 @@ async fn blocks_run() -> anyhow::Result<()> {
 }
 
 /// Runs every block of the operating pages that begins with `tristream` or `curl`, with the variables of the chart. Only
-/// `recover` is left out, because it needs a broken cluster.
+/// those that need a broken cluster or a bucket are left out.
 #[tokio::test]
 async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::Result<()> {
     let Ok(cli) = AwsCli::find().await.inspect_err(|why| println!("SKIPPED: {why:#}")) else {
@@ -111,6 +111,7 @@ async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::
         let text = &block.text;
         (text.starts_with("tristream ") || text.starts_with("curl "))
             && !text.contains("tristream recover")
+            && !text.contains("s3://")
     };
     let operating = pages().into_iter().filter(|page| page.path.starts_with("docs/operating"));
     let mut script: String = operating.filter_map(|page| script_of(&page, is_chosen)).collect();

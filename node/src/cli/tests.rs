@@ -122,7 +122,7 @@ fn nonsense_is_refused_before_anything_happens() {
         "tristream tail orders --from yesterday",
         "tristream tail orders --json --raw",
         "tristream tail orders --shard x",
-        "tristream backup",
+        "tristream backup --verify",
         "tristream restore b --az az-b",
         "tristream fault",
         "tristream fault partition",
