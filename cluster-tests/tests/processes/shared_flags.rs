@@ -55,7 +55,7 @@ async fn every_command_accepts_every_shared_flag_and_variable() -> anyhow::Resul
             Vec::from_iter(args.flat_map(|arg| sample(arg, &endpoint)))
         };
         let required = match words.join(" ").as_str() {
-            "put" | "agent" | "policy create" => vec!["1".to_owned(); 2],
+            "put" | "agent" | "policy create" | "queue restore" => vec!["1".to_owned(); 2],
             _ => samples(clap::Arg::is_required_set),
         };
         let shared = samples(clap::Arg::is_global_set);
