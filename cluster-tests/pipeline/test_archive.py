@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import shutil
 import threading
 import time
@@ -10,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from archived import MIB, QUICK, ZONES, Archived, refused
+from archived import MIB, QUICK, RECORD, ZONES, Archived, record, refused
 from harness import fetch, free_ports, ns, parse, refusal, section, wait
 from test_access import ASSUMED
 
@@ -132,11 +133,14 @@ def subscribed(c, count):
 
 def test_a_bad_object_is_named_and_new_nodes_copy_no_object(place, bucket):
     with Archived(place, "--archive", bucket.url, *QUICK) as c:
-        for _ in range(3):
-            c.write(2 * MIB)
-            c.cli("backup")
+        c.write(2 * MIB)
+        c.cli("backup")
+        earlier = bucket.find()
+        c.write(RECORD)
+        c.cli("backup")
+        (key,), following = set(bucket.find()) - set(earlier), record(c.written)
+        c.write(4 * MIB)
         c.evict()
-        key = bucket.find()[1]
         body, name = bucket.get(key), key.removeprefix("pre/fix/")
         flipped = body[:-9] + bytes([body[-9] ^ 1]) + body[-8:]
         for cause, harm in [
@@ -146,6 +150,10 @@ def test_a_bad_object_is_named_and_new_nodes_copy_no_object(place, bucket):
             harm(key)
             for said in (refusal(c.check), c.refuses("restore", bucket.url, "--verify")):
                 assert name in said and cause in said
+            advice = "stream orders continues at sequence number ([0-9]+)"
+            number = wait("advice", lambda it=advice: re.search(it, str(c.status())))[1]
+            at = c.iterator("AT_SEQUENCE_NUMBER", StartingSequenceNumber=number)
+            assert c.kinesis.get_records(ShardIterator=at)["Records"][0]["Data"] == following
         bucket.put(key, body)
         assert "all intact" in c.cli("restore", bucket.url, "--verify")
         c.check()

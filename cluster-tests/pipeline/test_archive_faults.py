@@ -135,7 +135,9 @@ def test_a_drill_leaves_the_archive_to_its_cluster_and_an_adoption_takes_it(plac
                 new.check()
                 if flags:
                     wait("the old cluster to notice", lambda: "has adopted" in old.cli("status"))
+                    assert "without --adopt" not in new.cli("status")
                 else:
+                    wait("a warning", lambda: "without --adopt" in new.cli("status"))
                     old.cli("backup")
                     assert "several clusters" in old.refuses("restore", archive, "--verify")
         old.check()
@@ -149,6 +151,8 @@ def test_recover_takes_what_the_survivor_lacks_from_the_archive(place, bucket):
         c.write(MIB)
         c.cli("backup")
         c.stop()
+        # An older point and the objects after it are enough.
+        bucket.put(max(bucket.find("/points/")), b"damaged")
         for zone in ZONES[1:]:
             shutil.rmtree(c.data / zone)
         c.up.start()

@@ -112,6 +112,19 @@ impl Archive {
         blocking(move || decode(&key, &bytes)).await
     }
 
+    /// The newest point under a prefix that is not damaged. It fails if all are, and is `None` if there is none.
+    #[boxed]
+    pub async fn newest_intact_point(&self, prefix: &str) -> Result<Option<RestorePoint>> {
+        let mut found = Ok(None);
+        for name in self.points(prefix).await?.iter().rev() {
+            found = self.point(prefix, name).await.map(Some);
+            if !matches!(found, Err(Error::Damaged(..))) {
+                break;
+            }
+        }
+        found
+    }
+
     /// Fails if the location has changed, and the new one lacks the cluster's marker or its newest point.
     #[boxed]
     pub async fn check_location(&self, state: &State) -> Result<()> {

@@ -87,13 +87,13 @@ pub(crate) struct Lost {
 
 impl Archive {
     /// The missing or damaged object that a reader has met within the last hour, unless that read has succeeded since.
-    pub fn lost(&self) -> Option<Error> {
+    pub fn lost(&self) -> Option<(GroupId, Error)> {
         self.0
             .lost
             .lock()
             .as_ref()
             .filter(|it| it.seen.elapsed() < LOST_REPORT_TIME)
-            .map(|it| it.error.clone())
+            .map(|it| (it.at.0, it.error.clone()))
     }
 
     /// The objects that `shard` lists.
@@ -124,6 +124,26 @@ impl Objects<'_> {
             _ => drop(lost.take_if(|lost| read.is_ok() && lost.at == (self.group, from))),
         }
         read
+    }
+
+    /// The entry at which readers can continue after the object of `lost`. `None` if that is not known.
+    #[boxed]
+    pub async fn next_after(&self, lost: &Error) -> Option<u64> {
+        let (Error::Missing(lost) | Error::Damaged(lost, _)) = lost else { return None };
+        let number = lost.rsplit_once('/')?.1.parse().ok()?;
+        let key = |span: &ArchivedSpan, number| object::key(&span.prefix, self.group, number);
+        let mut spans = self.shard.spans.iter();
+        let span =
+            spans.find(|it| (it.first..it.next).contains(&number) && key(it, number) == *lost)?;
+        let (last, end) = (number + UNREADABLE_MAX, span.end.min(self.shard.local_from));
+        for next in number + 1..span.next {
+            let key = key(span, next);
+            match self.arrived(&key, self.archive.cached_header(key.clone())).await {
+                Err(Error::Missing(_) | Error::Damaged(..)) if next < last => {}
+                header => return Some(header.ok()?.fields.begin.min(end)),
+            }
+        }
+        Some(end)
     }
 
     /// Asks the store, and not the cache, for the objects of these entries. It asks for the first even if the range is empty.

@@ -4,6 +4,7 @@
 
 mod metrics;
 mod uploads;
+mod warnings;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +59,7 @@ pub fn start(
     tasks.spawn(Kind::Helper, keeper.clone().upload());
     tasks.spawn(Kind::Helper, keeper.clone().write_points());
     tasks.spawn(Kind::Helper, keeper.clone().sweep());
+    tasks.spawn(Kind::Helper, keeper.clone().warn());
     tasks.spawn(Kind::Helper, keeper.measure());
     Ok(())
 }

@@ -66,7 +66,6 @@ impl Keeper {
                 figures.backlog_age =
                     figures.backlog_age.max(now.since(shard.unarchived_since().unwrap_or(now)));
             }
-            self.report("read archived records", self.archive.lost().map(|it| it.to_string()));
             *self.gauges.figures.lock() = figures;
             self.tasks.tick(pause).await;
         }

@@ -23,8 +23,9 @@ pub(super) async fn add(archive: Option<&Archive>, survey: &mut Survey) -> anyho
         Arc::make_mut(&mut survey.view).archive = Some(Arc::new(state.clone()));
     }
     let Some(prefix) = state.writable() else { return Ok(()) };
-    let point = match archive.points(prefix).await?.last() {
-        Some(name) => archive.point(prefix, name).await?,
+    // An older point loses nothing, because the objects that follow it are replayed.
+    let point = match archive.newest_intact_point(prefix).await? {
+        Some(point) => point,
         // Only a restore point tells which objects a shard has under former prefixes.
         None if state.former.is_some() => return Ok(()),
         None => Default::default(),

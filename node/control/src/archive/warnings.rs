@@ -1,0 +1,65 @@
+//! Warns in `status` about archived records that are lost, or that another cluster may delete.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tristream_archive::{Error, Wait};
+use tristream_base::tasks::pause_between_passes;
+use tristream_proto::domain::{GroupId, RecordPosition, SequenceNumber};
+use tristream_state::shard::Handle;
+
+use super::Keeper;
+
+const TICK: Duration = Duration::from_secs(1);
+const NOT_ADOPTED: &str = "archive: not adopted";
+
+impl Keeper {
+    pub(super) async fn warn(self: Arc<Self>) {
+        loop {
+            let mut failure = None;
+            if let Some((group, error)) = self.archive.lost() {
+                let advice = self.advice(group, &error).await.unwrap_or_default();
+                failure = Some(format!("{error}{advice}"));
+            }
+            self.report("read archived records", failure);
+            let (shards, warnings) = (self.shards(), self.metrics.warnings());
+            match self.foreign_prefix(&shards) {
+                Some(prefix) => warnings.set(NOT_ADOPTED, format!(
+                    "this cluster was restored without --adopt, and loses the archived records that the cluster {prefix} deletes"
+                )),
+                None => warnings.clear(NOT_ADOPTED),
+            }
+            let pause = pause_between_passes(TICK, shards.len());
+            drop(shards);
+            self.tasks.tick(pause).await;
+        }
+    }
+
+    /// Says where readers can continue after a lost object.
+    async fn advice(&self, group: GroupId, lost: &Error) -> Option<String> {
+        let archived = self.router.local_shard(group)?.archived();
+        let index = self.archive.objects(group, &archived, Wait::Yes).next_after(lost).await?;
+        self.router.view().streams.values().find_map(|stream| {
+            let shard = stream.map.shards().iter().find(|shard| shard.group == group)?;
+            let position = RecordPosition { index, position: 0 };
+            let number = SequenceNumber::of_place(shard.id, shard.creation_second, position);
+            Some(format!(
+                ". Put it back, or skip it: {} of stream {} continues at sequence number {number}",
+                shard.id, stream.name
+            ))
+        })
+    }
+
+    /// A prefix of another cluster under which one of `shards` has unexpired records.
+    fn foreign_prefix(&self, shards: &[Handle]) -> Option<String> {
+        let state = self.router.view().archive.clone().filter(|it| it.former.is_some())?;
+        let own = state.prefix.as_ref()?;
+        shards.iter().find_map(|shard| {
+            let archived = shard.archived();
+            let used = archived.spans.iter().filter(|span| span.first < span.next);
+            used.map(|span| &span.prefix)
+                .find(|it| *it != own && !state.adopted.contains(it))
+                .cloned()
+        })
+    }
+}
