@@ -21,7 +21,6 @@ from botocore.exceptions import ClientError
 HERE = Path(__file__).resolve().parent
 KIT = HERE.parents[1] / "target/pipeline"
 BINARY = os.environ["TRISTREAM_BIN"]
-PORTS = [int(port) for port in os.environ.get("PIPELINE_PORTS", "20000-32000").split("-")]
 ACCOUNT = "000000000000"
 ROLE = f"arn:aws:iam::{ACCOUNT}:role/delivery"
 SOON = {"IntervalInSeconds": 0, "SizeInMBs": 1}
@@ -40,14 +39,29 @@ def wait(what, check, seconds=60):
     return result
 
 
+def own_ports():
+    """Claims blocks as `clusters/ports.rs` does, because the port of a stopped node looks free."""
+    blocks = range(10_000, 32_000, 200)
+    with contextlib.ExitStack() as claims:
+        for first in random.sample(blocks, len(blocks)):
+            claim = claims.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+            with contextlib.suppress(OSError):
+                claim.bind(("127.0.0.1", first))
+                yield from range(first, first + blocks.step)
+
+
+PORTS = own_ports()
+
+
 def free_ports(count=1):
-    """The first of `count` free ports, below those that outgoing connections take."""
+    """The first of `count` consecutive ports that are free and were not returned before."""
     while True:
-        first = random.randrange(PORTS[0], PORTS[1] - count)
+        ports = [next(PORTS) for _ in range(count)]
         with contextlib.suppress(OSError), contextlib.ExitStack() as held:
-            for port in range(first, first + count):
+            for port in ports:
                 held.enter_context(socket.socket()).bind(("127.0.0.1", port))
-            return first
+            if ports[-1] - ports[0] == count - 1:
+                return ports[0]
 
 
 def run(*words, seconds=120, **options):

@@ -15,9 +15,11 @@ import shutil
 import signal
 import time
 
+import pytest
+
 from archived import QUICK, RECORD, Archived, attempt
 from harness import BINARY, Cluster, Process, answers, fetch, lines, wait
-from queues import Queue, call, connect, entries, numbers, send, summary
+from queues import Queue, call, connect, entries, numbers, on_demand, send, summary
 from test_servers import kill_node
 
 RECORDS = int(os.environ.get("QUEUE_RECORDS", "1500"))
@@ -234,3 +236,23 @@ def test_records_in_every_state_come_from_the_archive(root):
         c.start()
         assert numbers(q.take(1, DEAD)) == numbers(dead) and q.take(1)[0]["ReceiveCount"] == 2
         assert numbers(Queue(c.kinesis, "replay", q.stream).take(6)) == list(range(6))
+
+
+@pytest.mark.bench
+@pytest.mark.parametrize("backlog", [100_000, 1_000_000])
+def test_memory_with_a_backlog(place, backlog):
+    with Archived(place, "--quotas=off") as c:
+        stream = on_demand(c.kinesis, "work")
+        c.send((b"%1000d\n" % n for n in range(backlog)), stream="work")
+        filled = c.memory()
+        # This empties the caches that the puts have filled.
+        c.stop()
+        c.start()
+        q, received, peak = Queue(c.kinesis, "work", stream), 0, 0
+        with contextlib.closing(connect(c.urls[0])) as node:
+            while received < 50_000:
+                got = call(node, "ReceiveQueueRecords", QueueARN=q.arn)["QueueRecords"]
+                done = call(node, "AcknowledgeQueueRecords", QueueARN=q.arn, Entries=entries(got))
+                received, peak = received + len(done["Successful"]), max(peak, c.memory())
+        q.has(c, backlog - received, 0, 0)
+        print(f"{backlog} records: {filled} MiB after the puts, {peak} MiB while receiving")
