@@ -213,3 +213,18 @@ def shows_the_outage(c, backlog):
     console = wait("the console", lambda: json.loads(fetch(url)).get("archive"))
     assert all(console.values()) and console.keys() == c.status()["archive"].keys()
     assert json.loads(fetch(url))["zones"][0]["health"]["local_bytes"] >= backlog
+
+
+@pytest.mark.parametrize("is_archive", [False, True], ids=["backup", "archive"])
+def test_a_copy_has_the_records_of_a_stream_that_is_still_being_created(place, is_archive):
+    copy = place / "copy"
+    with Archived(place / "old", *(["--archive", copy] if is_archive else [])) as c:
+        backup = ["backup", *([] if is_archive else [copy])]
+        c.cli(*backup)
+        # The key belongs to the first shard, which opens long before the last.
+        c.cli("stream", "create", "new", "--shards", 400)
+        c.send([b"1\n"], "--key", "168", stream="new")
+        c.cli(*backup)
+    c.cli("restore", copy, "--data-dir", place / "new/tristream-data")
+    with Archived(place / "new") as c:
+        assert c.cli("tail", "new", "--from", "trim-horizon", "--no-follow", "--raw") == "1\n"

@@ -304,7 +304,9 @@ impl Restore<'_> {
         let (mut shards, mut ends) = (BTreeMap::new(), BTreeMap::new());
         for shard in stream.map.shards() {
             let copied = self.copy(shard, old).await.with_context(|| shard.id.to_string())?;
-            let is_new = old.status == StreamStatus::Creating;
+            let is_new = old.status == StreamStatus::Creating
+                && copied.last_index.is_none()
+                && self.source.doubt(shard).is_none();
             let restored = RestoredShard {
                 stream: stream.name.clone(),
                 shard: shard.id.to_string(),

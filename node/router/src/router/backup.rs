@@ -20,10 +20,10 @@ use super::{Error, Router};
 /// How long a cut waits for its read barrier, and for this replica to reach it.
 const CUT_TIME: Duration = Duration::from_secs(3);
 
-/// The streams that may hold acknowledged records.
+/// The streams that may hold acknowledged records. A shard takes native puts before its stream is ACTIVE.
 pub(super) fn serving(view: &View) -> impl Iterator<Item = &Stream> {
     let streams = view.streams.values().map(|stream| &**stream);
-    streams.filter(|it| matches!(it.status, StreamStatus::Active | StreamStatus::Updating))
+    streams.filter(|it| it.status != StreamStatus::Deleting)
 }
 
 fn unreadable(error: io::Error) -> Error {
