@@ -94,11 +94,8 @@ def test_an_aggregate_is_unpacked_or_set_aside(c):
     assert c.counts(group, delivered=1, set_aside=1)["last_error"]["code"] == "KPL.WrongShard"
 
     c.firehose.create_delivery_stream(DeliveryStreamName="spread", **to_s3("spread"))
-    c.kinesis.get_waiter("stream_exists").wait(
-        StreamName="tristream.firehose.spread", WaiterConfig={"Delay": 0.2, "MaxAttempts": 300}
-    )
-    c.cli("stream", "mode", "tristream.firehose.spread", "provisioned")
-    c.cli("stream", "split", "tristream.firehose.spread", "0")
+    hidden = {"StreamName": "tristream.firehose.spread"}
+    wait("autoscaling", lambda: len(c.kinesis.list_shards(**hidden)["Shards"]) > 1)
     c.firehose.put_record(DeliveryStreamName="spread", Record={"Data": aggregate(numbered(10))})
     assert ns(c.rows("spread", 10)) == list(range(10))
 

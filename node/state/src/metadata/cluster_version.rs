@@ -21,6 +21,9 @@ pub const ARCHIVE: u32 = 8;
 /// The first version with queues.
 pub const QUEUES: u32 = 8;
 
+/// The first version that refuses a step of autoscaling for a stream that has become provisioned.
+pub(super) const NO_LATE_STEPS: u32 = 8;
+
 /// The first version in which a zone can have several nodes.
 pub const GROWTH: u32 = 7;
 

@@ -168,7 +168,12 @@ pub(super) async fn create_stream(
             }
             Some(stream) if stream.status == StreamStatus::Active => {
                 if key.is_some() || stream.settings.encryption_key.is_some() {
-                    router.change_stream(stream, Change::Encryption { key }, DEADLINE).await?;
+                    let change = Change::Encryption { key: key.clone() };
+                    match router.change_stream(stream, change, DEADLINE).await {
+                        // Autoscaling has just begun a split.
+                        Err(Error::NotActive(_)) => continue,
+                        changed => changed?,
+                    }
                 }
                 return Ok(stream.clone());
             }

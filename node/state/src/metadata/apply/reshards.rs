@@ -9,6 +9,7 @@ use tristream_proto::domain::{
 };
 
 use super::{Applied, invalid, serving, with};
+use crate::metadata::cluster_version::NO_LATE_STEPS;
 use crate::metadata::command::Outcome;
 use crate::metadata::placement::Placer;
 use crate::metadata::view::{Reshard, Stream, StreamMode, StreamStatus, View};
@@ -24,7 +25,7 @@ pub(super) fn split(
     now: Timestamp,
     while_updating: bool,
 ) -> Applied {
-    check_changeable(stream, while_updating)?;
+    check_changeable(view, stream, while_updating)?;
     let parent = free(stream, existing(stream, shard)?)?;
     let planned = stream.goal.as_ref().is_some_and(|goal| goal.splits.contains(&at));
     let open = view.shards_held();
@@ -58,7 +59,7 @@ pub(super) fn merge(
     now: Timestamp,
     while_updating: bool,
 ) -> Applied {
-    check_changeable(stream, while_updating)?;
+    check_changeable(view, stream, while_updating)?;
     let (lower, upper) = (existing(stream, shard)?, existing(stream, adjacent)?);
     let (lower, upper) = (free(stream, lower)?, free(stream, upper)?);
     if !lower.range.meets(upper.range) {
@@ -73,11 +74,14 @@ pub(super) fn merge(
 
 /// Whether the stream's shards may be changed at all, by its user or (`while_updating`) by a step
 /// of its goal or its load.
-fn check_changeable(stream: &Stream, while_updating: bool) -> Result<(), Outcome> {
+fn check_changeable(view: &View, stream: &Stream, while_updating: bool) -> Result<(), Outcome> {
     if stream.mode == StreamMode::OnDemand && !while_updating {
         return Err(Outcome::OnDemand);
     }
+    // Autoscaling can propose a step just after the stream was made provisioned.
+    let is_late = while_updating && stream.mode == StreamMode::Provisioned && stream.goal.is_none();
     match stream.status {
+        _ if is_late && view.cluster_version >= NO_LATE_STEPS => Err(Outcome::StaleMap),
         StreamStatus::Active => Ok(()),
         StreamStatus::Updating if while_updating => Ok(()),
         _ => Err(Outcome::NotActive),

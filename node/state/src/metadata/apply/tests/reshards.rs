@@ -169,6 +169,20 @@ fn on_demand_streams_are_changed_by_their_load_only() {
 }
 
 #[test]
+fn a_late_step_of_autoscaling_leaves_a_provisioned_stream_alone() {
+    let mut trial = Trial::with(2, StreamMode::OnDemand);
+    let stream = trial.a();
+    trial.done(&set_mode(&stream, StreamMode::Provisioned, stream.created, false));
+    for late in [split(&stream, 0, QUARTER, true), merge(&stream, 0, 1, true)] {
+        trial.view.cluster_version = 8;
+        assert_eq!(trial.refused(&late), Outcome::StaleMap);
+        // Older nodes apply it, and all replicas must agree.
+        trial.view.cluster_version = 7;
+        trial.clone().done(&late);
+    }
+}
+
+#[test]
 fn reshards_end_in_any_order_and_more_than_once() {
     let mut trial = Trial::with(2, StreamMode::OnDemand);
     trial.done(&split(&trial.a(), 0, QUARTER, true));
