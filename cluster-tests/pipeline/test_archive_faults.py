@@ -38,9 +38,13 @@ def test_disks_take_five_times_their_size_while_nodes_die_and_shards_split(place
         # For a disk of 2 GiB, this is the default.
         c.restart_with(f"log.segment_bytes = {step}")
 
+        def room(node):
+            # The log keeps up to two empty segments, which the next records fill.
+            spare = step * len(list((c.data / node["az"]).rglob("free-*.tmp")))
+            return node["storage"]["free_bytes"] + spare - node["storage"]["reserve_bytes"]
+
         def has_room():
-            disks = (node["storage"] for node in c.status()["nodes"] if node["storage"])
-            return all(it["free_bytes"] > it["reserve_bytes"] + step for it in disks)
+            return all(room(node) > step for node in c.status()["nodes"] if node["storage"])
 
         events = {}
         for n, zone in enumerate(ZONES):
@@ -48,7 +52,11 @@ def test_disks_take_five_times_their_size_while_nodes_die_and_shards_split(place
             events[12 * n + 6] = lambda n=n: c.cli("stream", "split", "orders", n)
             events[12 * n + 10] = c.revive
         for n in range(40):
-            wait("room on the disks", has_room)
+            try:
+                wait("room on the disks", has_room)
+            except pytest.fail.Exception:
+                print(c.cli("status"), run("du", "--all", "--threshold=1M", c.data))
+                raise
             c.write(step, events.get(n))
         assert c.written * RECORD == 5 * DISK
         c.restart_with(f"memory_limit_bytes = {384 * MIB}")
@@ -56,6 +64,22 @@ def test_disks_take_five_times_their_size_while_nodes_die_and_shards_split(place
         c.check()
         print(f"\n{c.written} records, memory {before} to {c.memory()} MiB\n{c.cli('status')}")
         assert c.memory() - before < 48 + 96, "beyond the budgets of the archive and of responses"
+
+
+def test_records_are_evicted_before_the_disk_of_a_follower_is_full(place):
+    with small_disks(place, 128 * MIB), Archived(place, "--archive", place / "archive") as c:
+        c.restart_with(f"log.segment_bytes = {8 * MIB}")
+        c.write(10 * MIB)
+        c.cli("backup")
+        assert c.local() >= 10 * MIB
+        status = c.status()
+        leader = next(it["leader"] for it in status["groups"] if it["stream"] == "orders")
+        follower = next(it for it in status["nodes"] if leader not in (it["id"], it["az"]))
+        disk, reserve = c.data / follower["az"], follower["storage"]["reserve_bytes"]
+        (disk / "foreign").write_bytes(bytes(shutil.disk_usage(disk).free - reserve * 3 // 2))
+        wait("the nodes to drop the records", lambda: c.local() < 2 * MIB)
+        assert "nearly full" not in (disk / "node.log").read_text()
+        c.check()
 
 
 def consume(c, last):

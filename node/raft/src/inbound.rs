@@ -161,9 +161,14 @@ impl Inbound {
         session: u64,
         append: wire::AppendAnswer,
     ) -> wire::ReplicateAnswer {
-        let storage_full = self.groups.room().is_low();
-        let append = Some(append);
-        wire::ReplicateAnswer { group, session, append, storage_full, ..Default::default() }
+        wire::ReplicateAnswer {
+            group,
+            session,
+            append: Some(append),
+            storage_full: self.groups.room().is_low(),
+            storage_short: self.groups.room().is_short(),
+            ..Default::default()
+        }
     }
 
     /// Has `leader` told over this stream which of its entries are in memory here, if durability asks for that.

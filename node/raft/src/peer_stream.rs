@@ -195,6 +195,9 @@ impl PeerStream {
                 match answer {
                     Ok(answer) => {
                         room.heard(peer, answer.storage_full);
+                        if answer.storage_short {
+                            room.heard_short(peer);
+                        }
                         match answer.held.as_ref().map(convert::from_wire_id) {
                             Some(id) => {
                                 copies.held(GroupId(answer.group), peer, convert::entry_id(&id))

@@ -50,11 +50,14 @@ pub struct FreeSpace {
 #[derive(Default)]
 struct Inner {
     is_low: AtomicBool,
+    is_short: AtomicBool,
     measured_low: Notify,
     /// The newest measurement; `None` before the first.
     storage: Mutex<Option<Storage>>,
     /// Peers whose disks are low, and when they last said so.
     low_peers: Mutex<BTreeMap<NodeId, Instant>>,
+    /// When each peer last said that it is short of space.
+    short_peers: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl FreeSpace {
@@ -105,6 +108,7 @@ impl FreeSpace {
             self.inner.measured_low.notify_waiters();
         }
         let Storage { free_bytes, reserve_bytes, .. } = storage;
+        self.inner.is_short.store(free_bytes / 2 < reserve_bytes, Ordering::Relaxed);
         match (was_low, storage.is_low) {
             (false, true) => {
                 tracing::warn!(
@@ -146,6 +150,23 @@ impl FreeSpace {
     /// Whether a peer has recently said that its disk is low.
     pub fn is_low_at(&self, peer: NodeId) -> bool {
         self.inner.low_peers.lock().get(&peer).is_some_and(|said| said.elapsed() < WORD_LASTS)
+    }
+
+    /// Whether this node is short of space: less than twice its reserve is free. This node tells its peers.
+    pub fn is_short(&self) -> bool {
+        self.inner.is_short.load(Ordering::Relaxed)
+    }
+
+    /// A peer says that it is short of space.
+    pub fn heard_short(&self, peer: NodeId) {
+        self.inner.short_peers.lock().insert(peer, Instant::now());
+    }
+
+    /// The peers that have recently said so.
+    pub fn short_peers(&self) -> Vec<NodeId> {
+        let mut peers = self.inner.short_peers.lock();
+        peers.retain(|_, said| said.elapsed() < WORD_LASTS);
+        peers.keys().copied().collect()
     }
 
     /// Names a low disk, if this node or one of the peers that `has_replica` accepts has one.
@@ -212,6 +233,16 @@ mod tests {
         free_space.watch(Arc::new(disk), "/d".into(), reserve, &tasks, Arc::new(Metrics::new()));
         assert!(free_space.is_low());
         tasks.shutdown().await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shortage_at_a_peer_refuses_nothing_and_expires() {
+        let free_space = FreeSpace::new();
+        free_space.heard_short(PEER);
+        assert_eq!(free_space.short_peers(), [PEER]);
+        assert_eq!(free_space.refusal(|_| true), None);
+        tokio::time::sleep(WORD_LASTS).await;
+        assert!(free_space.short_peers().is_empty());
     }
 
     #[tokio::test(start_paused = true)]

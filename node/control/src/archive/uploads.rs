@@ -146,10 +146,10 @@ impl Keeper {
         Some(step)
     }
 
-    /// Whether the disk of one of the shard's replicas is nearly full, or this node's will be soon.
+    /// Whether the disk of one of the shard's replicas is nearly full, or will be soon.
     fn is_short_of_space(&self, shard: &Handle) -> bool {
-        self.room.storage().is_some_and(|disk| disk.free_bytes / 2 < disk.reserve_bytes)
-            || self.room.refusal(|node| shard.status().members.contains(&node)).is_some()
+        self.room.is_short()
+            || self.room.short_peers().iter().any(|node| shard.status().members.contains(node))
     }
 
     /// Returns `false` if the step is left to another node.
