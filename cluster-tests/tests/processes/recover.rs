@@ -1,6 +1,9 @@
 //! `tristream recover`, after two nodes that share groups are gone for good.
 
-use anyhow::{Context, ensure};
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::process::Command;
 use tristream_client::domain::NodeId;
@@ -190,6 +193,13 @@ async fn the_last_node_of_a_secured_cluster_restarts_itself_and_fills_two_empty_
     last_node(&mut cluster).await.with_context(|| cluster.last_words())
 }
 
+/// Sends the signal that a write to a closed socket raises, until the process is gone.
+async fn break_pipes(node: Pid) {
+    while kill_process(node, Signal::PIPE).is_ok() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
 async fn last_node(cluster: &mut processes::Cluster) -> anyhow::Result<()> {
     let run = async |mut command| command::stdout(&mut command, PATIENCE).await;
     run(cluster.tristream("stream create orders --shards 1")).await?;
@@ -200,8 +210,10 @@ async fn last_node(cluster: &mut processes::Cluster) -> anyhow::Result<()> {
         .await?;
     cluster.join("az-a")?;
     cluster.wait_serving("az-a").await?;
-    let report: Value =
-        serde_json::from_str(&run(cluster.tristream("recover az-a az-b --yes --json")).await?)?;
+    let report: Value = tokio::select! {
+        report = run(cluster.tristream("recover az-a az-b --yes --json")) => serde_json::from_str(&report?)?,
+        () = break_pipes(cluster.pid("az-c")?) => bail!("az-c died while it restarted"),
+    };
     ensure!(report["replaced"][0] == "az-a" && report["vacant"][0] == "az-b", "{report}");
     is_refused(cluster.tristream("recover az-a az-b --yes"), "az-a is running").await?;
     cluster.wait_ready("az-c").await?;

@@ -3,6 +3,7 @@
 
 mod proxy;
 
+use std::ffi::CString;
 use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
@@ -195,11 +196,14 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// Replaces this process by the same command, so that no supervisor is needed. A rejoin is over by now.
+///
+/// The standard library's `exec` first makes SIGPIPE fatal again, while other threads may still write to closed sockets.
 fn restart() -> anyhow::Error {
-    use std::os::unix::process::CommandExt;
-    let mut words = std::env::args_os().filter(|word| word != "--rejoin");
-    let mut command = std::process::Command::new(words.next().unwrap_or_default());
-    anyhow!("the node cannot restart itself ({}): start it again", command.args(words).exec())
+    let words = std::env::args_os().filter(|word| word != "--rejoin");
+    // The arguments of a process cannot contain a NUL.
+    let words = Vec::from_iter(words.flat_map(|word| CString::new(word.into_encoded_bytes())));
+    let Err(error) = nix::unistd::execvp(words.first().map_or(c"", CString::as_c_str), &words);
+    anyhow!("the node cannot restart itself ({}): start it again", io::Error::from(error))
 }
 
 /// This node's part of what the system allows.
