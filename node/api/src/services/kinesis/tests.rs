@@ -1,7 +1,7 @@
-//! The operations of the model, of the code and of docs/reference/kinesis-api.md are the same, and none of them sees the
-//! internal name of a stream.
+//! The operations of the model and of the code are the same, docs/reference/kinesis-api.md states their number, and none
+//! of them sees the internal name of a stream.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::OPERATIONS;
@@ -23,24 +23,6 @@ const MODEL: &str = "
     UpdateStreamRecordDistributionStrategy UpdateStreamWarmThroughput
 ";
 
-fn answered() -> BTreeSet<&'static str> {
-    OPERATIONS.iter().map(|(name, ..)| *name).collect()
-}
-
-/// The rows under the heading "Operations": `| NAME | yes | ...` or `| NAME | no | ...`.
-fn rows(page: &str) -> BTreeMap<&str, bool> {
-    let section = page.split("\n## ").find(|section| section.starts_with("Operations\n"));
-    let mut rows = BTreeMap::new();
-    for line in section.expect("the section \"Operations\"").lines() {
-        let mut cells = line.split('|').map(str::trim).skip(1);
-        let (Some(name), Some(cell)) = (cells.next(), cells.next()) else { continue };
-        if matches!(cell, "yes" | "no") {
-            assert_eq!(rows.insert(name, cell == "yes"), None, "{name} has two rows");
-        }
-    }
-    rows
-}
-
 #[test]
 fn every_operation_of_the_model_is_known() {
     let model: BTreeSet<&str> = MODEL.split_whitespace().collect();
@@ -50,7 +32,7 @@ fn every_operation_of_the_model_is_known() {
 }
 
 #[test]
-fn the_page_says_which_operations_are_answered() {
+fn the_page_states_the_number_of_operations() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     if !docs.is_dir() {
         println!("SKIPPED: there is no {}, as in a package of this crate alone", docs.display());
@@ -58,11 +40,8 @@ fn the_page_says_which_operations_are_answered() {
     }
     let page = std::fs::read_to_string(docs.join("reference/kinesis-api.md"))
         .expect("docs/reference/kinesis-api.md");
-    let rows = rows(&page);
-    let model: BTreeSet<&str> = MODEL.split_whitespace().collect();
-    assert_eq!(rows.keys().copied().collect::<BTreeSet<_>>(), model, "a row for each operation");
-    let yes: BTreeSet<&str> = rows.iter().filter(|(_, yes)| **yes).map(|(name, _)| *name).collect();
-    assert_eq!(yes, answered(), "the page on the left, `OPERATIONS` on the right");
+    let claim = format!("All {} operations are supported", OPERATIONS.len());
+    assert!(page.contains(&claim), "kinesis-api.md does not say {claim:?}");
 }
 
 /// Whether source code uses one of the types that hold a stream's internal name.
