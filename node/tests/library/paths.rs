@@ -163,3 +163,17 @@ use tristream_node::upgrade::start as _;
 use tristream_node::warnings::Warnings as _;
 use tristream_node::witness::{FILE as _, Verdict as _, Witness as _};
 use tristream_node::world::World as _;
+
+/// Release 0.8.0 defines this enum with a macro, which `xtask/tests/released` does not expand.
+mod metric {
+    use tristream_node::metrics::traffic::Metric::{
+        self, BatchBytes, BatchFailedRecords, BatchLatency, BatchRecords, BatchSuccess,
+        BatchSuccessfulRecords, BatchThrottledRecords, BatchTotalRecords, EventBytes, EventLag,
+        EventRecords, EventSuccess, GetBytes, GetLatency, GetRecords, GetSuccess, IncomingBytes,
+        IncomingRecords, IteratorAge, PutBytes, PutLatency, PutSuccess, ReadThrottled,
+        SubscribeRateExceeded, SubscribeSuccess, WriteThrottled,
+    };
+
+    const _: &[Metric] = Metric::ALL;
+    const _: fn(Metric) -> &'static str = Metric::name;
+}
