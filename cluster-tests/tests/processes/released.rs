@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tristream_cluster_tests::clients::raw_http;
 use tristream_cluster_tests::clusters::binary::workspace_root;
 use tristream_cluster_tests::clusters::processes::{Cluster, Options};
-use tristream_cluster_tests::clusters::{ports, secured};
+use tristream_cluster_tests::clusters::{admin, ports, secured};
 use tristream_cluster_tests::command;
 
 const RELEASED: &str = "cluster-tests/tests/processes/released.txt";
@@ -31,7 +31,7 @@ const CHANGES: [&str; 6] = [
     "stream split s 0",
     "fault delay --az az-b --by 1ms --for 10m --json",
 ];
-const VIEWS: [&str; 12] = [
+const VIEWS: [&str; 14] = [
     "status --json",
     "stream list --json",
     "stream describe s --json",
@@ -44,6 +44,17 @@ const VIEWS: [&str; 12] = [
     "group list --json",
     "group show g --json",
     "moves --json",
+    "queue list --json",
+    "queue show q --json",
+];
+/// Commands for a cluster with an archive and the queue `q`, in this order. The only record becomes a dead letter.
+const ARCHIVED: [&str; 6] = [
+    "queue receive q --count 1 --wait 20 --visibility 0 --json",
+    "queue receive q --dead --count 1 --wait 20 --json",
+    "queue restore q --all --json",
+    "backup --json",
+    "restore archive --verify --json",
+    "restore archive --data-dir restored --json",
 ];
 /// Creates the group `g`, and never ends by itself.
 const MEMBER: &str = "tail s --group g --from trim-horizon --json";
@@ -64,25 +75,32 @@ const SECURED: [&str; 12] = [
 ];
 /// The tables of the settings file of each command, and how their lines in `released.txt` begin.
 const SETTINGS: [(&str, &str, &[&str]); 2] = [
-    ("node", "setting", &["", "[raft]", "[log]", "[placement]", "[quotas]", "[[nodes]]"]),
+    (
+        "node",
+        "setting",
+        &["", "[raft]", "[log]", "[placement]", "[quotas]", "[archive]", "[[nodes]]"],
+    ),
     (
         "worker",
         "worker setting",
         &["", "[buckets.x]", "[functions.x]", "[urls.x]", "[databases.x]", "[tables.x]"],
     ),
 ];
-const ROUTES: [&str; 11] = [
+const ROUTES: [&str; 14] = [
     "/healthz",
     "/readyz",
+    "/readyz?node",
     "/readyz?whole",
     "/metrics",
     "/admin/v1/cluster",
     "/admin/v1/faults",
+    "/admin/v1/queues",
     "/console/",
     "/console/api/token",
     "/console/api/map?stream=s",
     "/console/api/records?stream=s",
     "/console/api/consumers",
+    "/console/api/queues",
 ];
 
 type Lines = BTreeSet<String>;
@@ -138,9 +156,12 @@ async fn flags(binary: &Path, lines: &mut Lines) -> anyhow::Result<()> {
 /// The keys of `node.toml` and `worker.toml`, as the binary lists them when it meets an unknown one.
 async fn settings(cluster: &Cluster, lines: &mut Lines) -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
+    let valid = std::fs::read_to_string(cluster.data_dir().join("az-a/node.toml"))?;
     for (name, kind, tables) in SETTINGS {
         for table in tables {
-            std::fs::write(&file, format!("{table}\nunknown = 1\n"))?;
+            // A node reads this table only after it has accepted all others.
+            let others = if *table == "[archive]" { valid.as_str() } else { "" };
+            std::fs::write(&file, format!("{others}{table}\nunknown = 1\n"))?;
             let mut start = cluster.tristream(name);
             let refusal = command::output(start.arg("--config").arg(file.path()), LIMIT).await?;
             let refusal = String::from_utf8(refusal.stderr)?;
@@ -208,13 +229,57 @@ async fn views(cluster: &Cluster, lines: &mut Lines) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn secured_commands(lines: &mut Lines) -> anyhow::Result<()> {
-    let cluster = Cluster::start(secured::options(true)).await?;
-    for line in SECURED {
-        let mut tristream = cluster.tristream(line);
-        let output = command::stdout(tristream.current_dir(cluster.data_dir()), LIMIT).await?;
+/// Runs commands whose relative paths begin in `dir`.
+async fn commands(
+    cluster: &Cluster,
+    dir: &Path,
+    commands: &[&str],
+    lines: &mut Lines,
+) -> anyhow::Result<()> {
+    for line in commands {
+        let output = command::stdout(cluster.tristream(line).current_dir(dir), LIMIT).await?;
         keys(line, output.as_bytes(), lines);
     }
+    Ok(())
+}
+
+async fn secured_commands(lines: &mut Lines) -> anyhow::Result<()> {
+    let cluster = Cluster::start(secured::options(true)).await?;
+    commands(&cluster, &cluster.data_dir(), &SECURED, lines).await
+}
+
+/// Creates the queue `q` with one record, which it hands out only once.
+async fn create_queue(cluster: &Cluster) -> anyhow::Result<()> {
+    for line in ["stream create work --mode on-demand --wait", "put work data --key k"] {
+        command::stdout(&mut cluster.tristream(line), LIMIT).await?;
+    }
+    let input = json!({
+        "QueueName": "q",
+        "StreamConfigurationList": [{
+            "StreamARN": "arn:aws:kinesis:us-east-1:000000000000:stream/work",
+            "StartingPosition": { "Type": "TRIM_HORIZON" },
+        }],
+        "QueueAttributes": {
+            "DeadLetterConfiguration": { "TargetType": "BUILT_IN", "MaxReceiveCount": 1 },
+        },
+    });
+    secured::call(cluster, "az-a", "kinesis", "Kinesis_20131202.CreateQueue", &input).await?;
+    admin::wait("the queue to count its record", LIMIT, async || {
+        let shown = command::stdout(&mut cluster.tristream("queue show q --json"), LIMIT).await?;
+        let queue: Value = serde_json::from_str(&shown)?;
+        Ok((queue["status"] == "ACTIVE" && queue["waiting"] == 1).then_some(()))
+    })
+    .await
+}
+
+async fn agent_metrics(cluster: &Cluster, dir: &Path, lines: &mut Lines) -> anyhow::Result<()> {
+    let address = format!("127.0.0.1:{}", ports::free(1, None)?);
+    let mut agent = cluster.tristream(&format!("agent s log --state state --metrics {address}"));
+    let _agent = agent.current_dir(dir).stderr(Stdio::null()).kill_on_drop(true).spawn()?;
+    let page = admin::wait("the agent's metrics", LIMIT, async || {
+        raw_http::get(&address, "/metrics", LIMIT).await.map(Some)
+    });
+    metrics(std::str::from_utf8(&page.await?.body)?, lines);
     Ok(())
 }
 
@@ -232,8 +297,10 @@ async fn the_binary_has_everything_that_was_released() -> anyhow::Result<()> {
     let mut lines = Lines::new();
     secured_commands(&mut lines).await?;
     // A metric needs TLS, which `up` would skip if its default ports were in use.
-    let up_arguments =
-        vec!["--enable-faults".to_owned(), format!("--tls-port={}", ports::free(3, None)?)];
+    let tls = format!("--tls-port={}", ports::free(3, None)?);
+    let dir = tempfile::tempdir()?;
+    let archive = format!("--archive={}", dir.path().join("archive").display());
+    let up_arguments = vec!["--enable-faults".to_owned(), tls, archive];
     let cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
     flags(cluster.binary(), &mut lines).await?;
     settings(&cluster, &mut lines).await?;
@@ -242,6 +309,9 @@ async fn the_binary_has_everything_that_was_released() -> anyhow::Result<()> {
     }
     keys(MEMBER, first_lines(&cluster, MEMBER, 1).await?[0].as_bytes(), &mut lines);
     create_delivery(&cluster).await?;
+    create_queue(&cluster).await?;
+    commands(&cluster, dir.path(), &ARCHIVED, &mut lines).await?;
+    agent_metrics(&cluster, dir.path(), &mut lines).await?;
     let path = workspace_root().join(RELEASED);
     let released = std::fs::read_to_string(&path)?;
     let until = Instant::now() + LIMIT;
