@@ -5,6 +5,7 @@
 //! the start of its data's SHA-256. Newer archives also have the settings of each stream, and a record in another account
 //! and region. A new format on disk adds an archive; none is ever changed.
 
+mod archive;
 mod secured;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tristream_cluster_tests::clients::{raw_http, sdk};
+use tristream_cluster_tests::clusters::ports;
 use tristream_cluster_tests::clusters::processes::{Cluster, Options, ZONES};
 use tristream_cluster_tests::command;
 
@@ -73,9 +75,14 @@ async fn data_of_84a29e9_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_502ab28_opens_whole() -> anyhow::Result<()> {
+    opens_whole("502ab28").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_directory_of_each_release_restores_whole() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
-    for commit in ["19e5a39", "0cdde0a", "84a29e9"] {
+    for commit in ["19e5a39", "0cdde0a", "84a29e9", "502ab28"] {
         let (folder, expected) = unpack(commit)?;
         cluster.stop().await?;
         fs::remove_dir_all(cluster.data_dir())?;
@@ -95,6 +102,39 @@ fn extract<T: DeserializeOwned>(name: &str) -> anyhow::Result<(tempfile::TempDir
     tar::Archive::new(GzDecoder::new(File::open(&archive)?)).unpack(folder.path())?;
     let expected = fs::read_to_string(folder.path().join("expected.json"))?;
     Ok((folder, serde_json::from_str(&expected)?))
+}
+
+/// A stopped cluster without a data directory. It has ports for four nodes, and starts no worker.
+async fn without_data() -> anyhow::Result<Cluster> {
+    let first = ports::free(8, None)?;
+    let (ports, up_arguments) = (Some((first, first + 4)), vec!["--no-worker".to_owned()]);
+    let mut cluster = Cluster::start(Options { ports, up_arguments, ..Options::default() }).await?;
+    cluster.stop().await?;
+    fs::remove_dir_all(cluster.data_dir())?;
+    Ok(cluster)
+}
+
+/// Gives a cluster without data the stored directory, which has these nodes.
+fn move_in(stored: &Path, cluster: &Cluster, nodes: &[&str]) -> anyhow::Result<()> {
+    fs::rename(stored.join("data"), cluster.data_dir())?;
+    // `up` moves the other ports by its flags, but would keep the stored TLS ports.
+    for node in nodes {
+        fs::remove_file(cluster.data_dir().join(node).join("tls.toml"))?;
+    }
+    Ok(())
+}
+
+/// The contents of the files at or below `path`, sorted.
+fn objects(path: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
+    if path.is_file() {
+        return Ok(vec![fs::read(path)?]);
+    }
+    let mut found = Vec::new();
+    for entry in fs::read_dir(path)? {
+        found.extend(objects(&entry?.path())?);
+    }
+    found.sort();
+    Ok(found)
 }
 
 fn unpack(commit: &str) -> anyhow::Result<(tempfile::TempDir, Expected)> {

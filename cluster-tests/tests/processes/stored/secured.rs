@@ -1,6 +1,6 @@
-//! A secured cluster of release 0.7.0 opens whole, and its backup restores.
+//! The secured clusters of releases 0.7.0 and 0.8.0 open whole, and their backups restore.
 //!
-//! The archive holds `data` with four nodes, `backup`, the key of the user `shop`, and `expected.json`. Its secret and
+//! Each archive holds `data` with four nodes, `backup`, the key of the user `shop`, and `expected.json`. Its secret and
 //! keys are public test values. Its jobs reach no network: the bucket is a directory, and the function runs `false`.
 
 use std::fs;
@@ -10,16 +10,15 @@ use anyhow::{Context, ensure};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tristream_cluster_tests::clients::{raw_http, sdk};
-use tristream_cluster_tests::clusters::processes::{Cluster, Options, PROCESS_LIMIT, ZONES};
-use tristream_cluster_tests::clusters::{admin, ports, secured};
+use tristream_cluster_tests::clusters::processes::{Cluster, PROCESS_LIMIT, ZONES};
+use tristream_cluster_tests::clusters::{admin, secured};
 use tristream_cluster_tests::command;
 use tristream_proto::domain::Timestamp;
 use tristream_proto::sigv4::{self, Credentials};
 
-use super::{LIMIT, extract};
+use super::{LIMIT, extract, move_in, objects, without_data};
 use crate::released::first_lines;
 
-const ARCHIVE: &str = "84a29e9-secured";
 const NODES: [&str; 4] = ["az-a", "az-b", "az-c", "az-a-2"];
 
 #[derive(Deserialize)]
@@ -41,13 +40,28 @@ struct Expected {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_84a29e9_opens_whole() -> anyhow::Result<()> {
-    let (stored, expected) = extract(ARCHIVE)?;
+    opens_whole("84a29e9-secured").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_502ab28_opens_whole() -> anyhow::Result<()> {
+    opens_whole("502ab28-secured").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_of_84a29e9_restores_whole() -> anyhow::Result<()> {
+    restores_whole("84a29e9-secured").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_of_502ab28_restores_whole() -> anyhow::Result<()> {
+    restores_whole("502ab28-secured").await
+}
+
+async fn opens_whole(name: &str) -> anyhow::Result<()> {
+    let (stored, expected) = extract(name)?;
     let mut cluster = without_data().await?;
-    fs::rename(stored.path().join("data"), cluster.data_dir())?;
-    // `up` moves the other ports by its flags, but would keep the stored TLS ports.
-    for node in NODES {
-        fs::remove_file(cluster.data_dir().join(node).join("tls.toml"))?;
-    }
+    move_in(stored.path(), &cluster, &NODES)?;
     cluster.up().await?;
     compare(&cluster, NODES.len(), stored.path(), &expected)
         .await
@@ -60,9 +74,8 @@ async fn data_of_84a29e9_opens_whole() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn backup_of_84a29e9_restores_whole() -> anyhow::Result<()> {
-    let (stored, expected) = extract(ARCHIVE)?;
+async fn restores_whole(name: &str) -> anyhow::Result<()> {
+    let (stored, expected) = extract(name)?;
     let mut cluster = without_data().await?;
     let backup = stored.path().join("backup");
     command::stdout(cluster.tristream("backup --verify").arg(&backup), LIMIT).await?;
@@ -77,16 +90,6 @@ async fn backup_of_84a29e9_restores_whole() -> anyhow::Result<()> {
         .await
         .with_context(|| cluster.last_words())?;
     cluster.stop().await
-}
-
-/// A stopped cluster without a data directory. It has ports for four nodes, and starts no worker.
-async fn without_data() -> anyhow::Result<Cluster> {
-    let first = ports::free(8, None)?;
-    let (ports, up_arguments) = (Some((first, first + 4)), vec!["--no-worker".to_owned()]);
-    let mut cluster = Cluster::start(Options { ports, up_arguments, ..Options::default() }).await?;
-    cluster.stop().await?;
-    fs::remove_dir_all(cluster.data_dir())?;
-    Ok(cluster)
 }
 
 async fn compare(
@@ -205,7 +208,7 @@ async fn list_mappings(cluster: &Cluster, zone: &str) -> anyhow::Result<Value> {
 async fn delivery_continues(cluster: &Cluster, expected: &Expected) -> anyhow::Result<()> {
     let dir = cluster.data_dir().join("buckets/lake").join(&expected.prefix);
     let mut wanted = objects(&dir)?;
-    wanted.push("new".to_owned());
+    wanted.push(b"new".to_vec());
     wanted.sort();
     let unbuffered = json!({
         "DeliveryStreamName": "archive",
@@ -229,17 +232,4 @@ async fn delivery_continues(cluster: &Cluster, expected: &Expected) -> anyhow::R
         Ok(Some(()))
     })
     .await
-}
-
-/// The contents of the files at or below `path`, sorted.
-fn objects(path: &Path) -> anyhow::Result<Vec<String>> {
-    if path.is_file() {
-        return Ok(vec![fs::read_to_string(path)?]);
-    }
-    let mut found = Vec::new();
-    for entry in fs::read_dir(path)? {
-        found.extend(objects(&entry?.path())?);
-    }
-    found.sort();
-    Ok(found)
 }

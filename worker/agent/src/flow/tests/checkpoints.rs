@@ -28,6 +28,29 @@ fn a_checkpoint_of_release_0_7_0_is_continued() {
     }
 }
 
+/// Commit 502ab28 wrote the fixture, a snapshot of ten files and three updates. It was killed while it sent `pending`.
+#[test]
+fn a_checkpoint_of_release_0_8_0_is_continued() {
+    let (mut world, mut old) = (World::new("log*"), include_str!("0.8.0.checkpoint").to_owned());
+    let snapshot: Value = serde_json::from_str(old.lines().next().unwrap()).unwrap();
+    for (number, cursor) in snapshot["cursors"].as_array().unwrap().iter().enumerate() {
+        let name = format!("log{number}");
+        world.append(&name, format!("line {number}\n"));
+        // A test can choose neither the inode nor the directory.
+        let identity = json!(Identity::of(&world.path(&name).metadata().unwrap()));
+        let members = |it: &Value| format!(r#""origin":{},"inode":{}"#, it["origin"], it["inode"]);
+        old = old.replace(&members(&cursor["identity"]), &members(&identity));
+        old = old.replace(&cursor["name"].to_string(), &json!(world.path(&name)).to_string());
+    }
+    world.append("log0", "sent\n");
+    world.append("log1", "pending\nnew\n");
+    fs::write(world.directory.file(&world.settings.name()), &old).unwrap();
+    assert_eq!(world.restart(), ["pending", "new"]);
+    let update: Value = serde_json::from_str(old.lines().last().unwrap()).unwrap();
+    assert!(world.seen.iter().any(|id| json!(id) == update[1]["id"]));
+    assert!(world.restart().is_empty());
+}
+
 #[test]
 fn only_the_last_update_may_be_torn_and_updates_do_not_pile_up() {
     let mut world = World::new("log*");
