@@ -1,4 +1,4 @@
-//! The cluster of `docker-compose.yml`, with `docker kill` and `docker start`.
+//! The cluster of `docker-compose.yml`, from the existing image `tristream:latest`.
 //!
 //! Works with `docker compose` (version 2) and with docker-compose 1.29. Invariant: dropping a `Containers` removes its
 //! containers, volumes and network; its project name is unique, so it touches no other project.
@@ -11,10 +11,8 @@ use tokio::process::Command;
 use crate::clusters::{admin, binary};
 use crate::command;
 
-/// A `docker` command that does not build.
+/// For a `docker` command.
 const DOCKER_LIMIT: Duration = Duration::from_secs(120);
-/// To build the image, which compiles every dependency the first time.
-const BUILD_LIMIT: Duration = Duration::from_secs(45 * 60);
 /// The published port of each zone.
 const PORTS: [(&str, u16); 3] = [("az-a", 4567), ("az-b", 4568), ("az-c", 4569)];
 
@@ -26,20 +24,9 @@ pub struct Containers {
 }
 
 impl Containers {
-    /// Builds the image if asked to, and starts three nodes on empty volumes; waits until their health checks pass.
-    pub async fn start(builds: bool) -> anyhow::Result<Containers> {
-        Containers::start_with(builds, &[]).await
-    }
-
-    /// The same, with variables for the compose file.
-    pub async fn start_with(
-        builds: bool,
-        variables: &[(&str, &str)],
-    ) -> anyhow::Result<Containers> {
+    /// Starts three nodes on empty volumes, with variables for the compose file, and waits until their health checks pass.
+    pub async fn start(variables: &[(&str, &str)]) -> anyhow::Result<Containers> {
         let compose = compose().await?;
-        if builds {
-            build().await?;
-        }
         let containers =
             Containers { compose, project: format!("tristream-walk-{}", std::process::id()) };
         let mut up = containers.compose(&["up", "-d", "--no-build"]);
@@ -63,22 +50,8 @@ impl Containers {
         Ok(command)
     }
 
-    /// `docker kill`: SIGKILL. The restart policy does not restart such a container.
-    pub async fn kill(&self, zone: &str) -> anyhow::Result<()> {
-        let container = self.container(zone).await?;
-        command::stdout(Command::new("docker").args(["kill", &container]), DOCKER_LIMIT).await?;
-        Ok(())
-    }
-
-    /// `docker start` of a dead container.
-    pub async fn restart(&self, zone: &str) -> anyhow::Result<()> {
-        let container = self.container(zone).await?;
-        command::stdout(Command::new("docker").args(["start", &container]), DOCKER_LIMIT).await?;
-        Ok(())
-    }
-
     /// Waits until the container's health check passes.
-    pub async fn wait_healthy(&self, zone: &str) -> anyhow::Result<()> {
+    async fn wait_healthy(&self, zone: &str) -> anyhow::Result<()> {
         let container = self.container(zone).await?;
         let what = format!("{zone} to be healthy");
         let healthy = admin::wait(&what, DOCKER_LIMIT, async || {
@@ -133,16 +106,6 @@ impl Drop for Containers {
     }
 }
 
-/// Why no container can be started here; none if they can.
-pub async fn missing() -> Option<String> {
-    let mut info = Command::new("docker");
-    info.args(["info", "--format", "{{.ServerVersion}}"]);
-    if let Err(error) = command::stdout(&mut info, DOCKER_LIMIT).await {
-        return Some(format!("no Docker engine: {error:#}"));
-    }
-    compose().await.err().map(|error| format!("{error:#}"))
-}
-
 /// `docker compose` where it is there, else docker-compose.
 async fn compose() -> anyhow::Result<Vec<String>> {
     let mut version = Command::new("docker");
@@ -154,21 +117,4 @@ async fn compose() -> anyhow::Result<Vec<String>> {
         return Ok(vec!["docker-compose".to_owned()]);
     }
     bail!("neither `docker compose` nor `docker-compose` is installed")
-}
-
-async fn build() -> anyhow::Result<()> {
-    let mut build = Command::new("docker");
-    build.args(["build", "--quiet", "--tag", "tristream:latest", "."]);
-    build.current_dir(binary::workspace_root());
-    if !has_buildx().await {
-        // Since version 23 the client wants a plug-in for the new builder; the old one does as well.
-        build.env("DOCKER_BUILDKIT", "0");
-    }
-    command::stdout(&mut build, BUILD_LIMIT).await?;
-    Ok(())
-}
-
-async fn has_buildx() -> bool {
-    let mut version = Command::new("docker");
-    command::stdout(version.args(["buildx", "version"]), DOCKER_LIMIT).await.is_ok()
 }

@@ -3,6 +3,8 @@
 
 #![allow(clippy::print_stdout)]
 
+mod commands;
+
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -43,6 +45,7 @@ async fn all(cluster: &mut Cluster) -> anyhow::Result<()> {
     admin::wait_all_led(&any, STREAM, SHARDS, CALM_LIMIT).await?;
     a_dead_leader_is_replaced(cluster, &history).await.context("one dead")?;
     read_and_judge(cluster, &history, ["one: az-a", "one: az-c"]).await?;
+    commands::tail_and_judge(cluster, &history).await.context("tail")?;
     a_survivor_refuses_puts_and_serves_reads(cluster, &history).await.context("two dead")?;
     read_and_judge(cluster, &history, ["two: az-a", "two: az-c"]).await?;
     cluster.kill_all().await?;
@@ -62,7 +65,9 @@ async fn a_dead_leader_is_replaced(cluster: &mut Cluster, history: &Shared) -> a
     }
     let mut producers = Producers::start(clients, STREAM, 1, PACE, history);
     let mut live = Live::start(&cluster.addresses(), STREAM, history).await?;
+    let puts = commands::Puts::start(cluster, history).await?;
     producers.wait_acks(300, CALM_LIMIT).await.context("before the kill")?;
+    commands::status_agrees(cluster, &cluster.kinesis("az-a")?).await.context("before the kill")?;
     let view = admin::view(&cluster.kinesis("az-a")?).await?;
     let (shard, victim) = view.leaders(STREAM).into_iter().next().context("no shard")?;
     let victim = victim.context("no leader")?;
@@ -80,11 +85,13 @@ async fn a_dead_leader_is_replaced(cluster: &mut Cluster, history: &Shared) -> a
         Ok(all.then_some(()))
     })
     .await?;
+    commands::status_agrees(cluster, &survivor).await.context("with one dead")?;
     producers.wait_acks(300, CALM_LIMIT).await.context("with one dead")?;
     cluster.restart(&victim)?;
     cluster.wait_ready(&victim).await?;
     producers.wait_acks(300, CALM_LIMIT).await.context("with all back")?;
     producers.stop().await?;
+    puts.stop().await?;
     live.stop().await?;
     catches_up(cluster, &victim, &survivor).await
 }

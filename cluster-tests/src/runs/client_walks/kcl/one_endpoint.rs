@@ -157,7 +157,7 @@ impl Nodes {
     async fn start(deployment: Deployment, port: &str) -> anyhow::Result<Nodes> {
         if deployment == Deployment::Compose {
             let variables = [("TRISTREAM_ENABLE_FAULTS", "1"), ("TRISTREAM_ENDPOINT_PORT", port)];
-            return Ok(Nodes::Compose(Containers::start_with(false, &variables).await?));
+            return Ok(Nodes::Compose(Containers::start(&variables).await?));
         }
         let up_arguments = ["--enable-faults", "--endpoint-port", port].map(str::to_owned).into();
         let cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
