@@ -5,6 +5,8 @@
 
 pub mod live;
 pub mod native;
+#[doc(hidden)]
+pub mod phases;
 pub mod producers;
 pub mod raw;
 pub mod reading;

@@ -13,29 +13,24 @@ use futures::future::{join_all, try_join_all};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tristream_checker::history::{Shared, with};
 use tristream_checker::recording::FaultNote;
 use tristream_client::domain::StreamName;
 use tristream_client::recording::Note;
 
-use crate::cluster::{Cluster, Node, RECOVERY_LIMIT, eventually, zones};
+use crate::cluster::{Cluster, Node, eventually, zones};
 use crate::inject::Injected;
 use crate::leaders::{self, Leaders};
 use crate::load::live::Live;
 use crate::load::producers::{Pace, Producers};
-use crate::load::{PutClient, reading, reshards};
+use crate::load::{PutClient, phases, reading, reshards};
 use crate::schedule::Plan;
 use crate::verdict::Report;
 
-/// Records that each producer puts on average before the first fault, and after the last.
-const ACKS_BEFORE: usize = 10;
-const ACKS_AFTER: usize = 40;
 /// Each reading stays in memory.
 const READERS_PER_ZONE: usize = 2;
-/// Reading back may take this much longer than the faults did.
-const READING_LIMIT: Duration = Duration::from_secs(300);
 
 /// The stream of a run, its clients, and the files for what they saw.
 #[non_exhaustive]
@@ -155,7 +150,7 @@ impl<'a> Run<'a> {
         let mut live = Live::start(cluster.ports(), &name, history).await?;
         live.add_native(&cluster.new_client()?, &load.stream, history).await?;
         let mut producers = Producers::start(clients, &name, *seed, load.pace, history);
-        producers.wait_acks(ACKS_BEFORE * count, 2 * RECOVERY_LIMIT).await?;
+        phases::warm_up(&mut producers).await?;
         self.say(&format!("{count} producers and 2 readers use the new stream {name}"));
         self.enter("faults");
         let mut report = tokio::select! {
@@ -163,13 +158,9 @@ impl<'a> Run<'a> {
             never = reshards::run(self, load) => match never {},
         };
         self.enter("calm");
-        let recovered = async {
-            self.recover().await?;
-            self.say("checking that puts succeed again");
-            producers.wait_acks(ACKS_AFTER * count, RECOVERY_LIMIT).await
-        };
-        let recovered = recovered.await;
-        let stopped = [producers.stop().await.map(drop), live.stop().await];
+        let recovered = self.recover().await;
+        let recovered = recovered.inspect(|()| self.say("checking that puts succeed again"));
+        let (recovered, stopped) = phases::calm(recovered, &mut producers, &mut live).await;
         report.failures.extend(stopped.into_iter().filter_map(failure));
         report.errors = producers.complaints().len();
         with(history, |history| Live::READERS.map(|reader| history.reader_ends(reader)));
@@ -247,14 +238,8 @@ impl<'a> Run<'a> {
             // The last records were acknowledged before their commit, and are not lost if they are still on their way.
             self.cluster.wait_committed(stream).await?;
         }
-        let readings = nodes.into_iter().map(|node| async move {
-            let reader: &'static str = node.name.clone().leak();
-            let read = reading::read_all(&node.port, stream, reader, &self.history);
-            let read = timeout(READING_LIMIT + self.length, read).await;
-            with(&self.history, |history| history.reader_ends(reader));
-            read.with_context(|| format!("{reader} was not read in time")).flatten()
-        });
-        join_all(readings).await.into_iter().collect()
+        let readers = nodes.iter().map(|node| (&*node.name.clone().leak(), node.port.clone()));
+        phases::read_back(readers, stream, &self.history).await
     }
 
     fn enter(&self, phase: &str) {

@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use aws_sdk_kinesis::Client;
 use aws_sdk_kinesis::types::Shard;
-pub use tristream_chaos::load::live::{LIVE, Live};
+pub use tristream_chaos::load::live::Live;
 use tristream_chaos::load::reading;
 use tristream_checker::history::{ShardSeen, Shared};
 use tristream_client::domain::HashKeyRange;

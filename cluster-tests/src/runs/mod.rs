@@ -2,7 +2,7 @@
 //!
 //! | Contents | File |
 //! |---|---|
-//! | the order of a run: load, faults, recovery, reading back, judgement | `scenario.rs` |
+//! | the phases of `tristream chaos` around the faults of a scenario | `scenario.rs` |
 //! | nodes are killed, wiped, paused, cut off and slowed | `chaos.rs` |
 //! | all nodes die at once | `kill_all.rs` |
 //! | their disk loses power with them | `power_loss.rs` |

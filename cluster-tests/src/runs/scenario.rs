@@ -1,17 +1,17 @@
-//! One run against three real processes: clients load a stream, faults come and end, the cluster recovers, every node's
-//! records are read back, and the promises are judged.
+//! Runs the phases of `tristream chaos` around faults that need the lab's own processes, such as another binary.
 //!
-//! Owns this order, the cluster and the history. A scenario (`calm`, `soak`, `kill_all`) adds
-//! its clients, faults and bounds. Invariant: from the first fault on, an error is noted and the run still goes on to
-//! the last reading. Must not know which faults come.
+//! Owns the cluster and the history. A scenario (`calm`, `soak`, `kill_all`) adds its clients, faults and bounds.
+//! Invariant: from the first fault on, an error is noted and the run still goes on to the last reading. Must not know
+//! which faults come.
 
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use futures::future::try_join_all;
 pub use tristream_chaos::Promise;
+use tristream_chaos::load::phases;
 use tristream_checker::history::{Shared, with};
 use tristream_checker::promises;
-use tristream_client::recording::Note;
 
 use crate::clients::Kind;
 use crate::clients::generations::Live;
@@ -21,14 +21,8 @@ use crate::clusters::admin;
 use crate::clusters::processes::{Cluster, ZONES};
 use crate::runs::subscribers::Subscribers;
 
-/// For the first acknowledgements, on a busy machine.
-const START_LIMIT: Duration = Duration::from_secs(120);
 /// For each step of the cluster's recovery.
 const CALM_LIMIT: Duration = Duration::from_secs(60);
-/// Records that each producer puts on average before the first fault.
-const ACKS_BEFORE: usize = 10;
-/// Records that each producer puts on average after the last fault, before the cluster counts as recovered.
-const ACKS_AFTER: usize = 40;
 
 /// The stream, and who writes to it.
 #[derive(Clone, Debug)]
@@ -59,16 +53,13 @@ pub struct Run {
     pub history: Shared,
     /// The producers.
     pub producers: Producers,
-    /// Why the cluster did not recover after the faults, or could not be read.
-    pub not_healed: Option<String>,
-    /// What else failed since the first fault.
-    pub failures: Vec<String>,
     /// Consumers that get every record pushed, if the scenario has some.
     pub subscribers: Option<Subscribers>,
     /// How many records they got, and how often a subscription was begun again.
     pub pushed: (usize, usize),
     live: Live,
-    acks_after: usize,
+    /// What has failed since the first fault.
+    failures: Vec<String>,
 }
 
 impl Run {
@@ -82,12 +73,10 @@ impl Run {
             stream: load.stream,
             history,
             producers,
-            not_healed: None,
             failures: Vec::new(),
             subscribers: None,
             pushed: (0, 0),
             live,
-            acks_after: ACKS_AFTER * load.producers,
         })
     }
 
@@ -98,31 +87,22 @@ impl Run {
         progress: &dyn Fn(&str),
         faults: impl AsyncFnOnce(&mut Run) -> anyhow::Result<T>,
     ) -> Option<T> {
-        self.enter("faults");
         let ended = faults(self).await;
         let ended = self.note(ended);
         progress("the faults are over: now it must heal");
-        self.enter("calm");
-        self.not_healed = self.recover().await.err().map(|error| brief(&error));
-        let stopped = self.producers.stop().await;
-        self.note(stopped);
-        let stopped = self.live.stop().await;
-        self.note(stopped);
-        with(&self.history, |history| history.reader_ends(generations::LIVE));
-        self.enter("reading back");
-        for (address, reader) in self.addresses.iter().zip(ZONES) {
-            progress(&format!("reading everything back from {reader}"));
-            // What cannot be read does not count as read, and the promises say so.
-            let read = generations::read_all(address, self.stream, reader, &self.history).await;
-            with(&self.history, |history| history.reader_ends(reader));
-            let unread = read.err().map(|error| brief(&error));
-            self.not_healed = self.not_healed.take().or(unread);
+        let ready = try_join_all(ZONES.map(|zone| self.cluster.wait_ready(zone))).await.map(drop);
+        let (recovered, stopped) = phases::calm(ready, &mut self.producers, &mut self.live).await;
+        let led = self.wait_led().await;
+        progress("reading everything back from each node");
+        let readers = ZONES.into_iter().zip(self.addresses.iter().map(Into::into));
+        let read = Box::pin(phases::read_back(readers, self.stream, &self.history)).await;
+        for outcome in [recovered.context("in the calm"), led, read].into_iter().chain(stopped) {
+            self.note(outcome);
         }
         if let Some(subscribers) = self.subscribers.take() {
             let finished = subscribers.finish(&self.history).await;
             self.pushed = self.note(finished).unwrap_or_default();
         }
-        self.enter("stop");
         let stopped = self.cluster.stop().await;
         self.note(stopped);
         ended
@@ -137,26 +117,17 @@ impl Run {
 
     /// Fails with all that went wrong besides the promises, for a scenario whose report has no place for it.
     pub fn demand_recovery(&self) -> anyhow::Result<()> {
-        let wrong: Vec<&str> =
-            self.failures.iter().chain(&self.not_healed).map(String::as_str).collect();
+        let wrong = &self.failures;
         ensure!(wrong.is_empty(), "{}\n{}", wrong.join("\n"), self.cluster.last_words());
         Ok(())
-    }
-
-    fn enter(&self, phase: &str) {
-        with(&self.history, |history| history.note(Note::Phase { name: phase.to_owned() }));
     }
 
     fn note<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
         outcome.map_err(|error| self.failures.push(brief(&error))).ok()
     }
 
-    /// Every node is ready, puts succeed, and each node knows a leader of every shard.
-    async fn recover(&mut self) -> anyhow::Result<()> {
-        for zone in ZONES {
-            self.cluster.wait_ready(zone).await?;
-        }
-        self.producers.wait_acks(self.acks_after, CALM_LIMIT).await.context("in the calm")?;
+    /// Waits until each node says that the stream is active, and knows a leader of every shard.
+    async fn wait_led(&self) -> anyhow::Result<()> {
         for address in &self.addresses {
             let client = sdk::client(address, 3);
             admin::wait(&format!("{} to be ACTIVE", self.stream), CALM_LIMIT, async || {
@@ -184,7 +155,7 @@ async fn start(cluster: &Cluster, load: &Load) -> anyhow::Result<(Shared, Produc
     let history = Shared::default();
     let mut producers = Producers::start(clients, stream, load.seed, load.pace, &history);
     let live = Live::start(&addresses, stream, &history).await?;
-    producers.wait_acks(ACKS_BEFORE * load.producers, START_LIMIT).await?;
+    phases::warm_up(&mut producers).await?;
     Ok((history, producers, live))
 }
 

@@ -85,6 +85,11 @@ impl Producers {
         producers
     }
 
+    /// How many producers are running.
+    pub(super) fn count(&self) -> usize {
+        self.tasks.len()
+    }
+
     /// How many records have been acked so far.
     pub fn acks(&self) -> usize {
         self.acks.load(Ordering::Relaxed)
