@@ -98,14 +98,7 @@ pub(super) async fn shards(port: &Port, stream: &str) -> anyhow::Result<Vec<Shar
     loop {
         let page = call(port, "ListShards", request).await?.body;
         for shard in list(&page, "Shards") {
-            let key = |name| anyhow::Ok(text(&shard["HashKeyRange"], name)?.parse()?);
-            let parents = ["ParentShardId", "AdjacentParentShardId"];
-            seen.push(ShardSeen {
-                shard: text(shard, "ShardId")?,
-                range: HashKeyRange { first: key("StartingHashKey")?, last: key("EndingHashKey")? },
-                parents: parents.iter().flat_map(|name| text(shard, name)).collect(),
-                open: shard["SequenceNumberRange"]["EndingSequenceNumber"].is_null(),
-            });
+            seen.push(shard_seen(shard)?);
         }
         let Ok(token) = text(&page, "NextToken") else { break };
         ensure!(!list(&page, "Shards").is_empty(), "an empty page of ListShards has a NextToken");
@@ -113,6 +106,19 @@ pub(super) async fn shards(port: &Port, stream: &str) -> anyhow::Result<Vec<Shar
     }
     seen.sort_by(|one, other| one.shard.cmp(&other.shard));
     Ok(seen)
+}
+
+/// Parses a shard of a ListShards response.
+#[doc(hidden)]
+pub fn shard_seen(shard: &Value) -> anyhow::Result<ShardSeen> {
+    let key = |name| anyhow::Ok(text(&shard["HashKeyRange"], name)?.parse()?);
+    let parents = ["ParentShardId", "AdjacentParentShardId"];
+    Ok(ShardSeen {
+        shard: text(shard, "ShardId")?,
+        range: HashKeyRange { first: key("StartingHashKey")?, last: key("EndingHashKey")? },
+        parents: parents.iter().flat_map(|name| text(shard, name)).collect(),
+        open: shard["SequenceNumberRange"]["EndingSequenceNumber"].is_null(),
+    })
 }
 
 /// Reads the whole stream from one node after the last put. The history gets the records once all are read.

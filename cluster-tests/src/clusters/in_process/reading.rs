@@ -1,13 +1,17 @@
-//! Reads a stream from one node over HTTP, and judges it against what the writers know.
+//! Reads a stream from one node over HTTP, and has [`promises`] judge it against what the writers know.
 //!
 //! Must not know how the records were put.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use base64::Engine;
 use serde_json::{Value, json};
+use tristream_chaos::load::native::position;
+use tristream_chaos::load::reading::shard_seen;
+use tristream_checker::history::{self, Event, History, Position, ShardSeen, Source};
+use tristream_checker::promises;
 use tristream_client::domain::SequenceNumber;
 
 use super::load::{Attempt, Fate};
@@ -59,6 +63,7 @@ pub struct Contents {
     pub records: Vec<Stored>,
     /// Some answer was marked stale.
     pub stale: bool,
+    shards: Vec<ShardSeen>,
 }
 
 /// Reads everything that the node at `address` has.
@@ -68,6 +73,7 @@ pub async fn read_all(address: &str, stream: &str) -> anyhow::Result<Contents> {
     ensure!(shards.status == 200, "ListShards: {shards:?}");
     let mut contents = Contents::default();
     for shard in shards.body["Shards"].as_array().context("no shards")? {
+        contents.shards.push(shard_seen(shard)?);
         let shard = shard["ShardId"].as_str().context("no shard id")?;
         let ask =
             json!({ "StreamName": stream, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON" });
@@ -117,49 +123,85 @@ fn stored(shard: &str, record: &Value) -> anyhow::Result<Stored> {
     })
 }
 
-/// Compares what was read with the writers' outcomes: every acked record is there once, under its number; none is there
-/// that was refused or never sent; numbers rise; each writer's records are in its order.
+/// Fails if what was read breaks a promise to the writers.
 pub fn judge(attempts: &[Attempt], read: &Contents) -> anyhow::Result<()> {
-    check_prefix(attempts, read)?;
-    let there: BTreeMap<&str, SequenceNumber> =
-        read.records.iter().map(|record| (record.data.as_str(), record.number)).collect();
-    for attempt in attempts {
-        if let Fate::Acked(number) = &attempt.fate {
-            match there.get(attempt.data().as_str()) {
-                None => bail!("{} was acked as {number} and is lost", attempt.data()),
-                Some(at) if at != number => {
-                    bail!("{} was acked as {number} and is at {at}", attempt.data())
-                }
-                Some(_) => {}
-            }
+    check(attempts, read, false)
+}
+
+/// The same for a replica that may lack acknowledged records.
+pub fn check_prefix(attempts: &[Attempt], read: &Contents) -> anyhow::Result<()> {
+    check(attempts, read, true)
+}
+
+fn check(attempts: &[Attempt], read: &Contents, may_lack: bool) -> anyhow::Result<()> {
+    let (mut history, mut found) = (History::new(), BTreeMap::new());
+    history.push(Event::Map(read.shards.clone()));
+    for Stored { shard, number, key, data } in &read.records {
+        let position = Position { shard: shard.clone(), ..position(*number)? };
+        found.insert(data, position.clone());
+        let stored = history::Stored { position, key: key.clone(), data: data.clone().into() };
+        history.push(Event::Read("the node", stored));
+    }
+    read.shards.iter().for_each(|it| history.push(Event::ReadAll("the node", it.shard.clone())));
+    // Only the attempts of one writer have a known order, so each writer is a source of its own.
+    for (writer, attempts) in (0..).zip(attempts.chunk_by(|one, next| one.key == next.key)) {
+        for attempt in attempts {
+            let id = history.intend(Some(attempt.key.clone()), attempt.data());
+            let outcome = match (&attempt.fate, found.get(&attempt.data())) {
+                (Fate::Refused(_), _) => Event::Refused(id),
+                (Fate::Acked(_), None) if may_lack => Event::Unknown(id),
+                (Fate::Acked(number), _) => Event::Acked(id, position(*number)?),
+                // If it was stored, it must be in its writer's order too.
+                (Fate::Unknown(_), Some(at)) => Event::Acked(id, at.clone()),
+                (Fate::Unknown(_), None) => Event::Unknown(id),
+            };
+            history.push_seen(Source(writer), Event::Sent(id));
+            history.push_seen(Source(writer), outcome);
         }
     }
+    let broken = promises::judge(&history).into_iter().filter(|verdict| verdict.broken > 0);
+    let broken: Vec<String> = broken.map(|verdict| verdict.to_string()).collect();
+    ensure!(broken.is_empty(), "{}", broken.join("\n"));
     Ok(())
 }
 
-/// The part of `judge` that holds for a replica that does not have everything yet.
-pub fn check_prefix(attempts: &[Attempt], read: &Contents) -> anyhow::Result<()> {
-    let sent: BTreeMap<String, &Fate> = attempts.iter().map(|a| (a.data(), &a.fate)).collect();
-    let mut seen = BTreeSet::new();
-    let mut last_of_shard: BTreeMap<&str, SequenceNumber> = BTreeMap::new();
-    let mut last_of_key: BTreeMap<&str, u64> = BTreeMap::new();
-    for Stored { shard, number, key, data } in &read.records {
-        ensure!(seen.insert(data), "{data} is there twice");
-        match sent.get(data.as_str()) {
-            None => bail!("{data} was never sent"),
-            Some(Fate::Refused(why)) => bail!("{data} was refused ({why}) and is there"),
-            Some(Fate::Acked(at)) => {
-                ensure!(at == number, "{data} acked as {at}, read as {number}")
-            }
-            Some(Fate::Unknown(_)) => {}
-        }
-        if let Some(last) = last_of_shard.insert(shard, *number) {
-            ensure!(last < *number, "{number} comes after {last} in {shard}");
-        }
-        let count: u64 = data.rsplit('/').next().unwrap_or_default().parse()?;
-        if let Some(last) = last_of_key.insert(key, count) {
-            ensure!(last < count, "{data} comes after {last} of its writer");
-        }
+#[cfg(test)]
+mod tests {
+    use tristream_client::domain::{HashKey, HashKeyRange, ShardId};
+
+    use super::*;
+
+    fn at(counter: u64) -> SequenceNumber {
+        SequenceNumber { counter, ..SequenceNumber::start_of(ShardId::from(0_u32), 1_700_000_000) }
     }
-    Ok(())
+
+    /// Each record is given by its counter in the shard and its number at the writer.
+    fn read(records: &[(u64, u64)]) -> Contents {
+        let shard = at(0).shard.to_string();
+        let records = records.iter().map(|&(counter, number)| {
+            let (key, data) = ("k".to_owned(), format!("k/{number}"));
+            Stored { shard: shard.clone(), number: at(counter), key, data }
+        });
+        let (records, range) =
+            (records.collect(), HashKeyRange { first: HashKey(0), last: HashKey(u128::MAX) });
+        let shards = vec![ShardSeen { shard, range, parents: Vec::new(), open: true }];
+        Contents { records, stale: false, shards }
+    }
+
+    #[test]
+    fn only_a_prefix_may_lack_records_and_nothing_else_is_tolerated() {
+        let fates =
+            [Fate::Unknown(String::new()), Fate::Acked(at(2)), Fate::Refused(String::new())];
+        let attempt = |(number, fate)| Attempt { key: "k".to_owned(), number, fate };
+        let attempts: Vec<Attempt> = (0..).zip(fates).map(attempt).collect();
+        let passes =
+            |records| [judge, check_prefix].map(|check| check(&attempts, &read(records)).is_ok());
+        assert_eq!(passes(&[(1, 0), (2, 1)][..]), [true, true]);
+        assert_eq!(passes(&[(1, 0)]), [false, true]);
+        assert_eq!(passes(&[(3, 1)]), [false, false], "moved");
+        assert_eq!(passes(&[(1, 1), (2, 1)]), [false, false], "twice");
+        assert_eq!(passes(&[(2, 1), (3, 0)]), [false, false], "out of order");
+        assert_eq!(passes(&[(2, 1), (3, 2)]), [false, false], "refused");
+        assert_eq!(passes(&[(2, 1), (3, 9)]), [false, false], "never sent");
+    }
 }
