@@ -52,24 +52,22 @@ pub async fn subscribe<C: AsyncRead + AsyncWrite + Unpin>(
     connection.write_all(request.as_bytes()).await?;
     let mut stream = EventStream { connection, raw: vec![], body: vec![], ended: false };
     let head = loop {
-        if let Some(end) = stream.raw.windows(4).position(|four| four == b"\r\n\r\n") {
-            let head: Vec<u8> = stream.raw.drain(..end + 4).collect();
-            break String::from_utf8(head)?;
+        if let Some((head, rest)) = raw_http::split_head(&stream.raw)? {
+            stream.raw = rest.to_vec();
+            break head;
         }
         anyhow::ensure!(stream.raw.len() <= HEAD_BYTES_MAX, "an endless head");
         stream.fill().await?;
     };
-    let status = head.split(' ').nth(1).context("no status")?.parse()?;
-    if status != 200 {
+    if head.status != 200 {
         if stream.raw.is_empty() {
             stream.fill().await?;
         }
-        return Ok(Answer::Refused(status, String::from_utf8_lossy(&stream.raw).into_owned()));
+        return Ok(Answer::Refused(head.status, String::from_utf8_lossy(&stream.raw).into_owned()));
     }
-    let head = head.to_ascii_lowercase();
-    for part in ["transfer-encoding: chunked", "content-type: application/vnd.amazon.eventstream"] {
-        anyhow::ensure!(head.contains(part), "no {part}: {head}");
-    }
+    let form = ["transfer-encoding", "content-type"].map(|name| head.header(name));
+    let expected = ["chunked", "application/vnd.amazon.eventstream"].map(Some);
+    anyhow::ensure!(form == expected, "not an event stream: {head:?}");
     match stream.next().await?.context("no message")? {
         Message { name, .. } if name == "initial-response" => Ok(Answer::Begun(stream)),
         other => bail!("begins with {other:?}"),
@@ -102,17 +100,10 @@ impl<C: AsyncRead + Unpin> EventStream<C> {
 
     /// Moves a whole chunk to the body, if there is one.
     fn take_chunk(&mut self) -> anyhow::Result<bool> {
-        let Some(end) = self.raw.windows(2).position(|two| two == b"\r\n") else {
-            return Ok(false);
-        };
-        let size = usize::from_str_radix(std::str::from_utf8(&self.raw[..end])?.trim(), 16)?;
-        let next = end + 2 + size + 2;
-        if self.raw.len() < next {
-            return Ok(false);
-        }
-        self.body.extend_from_slice(&self.raw[end + 2..end + 2 + size]);
-        self.raw.drain(..next);
-        self.ended = size == 0;
+        let Some((data, rest)) = raw_http::split_chunk(&self.raw)? else { return Ok(false) };
+        self.body.extend_from_slice(data);
+        self.ended = data.is_empty();
+        self.raw.drain(..self.raw.len() - rest.len());
         Ok(true)
     }
 

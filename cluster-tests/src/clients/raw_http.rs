@@ -4,13 +4,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, ensure};
+use httparse::Status::Complete;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// No answer of a test is longer.
 const ANSWER_BYTES_MAX: u64 = 64 << 20;
+const HEADERS_MAX: usize = 64;
 
 /// An answer.
 #[derive(Clone, Debug)]
@@ -146,40 +148,37 @@ pub async fn exchange(
 }
 
 fn parse(raw: &[u8]) -> anyhow::Result<Answer> {
-    let end = raw.windows(4).position(|four| four == b"\r\n\r\n").context("a broken-off answer")?;
-    let head = std::str::from_utf8(&raw[..end])?;
-    let mut lines = head.split("\r\n");
-    let status = lines.next().and_then(|line| line.split(' ').nth(1)).context("no status line")?;
-    let status = status.parse().context("no status code")?;
-    let headers: Vec<(String, String)> = lines
-        .filter_map(|line| line.split_once(':'))
-        .map(|(name, value)| (name.trim().to_ascii_lowercase(), value.trim().to_owned()))
-        .collect();
-    let mut answer = Answer { status, headers, body: raw[end + 4..].to_vec() };
-    if answer.header("transfer-encoding").is_some_and(|encoding| encoding == "chunked") {
-        answer.body = unchunk(&answer.body)?;
-    } else if let Some(length) = answer.header("content-length") {
-        let length: usize = length.parse()?;
-        if answer.body.len() != length {
-            bail!("body of {} bytes where {length} were promised", answer.body.len());
+    let (mut answer, mut rest) = split_head(raw)?.context("the response ends within its head")?;
+    if answer.header("transfer-encoding") == Some("chunked") {
+        while let (data @ [_, ..], after) = split_chunk(rest)?.context("a chunk is incomplete")? {
+            answer.body.extend_from_slice(data);
+            rest = after;
         }
+        return Ok(answer);
     }
-    Ok(answer)
+    let length = answer.header("content-length").map_or(Ok(rest.len()), str::parse)?;
+    ensure!(rest.len() == length, "the body has {} bytes instead of {length}", rest.len());
+    Ok(Answer { body: rest.to_vec(), ..answer })
 }
 
-fn unchunk(mut rest: &[u8]) -> anyhow::Result<Vec<u8>> {
-    let mut body = Vec::new();
-    loop {
-        let end = rest.windows(2).position(|two| two == b"\r\n").context("a cut chunk")?;
-        let size = std::str::from_utf8(&rest[..end])?;
-        let size = usize::from_str_radix(size.split(';').next().unwrap_or(size).trim(), 16)?;
-        rest = &rest[end + 2..];
-        if size == 0 {
-            return Ok(body);
-        }
-        body.extend_from_slice(rest.get(..size).context("a cut chunk")?);
-        rest = rest.get(size + 2..).context("a cut chunk")?;
-    }
+/// The head of a response and the bytes after it, once it is complete.
+pub(super) fn split_head(raw: &[u8]) -> anyhow::Result<Option<(Answer, &[u8])>> {
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut head = httparse::Response::new(&mut headers);
+    let Complete(length) = head.parse(raw)? else { return Ok(None) };
+    let headers = head.headers.iter();
+    let headers =
+        headers.map(|it| (it.name.to_lowercase(), String::from_utf8_lossy(it.value).into()));
+    let status = head.code.context("no status code")?;
+    Ok(Some((Answer { status, headers: headers.collect(), body: Vec::new() }, &raw[length..])))
+}
+
+/// The data of a chunk and the bytes after it, once it is complete. The last chunk is empty.
+pub(super) fn split_chunk(raw: &[u8]) -> anyhow::Result<Option<(&[u8], &[u8])>> {
+    let size = httparse::parse_chunk_size(raw).map_err(|error| anyhow!("{error}"))?;
+    let Complete((start, size)) = size else { return Ok(None) };
+    let split = raw[start..].split_at_checked(size.try_into()?);
+    Ok(split.and_then(|(data, rest)| Some((data, rest.get(2..)?))))
 }
 
 #[cfg(test)]
