@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Write};
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use http::header::{AUTHORIZATION, HOST, InvalidHeaderValue};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue};

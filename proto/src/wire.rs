@@ -2,4 +2,5 @@
 
 #![allow(missing_docs, clippy::all, clippy::unwrap_used, unreachable_pub)]
 
-tonic::include_proto!("tristream.v1");
+// `tests/generated.rs` writes this file.
+include!("../generated/tristream.v1.rs");
