@@ -2,17 +2,17 @@
 //!
 //! Nothing is run but `--help`. Lines of other programs are not judged.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::error::ErrorKind;
+use tristream_api::services::kinesis::Operation;
 use tristream_cluster_tests::clusters::binary::workspace_root;
 use tristream_cluster_tests::command::is_installed;
 use tristream_node::cli;
 
-use super::page::{Block, Page, pages};
+use super::page::{Block, Page};
 use super::shell;
 
 /// Programs that are judged.
@@ -230,22 +230,10 @@ fn aws(arguments: &[&str]) -> Result<(), String> {
     let capital = |part: &str| part[..1].to_uppercase() + &part[1..];
     let operation: String =
         command.split('-').filter(|part| !part.is_empty()).map(capital).collect();
-    match answered().get(&operation) {
-        Some(true) => Ok(()),
-        Some(false) => Err(format!("a node does not answer {operation}")),
+    match Operation::named(&operation) {
+        Some(_) => Ok(()),
         None => Err(format!("Kinesis has no operation {operation}")),
     }
-}
-
-/// The operations of the Kinesis model, and whether a node answers them. The page that says so is compared with the
-/// code by a test of its own.
-fn answered() -> BTreeMap<String, bool> {
-    let pages = pages();
-    let page = pages.iter().find(|page| page.path.ends_with("kinesis-api.md"));
-    let tables = page.expect("docs/reference/kinesis-api.md").tables();
-    let rows =
-        tables.iter().filter_map(|table| table.columns(["operation", "supported"])).flatten();
-    rows.map(|[operation, answered]| (operation.to_owned(), answered == "yes")).collect()
 }
 
 #[cfg(test)]

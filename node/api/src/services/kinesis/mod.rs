@@ -12,7 +12,7 @@
 //! 1. Write `OPERATION.rs`, whose `run` takes the members, checks them, and calls `Api::streams`. A new kind of error is
 //!    a variant in `error.rs` with a row in `exception.rs`.
 //! 2. Declare the module in this file, and complete its row in `OPERATIONS`, whose `Target` says what policies see.
-//! 3. Change its row in `docs/reference/kinesis-api.md`, which `tests.rs` compares with the table, and update
+//! 3. Add it to `MODEL` in `tests.rs`, raise the number of operations in `docs/reference/kinesis-api.md`, and update
 //!    `docs/reference/limits.md`.
 //! 4. Test it over a socket in `http/tests/`, with the streams of `fake.rs`, and with an AWS SDK and a cluster in
 //!    `cluster-tests/tests/processes/operations.rs`.
