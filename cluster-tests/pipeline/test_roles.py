@@ -63,9 +63,9 @@ def test_a_profile_with_a_role_works_in_the_aws_cli_and_is_audited(s):
 
 @pytest.mark.servers
 def test_the_java_sdk_assumes_a_role_and_reads_sums_from_each_node(s):
-    jars = KIT.parent / "clients/java/target/dependency"
+    jars = KIT / "java/target/dependency"
     if not jars.exists():
-        pytest.skip("`tristream-lab clients` has not installed the Java SDK")
+        pytest.skip(f"the Java SDK could not be installed; see {KIT}/java.log")
     s.stream("java", 3)
     key = s.keys((s.data / "secrets/credentials").read_text())
     records = [{"Data": b"x", "PartitionKey": str(n)} for n in range(111)]

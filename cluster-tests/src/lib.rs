@@ -1,11 +1,10 @@
-//! Tests on real and simulated clusters.
-//!
-//! [`runs`] put load and faults on real [`clusters`] through [`clients`], and `simulation` does the same in one thread, from
-//! a seed. Both note what they see in a history, which [`tristream_checker`] judges.
+//! Clusters whose nodes run in the test's own process, beside everything of [`tristream_blackbox`].
 
-pub mod clients;
-pub mod clusters;
-pub mod command;
-pub mod runs;
-#[cfg(target_os = "linux")]
-pub mod simulation;
+pub use tristream_blackbox::{clients, command, runs};
+
+/// Starts clusters, and observes their state.
+pub mod clusters {
+    pub use tristream_blackbox::clusters::{admin, binary, containers, ports, processes, secured};
+
+    pub mod in_process;
+}

@@ -34,7 +34,9 @@ fn collect(root: &Path, folder: &Path, extension: &str, found: &mut Vec<Source>)
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();
     for path in paths {
-        if path.is_dir() {
+        if path.ends_with("proto/generated") {
+            continue;
+        } else if path.is_dir() {
             collect(root, &path, extension, found);
         } else if path.extension().is_some_and(|end| end == extension) {
             let text = fs::read_to_string(&path).unwrap_or_default();
@@ -107,6 +109,16 @@ fn nothing_is_left_over() {
         }
     }
     assert!(left.is_empty(), "left over:\n{}", left.join("\n"));
+}
+
+/// Cargo hides what a passing test prints. A test that needs a tool has `#[ignore]`, which names its step of `.ci/run`.
+#[test]
+fn no_test_hides_that_it_is_skipped() {
+    let is_hidden = |line: &str| line.to_lowercase().contains(&["println!(\"", "skipped"].concat());
+    let mut hiding = sources("rs");
+    hiding.retain(|file| !file.path.starts_with("xtask/src") && file.text.lines().any(is_hidden));
+    let hiding = Vec::from_iter(hiding.iter().map(|file| &file.path));
+    assert!(hiding.is_empty(), "{hiding:#?}");
 }
 
 #[test]

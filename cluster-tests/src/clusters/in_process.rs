@@ -35,12 +35,10 @@ use tristream_server::config::{Config, NodeAddress};
 use tristream_server::node::{self, Node};
 
 use crate::clusters::admin;
+pub use crate::clusters::admin::PATIENCE;
 use clocks::WrongClock;
 use stops::Stops;
 use wires::Wires;
-
-/// Bound of every wait for something that will happen on a healthy machine, however slow.
-pub const PATIENCE: Duration = Duration::from_secs(60);
 
 const ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
 

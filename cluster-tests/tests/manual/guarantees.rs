@@ -25,7 +25,7 @@ fn collect(directory: &Path, identifiers: &mut BTreeSet<String>) {
 #[test]
 fn the_tests_of_the_promises_exist() {
     let mut identifiers = BTreeSet::new();
-    for directory in ["node", "cluster-tests/tests"] {
+    for directory in ["node", "cluster-tests"] {
         collect(&workspace_root().join(directory), &mut identifiers);
     }
     let page = pages().into_iter().find(|page| page.path.ends_with("promises.md")).unwrap();

@@ -72,6 +72,8 @@ pub(super) fn missing_files(page: &Page) -> Vec<String> {
             "client/src",
             "proto/src",
             "cluster-tests/src",
+            "cluster-tests/blackbox",
+            "cluster-tests/simulation",
             "cluster-tests",
         ];
         roots.iter().any(|root| workspace_root().join(root).join(span).exists())

@@ -53,10 +53,10 @@ pub(super) fn script_of(page: &Page, chosen: impl Fn(&Block) -> bool) -> Option<
     (!ours.is_empty()).then_some(script)
 }
 
-/// Marks that name no runner. `ci` is the text of `.ci/run`.
+/// Marks that name no runner. `ci` is the text of `.ci/steps`.
 fn unknown_runners(page: &Page, ci: &str) -> Vec<String> {
     let is_known = |runner: &str| {
-        runner == OWN_NAME || ci.lines().any(|line| line.contains(&format!("step {runner} ")))
+        runner == OWN_NAME || ci.lines().any(|line| line.starts_with(&format!("{runner} ")))
     };
     let blocks = page.blocks().into_iter();
     let marked = blocks.filter_map(|block| Some((block.line, block.runner?)));
@@ -66,25 +66,17 @@ fn unknown_runners(page: &Page, ci: &str) -> Vec<String> {
 
 #[test]
 fn marks_name_runners_that_exist() {
-    let ci = fs::read_to_string(binary::workspace_root().join(".ci/run")).unwrap();
+    let ci = fs::read_to_string(binary::workspace_root().join(".ci/steps")).unwrap();
     let unknown: Vec<String> = pages().iter().flat_map(|page| unknown_runners(page, &ci)).collect();
     assert!(unknown.is_empty(), "no step of .ci/run runs these blocks:\n{}", unknown.join("\n"));
 }
 
 #[tokio::test]
+#[ignore = "needs the AWS CLI: .ci/run aws-cli"]
 async fn blocks_run() -> anyhow::Result<()> {
     let scripts: Vec<String> = pages().iter().filter_map(script).collect();
-    if scripts.is_empty() {
-        println!("SKIPPED: no page has a block to run here");
-        return Ok(());
-    }
-    let cli = match AwsCli::find().await {
-        Ok(cli) => cli,
-        Err(reason) => {
-            println!("SKIPPED: {reason:#}");
-            return Ok(());
-        }
-    };
+    ensure!(!scripts.is_empty(), "no page has a block to run");
+    let cli = AwsCli::find().await?;
     for script in scripts {
         // One for each page: a block may have killed a node.
         let up_arguments = vec!["--enable-faults".to_owned()];
@@ -103,10 +95,9 @@ async fn blocks_run() -> anyhow::Result<()> {
 /// Runs every block of the operating pages that begins with `tristream` or `curl`, with the variables of the chart. Only
 /// those that need a broken cluster or a bucket are left out.
 #[tokio::test]
+#[ignore = "needs the AWS CLI: .ci/run aws-cli"]
 async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::Result<()> {
-    let Ok(cli) = AwsCli::find().await.inspect_err(|why| println!("SKIPPED: {why:#}")) else {
-        return Ok(());
-    };
+    let cli = AwsCli::find().await?;
     let is_chosen = |block: &Block| {
         let text = &block.text;
         (text.starts_with("tristream ") || text.starts_with("curl "))
@@ -212,7 +203,7 @@ mod tests {
 
     #[test]
     fn a_runner_that_does_not_exist_is_seen() {
-        assert_eq!(unknown_runners(&page("README.md"), "step up 9 x\n"), ["README.md:10: chaos"]);
-        assert!(unknown_runners(&page("README.md"), "  step chaos 9 x\n").is_empty());
+        assert_eq!(unknown_runners(&page("README.md"), "up always\n"), ["README.md:10: chaos"]);
+        assert!(unknown_runners(&page("README.md"), "chaos always\n").is_empty());
     }
 }

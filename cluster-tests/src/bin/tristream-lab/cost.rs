@@ -37,6 +37,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         binary: arguments.binary.clone(),
         profiles: arguments.profiles.clone(),
         workloads: workloads.cloned().collect(),
+        raft: toml::Table::try_from(tristream_server::config::Raft::default())?,
     };
     let work = interruptible(Box::pin(cost::run(&settings, &complain)));
     let costs = tokio::runtime::Runtime::new()?.block_on(work)?;

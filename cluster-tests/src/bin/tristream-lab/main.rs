@@ -13,7 +13,6 @@ mod replace;
 mod reshard_churn;
 mod reshard_soak;
 mod rest;
-mod simulate;
 mod slow_readers;
 mod subscribers;
 mod upgrade;
@@ -24,13 +23,7 @@ use clap::{Parser, Subcommand};
 use serde::Serialize;
 use tristream_chaos::{report, verify};
 use tristream_cluster_tests::runs::scenario::Promise;
-
-/// Exit status: nothing is wrong.
-const CLEAN: u8 = 0;
-/// Exit status: a promise was broken.
-const VIOLATION: u8 = 1;
-/// Exit status: wrong arguments, or the run could not begin.
-const MISUSE: u8 = 2;
+use tristream_simulation::commands as simulate;
 
 /// Tests clusters of Tristream. Exit status: 0 nothing is wrong, 1 a promise was broken, 2 misuse.
 #[derive(Parser)]
@@ -42,12 +35,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run whole clusters in simulation: a seed is the same run on every machine.
-    Simulate(simulate::Arguments),
-    /// Run each planted bug over the same random seeds, and count the seeds that find it.
-    Plants(simulate::plants::Arguments),
-    /// Run the same faults at each level of durability, and show what each loses.
-    Durability(simulate::levels::Arguments),
+    #[command(flatten)]
+    Simulation(simulate::Command),
     /// Change the number of shards under load, and with `--kills` kill nodes meanwhile.
     ReshardSoak(reshard_soak::Arguments),
     /// Split and merge shards hundreds of times, and look for leaks.
@@ -89,9 +78,6 @@ enum Command {
     /// Let the AWS SDK for Rust walk.
     #[command(hide = true)]
     WalkRust(clients::WalkRust),
-    /// Run one seed in this process, and print its report as JSON.
-    #[command(hide = true)]
-    Seed(simulate::OneSeed),
 }
 
 /// Prints a report as one line of JSON, or as text.
@@ -107,9 +93,7 @@ fn promise_in_words(promise: &Promise) -> Vec<String> {
 
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
-        Command::Simulate(arguments) => simulate::sweep(&arguments),
-        Command::Plants(arguments) => simulate::plants::run(&arguments),
-        Command::Durability(arguments) => simulate::levels::run(&arguments),
+        Command::Simulation(command) => command.run(),
         Command::ReshardSoak(arguments) => reshard_soak::run(&arguments),
         Command::ReshardChurn(arguments) => reshard_churn::run(&arguments),
         Command::Expiry(arguments) => expiry::run(&arguments),
@@ -130,14 +114,6 @@ fn main() -> ExitCode {
         Command::Replace(arguments) => replace::run(&arguments),
         Command::Verify(arguments) => verify::run(&arguments),
         Command::Report(arguments) => report::run(&arguments),
-        Command::Seed(arguments) => simulate::one_seed(&arguments),
     };
-    match outcome {
-        Ok(true) => ExitCode::from(CLEAN),
-        Ok(false) => ExitCode::from(VIOLATION),
-        Err(error) => {
-            simulate::complain(&format!("{error:#}"));
-            ExitCode::from(MISUSE)
-        }
-    }
+    simulate::exit_status(outcome)
 }

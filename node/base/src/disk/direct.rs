@@ -76,13 +76,11 @@ mod tests {
     }
 
     #[test]
-    #[allow(clippy::print_stdout)]
     fn a_large_write_leaves_nothing_in_the_page_cache() {
         let file = tempfile::tempfile().unwrap();
         if reopen(&file).is_none() || fetched().is_none() {
-            return println!(
-                "SKIPPED: direct writes need ext4 or XFS, and a kernel that counts reads"
-            );
+            let why = "\nSKIPPED: direct writes need ext4 or XFS, and a kernel that counts reads\n";
+            return io::Write::write_all(&mut io::stderr(), why.as_bytes()).unwrap();
         }
         let parts = [Bytes::from(vec![7; 100]), Bytes::from(vec![7; BYTES_MIN - 100])];
         assert!(Write::of(0, &parts).unwrap().run(&file, 0, &parts).unwrap());

@@ -9,9 +9,9 @@ use super::*;
 use crate::columns::{Column, Columns};
 use crate::source::Sink;
 
-async fn duckdb() -> Option<DuckDb> {
+async fn duckdb() -> DuckDb {
     let path = std::env::var_os("TRISTREAM_DUCKDB").unwrap_or("duckdb".into());
-    DuckDb::find(Path::new(&path)).await.inspect_err(|error| println!("SKIPPED: {error}")).ok()
+    DuckDb::find(Path::new(&path)).await.unwrap()
 }
 
 fn spool(query: &str, known: &[Column], records: &[impl AsRef<[u8]>]) -> Spool {
@@ -36,8 +36,9 @@ async fn rows(duckdb: &DuckDb, spool: &mut Spool, query: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "needs DuckDB: .ci/run pipeline"]
 async fn odd_records_neither_fail_nor_vanish() {
-    let Some(duckdb) = duckdb().await else { return };
+    let duckdb = duckdb().await;
     let records: [&[u8]; 10] = [
         b"{\"n\":\r\n1}",
         b"\xef\xbb\xbf{\"n\":2.5,\"n\":2.5}",
@@ -64,8 +65,9 @@ async fn odd_records_neither_fail_nor_vanish() {
 }
 
 #[tokio::test]
+#[ignore = "needs DuckDB: .ci/run pipeline"]
 async fn fields_of_any_name_are_columns() {
-    let Some(duckdb) = duckdb().await else { return };
+    let duckdb = duckdb().await;
     let records = [
         r#"{"_shard":1,"id":18446744073709551615,"a/b~'\";*":true,"0":"x","o":{"p":[5]}}"#,
         r#"{"ID":2,"fields":"f","data":"d","key":null,"arrival":3}"#,
@@ -87,8 +89,9 @@ async fn fields_of_any_name_are_columns() {
 }
 
 #[tokio::test]
+#[ignore = "needs DuckDB: .ci/run pipeline"]
 async fn remembered_and_declared_columns_exist_in_every_window() {
-    let Some(duckdb) = duckdb().await else { return };
+    let duckdb = duckdb().await;
     let query = "SELECT sum(amount) AS a, max(code) AS c, count(_data) AS d FROM records -- sums";
     let mut first = spool(query, &[], &[r#"{"amount":1,"unused":1}"#]);
     let error = duckdb.rows(&mut first, query, true).await.err().unwrap().to_string();
@@ -108,8 +111,9 @@ async fn remembered_and_declared_columns_exist_in_every_window() {
 }
 
 #[tokio::test]
+#[ignore = "needs DuckDB: .ci/run pipeline"]
 async fn large_and_wide_records_are_read() {
-    let Some(duckdb) = duckdb().await else { return };
+    let duckdb = duckdb().await;
     let fields: Vec<String> = (0..2_000).map(|index| format!("\"f{index}\":{index}")).collect();
     let records = [format!("{{{}}}", fields.join(",")), "\u{1}".repeat(3 << 20)];
     let query = "SELECT f999, length(_data) > 0 AS kept FROM records";

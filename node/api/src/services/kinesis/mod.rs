@@ -15,7 +15,7 @@
 //! 3. Add it to `MODEL` in `tests.rs`, raise the number of operations in `docs/reference/kinesis-api.md`, and update
 //!    `docs/reference/limits.md`.
 //! 4. Test it over a socket in `http/tests/`, with the streams of `fake.rs`, and with an AWS SDK and a cluster in
-//!    `cluster-tests/tests/processes/operations.rs`.
+//!    `cluster-tests/blackbox/tests/processes/operations.rs`.
 //!
 //! If it needs something from a stream that no operation has needed yet:
 //!

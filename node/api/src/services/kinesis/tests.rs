@@ -35,8 +35,8 @@ fn every_operation_of_the_model_is_known() {
 fn the_page_states_the_number_of_operations() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     if !docs.is_dir() {
-        println!("SKIPPED: there is no {}, as in a package of this crate alone", docs.display());
-        return;
+        let why = "\nSKIPPED: a package of this crate alone has no manual\n";
+        return std::io::Write::write_all(&mut std::io::stderr(), why.as_bytes()).unwrap();
     }
     let page = std::fs::read_to_string(docs.join("reference/kinesis-api.md"))
         .expect("docs/reference/kinesis-api.md");

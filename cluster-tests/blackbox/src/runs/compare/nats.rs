@@ -1,0 +1,85 @@
+//! Builds NATS and its load generator from the Go module in `nats/`, and runs them on the loopback.
+//!
+//! Invariant: as in Tristream, a record is acknowledged once two of three servers have synced it to disk.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use tokio::net::TcpStream;
+use tokio::process::Command;
+
+use super::{Figures, Load};
+use crate::clusters::processes::PROCESS_LIMIT;
+use crate::clusters::{admin, binary, ports};
+use crate::command;
+
+const BUILD_LIMIT: Duration = Duration::from_secs(1_800);
+
+pub(super) struct Nats {
+    server: PathBuf,
+    pub(super) generator: PathBuf,
+    /// The output of `nats-server --version`.
+    pub(super) version: String,
+}
+
+impl Nats {
+    /// Builds the load generator, and the server unless one is given.
+    pub(super) async fn install(server: Option<&Path>) -> anyhow::Result<Nats> {
+        ensure!(cfg!(target_os = "linux"), "the CPU time of NATS can only be measured on Linux");
+        ensure!(
+            command::is_installed("go"),
+            "Go is needed to build NATS and its load generator: install it from https://go.dev/dl"
+        );
+        let root = binary::workspace_root();
+        let built = root.join("target/compare/");
+        let mut go = Command::new("go");
+        go.current_dir(root.join("cluster-tests/blackbox/src/runs/compare/nats"));
+        go.args(["build", "-buildvcs=false", "-o"]).arg(&built).arg(".");
+        go.args(server.is_none().then_some("github.com/nats-io/nats-server/v2"));
+        command::stdout(&mut go, BUILD_LIMIT).await?;
+        let server = server.map_or(built.join("nats-server"), Into::into);
+        let version =
+            command::stdout(Command::new(&server).arg("--version"), PROCESS_LIMIT).await?;
+        Ok(Nats { server, generator: built.join("load"), version: version.trim().replace(':', "") })
+    }
+
+    /// Measures a load on three new servers.
+    pub(super) async fn measure(&self, load: &Load, seconds: u32) -> anyhow::Result<Figures> {
+        let (dir, first) = (tempfile::tempdir()?, ports::free(6, None)?);
+        let address = |number: u16| format!("127.0.0.1:{}", first + number);
+        let routes = [3, 4, 5].map(|number| format!("nats://{}", address(number)));
+        let log_path = dir.path().join("log");
+        let (log, mut servers) = (File::create(&log_path)?, Vec::new());
+        for number in 0..3 {
+            let config = serde_json::json!({
+                "server_name": format!("server-{number}"),
+                "listen": address(number),
+                "jetstream": {"store_dir": dir.path().join(number.to_string()), "sync_interval": "always"},
+                "cluster": {"name": "compare", "listen": address(3 + number), "routes": routes},
+            });
+            let path = dir.path().join(format!("{number}.conf"));
+            std::fs::write(&path, format!("{config:#}"))?;
+            let mut server = Command::new(&self.server);
+            server.arg("--config").arg(path).stdout(log.try_clone()?).stderr(log.try_clone()?);
+            servers.push(server.kill_on_drop(true).spawn()?);
+        }
+        let pids: Vec<_> =
+            servers.iter().filter_map(|server| Some(server.id()?.to_string())).collect();
+        let figures = async {
+            let connect = async || Ok(Some(TcpStream::connect(address(0)).await?));
+            admin::wait("NATS to listen", PROCESS_LIMIT, connect).await?;
+            let mut generator = Command::new(&self.generator);
+            generator.args(["--server", &address(0), "--pids", &pids.join(",")]);
+            load.generate(&mut generator, seconds).await
+        };
+        let figures = figures.await.with_context(|| {
+            command::tail(&std::fs::read_to_string(&log_path).unwrap_or_default(), 10)
+        });
+        for server in &mut servers {
+            server.kill().await?;
+        }
+        figures
+    }
+}

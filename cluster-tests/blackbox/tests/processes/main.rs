@@ -1,0 +1,29 @@
+//! Real processes and real clients: operations, failover, faults, reshards, stored data.
+//!
+//! One binary, because two tests at a time use the time in which a cluster waits for itself. Each test has a cluster and a
+//! folder of its own.
+
+mod aws_cli_seeds;
+mod bench;
+mod causes;
+mod chaos;
+mod console;
+mod cut_answers;
+mod durability;
+mod encryption;
+mod endpoint;
+mod failover;
+mod faults;
+mod group_members;
+mod growth;
+mod kill_all;
+mod lag;
+mod memory;
+mod operations;
+mod released;
+mod replacement;
+mod reshard_soak;
+#[cfg(target_os = "linux")]
+mod slow_readers;
+mod stored;
+mod subscriptions;

@@ -1,0 +1,179 @@
+//! The simulation repeats a seed exactly, finds nothing wrong with the product, and finds bugs that are there.
+
+use std::process::Command;
+
+use tristream_simulation::Sum;
+
+use crate::lab::{
+    ARCHIVE, DISKS, OF_DISKS, REPLACEMENTS, ROT, count, lab, report, reports, script, scripted,
+    stdout, sum_of_scripts, with_page,
+};
+
+/// Simulated seconds of faults in each random seed. Long sweeps are a job for `tristream-lab`.
+const SECONDS: &str = "8";
+/// The sweep runs these seeds, two of them with added nodes, and then further ones while an event is missing.
+const SEEDS: std::ops::Range<u64> = 1001..1007;
+const SEEDS_MAX: u64 = 40;
+/// How many further seeds each commit runs.
+const SEEDS_OF_COMMIT: &str = "2";
+
+/// The second run is watched for a recording, which must not change it either.
+#[test]
+fn a_seed_is_one_run_in_every_process() {
+    let run = ["--from", "2", "--seconds", "5", "--full", "--archive=false"];
+    let (first, (second, page)) = (report(&run), with_page(&run));
+    assert!(first.log_lines > 50_000, "everything is in the hash: {}", first.log_lines);
+    assert_eq!(first, second);
+    for shown in
+        ["<h1>Every tested promise held", "simulate --seed 2", "native-0", r#""reigns":[{"#]
+    {
+        assert!(page.contains(shown), "{shown}");
+    }
+}
+
+/// The scripted runs of other tests count too, because random seeds would take long to meet the rarest events.
+#[test]
+fn seeds_keep_every_promise_and_meet_every_fault() {
+    let sweep = |from: u64, seeds: u64| {
+        let (first, seeds) = (from.to_string(), seeds.to_string());
+        let mut run = vec!["--from", &first, "--seeds", &seeds, "--seconds", SECONDS];
+        run.extend(SEEDS.contains(&from).then_some("--archive=false"));
+        reports(&run)
+    };
+    let first = sweep(SEEDS.start, SEEDS.end - SEEDS.start);
+    assert_ne!(first[0].hash, first[1].hash);
+    let mut sum = sum_of_scripts();
+    first.iter().for_each(|report| sum.add(report));
+    let mut further = (SEEDS.end..SEEDS.start + SEEDS_MAX).step_by(2);
+    while !sum.missing().is_empty() {
+        let from = further.next().unwrap_or_else(|| panic!("never happened: {:?}", sum.missing()));
+        sweep(from, 2).iter().for_each(|report| sum.add(report));
+    }
+}
+
+/// Each commit runs seeds of its own. A failure names the seed that breaks a promise.
+#[test]
+fn seeds_of_this_commit_keep_every_promise() {
+    reports(&["--from", &seed_of_this_commit(), "--seeds", SEEDS_OF_COMMIT, "--seconds", SECONDS]);
+}
+
+/// Derived from the commit's name; a fixed one outside a git checkout.
+fn seed_of_this_commit() -> String {
+    let mut git = Command::new("git");
+    let asked = git.args(["rev-parse", "HEAD"]).current_dir(env!("CARGO_MANIFEST_DIR")).output();
+    let name = asked.map(|output| stdout(&output)).unwrap_or_default();
+    let number = name.get(..8).and_then(|digits| u64::from_str_radix(digits, 16).ok());
+    number.unwrap_or(4_000_000).to_string()
+}
+
+#[test]
+fn disks_that_lie_are_found_out() {
+    let script = script("power_loss_everywhere.json");
+    let run = ["simulate", "--from", "1", "--seconds", "4", "--script", &script];
+    let honest = lab(&run);
+    assert_eq!(honest.status.code(), Some(0), "{}", stdout(&honest));
+    let lying = lab(&[&run[..], &["--plant", "disks-lie", "--tries", "0"]].concat());
+    assert_eq!(lying.status.code(), Some(1), "{}", stdout(&lying));
+}
+
+#[test]
+fn power_fails_everywhere_in_every_seed_that_is_to_have_it() {
+    let run =
+        ["--from", "2000", "--seconds", SECONDS, "--faults", "power_loss_all", "--seeds", "2"];
+    let reports = reports(&run);
+    assert_eq!(reports.len(), 2);
+    for report in &reports {
+        assert!(count([report], "fault_power_loss_everywhere") > 0, "{report:?}");
+    }
+}
+
+/// Every fault takes effect in one of the seeds, and none breaks a promise.
+#[test]
+fn disks_fail_in_every_way_that_a_node_is_to_survive() {
+    for what in OF_DISKS {
+        assert!(count(DISKS.iter(), what) > 0, "{what}: {:?}", *DISKS);
+    }
+}
+
+#[test]
+fn an_archive_is_turned_on_and_outlasts_the_faults_of_its_bucket() {
+    for what in ["archive_evictions_under_faults", "archive_blocks_read", "encrypted_batches"] {
+        assert!(count([&*ARCHIVE], what) > 0, "{what}: {:?}", *ARCHIVE);
+    }
+}
+
+/// Two zones are replaced in turn, one of them twice, while shards split and expire.
+#[test]
+fn nodes_are_replaced_despite_a_crash_at_every_step_of_a_move() {
+    let (report, page) = &*REPLACEMENTS;
+    let steps = ["learner_added", "copying", "joint", "promoted", "finished"];
+    let others = ["second_copies_refused", "stale_directories_refused", "reshards", "purges"];
+    let crashes = steps.map(|step| format!("crashes_at_move.{step}"));
+    for what in crashes.iter().map(String::as_str).chain(others) {
+        assert!(report.coverage.get(what) > Some(&0), "{what}: {report:?}");
+    }
+    assert_eq!((report.coverage["nodes_replaced"], report.coverage["fault_crash_in_move"]), (2, 6));
+    for shown in [
+        "<h1>Every tested promise held",
+        r#""zones":["az-a","az-b","az-c"]"#,
+        "az-c has lost its data and is being replaced",
+        "az-a runs on an old copy of its disk",
+    ] {
+        assert!(page.contains(shown), "{shown}");
+    }
+}
+
+/// The successor loses power while the joint membership is on its way to it, and the other two nodes restart.
+#[test]
+fn a_move_does_not_end_before_the_successor_knows_that_it_votes() {
+    let report = scripted("successor_misses_its_promotion.json");
+    assert_eq!(report.coverage["crashes_at_move.joint"], 1);
+}
+
+/// A leader pauses before it calls a dead follower again. Simulated time stands still in a loop without pauses, and the
+/// run then ends by `--patience`.
+#[test]
+fn a_node_that_is_gone_is_not_asked_without_pause() {
+    let script = script("one_node_gone.json");
+    let run = ["simulate", "--from", "1", "--seconds", "10", "--script", &script];
+    let output = lab(&[&run[..], &["--patience", "240"]].concat());
+    assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
+}
+
+/// The replica with the longest log is elected, and its last entry, which no other replica has, is damaged. Its
+/// heartbeats must not keep the others from electing a leader.
+#[test]
+fn rot_under_the_longest_log_stops_nothing() {
+    assert!(ROT.coverage["entries_faulty"] > 0, "{:?}", *ROT);
+}
+
+#[test]
+fn misuse_is_told_from_violation() {
+    for arguments in [
+        &["simulate", "--script", "/nowhere/at/all.json"][..],
+        &["simulate", "--seeds", "2", "--log", "/tmp/never-written.log"],
+        &["simulate", "--seeds", "many"],
+        &["simulate", "--faults", "none"],
+        &["simulate", "--plant", "none-such"],
+        &["simulate", "--only", "a"],
+        &["simulate", "--nodes", "2"],
+        &["simulate", "--seconds", "3", "--only", "1000"],
+        &["simulated"],
+    ] {
+        assert_eq!(lab(arguments).status.code(), Some(2), "{arguments:?}");
+    }
+}
+
+#[test]
+fn a_sweep_that_met_nothing_says_so() {
+    let missing = Sum::default().missing();
+    for what in ["fault_power_loss", "fault_clock_drift", "writes_torn", "restarts"] {
+        assert!(missing.iter().any(|missed| missed == what), "{what} of {missing:?}");
+    }
+}
+
+#[test]
+fn each_shard_of_a_second_stream_is_written_and_read() {
+    let report = report(&["--seconds", "3", "--shards", "30"]);
+    assert!(report.coverage["crowd_records_read"] > 30, "{report:?}");
+}

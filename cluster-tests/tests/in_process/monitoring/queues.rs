@@ -1,0 +1,75 @@
+//! Causes the conditions of the alert rules for queues.
+
+use anyhow::ensure;
+use futures::future::try_join_all;
+use serde_json::{Value, json};
+use tristream_cluster_tests::clients::queues::{create, fail_one};
+use tristream_cluster_tests::clients::raw_http;
+use tristream_cluster_tests::clusters::admin;
+use tristream_cluster_tests::clusters::processes::{Cluster, Options};
+use tristream_cluster_tests::command;
+
+use super::LIMIT;
+use super::prometheus::Expected::{Fires, Silent};
+use super::prometheus::{Prometheus, page};
+
+const IN_FLIGHT_MAX: usize = 120_000;
+const QUEUE: &str = r#"queue="tasks",stream="work""#;
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs promtool: .ci/run alerts"]
+async fn a_queue_gets_a_dead_letter_fills_up_and_expires() -> anyhow::Result<()> {
+    let up_arguments = ["--retention-override", "2s"].map(str::to_owned).to_vec();
+    let variables = vec![("TRISTREAM_QUOTAS", "off")];
+    let cluster = Cluster::start(Options { up_arguments, variables, ..Options::default() }).await?;
+    let run = async |line: &str| command::stdout(&mut cluster.tristream(line), LIMIT).await;
+    let (queue, mut prometheus) = (create(&cluster).await?, Prometheus::new(cluster.addresses()));
+    run("stream settings work --retention 365d").await?;
+    let leader = exporter(&cluster, "full", 0).await?;
+    prometheus.wait(&[Silent("TristreamQueue.+")]).await?;
+    fail_one(&leader, &queue).await?;
+    prometheus.wait(&[Fires("TristreamQueueHasDeadLetters", QUEUE)]).await?;
+
+    let call = async |operation: &str, input: &Value| {
+        raw_http::kinesis(&leader, operation, input, LIMIT).await?.json()
+    };
+    let put = json!({"StreamName": "work", "Records": vec![json!({"PartitionKey": "k", "Data": ""}); 500]});
+    for _ in 0..=IN_FLIGHT_MAX / 500 {
+        ensure!(call("PutRecords", &put).await?["FailedRecordCount"] == 0);
+    }
+    let receive = json!({"QueueARN": queue, "WaitTimeSeconds": 1});
+    let until_throttled = async |_| loop {
+        let output = call("ReceiveQueueRecords", &receive).await?;
+        if output["__type"] == "ThrottlingException" {
+            return anyhow::Ok(());
+        }
+    };
+    tokio::time::timeout(5 * LIMIT, try_join_all((0..64).map(until_throttled))).await??;
+    exporter(&cluster, "in_flight_records", IN_FLIGHT_MAX).await?;
+    exporter(&cluster, "waiting_records", 500).await?;
+    prometheus
+        .wait(&[Fires("TristreamQueueFull", QUEUE), Silent("TristreamQueueRecordsExpire")])
+        .await?;
+
+    prometheus.rising = Some("tristream_queue_expired_records");
+    let expire = async || {
+        run("stream settings work --retention 1d").await?;
+        exporter(&cluster, "expired_records", IN_FLIGHT_MAX + 501).await.map(drop)
+    };
+    let others = Silent("TristreamQueue(Full|HasDeadLetters)");
+    prometheus.during(expire, &[Fires("TristreamQueueRecordsExpire", QUEUE), others]).await
+}
+
+/// Waits for the node that exports this value.
+async fn exporter(cluster: &Cluster, metric: &str, value: usize) -> anyhow::Result<String> {
+    let sample = format!("tristream_queue_{metric}{{{QUEUE}}} {value}\n");
+    admin::wait(&sample, LIMIT, async || {
+        for address in cluster.addresses() {
+            if page(&address).await?.contains(&sample) {
+                return Ok(Some(address));
+            }
+        }
+        Ok(None)
+    })
+    .await
+}

@@ -1,0 +1,114 @@
+//! No check is lost between the fixed and the rotating part of `.ci/run`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output};
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// A repository that has only `.ci`, and commits that are a day apart.
+struct Repository {
+    directory: tempfile::TempDir,
+    day: u64,
+}
+
+impl Repository {
+    fn new() -> Repository {
+        let mut repository = Repository { directory: tempfile::tempdir().unwrap(), day: 0 };
+        assert!(repository.bash(&format!("cp -R '{ROOT}/.ci' . && git init")).status.success());
+        repository.commit("true");
+        repository.commit("true");
+        repository
+    }
+
+    fn bash(&self, script: &str) -> Output {
+        let date = format!("{} +0000", 1_800_000_000 + self.day * 86_400);
+        let mut bash = Command::new("bash");
+        bash.args(["-ec", script]).current_dir(&self.directory).env("GIT_COMMITTER_DATE", date);
+        bash.env("GIT_CONFIG_GLOBAL", "/dev/null").env_remove("GIT_DIR").output().unwrap()
+    }
+
+    fn commit(&mut self, change: &str) {
+        self.day += 1;
+        let commit = "git -c user.name=test -c user.email=test commit --allow-empty -m change";
+        let output = self.bash(&format!("{change}; git add -A; {commit}"));
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    /// The steps of a run that have one of these reasons.
+    fn plan(&self, arguments: &str, reasons: &[&str]) -> BTreeSet<String> {
+        let output = self.bash(&format!(".ci/plan {arguments}"));
+        assert!(output.status.success(), "{output:?}");
+        let text = String::from_utf8(output.stdout).unwrap();
+        let steps = text.lines().map(|line| line.split_once(' ').unwrap());
+        steps.filter(|(_, reason)| reasons.contains(reason)).map(|(name, _)| name.into()).collect()
+    }
+}
+
+/// The rows of `.ci/steps`.
+fn steps() -> Vec<Vec<String>> {
+    let text = fs::read_to_string(Path::new(ROOT).join(".ci/steps")).unwrap();
+    let rows = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    rows.map(|row| row.split_whitespace().map(str::to_owned).collect()).collect()
+}
+
+#[test]
+fn every_step_runs_within_eight_commits_and_the_fixed_ones_in_each() {
+    let (mut repository, mut seen) = (Repository::new(), BTreeSet::new());
+    for _ in 0..8 {
+        let fixed = repository.plan("", &["always", "needed"]);
+        assert!(["tests", "check", "release", "chaos"].iter().all(|name| fixed.contains(*name)));
+        seen.extend(fixed.into_iter().chain(repository.plan("", &["turn"])));
+        repository.commit("true");
+    }
+    assert_eq!(seen, steps().into_iter().map(|row| row[0].clone()).collect());
+    assert_eq!(seen, repository.plan("all", &["always", "needed", "turn", "all"]));
+}
+
+#[test]
+fn a_recent_change_runs_the_step_of_its_subject() {
+    let mut repository = Repository::new();
+    repository.commit("mkdir -p deploy/helm; touch deploy/helm/values.yaml");
+    assert!(repository.plan("", &["touched"]).contains("helm"));
+    repository.commit("true");
+    assert_eq!(repository.plan("", &["touched"]), BTreeSet::new());
+}
+
+#[test]
+fn a_step_of_neither_part_is_an_error() {
+    for change in
+        ["echo 'step_lost() { :; }' >>.ci/step", "sed -i 's/^helm  *[0-9]/helm no/' .ci/steps"]
+    {
+        let output = Repository::new().bash(&format!("{change}; .ci/run"));
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains("neither always nor"), "{output:?}");
+    }
+}
+
+#[test]
+fn every_subject_exists_and_every_lane_is_run() {
+    for row in steps() {
+        assert!(["compute", "main", "ports"].contains(&&*row[2]), "{row:?}");
+        for path in row[5..].iter().filter(|path| *path != "-") {
+            let mut list = Command::new("bash");
+            let list = list.args(["-c", &format!("ls -d {path}")]).current_dir(ROOT);
+            assert!(list.output().unwrap().status.success(), "{}: no {path}", row[0]);
+        }
+    }
+}
+
+/// Only a measurement, which asserts nothing, may run in no step.
+#[test]
+fn every_ignored_test_names_its_step() {
+    let mut grep = Command::new("grep");
+    grep.args(["-rE", "--include=*.rs", r"^\s*#\[ignore"]).current_dir(ROOT);
+    let output =
+        grep.args(["proto", "client", "node", "worker", "cluster-tests"]).output().unwrap();
+    let ends = Vec::from_iter(steps().iter().map(|row| format!(": .ci/run {}\"]", row[0])));
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.lines().count() > 30, "{text}");
+    for line in text.lines().filter(|line| !line.ends_with("\"a measurement\"]")) {
+        assert!(ends.iter().any(|end| line.ends_with(end)), "no step runs {line}");
+    }
+}
