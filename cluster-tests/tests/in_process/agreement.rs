@@ -90,6 +90,7 @@ async fn on_path(subcommand: &str, path: &Path, more: &[&str]) -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_restored_cluster_keeps_its_owner_without_the_flag() -> anyhow::Result<()> {
     let mut cluster =
         up(&format!("--no-worker --secure --account {OURS} --stream orders:1")).await?;
@@ -125,6 +126,7 @@ async fn a_restored_cluster_keeps_its_owner_without_the_flag() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_node_adopts_the_account_and_refuses_another_one() -> anyhow::Result<()> {
     let mut cluster = up(&format!("--no-worker --account {OURS} --stream orders:1")).await?;
     let (zone, address) = (ZONES[2], cluster.kinesis(ZONES[2])?);
@@ -150,6 +152,7 @@ async fn a_node_adopts_the_account_and_refuses_another_one() -> anyhow::Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_retention_override_that_not_all_nodes_share_deletes_nothing() -> anyhow::Result<()> {
     let mut cluster = up("--no-worker --retention-override 2d --stream orders:1").await?;
     run(&cluster, "put orders first --key k").await?;
@@ -189,6 +192,7 @@ async fn nodes_that_disagree_at_an_upgrade_keep_serving_until_the_owner_is_clear
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn an_older_backup_gets_its_owner_and_its_ordinary_streams_back() -> anyhow::Result<()> {
     let older =
         |config: &mut Config| (config.cluster_version_max, config.account) = (GROWTH, OURS.into());

@@ -21,6 +21,7 @@ const DASHBOARD: &str = include_str!("../../../docs/monitoring/dashboard.json");
 const OF_PROMETHEUS: [&str; 2] = ["job", "instance"];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn the_dashboard_and_the_alerts_ask_for_what_nodes_tell() -> anyhow::Result<()> {
     let queries = queries()?;
     ensure!(queries.len() > 40, "only {} queries were found", queries.len());

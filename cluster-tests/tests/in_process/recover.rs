@@ -171,6 +171,7 @@ async fn only_shards_without_a_majority_are_sealed_and_no_number_is_reused() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn the_metadata_is_recovered_although_a_third_node_is_lost_meanwhile() -> anyhow::Result<()> {
     let (mut cluster, kept) = six_nodes().await?;
     cluster.crash(0).await?;
@@ -187,6 +188,7 @@ async fn the_metadata_is_recovered_although_a_third_node_is_lost_meanwhile() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn the_last_node_of_a_secured_cluster_restarts_itself_and_fills_two_empty_ones()
 -> anyhow::Result<()> {
     let mut cluster = processes::Cluster::start(secured::options(true)).await?;

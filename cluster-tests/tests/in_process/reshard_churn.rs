@@ -77,13 +77,17 @@ fn leak(before: Held, after: Held) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow: .ci/run processes"]
 fn splits_and_merges_leave_no_memory_behind() -> anyhow::Result<()> {
     if std::env::var_os(ALONE).is_some() {
         return churn_and_measure();
     }
     let name = "reshard_churn::splits_and_merges_leave_no_memory_behind";
     let mut alone = Command::new(std::env::current_exe()?);
-    let output = alone.args(["--exact", name, "--nocapture"]).env(ALONE, "1").output()?;
+    let output = alone
+        .args(["--include-ignored", "--exact", name, "--nocapture"])
+        .env(ALONE, "1")
+        .output()?;
     let told = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     println!("{told}");
     ensure!(output.status.success() && told.contains(" 1 passed"), "{}", output.status);

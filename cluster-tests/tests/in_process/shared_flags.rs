@@ -42,6 +42,7 @@ fn sample(arg: &clap::Arg, endpoint: &str) -> Vec<String> {
 
 /// An invalid log filter ends each command just after it has parsed its arguments.
 #[tokio::test]
+#[ignore = "slow: .ci/run processes"]
 async fn every_command_accepts_every_shared_flag_and_variable() -> anyhow::Result<()> {
     let (dir, listener) = (tempfile::tempdir()?, TcpListener::bind("127.0.0.1:0")?);
     let (endpoint, commands) = (listener.local_addr()?.to_string(), commands());
@@ -77,6 +78,7 @@ async fn every_command_accepts_every_shared_flag_and_variable() -> anyhow::Resul
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run processes"]
 async fn commands_reach_a_secured_cluster_by_each_flag_and_variable() -> anyhow::Result<()> {
     let mut options = secured::options(true);
     options.up_arguments.extend(["--enable-faults", "--stream=s:1"].map(str::to_owned));

@@ -81,6 +81,7 @@ async fn deleting_frees(cluster: &Cluster, zones: &[&str]) -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn deleting_a_stream_frees_three_full_disks() -> anyhow::Result<()> {
     let Some((mut cluster, _disks)) = start(&ZONES).await? else { return Ok(()) };
     while put(&cluster, "large", 600_000).await? {}
@@ -89,6 +90,7 @@ async fn deleting_a_stream_frees_three_full_disks() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn one_full_disk_stops_no_puts_and_its_node_starts_with_no_byte_free() -> anyhow::Result<()> {
     let Some((mut cluster, disks)) = start(&["az-c"]).await? else { return Ok(()) };
     for _ in 0..60 {
@@ -108,6 +110,7 @@ async fn one_full_disk_stops_no_puts_and_its_node_starts_with_no_byte_free() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn up_starts_although_one_disk_has_filled_while_it_was_stopped() -> anyhow::Result<()> {
     let Some((mut cluster, disks)) = start(&["az-c"]).await? else { return Ok(()) };
     cluster.stop().await?;

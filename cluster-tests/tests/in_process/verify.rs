@@ -106,6 +106,7 @@ fn a_page_replaces_only_a_page() {
 
 /// `verify` judges the recording of a seed as `simulate` judges the seed.
 #[test]
+#[ignore = "slow: .ci/run processes"]
 fn a_simulated_run_is_judged_from_its_recording() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("history.jsonl").to_string_lossy().into_owned();

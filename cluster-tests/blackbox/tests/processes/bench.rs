@@ -6,6 +6,7 @@ use tristream_blackbox::clusters::processes::{Cluster, Options};
 use tristream_blackbox::command;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_slow_load_ends_with_its_measurement_while_a_node_is_down() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
     cluster.kill("az-c").await?;

@@ -63,6 +63,7 @@ async fn fill(address: &str, table: &str) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn an_application_that_fills_the_tables_is_named_and_stops_no_other() -> anyhow::Result<()> {
     let cluster = Cluster::start(Options::default()).await?;
     let address = &cluster.kinesis("az-a")?;
@@ -105,6 +106,7 @@ async fn an_application_that_fills_the_tables_is_named_and_stops_no_other() -> a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_group_without_a_majority_names_its_missing_nodes() -> anyhow::Result<()> {
     let first = ports::free(12, None)?;
     let up_arguments = ["--nodes", "6", "--no-worker"].map(str::to_owned).into();
@@ -164,6 +166,7 @@ async fn readiness(cluster: &Cluster, zone: &str, words: &[&str]) -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_node_with_swapped_addresses_is_not_ready_and_names_them() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
     run(&cluster, "stream create orders --shards 1").await?;
@@ -193,6 +196,7 @@ async fn a_node_with_swapped_addresses_is_not_ready_and_names_them() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_node_outside_a_cluster_says_what_it_waits_for() -> anyhow::Result<()> {
     let up_arguments = ["--secure", "--no-worker"].map(str::to_owned).into();
     let mut cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
@@ -212,6 +216,7 @@ async fn a_node_outside_a_cluster_says_what_it_waits_for() -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_log_without_its_identity_is_refused_and_can_be_restored() -> anyhow::Result<()> {
     let account = ["--account", "111122223333"];
     let up_arguments = account.map(str::to_owned).into();

@@ -43,6 +43,7 @@ async fn run_clean(change: impl FnOnce(&mut Settings)) -> anyhow::Result<Report>
 
 /// Only a client that makes a single attempt can check that a put refused with 503 was not stored.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn no_promise_breaks_for_an_sdk_without_retries() -> anyhow::Result<()> {
     let change = |settings: &mut Settings| {
         (settings.shards, settings.producers, settings.clients) = (3, 6, [Kind::RustSdk(1); 2]);

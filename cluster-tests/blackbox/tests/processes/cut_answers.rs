@@ -65,6 +65,7 @@ async fn boto3_stores_once_though_answers_are_cut() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn the_rust_sdk_stores_once_though_answers_are_cut() -> anyhow::Result<()> {
     let mut ground = Ground::start("rust-sdk").await?;
     let proxy = Proxy::start(&ground.addresses, &ground.cutter).await?;

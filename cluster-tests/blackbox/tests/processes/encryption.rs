@@ -154,6 +154,7 @@ fn check_files(dir: &Path, expected: &Expected) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn encrypted_records_are_in_no_file_and_are_restored_only_with_the_secret()
 -> anyhow::Result<()> {
     let mut cluster = Cluster::start(options(&["--secure"])).await?;

@@ -56,6 +56,7 @@ async fn wait_leads(cluster: &Cluster, zone: &str) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_zone_that_is_cut_off_leads_nothing_and_comes_back() -> anyhow::Result<()> {
     let cluster = start(&["--enable-faults"]).await?;
     cut_off(&cluster).await.with_context(|| cluster.last_words())
@@ -106,6 +107,7 @@ async fn cut_off(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn one_link_and_one_direction_can_be_cut() -> anyhow::Result<()> {
     let cluster = start(&["--enable-faults"]).await?;
     let tested = links(&cluster).await;
@@ -177,6 +179,7 @@ async fn a_cluster_that_does_not_allow_faults_says_how_to() -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn local_faults_reach_only_what_was_named_and_outlast_no_command() -> anyhow::Result<()> {
     let cluster = start(&["--no-worker"]).await?;
     let local = |line: &str| {

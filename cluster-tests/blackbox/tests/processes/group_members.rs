@@ -10,6 +10,7 @@ use tristream_blackbox::clusters::processes::{Cluster, Options, PROCESS_LIMIT};
 use tristream_blackbox::runs::group_members::{self, STREAM, Settings};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn three_members_deliver_every_record_in_order_through_kills_and_reshards()
 -> anyhow::Result<()> {
     let seed = rand::random::<u32>().into();

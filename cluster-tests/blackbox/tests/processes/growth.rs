@@ -26,6 +26,7 @@ fn local(port: u16) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn up_runs_six_nodes_and_does_not_restart_a_removed_one() -> anyhow::Result<()> {
     let first = ports::free(12, None)?;
     let up_arguments = ["--nodes", "6", "--respawn", "--no-worker"].map(str::to_owned).into();

@@ -99,6 +99,7 @@ fn column(group: &Value, name: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn an_operator_shows_seeks_and_deletes_groups_of_both_kinds() -> anyhow::Result<()> {
     let cluster = Cluster::start(Options::default()).await?;
     let operator = Operator { address: cluster.kinesis(ZONES[0])?, cluster };

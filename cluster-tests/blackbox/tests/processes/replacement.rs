@@ -56,6 +56,7 @@ async fn is_replaced(cluster: &Cluster, zone: &str, id: u64) -> anyhow::Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn all_nodes_are_replaced_in_turn_during_splits_and_no_put_fails() -> anyhow::Result<()> {
     let report = under_load(Settings { nodes: 3, split: true, ..Settings::default() }).await?;
     ensure!(report.replaced.iter().map(|it| it.node).eq([4, 5, 6]), "{report:#?}");
@@ -64,6 +65,7 @@ async fn all_nodes_are_replaced_in_turn_during_splits_and_no_put_fails() -> anyh
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn with_the_settings_of_compose_nodes_restart_in_turn_and_one_is_replaced()
 -> anyhow::Result<()> {
     let settings = Settings { nodes: 1, restart: true, compose: true, ..Settings::default() };
@@ -73,6 +75,7 @@ async fn with_the_settings_of_compose_nodes_restart_in_turn_and_one_is_replaced(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_node_is_drained_only_while_the_others_can_do_without_it() -> anyhow::Result<()> {
     let mut cluster = start(&[]).await?;
     drains(&mut cluster).await.with_context(|| cluster.last_words())
@@ -100,6 +103,7 @@ async fn drains(cluster: &mut Cluster) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_wiped_node_comes_back_at_the_rate_that_the_operator_sets() -> anyhow::Result<()> {
     let (cluster, other) =
         tokio::try_join!(start(&["--enable-faults"]), start(&["--enable-faults"]))?;
@@ -138,6 +142,7 @@ async fn wipes(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn up_replaces_one_missing_or_stale_directory_and_waits_with_two() -> anyhow::Result<()> {
     let mut cluster = start(&[]).await?;
     directories(&mut cluster).await.with_context(|| cluster.last_words())

@@ -4,6 +4,7 @@ use tristream_blackbox::runs::slow_readers::{Settings, run};
 
 /// Without a budget for responses, these readers take more than 600 MiB of each node.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn slow_readers_of_large_pages_stay_within_the_memory_limit() -> anyhow::Result<()> {
     let (readers, writers, seconds, limit_mib) = (120, 1, 15, 384);
     let settings =

@@ -28,6 +28,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 const SILENCE: Duration = Duration::from_secs(15);
 
 #[tokio::test]
+#[ignore = "slow: .ci/run processes"]
 async fn subscriptions_outlive_the_leader_and_have_one_holder() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
     let tested = all(&mut cluster).await;

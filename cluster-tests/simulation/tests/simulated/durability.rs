@@ -6,6 +6,7 @@ use tristream_client::domain::Durability;
 use tristream_simulation::Report;
 
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn the_same_faults_take_records_at_every_level_but_the_default() {
     // Every change of the node makes a seed another run, in which a fault may meet a leader without puts.
     let mut missed = Vec::new();

@@ -4,6 +4,7 @@ use crate::lab::{REPAIR, THREE_SIX_THREE, count, report};
 
 /// Two of the removed nodes are founders, and each end of a move loses power.
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn a_cluster_grows_to_six_nodes_and_shrinks_to_three() {
     let (report, page) = &*THREE_SIX_THREE;
     for what in ["nodes_added", "nodes_removed"] {
@@ -25,6 +26,7 @@ fn a_cluster_grows_to_six_nodes_and_shrinks_to_three() {
 
 /// The other zone loses its only disk, so every group needs its rebuilt replica for a quorum.
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn a_repaired_cluster_survives_the_loss_of_another_zone() {
     for what in ["nodes_repaired", "moves_for_repair", "fault_lost_disk", "nodes_replaced"] {
         assert!(count([&*REPAIR], what) > 0, "{what}: {:?}", *REPAIR);
@@ -32,6 +34,7 @@ fn a_repaired_cluster_survives_the_loss_of_another_zone() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn thirty_nodes_keep_every_promise() {
     let report = report(&["--seed", "2", "--nodes", "30", "--seconds", "1"]);
     assert_eq!(count([&report], "nodes_added"), 27, "{report:?}");

@@ -61,12 +61,19 @@ fn is_caught_and_clean_without(plant: &str) {
 }
 
 macro_rules! pinned {
-    ($($test:ident $plant:literal,)*) => {
+    ([$($sample:ident $sampled:literal,)*] $($test:ident $plant:literal,)*) => {
         /// The bugs that have a script.
-        const PINNED: &[&str] = &[$($plant,)*];
+        const PINNED: &[&str] = &[$($sampled,)* $($plant,)*];
 
         $(
             #[test]
+            fn $sample() {
+                is_caught_and_clean_without($sampled);
+            }
+        )*
+        $(
+            #[test]
+            #[ignore = "slow: .ci/run simulation"]
             fn $test() {
                 is_caught_and_clean_without($plant);
             }
@@ -75,11 +82,16 @@ macro_rules! pinned {
 }
 
 pinned! {
-    ack_before_quorum "ack-before-quorum",
+    // The sample that `cargo test` runs.
+    [
+        ack_before_quorum "ack-before-quorum",
+        stale_leader_read "stale-leader-read",
+        no_dedupe "no-dedupe",
+        split_without_seal "split-without-seal",
+    ]
     ack_before_fsync "ack-before-fsync",
     ignored_fsync_error "ignored-fsync-error",
     resumed_leadership "resumed-leadership",
-    stale_leader_read "stale-leader-read",
     skipped_apply "skipped-apply",
     // The leader is cut off, and the syncs of a second node stall, so that this node votes for the third without having
     // synced its vote. It loses power and the third is cut off: the first leads on with a voter that forgot its vote.
@@ -97,11 +109,9 @@ pinned! {
     one_record_lost_at_a_segments_border "one-record-lost-at-a-segments-border",
     iterator_off_by_one "iterator-off-by-one",
     empty_folder_that_votes "empty-folder-that-votes",
-    no_dedupe "no-dedupe",
     // Answers to clients are lost for 40 ms, again and again. Clients that waited for an answer repeat the call after 7
     // s, when the stream has other shards.
     window_not_handed_to_children "window-not-handed-to-children",
-    split_without_seal "split-without-seal",
     // The third node runs an older program, which stops at the first command that it does not know.
     version_raised_early "version-raised-early",
     stale_directory_that_votes "stale-directory-that-votes",

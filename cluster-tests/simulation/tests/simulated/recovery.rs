@@ -3,6 +3,7 @@
 use crate::lab::{DAMAGED_FILES, RECOVERY, count, scripted};
 
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn harmless_damage_is_tolerated_and_a_shortened_log_is_replaced() {
     let counts = ["damaged_files_tolerated", "shortened_logs_refused", "nodes_replaced"];
     assert_eq!(
@@ -22,6 +23,7 @@ fn one_survivor_of_three_is_recovered() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn six_nodes_lose_two_during_moves_and_lose_power_during_the_recovery() {
     let report = scripted("recovery_of_six.json");
     let counts = ["recoveries", "lost_nodes_refused"].map(|what| count([&report], what));
@@ -29,6 +31,7 @@ fn six_nodes_lose_two_during_moves_and_lose_power_during_the_recovery() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn a_recovery_keeps_the_records_that_only_the_archive_has() {
     let report = scripted("recovery_from_archive.json");
     assert_eq!(count([&report], "recoveries_from_archive"), 1, "{report:?}");

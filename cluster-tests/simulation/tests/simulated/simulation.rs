@@ -19,6 +19,7 @@ const SEEDS_OF_COMMIT: &str = "2";
 
 /// The second run is watched for a recording, which must not change it either.
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn a_seed_is_one_run_in_every_process() {
     let run = ["--from", "2", "--seconds", "5", "--full", "--archive=false"];
     let (first, (second, page)) = (report(&run), with_page(&run));
@@ -33,6 +34,7 @@ fn a_seed_is_one_run_in_every_process() {
 
 /// The scripted runs of other tests count too, because random seeds would take long to meet the rarest events.
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn seeds_keep_every_promise_and_meet_every_fault() {
     let sweep = |from: u64, seeds: u64| {
         let (first, seeds) = (from.to_string(), seeds.to_string());
@@ -67,6 +69,7 @@ fn seed_of_this_commit() -> String {
 }
 
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn disks_that_lie_are_found_out() {
     let script = script("power_loss_everywhere.json");
     let run = ["simulate", "--from", "1", "--seconds", "4", "--script", &script];
@@ -77,6 +80,7 @@ fn disks_that_lie_are_found_out() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn power_fails_everywhere_in_every_seed_that_is_to_have_it() {
     let run =
         ["--from", "2000", "--seconds", SECONDS, "--faults", "power_loss_all", "--seeds", "2"];
@@ -89,6 +93,7 @@ fn power_fails_everywhere_in_every_seed_that_is_to_have_it() {
 
 /// Every fault takes effect in one of the seeds, and none breaks a promise.
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn disks_fail_in_every_way_that_a_node_is_to_survive() {
     for what in OF_DISKS {
         assert!(count(DISKS.iter(), what) > 0, "{what}: {:?}", *DISKS);
@@ -96,6 +101,7 @@ fn disks_fail_in_every_way_that_a_node_is_to_survive() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn an_archive_is_turned_on_and_outlasts_the_faults_of_its_bucket() {
     for what in ["archive_evictions_under_faults", "archive_blocks_read", "encrypted_batches"] {
         assert!(count([&*ARCHIVE], what) > 0, "{what}: {:?}", *ARCHIVE);
@@ -104,6 +110,7 @@ fn an_archive_is_turned_on_and_outlasts_the_faults_of_its_bucket() {
 
 /// Two zones are replaced in turn, one of them twice, while shards split and expire.
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn nodes_are_replaced_despite_a_crash_at_every_step_of_a_move() {
     let (report, page) = &*REPLACEMENTS;
     let steps = ["learner_added", "copying", "joint", "promoted", "finished"];
@@ -125,6 +132,7 @@ fn nodes_are_replaced_despite_a_crash_at_every_step_of_a_move() {
 
 /// The successor loses power while the joint membership is on its way to it, and the other two nodes restart.
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn a_move_does_not_end_before_the_successor_knows_that_it_votes() {
     let report = scripted("successor_misses_its_promotion.json");
     assert_eq!(report.coverage["crashes_at_move.joint"], 1);
@@ -133,6 +141,7 @@ fn a_move_does_not_end_before_the_successor_knows_that_it_votes() {
 /// A leader pauses before it calls a dead follower again. Simulated time stands still in a loop without pauses, and the
 /// run then ends by `--patience`.
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn a_node_that_is_gone_is_not_asked_without_pause() {
     let script = script("one_node_gone.json");
     let run = ["simulate", "--from", "1", "--seconds", "10", "--script", &script];
@@ -143,6 +152,7 @@ fn a_node_that_is_gone_is_not_asked_without_pause() {
 /// The replica with the longest log is elected, and its last entry, which no other replica has, is damaged. Its
 /// heartbeats must not keep the others from electing a leader.
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn rot_under_the_longest_log_stops_nothing() {
     assert!(ROT.coverage["entries_faulty"] > 0, "{:?}", *ROT);
 }
@@ -173,6 +183,7 @@ fn a_sweep_that_met_nothing_says_so() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn each_shard_of_a_second_stream_is_written_and_read() {
     let report = report(&["--seconds", "3", "--shards", "30"]);
     assert!(report.coverage["crowd_records_read"] > 30, "{report:?}");

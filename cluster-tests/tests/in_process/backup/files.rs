@@ -17,6 +17,7 @@ async fn put_megabytes(cluster: &Cluster, count: usize) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_later_run_adds_only_new_entries_and_an_interrupted_one_does_no_harm()
 -> anyhow::Result<()> {
     let cluster = Cluster::start(Storage::Simulated).await?;

@@ -90,6 +90,7 @@ async fn a_backup_under_load_and_during_splits_restores_every_record_acked_befor
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_restored_cluster_replaces_its_restored_node_and_is_restored_in_turn()
 -> anyhow::Result<()> {
     let mut old = Cluster::start(Storage::Simulated).await?;
@@ -113,6 +114,7 @@ async fn a_restored_cluster_replaces_its_restored_node_and_is_restored_in_turn()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn expired_records_leave_the_backup_and_the_others_keep_their_ages() -> anyhow::Result<()> {
     let kept = Duration::from_secs(3);
     let short = |config: &mut tristream_server::config::Config| {

@@ -35,6 +35,7 @@ async fn start_from_partial(source: &Path) -> anyhow::Result<(Cluster, Value)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_lone_node_gives_a_partial_backup_beside_the_complete_one() -> anyhow::Result<()> {
     let mut old = Cluster::start(Storage::Simulated).await?;
     old.create_stream(STREAM, 1).await?;
@@ -84,6 +85,7 @@ async fn a_lone_node_gives_a_partial_backup_beside_the_complete_one() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn healthy_shards_are_saved_and_no_checkpoint_passes_a_lost_one() -> anyhow::Result<()> {
     let mut old = Cluster::start(Storage::Simulated).await?;
     old.create_stream(STREAM, 6).await?;

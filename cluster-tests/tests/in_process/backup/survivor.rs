@@ -68,11 +68,13 @@ async fn parents_of_children(cluster: &Cluster, shard: &str) -> anyhow::Result<V
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_cluster_is_restored_with_a_learner() -> anyhow::Result<()> {
     in_mid_move("move.learner_added").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_cluster_is_restored_with_a_joint_membership() -> anyhow::Result<()> {
     in_mid_move("move.joint").await
 }
@@ -105,6 +107,7 @@ async fn in_mid_move(point: &'static str) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_directory_that_was_set_aside_is_restored_without_its_damaged_entry() -> anyhow::Result<()>
 {
     const DAMAGED: &str = "the data of the record that is damaged";

@@ -10,6 +10,7 @@ use tristream_cluster_tests::clusters::in_process::load::put;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn no_checkpoint_in_a_backup_lies_beyond_its_records() -> anyhow::Result<()> {
     let mut old = Cluster::start(Storage::Real).await?;
     old.create_stream(STREAM, 1).await?;
@@ -59,6 +60,7 @@ async fn no_checkpoint_in_a_backup_lies_beyond_its_records() -> anyhow::Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_directory_that_was_still_receiving_the_tables_says_so() -> anyhow::Result<()> {
     let mut old = Cluster::start(Storage::Real).await?;
     leases::create(old.kinesis(0)).await?;

@@ -93,6 +93,7 @@ async fn progress(producers: &[Producer]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run processes"]
 async fn a_cluster_is_secured_under_load_although_a_node_is_killed_midway() -> Result<()> {
     let older = std::env::var_os("TRISTREAM_OLDER_BIN").map(Into::into);
     let is_upgraded = older.is_some();
@@ -190,6 +191,7 @@ async fn a_cluster_is_secured_under_load_although_a_node_is_killed_midway() -> R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run processes"]
 async fn a_secured_cluster_grows_rotates_its_keys_and_shrinks_under_load() -> Result<()> {
     let cluster = Cluster::start(secured::options(true)).await?;
     run(&cluster, "stream create orders --shards 4 --wait").await?;

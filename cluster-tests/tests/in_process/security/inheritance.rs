@@ -15,6 +15,7 @@ async fn register(cluster: &Cluster, owner: Signer<'_>) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run processes"]
 async fn a_deny_on_a_stream_covers_its_consumers_groups_and_jobs() -> Result<()> {
     let cluster = start(true).await?;
     let (root, key) = (root(&cluster), user(&cluster, "app", allow("*", "*")).await?);
@@ -69,6 +70,7 @@ async fn a_deny_on_a_stream_covers_its_consumers_groups_and_jobs() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run processes"]
 async fn a_recreated_user_or_role_inherits_no_grants() -> Result<()> {
     let cluster = start(true).await?;
     let root = root(&cluster);
@@ -113,6 +115,7 @@ async fn a_recreated_user_or_role_inherits_no_grants() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run processes"]
 async fn a_deny_on_a_delivery_covers_its_own_stream() -> Result<()> {
     let cluster = start(true).await?;
     let root = root(&cluster);

@@ -74,6 +74,7 @@ pub(super) fn mapping() -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run processes"]
 async fn every_service_supplies_resource_and_request_tags() -> Result<()> {
     let cluster = start(true).await?;
     let deny = |condition| json!({"Effect": "Deny", "Action": "*", "Resource": "*", "Condition": condition});
@@ -141,6 +142,7 @@ async fn every_service_supplies_resource_and_request_tags() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run processes"]
 async fn only_workers_use_the_group_of_a_job() -> Result<()> {
     for is_secure in [false, true] {
         let cluster = start(is_secure).await?;

@@ -246,6 +246,7 @@ async fn a_revoked_key_loses_its_subscriptions_tokens_and_waiting_calls() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run processes"]
 async fn control_calls_are_audited_and_copied_into_a_stream() -> Result<()> {
     let audit_stream =
         |settings: &mut toml::Table| drop(settings.insert("audit_stream".into(), "trail".into()));

@@ -7,6 +7,7 @@ use tokio::time::timeout;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run processes"]
 async fn a_member_outlasts_a_node_that_does_not_know_its_stream() -> Result<()> {
     let mut cluster = Cluster::start(secured::options(true)).await?;
     cluster.kill("az-c").await?;

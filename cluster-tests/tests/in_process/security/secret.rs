@@ -19,6 +19,7 @@ async fn logged(cluster: &Cluster, text: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run processes"]
 async fn a_node_never_restarts_open_and_joins_only_with_the_secret() -> Result<()> {
     let mut cluster = Cluster::start(secured::options(true)).await?;
     let (key, file) = (

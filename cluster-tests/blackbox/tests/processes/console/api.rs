@@ -143,6 +143,7 @@ async fn halts(cluster: &Cluster, page: &Page) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_key_is_found_page_by_page_through_splits_and_merges() -> anyhow::Result<()> {
     let cluster = start(&[]).await?;
     let page = Page::of(&cluster, "az-a").await?;

@@ -52,6 +52,7 @@ async fn serve(mut stream: TcpStream, state: u8) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn a_key_that_kms_withholds_stops_puts_and_reads_and_loses_nothing() -> anyhow::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);

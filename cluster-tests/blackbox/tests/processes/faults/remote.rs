@@ -33,6 +33,7 @@ impl Remote {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn nodes_halt_themselves_and_return_when_healed_or_on_time() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let token_file = dir.path().join("token");
@@ -84,6 +85,7 @@ async fn inject(cluster: &Cluster, zone: &str, order: &Value) -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn data_is_destroyed_only_while_the_other_zones_have_it() -> anyhow::Result<()> {
     let mut cluster = start(&["--enable-faults", "--stream=s:1"]).await?;
     let tested = destroys(&cluster).await.with_context(|| cluster.last_words());

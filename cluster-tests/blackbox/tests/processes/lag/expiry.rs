@@ -31,6 +31,7 @@ impl Operator {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn records_that_expire_unread_are_reported_to_readers_and_operators() -> anyhow::Result<()> {
     let up_arguments = ["--retention-override", "15s"].map(String::from).into();
     let cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
