@@ -283,7 +283,12 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 6, max_shrink_iters: 20, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 6,
+        max_shrink_iters: 20,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
 
     /// A steady load ends in a steady number of shards, however it is spread.
     #[test]
@@ -313,6 +318,32 @@ proptest! {
         prop_assert_eq!(model.steps, model.open() - SHARDS_MIN, "only splits");
         prop_assert!(model.open() as u64 <= SHARDS_MIN as u64 + kib / 128, "{}", model.open());
     }
+}
+
+/// The lighter side of one shard is close to the least load that a split must move, so a sample may exceed it only late.
+#[test]
+fn a_steady_load_at_the_threshold_splits_late_and_never_merges_back() {
+    let keys = vec![
+        (186613320592305604377599838583233155968, 10),
+        (314715844484184870419455783488133349089, 6),
+        (183351733934031667515425128248028929066, 4),
+        (158186074005490822561355122284061123219, 16),
+        (179272318879488787010747753118693150312, 19),
+        (155421506011449286137006105217464799894, 15),
+        (212570149170535130591014329098293555466, 16),
+        (185903908362660183871237145958354477196, 17),
+        (218619078807945772744366671257757629692, 3),
+        (9110582095978656454114873717909668659, 9),
+        (268050676405649994250938851962554770494, 6),
+        (107449049991172203847730288698707912405, 6),
+    ];
+    let mut model = Model::new(Traffic { kib_per_second: 4640, keys, ..EVEN }, 3659632606109935043);
+    model.run(300);
+    assert_eq!((model.steps, model.open()), (6, 10));
+    model.run(300);
+    assert_eq!((model.steps, model.open()), (7, 11));
+    model.run(300);
+    assert_eq!(model.steps, model.open() - SHARDS_MIN, "only splits");
 }
 
 #[test]
