@@ -30,6 +30,7 @@ const LESSONS: [Teaches; 6] = [
 ];
 
 #[tokio::test]
+#[ignore = "slow: .ci/run processes"]
 async fn lessons_do_what_they_say() -> anyhow::Result<()> {
     let mut lessons = pages();
     lessons.retain(|page| page.path.starts_with(FOLDER) && !page.path.ends_with("README.md"));
