@@ -95,11 +95,13 @@ fn build(folder: &Path) -> anyhow::Result<()> {
             command.env_remove(name);
         }
     }
-    command.current_dir(workspace_root()).args(["build", "--quiet", "--workspace"]);
-    command.args(["--bin", "tristream"]);
+    command.current_dir(workspace_root());
     if folder.ends_with("release") {
-        command.arg("--release");
-    } else if !folder.ends_with("debug") {
+        command.args(["build", "--quiet", "--workspace", "--release", "--bin", "tristream"]);
+    } else if folder.ends_with("debug") {
+        // Cargo builds the binary for this test of it, with the features that all tests have.
+        command.args(["test", "--quiet", "--workspace", "--no-run", "--test", "program"]);
+    } else {
         bail!("{} is neither target/debug nor target/release: set TRISTREAM_BIN", folder.display());
     }
     if let Some(target) = folder.parent() {
@@ -108,7 +110,7 @@ fn build(folder: &Path) -> anyhow::Result<()> {
     let output = command.output().context("cannot run cargo")?;
     if !output.status.success() {
         bail!(
-            "`cargo build --bin tristream` failed:\n{}",
+            "cargo cannot build `tristream`:\n{}",
             crate::command::tail(&String::from_utf8_lossy(&output.stderr), 60)
         );
     }
