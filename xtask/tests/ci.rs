@@ -1,5 +1,7 @@
 //! No check is lost between the fixed and the rotating part of `.ci/run`.
 
+#![allow(clippy::unwrap_used)]
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
