@@ -30,7 +30,7 @@ RUN apt-get update \
 RUN useradd --system --uid 10001 --user-group --create-home --home-dir /var/lib/tristream tristream \
     && chmod 700 /var/lib/tristream \
     && install -d -o tristream -g tristream -m 700 /var/lib/tristream-tls /var/lib/tristream-secrets \
-        /var/lib/tristream-secrets/worker /var/lib/tristream-buckets /var/lib/tristream-archive
+        /var/lib/tristream-secrets/worker /var/lib/tristream-buckets /var/lib/tristream-archive /var/lib/tristream-empty
 # For destinations and KMS over https.
 COPY --from=builder /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=builder /out/tristream /usr/local/bin/tristream

@@ -93,7 +93,10 @@ services:
     volumes:
       - az-a:/var/lib/tristream
       - tls:/var/lib/tristream-tls
-      - secrets:/var/lib/tristream-secrets
+      # Docker fills a new volume from the image, and fails if two containers create the same subdirectory at once. So this
+      # volume takes only its owner and mode, from an empty directory.
+      - secrets:/var/lib/tristream-secrets:nocopy
+      - secrets:/var/lib/tristream-empty
       - worker-key:/var/lib/tristream-secrets/worker
       - archive:/var/lib/tristream-archive
   az-b:
@@ -105,7 +108,8 @@ services:
     volumes:
       - az-b:/var/lib/tristream
       - tls:/var/lib/tristream-tls
-      - secrets:/var/lib/tristream-secrets
+      - secrets:/var/lib/tristream-secrets:nocopy
+      - secrets:/var/lib/tristream-empty
       - worker-key:/var/lib/tristream-secrets/worker
       - archive:/var/lib/tristream-archive
   az-c:
@@ -117,7 +121,8 @@ services:
     volumes:
       - az-c:/var/lib/tristream
       - tls:/var/lib/tristream-tls
-      - secrets:/var/lib/tristream-secrets
+      - secrets:/var/lib/tristream-secrets:nocopy
+      - secrets:/var/lib/tristream-empty
       - worker-key:/var/lib/tristream-secrets/worker
       - archive:/var/lib/tristream-archive
   endpoint:
