@@ -114,3 +114,20 @@ fn every_ignored_test_names_its_step() {
         assert!(ends.iter().any(|end| line.ends_with(end)), "no step runs {line}");
     }
 }
+
+/// The Dockerfile's build runs only in its turn, and Cargo refuses a workspace that lacks a member.
+#[test]
+fn the_image_is_built_with_every_member_of_the_workspace() {
+    let read = |name| fs::read_to_string(Path::new(ROOT).join(name)).unwrap();
+    let (manifest, ignored) = (read("Cargo.toml"), read(".dockerignore"));
+    let is_copied = |path: String| {
+        let mut exceptions = ignored.lines().filter_map(|line| line.strip_prefix('!'));
+        exceptions.any(|exception| Path::new(&path).starts_with(exception))
+    };
+    let members = manifest.split(['[', ']']).nth(3).unwrap();
+    assert!(members.contains("\"xtask\""), "{members}");
+    for member in members.split('"').skip(1).step_by(2) {
+        let files = ["Cargo.toml", "src/lib.rs"].map(|file| format!("{member}/{file}"));
+        assert!(files.into_iter().all(is_copied), "add {member} to .dockerignore");
+    }
+}
