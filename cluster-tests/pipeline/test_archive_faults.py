@@ -19,6 +19,12 @@ DISK = int(os.environ.get("ARCHIVE_DISK_MIB", "48")) * MIB
 OUTAGE = int(os.environ.get("ARCHIVE_OUTAGE_SECONDS", "4"))
 
 
+def print_log(log):
+    """The log vanishes with its disk, before a failure is reported."""
+    if log.exists():
+        print(log, *log.read_text(errors="replace").splitlines()[-20:], sep="\n")
+
+
 @contextlib.contextmanager
 def small_disks(place, size):
     with contextlib.ExitStack() as mounted:
@@ -28,6 +34,7 @@ def small_disks(place, size):
             if subprocess.run(words, check=False).returncode:
                 pytest.skip("this user cannot mount a tmpfs")
             mounted.callback(run, "umount", "--lazy", path)
+            mounted.callback(print_log, path / "node.log")
         yield
 
 
