@@ -46,6 +46,8 @@ pub struct Audit(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     lines: Option<mpsc::Sender<Line>>,
+    /// Receives the copies of new lines while the writer, which otherwise passes them on, waits for a file that hangs.
+    bypass: Mutex<Option<mpsc::Sender<String>>>,
     has_data_calls: bool,
     dropped: Counter,
     /// By kind: the most recent repeat of an event that has been written, and the number of repeats.
@@ -130,11 +132,24 @@ impl Audit {
 
     /// Queues a line that stands for `count` events, if that leaves room for `reserve` others.
     fn write(&self, event: &Event, count: u64, reserve: usize) {
+        let line = Line { text: event.line(count), is_unauthenticated: event.is_unauthenticated() };
+        // Held until the line is queued, so that either this function or the writer copies it, but never both.
+        let bypass = self.0.bypass.lock();
+        self.copy(bypass.as_ref(), [line.text.as_str()]);
         let lines = self.0.lines.as_ref().filter(|lines| lines.capacity() > reserve);
-        let line =
-            || Line { text: event.line(count), is_unauthenticated: event.is_unauthenticated() };
-        if lines.is_none_or(|lines| lines.try_send(line()).is_err()) {
+        if lines.is_none_or(|lines| lines.try_send(line).is_err()) {
             self.0.dropped.inc_by(count);
         }
+    }
+
+    /// Passes lines on to the stream, if there is one.
+    fn copy(
+        &self,
+        copies: Option<&mpsc::Sender<String>>,
+        texts: impl IntoIterator<Item = impl Into<String>>,
+    ) {
+        let Some(copies) = copies else { return };
+        let lost = texts.into_iter().filter_map(|text| copies.try_send(text.into()).err());
+        self.0.dropped.inc_by(lost.count() as u64);
     }
 }

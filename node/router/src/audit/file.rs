@@ -1,14 +1,18 @@
 //! Appends the lines of the audit log to `audit.jsonl` or `unauthenticated.jsonl`, and rotates these files.
 //!
-//! Invariants: the files take a bounded amount of space, and trouble with them never stops the node.
+//! Invariants: the files take a bounded amount of space, and trouble with them never stops the node. A write that
+//! hangs holds up neither the copy in a stream nor a shutdown.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tristream_base::metrics::Metrics;
 use tristream_boxed::boxed;
@@ -20,6 +24,10 @@ const FILE_BYTES: u64 = 16 << 20;
 const OLD_FILES: u32 = 7;
 /// The most lines in one write.
 const BATCH_LINES: usize = 1_024;
+/// A write that takes longer is considered to hang.
+const STALL_TIME: Duration = Duration::from_secs(3);
+/// How long a shutdown waits for the last lines.
+const STOP_TIME: Duration = Duration::from_secs(5);
 const SUBJECT: &str = "audit";
 
 /// Writes the lines of an [`Audit`].
@@ -37,15 +45,32 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes until `stop`, and then what is left.
+    /// Writes until `stop`, and then what is left, unless that takes too long.
     #[boxed]
     pub async fn run(mut self, stop: CancellationToken) {
-        let mut sums = tokio::time::interval(SUM_EVERY);
+        let (audit, dir) = (self.audit.clone(), self.dir.clone());
+        let summing = async {
+            let mut sums = tokio::time::interval(SUM_EVERY);
+            while stop.run_until_cancelled(sums.tick()).await.is_some() {
+                audit.flush();
+            }
+            sleep(STOP_TIME).await;
+        };
+        tokio::select! {
+            biased;
+            () = self.write_until(&stop) => {}
+            () = summing => tracing::warn!(
+                "the last lines of the audit log may be lost, because a write in {} hangs",
+                dir.display()
+            ),
+        }
+    }
+
+    async fn write_until(&mut self, stop: &CancellationToken) {
         loop {
             let mut batch = Vec::new();
             tokio::select! {
                 _ = self.lines.recv_many(&mut batch, BATCH_LINES) => self.write(batch).await,
-                _ = sums.tick() => self.audit.flush(),
                 () = stop.cancelled() => break,
             }
         }
@@ -55,31 +80,57 @@ impl Writer {
         self.write(rest).await;
     }
 
-    async fn write(&self, lines: Vec<Line>) {
-        let (unauthenticated, others) = lines.into_iter().partition(|it| it.is_unauthenticated);
-        self.write_to("audit", others).await;
-        self.write_to("unauthenticated", unauthenticated).await;
-    }
-
-    async fn write_to(&self, name: &'static str, lines: Vec<Line>) {
-        let batch: Vec<String> = lines.into_iter().map(|line| line.text).collect();
-        if batch.is_empty() {
-            return;
-        }
-        let (dir, text, count) = (self.dir.clone(), batch.join("\n") + "\n", batch.len() as u64);
-        let written =
-            tokio::task::spawn_blocking(move || append(&dir, name, &text, FILE_BYTES)).await;
-        match written.unwrap_or_else(|error| Err(error.into())) {
-            Ok(()) => self.metrics.warnings().clear(SUBJECT),
-            Err(error) => {
-                self.audit.0.dropped.inc_by(count);
-                let text = format!("cannot write the audit log in {}: {error}", self.dir.display());
-                self.metrics.warnings().set(SUBJECT, text);
+    /// Appends the lines to their files, and then copies them. While a file hangs, the copies go ahead.
+    async fn write(&mut self, mut lines: Vec<Line>) {
+        let (audit, dir, metrics) = (self.audit.clone(), self.dir.clone(), self.metrics.clone());
+        let mut uncopied = Vec::from_iter(lines.iter().map(|line| line.text.clone()));
+        while !lines.is_empty() {
+            let mut storing = pin!(store(std::mem::take(&mut lines), &dir, &audit, &metrics));
+            let is_stalled = timeout(STALL_TIME, &mut storing).await.is_err();
+            audit.copy(self.copies.as_ref(), std::mem::take(&mut uncopied));
+            if is_stalled {
+                let text = format!(
+                    "a write to the audit log in {} hangs, so new lines wait and may be dropped: \
+                     check that file system",
+                    dir.display()
+                );
+                metrics.warnings().set(SUBJECT, text);
+                lines = self.set_bypass(self.copies.clone());
+                storing.await;
+                lines.extend(self.set_bypass(None));
             }
         }
-        if let Some(copies) = &self.copies {
-            let lost = batch.into_iter().filter_map(|line| copies.try_send(line).err());
-            self.audit.0.dropped.inc_by(lost.count() as u64);
+    }
+
+    /// Opens or closes the bypass, and takes the lines that wait. All of them have then been copied.
+    fn set_bypass(&mut self, copies: Option<mpsc::Sender<String>>) -> Vec<Line> {
+        let mut bypass = self.audit.0.bypass.lock();
+        let waiting = Vec::from_iter(std::iter::from_fn(|| self.lines.try_recv().ok()));
+        self.audit.copy(copies.as_ref(), waiting.iter().map(|line| line.text.as_str()));
+        *bypass = copies;
+        waiting
+    }
+}
+
+/// Appends the lines to their files, and counts those that fail.
+async fn store(lines: Vec<Line>, dir: &Path, audit: &Audit, metrics: &Metrics) {
+    let (unauthenticated, others): (Vec<_>, Vec<_>) =
+        lines.into_iter().partition(|line| line.is_unauthenticated);
+    for (name, lines) in [("audit", others), ("unauthenticated", unauthenticated)] {
+        if lines.is_empty() {
+            continue;
+        }
+        let (path, count) = (dir.to_owned(), lines.len() as u64);
+        let text = String::from_iter(lines.into_iter().map(|line| line.text + "\n"));
+        let written =
+            tokio::task::spawn_blocking(move || append(&path, name, &text, FILE_BYTES)).await;
+        match written.unwrap_or_else(|error| Err(error.into())) {
+            Ok(()) => metrics.warnings().clear(SUBJECT),
+            Err(error) => {
+                audit.0.dropped.inc_by(count);
+                let text = format!("cannot write the audit log in {}: {error}", dir.display());
+                metrics.warnings().set(SUBJECT, text);
+            }
         }
     }
 }
