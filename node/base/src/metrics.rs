@@ -149,6 +149,7 @@ pub struct Metrics {
     reshard_pause_seconds: Histogram,
     replica_lag: Family<Replica, Gauge>,
     lost_memories: Gauge,
+    relayed_peers: Gauge,
     diverged_groups: Gauge,
     queue_depth: Family<Queue, Gauge>,
     on_demand_steps: Family<DemandStep, Counter>,
@@ -243,6 +244,7 @@ impl Metrics {
             reshard_pause_seconds: latency(),
             replica_lag: Family::default(),
             lost_memories: Gauge::default(),
+            relayed_peers: Gauge::default(),
             diverged_groups: Gauge::default(),
             queue_depth: Family::default(),
             on_demand_steps: Family::default(),
@@ -397,6 +399,12 @@ impl Metrics {
     /// Other nodes that lack what they had acknowledged to this one.
     pub fn set_lost_memories(&self, nodes: usize) {
         self.lost_memories.set(nodes as i64);
+    }
+
+    /// Peers that this node reaches only through another node.
+    #[doc(hidden)]
+    pub fn set_relayed_peers(&self, count: usize) {
+        self.relayed_peers.set(count as i64);
     }
 
     /// Groups whose leader lacks entries that this node knows to be committed.

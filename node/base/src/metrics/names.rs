@@ -155,6 +155,11 @@ impl Metrics {
             self.lost_memories.clone(),
         );
         r.register(
+            "relayed_peers",
+            "Peers that this node reaches only through another node",
+            self.relayed_peers.clone(),
+        );
+        r.register(
             "diverged_groups",
             "Groups whose leader lacks entries that this node knows to be committed",
             self.diverged_groups.clone(),
