@@ -1,6 +1,7 @@
 //! Sends the log lines of the program to standard error, filtered by `TRISTREAM_LOG`.
 //!
-//! The command line sets it up once. Must not know what is logged.
+//! The command line sets it up once. A command that must not wait for the reader also calls `screen::log::start`. Must
+//! not know what is logged.
 
 mod targets;
 
@@ -10,6 +11,7 @@ use anyhow::{Context, anyhow};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::Directive;
 use tracing_subscriber::util::SubscriberInitExt;
+use tristream_cli::screen::log::Stream;
 
 /// The variable that holds the filter, such as `debug` or `tristream_raft=trace,info`.
 pub const FILTER_VARIABLE: &str = "TRISTREAM_LOG";
@@ -25,7 +27,7 @@ pub fn init(level_default: &str, allows_colors: bool) -> anyhow::Result<()> {
         .with_context(|| format!("cannot read the log filter {FILTER_VARIABLE}={wanted:?}"))?;
     tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(|| Stream::Error)
         // Otherwise a line that cannot be written, as after the terminal was closed, ends in a panic.
         .log_internal_errors(false)
         .with_ansi(allows_colors && std::io::stderr().is_terminal())

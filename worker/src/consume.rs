@@ -87,8 +87,14 @@ pub struct Args {
 #[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     ensure!((1..=900).contains(&args.timeout.as_secs()), "--timeout must be 1s to 15m");
+    screen::log::start();
     let (mut signals, client) = (StopSignals::listen()?, args.endpoints.client()?);
-    let program = Program { command: args.command, directory: ".".into(), environment: None };
+    let program = Program {
+        command: args.command,
+        directory: ".".into(),
+        environment: None,
+        prints_results: true,
+    };
     let function =
         Function::new(&args.group, Reach::Program(program), args.timeout, args.concurrency);
     let (account, region) = args.stream.scope().unwrap_or(("000000000000", "us-east-1"));

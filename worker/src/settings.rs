@@ -249,6 +249,7 @@ impl FunctionEntry {
                 command: self.command,
                 directory: home.join(self.directory),
                 environment: Some(self.environment),
+                prints_results: false,
             }),
             _ => bail!("set either command or url"),
         };

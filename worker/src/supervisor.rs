@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tristream_boxed::boxed;
 use tristream_cli::endpoints::{Endpoints, connect, explain};
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{credentials, secrets, text_file};
+use tristream_cli::{credentials, screen, secrets, text_file};
 use tristream_client::wire::{WorkRequest, WorkResponse};
 use tristream_client::{Access, Options};
 use tristream_jobs::Job;
@@ -86,6 +86,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.evaluate_query {
         return crate::query::serve().map(|()| ExitCode::SUCCESS);
     }
+    screen::log::start();
     let mut signals = StopSignals::listen()?;
     let files = args.read()?;
     let (setup, watches_input) = (args.set_up(&files)?, args.until_input_closes);

@@ -1,5 +1,8 @@
 //! Writes to standard output and standard error, with colours if they go to a terminal.
 
+#[doc(hidden)]
+pub mod log;
+
 use std::io::{self, IsTerminal, Write};
 
 /// Writes a line to standard output.
@@ -20,9 +23,10 @@ pub(super) fn whole_lines(lines: Vec<Vec<u8>>) -> io::Result<()> {
     out.flush()
 }
 
-/// Writes a line to standard error. Ignores a failure, because there is nowhere to report it.
+/// Writes a line to standard error, or queues it after `log::start`. Ignores a failure, because there is nowhere to
+/// report it.
 pub fn say(text: impl AsRef<str>) {
-    let _ = writeln!(io::stderr().lock(), "{}", text.as_ref());
+    let _ = log::Stream::Error.write_all(format!("{}\n", text.as_ref()).as_bytes());
 }
 
 /// Whether the user wants no colours anywhere (<https://no-color.org>).

@@ -107,6 +107,7 @@ fn time(text: &str) -> Result<u64, &'static str> {
 /// Runs the agent until a signal arrives or, with `--once`, until everything is sent.
 #[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    screen::log::start();
     let (mut config, name) = args.configuration()?;
     if let Some(wait) = args.line_wait {
         let millis = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);

@@ -20,6 +20,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+use tristream_cli::screen::log::DroppedLines;
 
 use crate::{config, notice};
 
@@ -88,6 +89,7 @@ metrics! {
 /// A registry, and the metrics of each flow in it.
 pub(crate) fn register(flows: &[config::Flow]) -> (Registry, Vec<Metrics>) {
     let mut registry = Registry::with_prefix("tristream_agent");
+    registry.register_collector(Box::new(DroppedLines));
     let families = Families::new(&mut registry);
     // The encoder does not escape label values.
     let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");

@@ -106,6 +106,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let duckdb = DuckDb::find(&args.duckdb).await?;
         match (args.window, &args.into, &args.group) {
             (Some(length), Some(into), Some(group)) => {
+                screen::log::start();
                 continuous::run(&args, duckdb, length, into, group).await
             }
             _ => range::run(&args, duckdb).await,

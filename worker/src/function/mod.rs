@@ -2,6 +2,7 @@
 //!
 //! Invariant: only an invocation that the function has received can count as its failure.
 
+mod output;
 mod process;
 mod remote;
 
@@ -46,6 +47,8 @@ pub(crate) struct Program {
     pub(crate) directory: PathBuf,
     /// Replaces the environment of this process.
     pub(crate) environment: Option<BTreeMap<String, String>>,
+    /// Whether its standard output is the result of the command, which is never dropped, instead of a log.
+    pub(crate) prints_results: bool,
 }
 
 /// Why an invocation has no result.

@@ -22,9 +22,11 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tristream_cli::screen::log::Stream;
 use tristream_cli::when;
 use tristream_jobs::prefix::uuid;
 
+use super::output::Relay;
 use super::{Failure, Function, PAYLOAD_BYTES_MAX, Program, describe};
 use crate::progress::Trouble;
 
@@ -41,6 +43,7 @@ pub(super) struct Process {
     /// The request for the next event, once the process has sent it.
     next: Option<Next>,
     _server: JoinSet<()>,
+    _relays: Vec<Relay>,
 }
 
 type Next = oneshot::Sender<Response<Full<Bytes>>>;
@@ -77,6 +80,15 @@ impl Process {
                 .env("AWS_REGION", region)
                 .env("AWS_DEFAULT_REGION", region);
         }
+        let mut relays = Vec::new();
+        let mut relay = |stream| {
+            let (relay, pipe) = Relay::open(stream).context("cannot create a pipe")?;
+            relays.push(relay);
+            anyhow::Ok(pipe)
+        };
+        if !program.prints_results {
+            command.stdout(relay(Stream::Output)?);
+        }
         let child = command
             .args(arguments)
             .current_dir(&directory)
@@ -89,13 +101,15 @@ impl Process {
             .envs(program.environment.iter().flatten())
             .env("AWS_LAMBDA_RUNTIME_API", &address)
             .stdin(Stdio::null())
+            .stderr(relay(Stream::Error)?)
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot run {name} in {}", directory.display()))?;
         let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let (mut server, (sender, calls)) = (JoinSet::new(), mpsc::channel(1));
         server.spawn(serve(listener, Arc::new(Api { address, calls: sender })));
-        let mut process = Process { child, group, calls, next: None, _server: server };
+        let mut process =
+            Process { child, group, calls, next: None, _server: server, _relays: relays };
         process.next = Some(process.ready().await?);
         Ok(process)
     }
