@@ -100,8 +100,15 @@ impl<'a> Driver<'a> {
         node == self.parts.groups.me() || self.parts.groups.neighbours().responds(node)
     }
 
+    /// The view has the health of nodes only in a cluster that has grown, so what the node itself says counts too.
     fn is_full(&self, node: NodeId) -> bool {
-        self.parts.metadata.view().node(node).is_some_and(|row| row.health == Health::Full)
+        let Parts { groups, metadata, .. } = self.parts;
+        let is_low = if node == groups.me() {
+            groups.room().is_low()
+        } else {
+            groups.room().is_low_at(node)
+        };
+        is_low || metadata.view().node(node).is_some_and(|row| row.health == Health::Full)
     }
 
     /// Notes the result of a step. Returns whether the group takes another one at once.
@@ -221,8 +228,10 @@ impl<'a> Driver<'a> {
             }];
         } else if let Some(order) = left.iter().find(|order| self.is_full(order.to)) {
             let name = router.members().name_of(order.to);
-            status.waits =
-                vec![format!("the disk of {name}, which is to receive replicas, is full")];
+            status.waits = vec![format!(
+                "the disk of {name}, which is to receive replicas, is full: enlarge it, free space on it, or delete a \
+                 stream"
+            )];
         }
         (status.node, status.az, status.routes) = (described.node, described.az, described.routes);
         status.groups = self.most;

@@ -76,14 +76,16 @@ impl Progress {
                 "{count} of the groups cannot move now, for example group {group} ({why})"
             ));
         } else if seconds_left.is_none() && now - since >= WINDOW && groups_left > 0 {
-            let remedy = if limit.is_some() {
-                ": raise the limit with `tristream moves --rate`"
-            } else {
-                ""
-            };
-            waits.push(format!(
-                "the new node is not gaining on the records that are being written{remedy}"
-            ));
+            // The limit can be the cause only if records are being written, so that more is left than before.
+            let outrun = "the new node is not gaining on the records that are being written";
+            waits.push(match limit {
+                _ if bytes_left <= bytes_before => format!(
+                    "nothing has been copied for {} s: see `tristream status`, and the log of the new node",
+                    WINDOW.as_secs()
+                ),
+                Some(_) => format!("{outrun}: raise the limit with `tristream moves --rate`"),
+                None => format!("{outrun}: reduce the load"),
+            });
         }
         let bytes_per_second =
             if bytes_done > 0 { (bytes_done as f64 / seconds) as u64 } else { 0 };
@@ -121,7 +123,10 @@ mod tests {
         progress.stepped(LEFT[0], 500);
         assert_eq!(progress.report(&LEFT, |_| None, Some(1), began).bytes_left, 1_000);
         let stuck = progress.report(&LEFT, |_| None, Some(1), began + WINDOW);
-        assert!(stuck.waits[0].contains("raise the limit"), "{stuck:?}");
+        assert!(stuck.waits[0].starts_with("nothing has been copied"), "{stuck:?}");
+        progress.stepped(LEFT[0], 600);
+        let outrun = progress.report(&LEFT, |_| None, Some(1), began + WINDOW);
+        assert!(outrun.waits[0].contains("raise the limit"), "{outrun:?}");
         progress.failed(LEFT[1], "no quorum".to_owned());
         let failing = progress.report(&LEFT, |_| None, None, began + WINDOW);
         assert!(failing.waits[0].ends_with("group 2 (no quorum)"), "{failing:?}");
