@@ -98,9 +98,10 @@ impl Access {
         };
         Err(io::Error::other(match error.get_ref().and_then(|cause| cause.downcast_ref()) {
             Some(rustls::Error::InvalidCertificate(_)) => {
-                "the node's certificate is not from this authority: it belongs to another cluster, \
-                 its cluster is not secured, or ca.pem is out of date"
-                    .to_owned()
+                format!(
+                    "{}: it belongs to another cluster, its cluster is not secured, or ca.pem is out of date",
+                    crate::error::FOREIGN_CERTIFICATE
+                )
             }
             Some(rustls::Error::InvalidMessage(_)) => {
                 "the port does not accept TLS: it is not a peer port, or the node must be upgraded"

@@ -1,4 +1,7 @@
 //! The errors of the client. Each tells whether a retry makes sense, and whether the request took effect.
+//!
+//! The released `Error` cannot gain variants or fields, so a finer reason is a constant within its text. Only this file
+//! looks for those constants, and callers use methods such as `is_denied`.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -11,7 +14,11 @@ use tristream_proto::wire::{self, refusal::Kind};
 const UNREACHABLE: &str = "no node answers: ";
 /// How the reason of `Error::Invalid` begins if the caller's key is refused or lacks a permission.
 const DENIED: &str = "access denied: ";
-/// How a node's message begins if the time of a signature is too far from its own.
+/// How the reason of a denial ends if the time of its signature was refused.
+const CORRECT_THE_CLOCK: &str = "correct the clock that is wrong (check NTP), and try again";
+/// What the reason of `Error::Unavailable` says of a node whose certificate was refused.
+pub(crate) const FOREIGN_CERTIFICATE: &str = "the node's certificate is not from this authority";
+/// How a node's message begins if the time of a signature is too far from its own. AWS prescribes these words.
 const UNTIMELY: [&str; 2] = ["Signature expired", "Signature not yet current"];
 
 /// Why a call failed.
@@ -103,10 +110,7 @@ impl Error {
             tonic::Code::Unauthenticated
                 if UNTIMELY.iter().any(|it| status.message().starts_with(it)) =>
             {
-                Error::denied(
-                    status.message(),
-                    "correct the clock that is wrong (check NTP), and try again",
-                )
+                Error::denied(status.message(), CORRECT_THE_CLOCK)
             }
             tonic::Code::Unauthenticated => Error::denied(
                 status.message(),
@@ -149,6 +153,18 @@ impl Error {
     /// effect, and is not retried.
     pub fn is_denied(&self) -> bool {
         matches!(self, Error::Invalid(why) if why.starts_with(DENIED))
+    }
+
+    /// Whether the call was denied only because the clocks of the client and the node differ.
+    #[doc(hidden)]
+    pub fn is_untimely(&self) -> bool {
+        matches!(self, Error::Invalid(why) if why.ends_with(CORRECT_THE_CLOCK))
+    }
+
+    /// Whether a node presented a certificate that this client does not trust.
+    #[doc(hidden)]
+    pub fn is_untrusted(&self) -> bool {
+        matches!(self, Error::Unavailable(why) if why.contains(FOREIGN_CERTIFICATE))
     }
 
     fn denied(why: &str, advice: &str) -> Error {

@@ -2,6 +2,7 @@
 //!
 //! Invariant: fields are only ever added, and keep their order.
 
+mod reasons;
 mod whole;
 
 use serde::Serialize;
@@ -157,6 +158,7 @@ impl From<NodeStatus> for Node {
             storage,
             cluster_version_max,
             warnings,
+            warning_kinds: _,
             durability,
             drained_seconds,
             name: _,

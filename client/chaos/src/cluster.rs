@@ -100,7 +100,7 @@ impl Cluster {
             })?;
             let why = body["error"].as_str().map_or_else(|| body.to_string(), str::to_owned);
             ensure!(
-                !why.contains("faults are disabled"),
+                !tristream_cli::are_faults_disabled(&body),
                 "faults are disabled on {name}. Restart the cluster in one of these ways:\n  \
                  TRISTREAM_ENABLE_FAULTS=1 docker compose up -d\n  tristream up --enable-faults\n  \
                  tristream node --enable-faults ...   (on every machine)"

@@ -3,6 +3,7 @@
 mod access;
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -78,23 +79,15 @@ pub fn connect(
 /// Adds advice to an error: what the user can do next.
 pub fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
     let advice = match &error {
-        Error::Invalid(why) if why.contains("correct the clock") => return anyhow!(error),
-        error if error.is_denied() => endpoints.access_advice(),
-        Error::Unavailable(why) if why.contains("certificate") => endpoints.access_advice(),
+        error if error.is_untimely() => return anyhow!(error.clone()),
+        error if error.is_denied() || error.is_untrusted() => endpoints.access_advice(),
         error if error.is_unreachable() => format!(
             "is a cluster running at {}? Start one with `tristream up`, or specify yours with \
              --endpoint",
             endpoints.endpoints.join(", ")
         ),
-        // These name their own remedy.
-        Error::Unavailable(why) | Error::StorageFull(why)
-            if why.contains("lease tables") || why.contains("the archive") =>
-        {
-            return anyhow!(error);
-        }
-        Error::Unavailable(_) => {
-            "see `tristream status`: a shard needs two of its three nodes".to_owned()
-        }
+        // The causes are many, and both the message and the status name them.
+        Error::Unavailable(_) | Error::StorageFull(_) => "see `tristream status`".to_owned(),
         Error::StreamNotFound(_) => {
             "see `tristream stream list`, or create it with `tristream stream create NAME`"
                 .to_owned()
@@ -105,9 +98,6 @@ pub fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
         }
         Error::LimitExceeded(_) => "use fewer shards, or delete a stream".to_owned(),
         Error::Throttled(_) => "send more slowly, or use more shards".to_owned(),
-        Error::StorageFull(_) => {
-            "see `tristream status`: delete a stream, or add disk space".to_owned()
-        }
         Error::Protocol(_) => "do the nodes run the same version as this binary?".to_owned(),
         Error::Unknown(_) => "check whether it took effect before you repeat it".to_owned(),
         Error::Invalid(_) | Error::NotLeader { .. } | Error::StaleMap(_) => {
@@ -119,11 +109,21 @@ pub fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
 
 /// Like [`explain`], for `tristream status`, which must not refer to itself.
 pub(super) fn explain_status(error: Error, endpoints: &Endpoints) -> anyhow::Error {
-    let explained = explain(error.clone(), endpoints);
-    match explained.to_string().contains("see `tristream status`") {
-        true => anyhow!("{error} (see /readyz on each node's Kinesis port, and its log)"),
-        false => explained,
+    match error {
+        Error::Unavailable(_) if !error.is_unreachable() && !error.is_untrusted() => {
+            anyhow!("{error} (see /readyz on each node's Kinesis port, and its log)")
+        }
+        error => explain(error, endpoints),
     }
+}
+
+/// Whether the cluster of `tristream up` in this directory reports groups without a majority.
+#[doc(hidden)]
+pub async fn up_has_outage(dir: &Path) -> bool {
+    let defaults = Vec::from_iter(DEFAULT.split(',').map(str::to_owned));
+    let endpoints = Endpoints { endpoints: defaults, flags: Default::default() };
+    let Ok(client) = endpoints.within_up(dir).client() else { return false };
+    client.cluster_status().await.is_ok_and(|status| !status.outages.is_empty())
 }
 
 /// Whether a record that was not acked may be stored, in words.

@@ -26,8 +26,10 @@ use serde_json::{Value, json};
 use super::endpoints::Endpoints;
 use super::{screen, when};
 use admin::Admin;
+pub use admin::are_faults_disabled;
 pub(super) use admin::{Node, active, listed};
 use process::Folder;
+pub use process::{heal_command, record_removed};
 pub use siblings::{Halt, Siblings};
 pub use token::FaultToken;
 pub use wake::{end_halt, halt_of};
@@ -385,7 +387,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         What::Wipe { node, data_dir } => {
             return wipe::run(&endpoints, &Folder::open(&data_dir)?, &node, json).await;
         }
-        What::Heal { az, data_dir } => return heal(&admin, &az, &data_dir, json).await,
+        What::Heal { az, data_dir } => return heal(&endpoints, token, &az, &data_dir, json).await,
         What::List => transport::list(&admin).await?,
         What::Token => {
             let words = token.context(
@@ -402,15 +404,22 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 /// Heals the processes first, because a paused node does not answer.
 async fn heal(
-    admin: &Admin<'_>,
+    endpoints: &Endpoints,
+    token: Option<String>,
     az: &[String],
     data_dir: &std::path::Path,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
-    let is_local = Folder::is_meant(data_dir, &admin.endpoints.endpoints);
-    let mut done = match Folder::open(data_dir) {
-        Ok(folder) if is_local => process::heal(&folder, az).await?,
-        _ => Box::pin(remote::end_halts(admin, az, None)).await?,
+    let folder = Folder::open(data_dir).ok();
+    let folder = folder.filter(|_| Folder::is_meant(data_dir, &endpoints.endpoints));
+    let endpoints = match &folder {
+        Some(folder) if !folder.is_stopped() => endpoints.within_up(data_dir),
+        _ => endpoints.clone(),
+    };
+    let admin = &Admin::new(&endpoints, token);
+    let mut done = match &folder {
+        Some(folder) => process::heal(folder, az).await?,
+        None => Box::pin(remote::end_halts(admin, az, None)).await?,
     };
     let (healed, unreached) = transport::heal(admin, az).await?;
     done.extend(healed);

@@ -26,6 +26,8 @@ pub mod remove;
 pub mod screen;
 pub mod secrets;
 mod secure;
+#[doc(hidden)]
+pub mod shell;
 mod status;
 pub mod stop_signals;
 mod stream;
@@ -41,6 +43,8 @@ use std::process::ExitCode;
 
 pub use bench::reported_cpu_seconds;
 pub use fault::{FaultToken, Halt, Siblings, end_halt, halt_of, own_halt};
+#[doc(hidden)]
+pub use fault::{are_faults_disabled, heal_command, record_removed};
 pub use stream::InitialStreams;
 pub use tail::StartArg;
 pub use waiting::first_shortfall;

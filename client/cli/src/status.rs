@@ -224,7 +224,7 @@ fn older_programs(status: &wire::ClusterStatusResponse) -> Option<String> {
 }
 
 /// What a node warns of, a line each.
-pub(super) fn warnings(node: &wire::NodeStatus) -> impl Iterator<Item = String> {
+fn warnings(node: &wire::NodeStatus) -> impl Iterator<Item = String> {
     node.warnings.iter().map(|text| format!("{}: {text}", node.name()))
 }
 

@@ -12,15 +12,12 @@ use tristream_proto::status::shortfall;
 use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus};
 
 use crate::endpoints::{Endpoints, explain};
-use crate::{screen, status, when};
+use crate::{screen, when};
 
 /// The time between two statuses.
 const STEP: Duration = Duration::from_millis(400);
 /// The shortest time between two lines of progress.
 const LINE_PAUSE: Duration = Duration::from_secs(2);
-/// The warnings that explain why replicas do not move or catch up contain one of these.
-const HINDRANCES: [&str; 5] =
-    ["cannot move", "is not repaired", "completes no writes", "has stopped", "damaged log"];
 
 /// The waits of one command, which share a time limit.
 pub(super) struct Waiting {
@@ -89,8 +86,9 @@ impl Waiting {
 
 /// Adds a line to `text` for each failure that keeps replicas from moving or catching up.
 pub(super) fn with_causes(text: String, status: &Status) -> String {
-    let warnings = status.nodes.iter().flat_map(status::warnings);
-    let warnings = warnings.filter(|line| HINDRANCES.iter().any(|words| line.contains(words)));
+    let nodes = status.nodes.iter();
+    let warnings =
+        nodes.flat_map(|node| node.hindrances().map(move |it| format!("{}: {it}", node.name())));
     status.outages.iter().cloned().chain(warnings).fold(text, |all, line| format!("{all}\n{line}"))
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tristream_proto::wire::WarningKind;
 
 /// How long a warning about an event is shown, and how many are shown at a time.
 const EVENT_LIFE: Duration = Duration::from_secs(600);
@@ -16,7 +17,7 @@ const EVENTS_MAX: usize = 3;
 /// The warnings of one node that hold now.
 #[derive(Debug, Default)]
 pub struct Warnings {
-    by_subject: Mutex<BTreeMap<String, String>>,
+    by_subject: Mutex<BTreeMap<String, (WarningKind, String)>>,
     events: Mutex<Vec<(Instant, String)>>,
 }
 
@@ -24,7 +25,13 @@ impl Warnings {
     /// Warns of `subject`, in the place of its earlier warning. `text` is a sentence without a full stop that names
     /// what is wrong, and what to do.
     pub fn set(&self, subject: &str, text: String) {
-        self.by_subject.lock().insert(subject.to_owned(), text);
+        self.set_as(subject, WarningKind::Other, text);
+    }
+
+    /// Like [`Warnings::set`], for a warning by which programs decide.
+    #[doc(hidden)]
+    pub fn set_as(&self, subject: &str, kind: WarningKind, text: String) {
+        self.by_subject.lock().insert(subject.to_owned(), (kind, text));
     }
 
     /// Warns of an event for ten minutes. Returns false if the warning is shown already, or too many others are.
@@ -43,9 +50,16 @@ impl Warnings {
 
     /// All that hold, in a fixed order.
     pub fn texts(&self) -> Vec<String> {
+        self.with_kinds().into_iter().map(|(_, text)| text).collect()
+    }
+
+    /// The same, each with its kind.
+    #[doc(hidden)]
+    pub fn with_kinds(&self) -> Vec<(WarningKind, String)> {
         let events = self.events.lock();
-        let recent = events.iter().filter(|it| it.0.elapsed() < EVENT_LIFE).map(|it| &it.1);
-        self.by_subject.lock().values().chain(recent).cloned().collect()
+        let recent = events.iter().filter(|it| it.0.elapsed() < EVENT_LIFE);
+        let recent = recent.map(|it| (WarningKind::Other, it.1.clone()));
+        self.by_subject.lock().values().cloned().chain(recent).collect()
     }
 }
 

@@ -7,6 +7,7 @@
 mod archive;
 mod certificates;
 mod completions;
+mod exit;
 #[cfg(test)]
 mod fake_process;
 mod halts;
@@ -105,6 +106,7 @@ const BLOCKING_THREADS_MAX: usize = 1_024;
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
+    let _flush = screen::log::FlushOnDrop;
     let command = variables::parse::<Cli>().command;
     match run(command) {
         Ok(code) => code,

@@ -16,15 +16,16 @@ use tokio::sync::watch;
 use tristream_base::memory::{LIMIT_BYTES_MIN, cgroup};
 use tristream_base::trust::Stage;
 use tristream_base::world::World;
-use tristream_cli::Siblings;
 use tristream_cli::pid_file::{self, PidFile};
 use tristream_cli::stop_signals::StopSignals;
+use tristream_cli::{NAME, Siblings, screen};
+use tristream_control::founding::Stop;
 use tristream_server::config::{Config, NodeAddress};
-use tristream_server::node::Node;
-use tristream_server::node::Options;
+use tristream_server::node::{CannotListen, Node, Options};
 
 use super::archive::ArchiveFlags;
 use super::certificates::{Files, NameFlag};
+use super::exit::Refusal;
 use super::halts::{self, FaultFlags, Halts};
 use super::security::{self, SecurityFlags};
 use super::streams::{self, StreamFlag};
@@ -84,6 +85,10 @@ pub(super) struct Args {
     /// directory is refused as stale or as a copy. Also applies with --config.
     #[arg(long)]
     rejoin: bool,
+    /// Exit with 80 to 83 instead of 1 if the data directory is refused, so that a supervisor can
+    /// tell when a restart is futile. Also applies with --config.
+    #[arg(long)]
+    detailed_exit_status: bool,
     /// Address (host:port) to listen on for the Kinesis and admin APIs. By default, the address in
     /// --nodes.
     #[arg(long, env = "TRISTREAM_KINESIS_LISTEN", value_name = "ADDRESS")]
@@ -140,6 +145,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     if let Some(Action::Remove(remove)) = args.action.take() {
         return Box::pin(tristream_cli::remove::run(remove)).await;
     }
+    screen::log::start();
     let mut config = args.settings()?;
     config.memory_limit_bytes =
         config.memory_limit_bytes.or_else(|| default_memory_limit(args.nodes_on_machine));
@@ -161,7 +167,11 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         started = Node::start_with(config, World::real(), options) => started,
         () = signals.next() => return Ok(ExitCode::SUCCESS),
     };
-    let node = started.map_err(|error| advise(error, &data_dir))?;
+    let node = match started {
+        Ok(node) => node,
+        Err(error) => return args.fail(Stop::of(&error), advise(error, &data_dir)),
+    };
+    node.metrics().register_collector(screen::log::DroppedLines);
     let (stopped_by_fault, mut code) = (halts.lend(&node), ExitCode::SUCCESS);
     let _pid_file = PidFile::write(&data_dir)
         .with_context(|| format!("cannot write {}", data_dir.join(pid_file::NAME).display()))?;
@@ -187,10 +197,11 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         () = signals.next() => None,
     };
     tracing::info!(%az, name, "node is stopping");
+    let stop = node.stop_reason();
     node.shutdown().await;
     match failure {
-        Some(reason) if reason.contains(tristream_control::recovery::RESTART) => Err(restart()),
-        Some(reason) => bail!("node {name} had to stop: {reason}"),
+        Some(_) if stop == Some(Stop::Recovery) => Err(restart()),
+        Some(reason) => args.fail(stop, anyhow!("node {name} had to stop: {reason}")),
         None => Ok(code),
     }
 }
@@ -202,6 +213,7 @@ fn restart() -> anyhow::Error {
     let words = std::env::args_os().filter(|word| word != "--rejoin");
     // The arguments of a process cannot contain a NUL.
     let words = Vec::from_iter(words.flat_map(|word| CString::new(word.into_encoded_bytes())));
+    screen::log::flush();
     let Err(error) = nix::unistd::execvp(words.first().map_or(c"", CString::as_c_str), &words);
     anyhow!("the node cannot restart itself ({}): start it again", io::Error::from(error))
 }
@@ -231,6 +243,14 @@ pub(super) fn raise_descriptors() {
 }
 
 impl Args {
+    /// Ends the command with this error, and with the exit status of its reason if the caller has asked for that.
+    fn fail(&self, stop: Option<Stop>, error: anyhow::Error) -> anyhow::Result<ExitCode> {
+        let refusal = stop.and_then(Refusal::of).filter(|_| self.detailed_exit_status);
+        let Some(refusal) = refusal else { return Err(error) };
+        screen::say(format!("{NAME}: {error:#}"));
+        Ok(ExitCode::from(refusal as u8))
+    }
+
     fn settings(&self) -> anyhow::Result<Config> {
         let mut config = match &self.config {
             Some(path) => self.file_settings(path)?,
@@ -391,7 +411,7 @@ fn advise(error: anyhow::Error, data_dir: &Path) -> anyhow::Error {
         Some(io::ErrorKind::AddrNotAvailable) => {
             "this machine does not have that address: set kinesis_listen and peer_listen".into()
         }
-        Some(io::ErrorKind::PermissionDenied) if error.to_string().starts_with("cannot listen") => {
+        Some(io::ErrorKind::PermissionDenied) if error.is::<CannotListen>() => {
             "a port below 1024 requires privileges: choose another port in the settings".into()
         }
         Some(io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {
@@ -430,6 +450,7 @@ mod tests {
             nodes: Some(NODES.to_owned()),
             join: false,
             rejoin: false,
+            detailed_exit_status: false,
             kinesis_listen: None,
             peer_listen: Some("0.0.0.0:5567".to_owned()),
             tls_listen: None,
@@ -475,7 +496,7 @@ mod tests {
     #[test]
     fn a_port_that_is_not_allowed_is_not_taken_for_a_folder() {
         let refused = || anyhow::Error::new(io::Error::from(io::ErrorKind::PermissionDenied));
-        let port = refused().context("cannot listen on 0.0.0.0:80 for Kinesis");
+        let port = refused().context(CannotListen("cannot listen on 0.0.0.0:80".to_owned()));
         let text = advise(port, Path::new("/data")).to_string();
         assert!(text.contains("below 1024") && !text.contains("/data"), "{text}");
         let text = advise(refused(), Path::new("/data")).to_string();

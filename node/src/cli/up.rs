@@ -5,6 +5,7 @@
 //! failures can be studied, unless `--respawn` is given.
 
 mod adopted;
+mod advice;
 mod arrival;
 mod balancer;
 mod child;
@@ -140,6 +141,7 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    screen::log::start();
     let mut signals = StopSignals::listen()?;
     for (variable, flags) in NODE_VARIABLES {
         if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
@@ -163,9 +165,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         bail!("the cluster has no node {name}: correct --rejoin");
     }
     layout.check_free()?;
-    if let Some(notice) = arrival::notice(&layout.places, args.rejoin.as_deref())? {
-        screen::say(format!("tristream: {notice}"));
-    }
+    let lacking = arrival::notice(&layout.places, args.rejoin.as_deref())?;
     let configs = Vec::from_iter(layout.places.iter().map(|place| place.config.as_path()));
     let archive = args.archive.of_cluster(&configs).await?;
     layout.write()?;
@@ -192,6 +192,13 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         security::ensure(&layout.dir.join(security::UP_SECRETS), folders())?;
     }
     let is_secure = args.secure || folders().any(security::is_enforced);
+    if let Some(mut notice) = lacking {
+        let flags = advice::client_flags(&layout, &layout.places, is_secure);
+        if !flags.is_empty() {
+            notice += &format!(". To reach this cluster, add{flags}");
+        }
+        screen::say(format!("tristream: {notice}"));
+    }
     if let Some(warning) = layout.exposure_warning()?.filter(|_| !is_secure) {
         screen::say(format!("tristream: {warning}"));
     }

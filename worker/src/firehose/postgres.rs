@@ -67,12 +67,13 @@ impl Database {
             return Ok((client, connection.boxed()));
         };
         let connected = self.0.connect(tls.connector()?).await.map_err(anyhow::Error::from);
-        let (client, connection) = connected.map_err(|error| match format!("{error:#}") {
-            why if why.contains("UnknownIssuer") => {
-                anyhow!("{why}: set sslrootcert to the certificate of the server or its authority")
-            }
-            _ => error,
-        })?;
+        let (client, connection) =
+            connected.map_err(|error| match tls::is_unknown_issuer(&error) {
+                true => anyhow!(
+                    "{error:#}: set sslrootcert to the certificate of the server or its authority"
+                ),
+                false => error,
+            })?;
         Ok((client, connection.boxed()))
     }
 

@@ -67,12 +67,15 @@ fn list<'a>(object: &'a Value, name: &str) -> &'a [Value] {
 async fn call(port: &Port, name: &str, body: Value) -> anyhow::Result<Response> {
     let (mut failures, mut throttles) = (0, 0);
     loop {
-        let (is_final, error) = match port.kinesis(operation(name), &body).await {
+        let (is_throttled, is_final, error) = match port.kinesis(operation(name), &body).await {
             Ok(response) if response.status == 200 => return Ok(response),
-            Ok(Response { status, body, .. }) => (status < 500, anyhow!("{status} {body}")),
-            Err(error) => (false, error),
+            Ok(Response { status, body, .. }) => {
+                let code = body["__type"].as_str().unwrap_or_default();
+                (code.ends_with("ExceededException"), status < 500, anyhow!("{status} {body}"))
+            }
+            Err(error) => (false, false, error),
         };
-        match error.to_string().contains("ExceededException") {
+        match is_throttled {
             true => throttles += 1,
             false => failures += if is_final { FAILURES_MAX } else { 1 },
         }

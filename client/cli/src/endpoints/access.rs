@@ -2,7 +2,9 @@
 //!
 //! Invariants: an AWS key is used only with `--ca`, and the secret of `tristream up` only for the nodes of that cluster.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::fs::{self, DirEntry};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -59,6 +61,20 @@ impl Endpoints {
         })
     }
 
+    /// The addresses and the secrets of the cluster of `tristream up` in `dir`, in place of those that the user has left
+    /// at their defaults.
+    pub(crate) fn within_up(&self, dir: &Path) -> Endpoints {
+        let (mut own, peers) = (self.clone(), peers_of(dir));
+        if own.endpoints.join(",") == super::DEFAULT && !peers.is_empty() {
+            own.endpoints = Vec::from_iter(peers);
+        }
+        let has_access = own.has_ca() || path(own.flags.secrets.clone()).is_some();
+        if !has_access && is_cluster_of(dir, &own.endpoints) {
+            own.flags.secrets = Some(dir.join("secrets").into());
+        }
+        own
+    }
+
     /// Whether the user has chosen an access key with `--ca`.
     pub(crate) fn has_ca(&self) -> bool {
         path(self.flags.ca.clone()).is_some()
@@ -94,22 +110,27 @@ fn path(value: Option<OsString>) -> Option<PathBuf> {
 
 /// Whether all endpoints are peer ports of the cluster of `tristream up` in this directory.
 fn is_cluster_of(up: &Path, endpoints: &[String]) -> bool {
-    let normal = |address: &str| {
-        address.trim().trim_start_matches("http://").replace("localhost:", "127.0.0.1:")
-    };
-    let peers = || {
+    let peers = peers_of(up);
+    !peers.is_empty() && endpoints.iter().all(|endpoint| peers.contains(&normal(endpoint)))
+}
+
+/// The peer addresses in the settings of all nodes of a `tristream up`. Any one node may have been deleted.
+fn peers_of(up: &Path) -> BTreeSet<String> {
+    let listed = |node: DirEntry| {
         let settings: toml::Table =
-            text_file::read(&up.join("az-a/node.toml")).ok()?.parse().ok()?;
+            text_file::read(&node.path().join("node.toml")).ok()?.parse().ok()?;
         let nodes = settings.get("nodes")?.as_array()?.iter();
         nodes.map(|node| Some(normal(node.get("peer")?.as_str()?))).collect::<Option<Vec<_>>>()
     };
-    peers().is_some_and(|peers| endpoints.iter().all(|endpoint| peers.contains(&normal(endpoint))))
+    fs::read_dir(up).into_iter().flatten().flatten().filter_map(listed).flatten().collect()
+}
+
+fn normal(address: &str) -> String {
+    address.trim().trim_start_matches("http://").replace("localhost:", "127.0.0.1:")
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     #[test]
@@ -119,9 +140,9 @@ mod tests {
             is_cluster_of(up.path(), &Vec::from_iter(list.split(',').map(String::from)))
         };
         assert!(!is_own("127.0.0.1:5567"));
-        fs::create_dir(up.path().join("az-a")).unwrap();
+        fs::create_dir(up.path().join("az-b")).unwrap();
         let settings = "[[nodes]]\npeer = \"127.0.0.1:5567\"\n[[nodes]]\npeer = '127.0.0.1:5568'\n";
-        fs::write(up.path().join("az-a/node.toml"), settings).unwrap();
+        fs::write(up.path().join("az-b/node.toml"), settings).unwrap();
         assert!(is_own("127.0.0.1:5568") && is_own("localhost:5567,127.0.0.1:5568"));
         assert!(!is_own("127.0.0.1:556") && !is_own("127.0.0.1:5567,other:5567"));
     }

@@ -100,8 +100,12 @@ impl Admin<'_> {
         self.ask(node, Method::POST, order.to_string()).await
     }
 
+    /// A node that allows no faults has none to heal.
     pub(super) async fn heal(&self, node: &Node) -> anyhow::Result<Value> {
-        self.ask(node, Method::DELETE, String::new()).await
+        match self.send(node, Method::DELETE, "").await? {
+            answer if are_faults_disabled(&answer.body) => Ok(Value::Null),
+            answer => self.accepted(node, answer),
+        }
     }
 
     pub(super) async fn list(&self, node: &Node) -> anyhow::Result<Value> {
@@ -109,11 +113,17 @@ impl Admin<'_> {
     }
 
     async fn ask(&self, node: &Node, method: Method, body: String) -> anyhow::Result<Value> {
+        self.accepted(node, self.send(node, method, &body).await?)
+    }
+
+    async fn send(&self, node: &Node, method: Method, body: &str) -> anyhow::Result<Answer> {
         let Node { name, kinesis, .. } = node;
-        let answer = ask(kinesis, method, self.token.as_deref(), &body).await;
-        let answer = answer.with_context(|| {
+        ask(kinesis, method, self.token.as_deref(), body).await.with_context(|| {
             format!("node {name} ({}) does not respond (is it paused or down?)", kinesis.address)
-        })?;
+        })
+    }
+
+    fn accepted(&self, Node { name, .. }: &Node, answer: Answer) -> anyhow::Result<Value> {
         if answer.status < 300 {
             return Ok(answer.body);
         }
@@ -126,6 +136,14 @@ impl Admin<'_> {
         };
         Err(anyhow!("node {name} refused the request ({}): {why}{advice}", answer.status))
     }
+}
+
+/// Whether this response of the fault API says that the node runs without faults.
+#[doc(hidden)]
+pub fn are_faults_disabled(body: &Value) -> bool {
+    // Release 0.8.0 and older ones say so only in the text.
+    let by_text = || body["error"].as_str().is_some_and(|why| why.contains("faults are disabled"));
+    body["faults_enabled"].as_bool().map_or_else(by_text, |enabled| !enabled)
 }
 
 /// The active faults of a node, as text. Empty if the node does not answer or refuses.

@@ -135,6 +135,8 @@ impl OwnProcess {
 
 /// The child's side of [`OwnProcess::run_child`].
 pub(super) async fn hold_parent() -> anyhow::Result<ExitCode> {
+    // Standard error is the node's. If this process waited for its reader, the node would stay paused.
+    crate::screen::log::start();
     let misused = "only a node runs this command: see `tristream fault pause`";
     let (node, last, wipes): (OwnProcess, Duration, bool) =
         serde_json::from_reader(io::stdin()).context(misused)?;

@@ -15,12 +15,14 @@ use tokio::time::{Instant, sleep};
 
 use super::{Done, Halt, Nodes, own_halt, unknown_node};
 use crate::stop_signals::StopSignals;
-use crate::{pid_file, screen};
+use crate::{durable, pid_file, screen, shell};
 
 /// How long to wait until a killed process is gone, or a new one runs.
 pub(super) const CHANGE_MAX: Duration = Duration::from_secs(60);
 /// The zones of `tristream up`.
 const UP_ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
+/// The file in which `up` lists the nodes that have left its cluster, one name on each line.
+const REMOVED: &str = "up.removed";
 /// The last message of a node lies within so many bytes of the end of its log.
 const LAST_MESSAGE_BYTES: u64 = 1024;
 pub(super) const CHECK_PAUSE: Duration = Duration::from_millis(50);
@@ -104,9 +106,17 @@ impl Folder {
         }
     }
 
-    /// Whether a dead node has left the cluster, so that `up` does not restart it: its last message says so, or its
-    /// directory was deleted and its zone has another node.
+    /// Whether a dead node has left the cluster, so that `up` does not restart it.
     fn is_removed(&self, name: &str) -> bool {
+        match std::fs::read_to_string(self.dir.join(REMOVED)) {
+            Ok(names) => names.lines().any(|removed| removed == name),
+            Err(_) => self.seems_removed(name),
+        }
+    }
+
+    /// The same under an `up` of release 0.8.0 or older, which lists none: the node's last message says so, or its
+    /// directory was deleted and its zone has another node.
+    fn seems_removed(&self, name: &str) -> bool {
         let Ok(mut log) = File::open(self.dir.join(name).join("node.log")) else {
             let is_beside = |other: &String| other != name && zone_of(other) == zone_of(name);
             return !self.dir.join(name).exists() && self.names.iter().any(is_beside);
@@ -118,7 +128,7 @@ impl Folder {
     }
 
     /// Whether no process of the cluster runs.
-    fn is_stopped(&self) -> bool {
+    pub(super) fn is_stopped(&self) -> bool {
         self.up().is_none() && self.names.iter().all(|name| self.node(name).is_none())
     }
 
@@ -130,7 +140,26 @@ impl Folder {
 
     fn start_command(&self, name: &str) -> String {
         let config = self.dir.join(name).join("node.toml");
-        format!("`tristream node --config {}`", config.display())
+        format!("`tristream node --config {}`", shell::quoted(&config))
+    }
+}
+
+/// Tells `tristream fault heal` which nodes have left the cluster of `up` in `dir`.
+#[doc(hidden)]
+pub fn record_removed(dir: &Path, names: &[String]) {
+    let (file, lines) = (dir.join(REMOVED), names.iter().map(|name| format!("{name}\n")));
+    // A full disk must not stop `up`, and no list is better than an outdated one.
+    if durable::write(&file, String::from_iter(lines).as_bytes(), 0o666).is_err() {
+        let _ = std::fs::remove_file(file);
+    }
+}
+
+/// The command that restarts the dead nodes of the `up` in `dir`.
+#[doc(hidden)]
+pub fn heal_command(dir: &Path) -> String {
+    match dir == Path::new("tristream-data") {
+        true => "`tristream fault heal`".to_owned(),
+        false => format!("`tristream fault heal --data-dir {}`", shell::quoted(dir)),
     }
 }
 
@@ -238,7 +267,11 @@ pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
         let back = match &last {
             Some(last) => format!("it will be restarted in {:?}", last.time),
             None => {
-                format!("restart it with `tristream fault heal` or {}", folder.start_command(name))
+                format!(
+                    "restart it with {} or {}",
+                    heal_command(&data_dir),
+                    folder.start_command(name)
+                )
             }
         };
         let number = pid.as_raw_nonzero();
@@ -325,6 +358,7 @@ pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> 
              {start_command}"
         );
     };
+    let was_removed = folder.is_removed(name);
     // Without this file, `up` starts every dead node.
     let request = folder.dir.join(format!("{name}.revive"));
     let _ = File::create(&request);
@@ -338,13 +372,20 @@ pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> 
         std::future::pending().await
     };
     let what = format!("node {name} to restart");
+    // A node that was removed while it was down learns that only now, and exits.
+    let is_settled = || folder.node(name).is_some() || !was_removed && folder.is_removed(name);
     let back = tokio::select! {
-        back = wait_until(&what, || folder.node(name).is_some()) => back,
+        back = wait_until(&what, is_settled) => back,
         never = remind => never,
     };
     let _ = std::fs::remove_file(request);
     back.with_context(|| format!("`tristream up` did not start it; try {start_command}"))?;
-    Ok(Done::new(name, format!("{name}: restarted"), "revived"))
+    Ok(match !was_removed && folder.is_removed(name) {
+        true => {
+            Done::new(name, format!("{name}: not restarted, because it was removed"), "removed")
+        }
+        false => Done::new(name, format!("{name}: restarted"), "revived"),
+    })
 }
 
 pub(super) async fn wait_until(what: &str, is_so: impl Fn() -> bool) -> anyhow::Result<()> {
@@ -394,5 +435,8 @@ mod tests {
         let folder = Folder::open(dir.path()).expect("a cluster");
         let found = ["az-a-2", "az-b", "az-a", "az-c"].map(|name| folder.is_removed(name));
         assert_eq!(found, [true, false, true, false]);
+        record_removed(dir.path(), &["az-b".to_owned()]);
+        let found = ["az-a-2", "az-b", "az-a", "az-c"].map(|name| folder.is_removed(name));
+        assert_eq!(found, [false, true, false, false], "the list of `up` decides alone");
     }
 }

@@ -22,8 +22,6 @@ use crate::waiting::{Waiting, first_shortfall, has_grown};
 const WHOLE_MAX: Duration = Duration::from_secs(10);
 pub(super) const WIPED: &str = "killed, and its data deleted; a new node replaces it in about 10 s\n\
                                 follow that with `tristream moves --wait`";
-/// A node with one of these in a warning cannot be relied on for a copy.
-const DANGERS: [&str; 2] = ["about to destroy data", "damaged log"];
 const IDENTITY: &str = "identity.toml";
 /// The files that are not data: settings, messages, and those by which the process is found.
 const KEPT: [&str; 6] =
@@ -72,9 +70,8 @@ async fn check(endpoints: &Endpoints, folder: &Folder, node: &str) -> anyhow::Re
         "faults are disabled on {name}: restart `tristream up` with --enable-faults"
     );
     let whole = waiting.until(|earlier, now| {
-        let others = earlier.nodes.iter().chain(&now.nodes).filter(|it| it.id != node.id);
-        let mut warnings = others.flat_map(crate::status::warnings);
-        let danger = warnings.find(|text| DANGERS.iter().any(|words| text.contains(words)));
+        let mut others = earlier.nodes.iter().chain(&now.nodes).filter(|it| it.id != node.id);
+        let danger = others.find_map(|it| Some(format!("{}: {}", it.name(), it.danger()?)));
         Ok(danger.or_else(|| first_shortfall(earlier, now, Some(&node.az))))
     });
     let whole = whole.await;

@@ -144,20 +144,12 @@ pub(super) async fn mode(
 fn begun(answer: Result<(), Error>, stream: &StreamName) -> anyhow::Result<()> {
     let Err(error) = answer else { return Ok(()) };
     let advice = match &error {
-        Error::Invalid(why) if why.contains("on demand") => format!(
-            "its shards scale automatically; to manage them yourself, run `tristream stream mode \
-             {stream} provisioned`"
-        ),
         Error::Invalid(_) => format!("see `tristream stream shards {stream}`"),
         Error::NotActive(_) => {
             "one change at a time: wait until it is ACTIVE, see `tristream stream list`".to_owned()
         }
-        Error::LimitExceeded(why) if why.contains("the limit is") => {
-            "use fewer shards, or delete a stream".to_owned()
-        }
-        Error::LimitExceeded(_) => {
-            "this is AWS's limit; nodes that run with `--quotas off` have none".to_owned()
-        }
+        // Only the node knows which limit it is, so its message has the remedy.
+        Error::LimitExceeded(_) => return Err(anyhow!("{error}")),
         _ => return Err(error.into()),
     };
     let why = error.to_string();
@@ -268,11 +260,8 @@ mod tests {
     fn refusals_say_what_to_do() {
         let stream: StreamName = "orders".parse().expect("a name");
         for (error, advice) in [
-            (Error::Invalid("stream orders is on demand".into()), "stream mode orders provisioned"),
             (Error::Invalid("no such shard: 9".into()), "stream shards orders"),
             (Error::NotActive("orders".into()), "one change at a time"),
-            (Error::LimitExceeded("200 shards are open and the limit is 200".into()), "delete"),
-            (Error::LimitExceeded("over double".into()), "--quotas off"),
         ] {
             let text = begun(Err(error), &stream).expect_err("refused").to_string();
             assert!(text.contains(advice), "{text}");

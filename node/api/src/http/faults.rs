@@ -125,7 +125,7 @@ where
     B: Body<Data = Bytes> + Unpin,
 {
     let Some(control) = &head.server.faults else {
-        return error(StatusCode::FORBIDDEN, OFF);
+        return told(StatusCode::FORBIDDEN, &json!({ "error": OFF, "faults_enabled": false }));
     };
     let (method, headers) = (&head.parts.method, &head.parts.headers);
     let rest = head.parts.uri.path().strip_prefix(PATH).unwrap_or_default();

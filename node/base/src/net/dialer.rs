@@ -40,12 +40,28 @@ pub(super) struct Addressee {
     pub(super) witness: Witness,
 }
 
+/// Why the node at a peer's address was not accepted as that peer.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Mismatch {
+    /// It is another node, which the text describes.
+    Node(String),
+    /// It has another cluster secret, or only one of the two nodes has one.
+    Secret,
+}
+
+/// The error of a connection that was dropped for a mismatch.
+#[derive(Debug, thiserror::Error)]
+#[error("{1}")]
+struct Dropped(Mismatch, String);
+
 /// Connects to one `host:port`.
 pub(super) struct Dialer {
     name: Name,
     /// `None` accepts any node.
     addressee: Option<Addressee>,
     mismatches: Mutex<Repeated>,
+    last_mismatch: Mutex<Option<Mismatch>>,
     trust: Trust,
 }
 
@@ -55,12 +71,25 @@ impl Dialer {
             name: Name::new(net, address),
             addressee,
             mismatches: Mutex::default(),
+            last_mismatch: Mutex::default(),
             trust: net.trust(),
         }
     }
 
     /// A new connection, on which nothing was sent. The probe uses the settings of `endpoint`.
     pub(super) async fn dial(&self, endpoint: &Endpoint) -> io::Result<Stream> {
+        let dialed = self.dial_any(endpoint).await;
+        let dropped = dialed.as_ref().err().and_then(|it| it.get_ref()?.downcast_ref::<Dropped>());
+        *self.last_mismatch.lock() = dropped.map(|it| it.0.clone());
+        dialed
+    }
+
+    /// The mismatch that the last attempt to connect has found, if any.
+    pub(super) fn mismatch(&self) -> Option<Mismatch> {
+        self.last_mismatch.lock().clone()
+    }
+
+    async fn dial_any(&self, endpoint: &Endpoint) -> io::Result<Stream> {
         self.addressee.as_ref().map_or(Ok(()), Addressee::check_not_replaced)?;
         let addresses = self.name.addresses().await?;
         let attempts = addresses.iter().map(|address| self.dial_at(address, endpoint).boxed());
@@ -107,19 +136,23 @@ impl Dialer {
         if let Some(times) = self.mismatches.lock().again(Instant::now()) {
             tracing::warn!(times, "{why}: dropped the connection");
         }
-        io::Error::other(why)
+        io::Error::other(Dropped(Mismatch::Secret, why))
     }
 
     async fn dial_at(&self, address: &str, endpoint: &Endpoint) -> io::Result<Stream> {
         let connect = || self.connect(address);
         let Some(addressee) = &self.addressee else { return connect().await };
         let (stream, second) = futures::try_join!(connect(), connect())?;
-        let found =
-            match timeout(PROBE_TIMEOUT, probe(second, endpoint, addressee.request())).await? {
-                Ok(found) => found,
-                Err(status) if status.source().is_some() => return Err(io::Error::other(status)),
-                Err(status) => return Err(io::Error::other(status.message())),
-            };
+        let found = match timeout(PROBE_TIMEOUT, probe(second, endpoint, addressee.request()))
+            .await?
+        {
+            Ok(found) => found,
+            Err(status) if status.source().is_some() => return Err(io::Error::other(status)),
+            Err(status) if status.code() == tonic::Code::Unauthenticated => {
+                return Err(io::Error::other(Dropped(Mismatch::Secret, status.message().into())));
+            }
+            Err(status) => return Err(io::Error::other(status.message())),
+        };
         let Some(stranger) = addressee.mismatch(&found) else {
             return addressee.check(&found).map(|()| stream);
         };
@@ -132,7 +165,7 @@ impl Dialer {
                 "{why}: dropped the connection. If this lasts, correct the DNS record or `nodes`"
             );
         }
-        Err(io::Error::other(why))
+        Err(io::Error::other(Dropped(Mismatch::Node(stranger), why)))
     }
 }
 

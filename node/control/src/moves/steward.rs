@@ -153,7 +153,11 @@ impl Steward<'_> {
         let plan::Plan { mut orders, warnings } = plan::evacuate(&view, &self.survey, &members);
         match warnings.is_empty() {
             true => groups.warnings().clear(WARNING),
-            false => groups.warnings().set(WARNING, warnings.join("; ")),
+            false => groups.warnings().set_as(
+                WARNING,
+                wire::WarningKind::StuckReplicas,
+                warnings.join("; "),
+            ),
         }
         self.arrivals.retain(|_, at| now - *at < SETTLE_TIME);
         let is_idle = view.moves().next().is_none();

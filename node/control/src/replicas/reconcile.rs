@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_proto::domain::{GroupId, NodeId, Shard};
+use tristream_proto::wire::WarningKind;
 use tristream_raft::Groups;
 use tristream_state::metadata::{self, StreamStatus, View};
 use tristream_state::shard::{self, Shards};
@@ -275,7 +276,7 @@ impl Reconciler {
         self.restarts.retain(|group| open.contains(&group) && !plan.destroy.contains(&group));
         self.look_for_stopped(&open, now);
         match self.restarts.warning() {
-            Some(text) => self.groups.warnings().set(WARNING, text),
+            Some(text) => self.groups.warnings().set_as(WARNING, WarningKind::StoppedReplica, text),
             None => self.groups.warnings().clear(WARNING),
         }
         let reopens = self.restarts.due(now).into_iter().map(Job::Reopen);

@@ -12,6 +12,7 @@ use tristream_base::clock::Clock;
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::wire::WarningKind;
 use tristream_raft::{Groups, Seed};
 use tristream_state::metadata::{self, View};
 use tristream_state::table_group::{Handle, OpenStore};
@@ -101,7 +102,7 @@ impl Tables {
                 );
             }
             if let Some(text) = restarts.warning() {
-                groups.warnings().set(WARNING, text);
+                groups.warnings().set_as(WARNING, WarningKind::StoppedReplica, text);
             }
             sleep_until(restarts.next(|_| false).unwrap_or_else(Instant::now)).await;
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tristream_base::members::Members;
 use tristream_proto::domain::{Effect, GroupId, NodeId};
-use tristream_proto::wire;
+use tristream_proto::wire::{self, WarningKind};
 
 use super::unreachable_peers::{Absent, listed, no_majority};
 use super::{Error, Router};
@@ -18,6 +18,8 @@ const NAMES_MAX: usize = 5;
 
 /// The nodes that store nothing: each with its impairment, or with `None` if it is silent.
 type Missing = BTreeMap<NodeId, Option<String>>;
+/// The silent nodes that are not simply down: the cause and its remedy, by name.
+type Obstacles = BTreeMap<String, String>;
 
 impl Router {
     /// Why this node cannot store entries, as the end of a sentence about it.
@@ -43,17 +45,14 @@ impl Router {
         let (members, absent) = (self.members(), self.absent());
         if let Some(why) = no_majority(&members, &absent) {
             let silent = Vec::from_iter(absent.iter().map(|it| it.name.as_str()));
-            return Some(format!("{why} ({})", remedy(&silent, &absent)));
+            return Some(format!("{why} ({})", remedy(&silent, &self.obstacles(&absent))));
         }
         let missing =
             self.missing(absent.iter().filter_map(|it| Some(members.named(&it.name)?.node)));
         if missing.is_empty() {
             return None;
         }
-        let voters =
-            self.inner.groups.status(group).map(|it| it.members).filter(|it| !it.is_empty());
-        let voters = voters.or_else(|| self.view().replicas(group).map(<[_]>::to_vec))?;
-        let why = lack(&members, &voters, &missing, &absent)?;
+        let why = lack(&members, &self.voters(group)?, &missing, &self.obstacles(&absent))?;
         Some(format!("no majority for {}: {why}", name(group).unwrap_or("a shard")))
     }
 
@@ -65,7 +64,8 @@ impl Router {
 
     /// The same for a request to any group.
     pub fn fate_in(&self, group: GroupId, effect: Effect, done: &str) -> Option<String> {
-        let why = self.no_majority_in(group).or_else(|| self.stalled_disk())?;
+        let why = self.no_majority_in(group).or_else(|| self.stalled_disk());
+        let why = why.or_else(|| self.no_room_in(group))?;
         Some(match effect {
             Effect::None => format!("{why}: nothing was {done}, try again later"),
             Effect::Unknown => format!("{why}: it may have been {done}, or may still be"),
@@ -91,11 +91,12 @@ impl Router {
     /// A sentence for each set of nodes whose absence leaves groups of `status` without a majority.
     pub(super) fn outages(&self, status: &wire::ClusterStatusResponse) -> Vec<String> {
         let silent = status.nodes.iter().filter(|node| !node.alive).map(|node| NodeId(node.id));
-        let (members, missing, absent) = (self.members(), self.missing(silent), self.absent());
+        let (members, missing) = (self.members(), self.missing(silent));
+        let obstacles = self.obstacles(&self.absent());
         let mut by_cause = BTreeMap::<String, BTreeSet<(bool, String)>>::new();
         for group in status.running_groups().chain(&status.dormant_groups) {
             let voters = Vec::from_iter(group.members.iter().copied().map(NodeId));
-            if let Some(why) = lack(&members, &voters, &missing, &absent) {
+            if let Some(why) = lack(&members, &voters, &missing, &obstacles) {
                 let id = GroupId(group.group);
                 let name =
                     name(id).map_or_else(|| format!("shards of {}", group.stream), Into::into);
@@ -111,8 +112,8 @@ impl Router {
         by_cause.into_iter().map(sentence).collect()
     }
 
-    /// The warnings of this node, including those about its disk.
-    pub(super) fn warnings(&self) -> Vec<String> {
+    /// The kinds and the texts of this node's warnings, including those about its disk.
+    pub(super) fn warnings(&self) -> (Vec<i32>, Vec<String>) {
         let damaged = self.inner.groups.damaged();
         let damage = damaged.first().map(|(group, index)| {
             format!(
@@ -122,10 +123,48 @@ impl Router {
                 name(*group).map_or_else(|| format!("group {group}"), Into::into)
             )
         });
-        self.stalled_disk()
-            .into_iter()
-            .chain(damage)
-            .chain(self.inner.groups.warnings().texts())
+        let stalled = self.stalled_disk().map(|text| (WarningKind::StalledDisk, text));
+        let own = stalled.into_iter().chain(damage.map(|text| (WarningKind::DamagedLog, text)));
+        let all = own.chain(self.inner.groups.warnings().with_kinds());
+        all.map(|(kind, text)| (i32::from(kind), text)).unzip()
+    }
+
+    /// Why a shard stores no records although a majority responds: one of those nodes has no room for them.
+    fn no_room_in(&self, group: GroupId) -> Option<String> {
+        let (groups, members) = (&self.inner.groups, self.members());
+        let (mut full, mut silent, mut zones) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let voters = group.is_shard().then(|| self.voters(group))??;
+        for voter in voters.iter().filter_map(|node| members.get(*node)) {
+            let is_me = voter.node == self.inner.me;
+            let is_low =
+                if is_me { groups.room().is_low() } else { groups.room().is_low_at(voter.node) };
+            if !is_me && !groups.neighbours().responds(voter.node) {
+                silent.push(voter.name.clone());
+            } else if is_low {
+                full.push(voter.name.clone());
+            } else {
+                continue;
+            }
+            zones.insert(&voter.az);
+        }
+        (zones.len() > 1 && !full.is_empty()).then(|| no_room(&full, &silent))
+    }
+
+    fn voters(&self, group: GroupId) -> Option<Vec<NodeId>> {
+        let voters =
+            self.inner.groups.status(group).map(|it| it.members).filter(|it| !it.is_empty());
+        voters.or_else(|| self.view().replicas(group).map(<[_]>::to_vec))
+    }
+
+    fn obstacles(&self, absent: &[Absent]) -> Obstacles {
+        absent
+            .iter()
+            .filter_map(|it| {
+                Some((
+                    it.name.clone(),
+                    it.obstacle(self.inner.forward.mismatch(self.members().named(&it.name)?.node))?,
+                ))
+            })
             .collect()
     }
 
@@ -151,7 +190,7 @@ fn lack(
     members: &Members,
     voters: &[NodeId],
     missing: &Missing,
-    absent: &[Absent],
+    obstacles: &Obstacles,
 ) -> Option<String> {
     // Zones are counted, because a zone has two voters while its replica moves.
     let (mut lacking, mut lost, mut clauses) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
@@ -172,14 +211,13 @@ fn lack(
     }
     clauses.sort();
     let remedy =
-        if lost.len() > 1 { remedy(&silent, absent) } else { "check those nodes".to_owned() };
+        if lost.len() > 1 { remedy(&silent, obstacles) } else { "check those nodes".to_owned() };
     (lacking.len() > 1).then(|| format!("{} ({remedy})", listed(&clauses)))
 }
 
 /// What to do about a majority that is lost with the `silent` nodes.
-fn remedy(silent: &[&str], absent: &[Absent]) -> String {
-    let absent = absent.iter().filter(|it| silent.contains(&it.name.as_str()));
-    let obstacles = Vec::from_iter(absent.filter_map(Absent::obstacle));
+fn remedy(silent: &[&str], obstacles: &Obstacles) -> String {
+    let obstacles = Vec::from_iter(silent.iter().filter_map(|name| obstacles.get(*name).cloned()));
     match silent {
         _ if !obstacles.is_empty() => obstacles.join("; "),
         [] => "run `tristream recover`".to_owned(),
@@ -188,10 +226,22 @@ fn remedy(silent: &[&str], absent: &[Absent]) -> String {
     }
 }
 
+/// The cause and the remedy for a shard whose replicas are on these `full` and `silent` nodes.
+fn no_room(full: &[String], silent: &[String]) -> String {
+    let fulls = full.iter().map(|name| format!("the disk of {name} is nearly full"));
+    let clauses = fulls.chain(silent.iter().map(|name| format!("{name} does not respond")));
+    let starts = String::from_iter(silent.iter().map(|name| format!(", or start {name}")));
+    format!(
+        "a shard needs two replicas with room, but {} (free disk space on {}{starts})",
+        listed(&Vec::from_iter(clauses)),
+        listed(full)
+    )
+}
+
 #[cfg(test)]
 mod tests {
     #[test]
     fn only_the_silent_node_is_to_be_started() {
-        assert!(super::remedy(&["az-c"], &[]).starts_with("start az-c, or"));
+        assert!(super::remedy(&["az-c"], &Default::default()).starts_with("start az-c, or"));
     }
 }

@@ -20,6 +20,7 @@ use super::loads::{CLIENT_KEYS_MAX, on_demand, thin_all};
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// Clocks that differ by more than this are reported.
 const OFFSET_MAX: Duration = Duration::from_secs(5);
+const OTHER: i32 = wire::WarningKind::Other as i32;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 impl Router {
@@ -42,6 +43,13 @@ impl Router {
         let node = |member: &Member| {
             let answer = answers.get(&member.node);
             let is_me = member.node == members.me;
+            let (warning_kinds, warnings) = match answer {
+                Some(answer) => (answer.warning_kinds.clone(), answer.warnings.clone()),
+                None if is_me => self.warnings(),
+                None => (self.impaired().get(&member.node).into_iter())
+                    .map(|what| (OTHER, format!("the node {what}: see its /readyz and its log")))
+                    .unzip(),
+            };
             wire::NodeStatus {
                 id: member.node.0,
                 name: member.name.clone(),
@@ -69,15 +77,8 @@ impl Router {
                     None if is_me => self.inner.metadata.cluster_version_max(),
                     None => 0,
                 },
-                warnings: match answer {
-                    Some(answer) => answer.warnings.clone(),
-                    None if is_me => self.warnings(),
-                    None => Vec::from_iter(
-                        self.impaired()
-                            .get(&member.node)
-                            .map(|what| format!("the node {what}: see its /readyz and its log")),
-                    ),
-                },
+                warnings,
+                warning_kinds,
                 durability: match answer {
                     Some(answer) => Durability::from_wire(&answer.durability).to_string(),
                     None if is_me => set.to_string(),
@@ -192,7 +193,7 @@ impl Router {
         thin_all(&mut groups, usize::MAX);
         let (version, storage) = (VERSION.to_owned(), self.storage());
         let cluster_version_max = self.inner.metadata.cluster_version_max();
-        let warnings = self.warnings();
+        let (warning_kinds, warnings) = self.warnings();
         wire::LedGroupsResponse {
             node: me,
             clock_ms: self.inner.clock.now().0,
@@ -201,6 +202,7 @@ impl Router {
             storage,
             cluster_version_max,
             warnings,
+            warning_kinds,
             durability: self.inner.groups.copies().levels().set.to_string(),
             moves: self.inner.moves.lock().clone(),
             is_planning: self.is_planning(),
@@ -267,6 +269,10 @@ fn warn_of_clocks(nodes: &mut [wire::NodeStatus], mut clocks: Vec<(u64, NodeId)>
             && let Some(node) = nodes.iter_mut().find(|it| it.id == id.0)
         {
             let way = if ms > median { "ahead of" } else { "behind" };
+            // The warnings of an older node have no kinds.
+            if node.warning_kinds.len() == node.warnings.len() {
+                node.warning_kinds.push(OTHER);
+            }
             node.warnings.push(format!(
                 "the clock is {} {way} that of {owner}: beyond 5 minutes, signed requests and shard iterators are \
                  refused. Check NTP",

@@ -14,16 +14,14 @@ use tristream_base::tasks::Kind;
 use tristream_log::Log;
 use tristream_proto::domain::{Shard, StreamName};
 use tristream_proto::status::shortfall;
-use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus};
+use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus, WarningKind};
 use tristream_router::router::Router;
 use tristream_state::metadata::{Stream, cluster_version};
 
 use super::boot::Boot;
 
-/// Other nodes and `tristream fault wipe` recognize this text, so it must not change.
+/// Release 0.8.0 recognizes this warning by its text, so it must not change.
 const ANNOUNCEMENT: &str = "an injected fault is about to destroy data on this node";
-/// A node with one of these in a warning cannot be relied on for a copy.
-const DANGERS: [&str; 3] = [ANNOUNCEMENT, "damaged log", "completes no writes"];
 /// The time in which the other replicas must receive what was committed.
 const CATCH_UP: Duration = Duration::from_millis(400);
 
@@ -74,7 +72,11 @@ impl Damage {
             return Err(not_now("not all nodes run a version that can replace a lost node"));
         }
         let _turn = self.turn.clone().try_lock_owned().map_err(|_| not_now(ANNOUNCEMENT))?;
-        self.metrics.warnings().set(ANNOUNCEMENT, ANNOUNCEMENT.to_owned());
+        self.metrics.warnings().set_as(
+            ANNOUNCEMENT,
+            WarningKind::DestroyingData,
+            ANNOUNCEMENT.to_owned(),
+        );
         let announced = Announced { metrics: self.metrics.clone(), _turn };
         self.faults.host().map(|host| host.check(kind)).transpose()?;
         let earlier = self.router.cluster_status().await;
@@ -126,8 +128,7 @@ fn obstacle(earlier: &Status, now: &Status) -> Option<String> {
     };
     let danger = |node: &NodeStatus| {
         let name = node.name();
-        let is_danger = |text: &&String| DANGERS.iter().any(|words| text.contains(words));
-        match node.warnings.iter().find(is_danger) {
+        match node.danger() {
             Some(warning) => Some(format!("{name} reports: {warning}")),
             None if !node.alive => Some(format!("{name} does not respond")),
             None => node.storage?.low.then(|| format!("the disk of {name} is nearly full")),

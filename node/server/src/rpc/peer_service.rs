@@ -204,10 +204,12 @@ impl Peer for PeerService {
             Err(ProposeError::Unavailable(why)) => Some(status::refusal(Kind::Unavailable, why)),
             Err(error) => Some(status::of_propose(&error)),
         };
-        if let Some((refusal, why)) = refusal.as_mut().zip(self.running()?.no_majority()) {
+        let no_majority = self.running()?.no_majority();
+        let lacks_majority = Some(refusal.is_some() && no_majority.is_some());
+        if let Some((refusal, why)) = refusal.as_mut().zip(no_majority) {
             refusal.message = format!("{why}; {}", refusal.message);
         }
-        Ok(Response::new(wire::JoinResponse { refusal }))
+        Ok(Response::new(wire::JoinResponse { refusal, lacks_majority }))
     }
 
     async fn call_tables(

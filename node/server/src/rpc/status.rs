@@ -89,6 +89,24 @@ pub fn of_router(error: &router::Error) -> wire::Refusal {
     refusal(kind, error.to_string())
 }
 
+/// Why a change of a stream's shards or mode failed. A native client gets only the kind, so this adds the remedy.
+pub(super) fn of_change(error: &router::Error) -> wire::Refusal {
+    let plain = of_router(error);
+    let remedy = match error {
+        router::Error::OnDemand(stream) => format!(
+            "its shards scale automatically; to manage them yourself, run `tristream stream mode {stream} \
+             provisioned`"
+        ),
+        router::Error::ShardLimit { .. } => "use fewer shards, or delete a stream".to_owned(),
+        router::Error::ChangeLimit(why) if !tristream_state::metadata::is_full(why) => {
+            "this is AWS's limit; nodes that run with `--quotas off` have none".to_owned()
+        }
+        _ => return plain,
+    };
+    let message = format!("{} ({remedy})", plain.message.trim_end_matches('.'));
+    wire::Refusal { message, ..plain }
+}
+
 #[cfg(test)]
 mod tests {
     use tristream_proto::domain::Effect;

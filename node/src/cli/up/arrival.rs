@@ -5,10 +5,11 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use tristream_base::identity::Identity;
+use tristream_control::recovery;
 
 use super::layout::{CONFIG_NAME, Place};
 use crate::cli::node;
@@ -60,10 +61,19 @@ pub(super) fn notice(places: &[Place], rejoin: Option<&str>) -> anyhow::Result<O
     }))
 }
 
+/// Whether the node in this directory takes part in a recovery that has not finished.
+pub(super) fn is_recovering(dir: &Path) -> bool {
+    let mut files = fs::read_dir(data_dir(dir)).into_iter().flatten().flatten();
+    files.any(|file| file.file_name().to_string_lossy().starts_with(recovery::FILE_PREFIX))
+}
+
+fn data_dir(dir: &Path) -> PathBuf {
+    node::load(&dir.join(CONFIG_NAME)).map_or_else(|_| dir.to_owned(), |it| it.data_dir)
+}
+
 /// A blank identity if the directory has none, and `None` if it cannot be read.
 pub(super) fn identity(dir: &Path) -> Option<Identity> {
-    let dir = node::load(&dir.join(CONFIG_NAME)).map_or_else(|_| dir.to_owned(), |it| it.data_dir);
-    match fs::read_to_string(dir.join("identity.toml")) {
+    match fs::read_to_string(data_dir(dir).join("identity.toml")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Some(Identity::default()),
         text => toml::from_str(&text.ok()?).ok(),
     }

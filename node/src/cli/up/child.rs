@@ -40,7 +40,7 @@ impl Child {
         let log_from = log.metadata().map_or(0, |metadata| metadata.len());
         let program = std::env::current_exe().context("cannot find the path of this binary")?;
         let process = tokio::process::Command::new(&program)
-            .arg("node")
+            .args(["node", "--detailed-exit-status"])
             .arg("--config")
             .arg(&place.config)
             .args(flag)

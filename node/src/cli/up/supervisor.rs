@@ -1,30 +1,38 @@
 //! Starts, watches, restarts and stops the node processes of `tristream up`, and reports on them.
 //!
-//! Invariant: a node that was removed from the cluster is never started again. Must not know the command line.
+//! Invariants: a node that was removed from the cluster is never started again. Why a node has ended follows from its exit
+//! status, never from its log. Must not know the command line.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::signal::unix::Signal;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tristream_base::identity::Identity;
+use tristream_cli::endpoints::up_has_outage;
+use tristream_cli::shell::quoted;
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{InitialStreams, own_halt, screen, secrets};
+use tristream_cli::{InitialStreams, heal_command, own_halt, record_removed, screen, secrets};
 
 use super::child::{self, Child, ending};
 use super::endpoint::Endpoint;
-use super::layout::{self, Layout, Place, SavedSettings};
-use super::tls::{self, TlsPorts};
-use super::{DIR_DEFAULT, arrival, probe, security, worker};
+use super::layout::{Layout, Place, SavedSettings};
+use super::tls::TlsPorts;
+use super::{advice, arrival, probe, security, size, worker};
+use crate::cli::exit::Refusal;
 use crate::cli::halts::STOPPED;
 
 /// Longest wait until three nodes are ready, and what each additional node adds to it.
 const READY_MAX: Duration = Duration::from_secs(60);
 const READY_PER_NODE: Duration = Duration::from_secs(5);
+/// How long the other nodes get to judge their own directories, after one was refused at the start.
+const VERDICTS_MAX: Duration = Duration::from_secs(3);
 /// A node may be unable to start with less free space.
 const FULL_BELOW_BYTES: u64 = 1 << 20;
 /// Longest wait for a graceful shutdown. After it the nodes are killed.
@@ -57,8 +65,17 @@ struct Running {
     /// Length of its log file before this start.
     log_from: u64,
     respawn_wait: Duration,
+    /// With `--rejoin`, the nonce of the identity that it gives up once it is admitted.
+    former: Option<String>,
+    /// Why it has ended, if its directory was refused.
+    refusal: Option<Refusal>,
+}
+
+impl Running {
     /// Whether it has left the cluster, so that it must not be started again.
-    is_removed: bool,
+    fn is_removed(&self) -> bool {
+        self.refusal.is_some_and(Refusal::is_removed)
+    }
 }
 
 impl Up {
@@ -88,6 +105,7 @@ impl Up {
                 return Err(error);
             }
         }
+        up.publish_removed();
         Ok(up)
     }
 
@@ -110,14 +128,16 @@ impl Up {
         if is_lost && lost.len() < 2 {
             screen::say(format!(
                 "tristream: {} {why}, so a new node replaces it in about 10 s and copies the data from the \
-                 other two (see `tristream moves`)",
-                place.name
+                 other two (see `tristream moves{}`)",
+                place.name,
+                advice::client_flags(&self.layout, &self.layout.places, self.is_secure)
             ));
         }
         self.settings[at].restore(place)?;
         if let Some(endpoint) = &self.endpoint {
             endpoint.introduce(place);
         }
+        let former = arrival::identity(&place.dir).filter(|_| rejoins).map(|it| it.nonce);
         let child = Child::spawn(
             place,
             self.layout.places.len(),
@@ -130,7 +150,8 @@ impl Up {
             started: Instant::now(),
             log_from: child.log_from,
             respawn_wait: self.nodes.get(at).map_or(RESPAWN_MIN, |node| node.respawn_wait),
-            is_removed: false,
+            former,
+            refusal: None,
         };
         match self.nodes.get_mut(at) {
             Some(node) => *node = running,
@@ -193,7 +214,7 @@ impl Up {
         let asked = Vec::from_iter((0..self.nodes.len()).filter(is_asked));
         for at in (0..self.nodes.len()).filter(|at| asked.is_empty() || asked.contains(at)) {
             let place = &self.layout.places[at];
-            if self.nodes[at].pid.is_some() || self.nodes[at].is_removed || place.is_taken() {
+            if self.nodes[at].pid.is_some() || self.nodes[at].is_removed() || place.is_taken() {
                 continue;
             }
             screen::say(format!("tristream: node {} is being restarted", place.name));
@@ -205,7 +226,7 @@ impl Up {
 
     /// The nodes that belong to the cluster, with their indexes.
     fn members(&self) -> impl Iterator<Item = (usize, &Place)> {
-        self.layout.places.iter().enumerate().filter(|(at, _)| !self.nodes[*at].is_removed)
+        self.layout.places.iter().enumerate().filter(|(at, _)| !self.nodes[*at].is_removed())
     }
 
     async fn await_ready(&mut self) -> anyhow::Result<()> {
@@ -224,8 +245,10 @@ impl Up {
                     let mut text = format!("the cluster is not ready after {} s", limit.as_secs());
                     let reasons = probe::not_ready(&addresses).await;
                     // A recovery needs the survivors, and its operator may take long to decide.
-                    if let Some((_, why)) = reasons.iter().find(|(_, why)| why.contains("recover")) {
-                        screen::say(format!("tristream: still waiting: {why}"));
+                    if Box::pin(self.awaits_recovery()).await {
+                        for why in BTreeSet::from_iter(reasons.iter().map(|(_, why)| why)) {
+                            screen::say(format!("tristream: still waiting: {why}"));
+                        }
                         until = Instant::now() + limit;
                         continue;
                     }
@@ -239,7 +262,10 @@ impl Up {
                 }
             };
             let Some(Event::Ended(at, status)) = event else { bail!("the nodes have exited") };
-            let Some(tail) = self.record_end(at) else { continue };
+            let Some(tail) = self.record_end(at, &status) else {
+                ensure!(self.members().count() > 0, "all nodes have left the cluster");
+                continue;
+            };
             let place = &self.layout.places[at];
             // The node could not log this cause.
             let is_full = rustix::fs::statvfs(&place.dir)
@@ -247,34 +273,77 @@ impl Up {
             if is_full && indexes.len() == self.members().count() {
                 screen::say(format!(
                     "tristream: node {} cannot start, because its disk is full; continuing without it. Free some \
-                     space, and run `tristream fault heal`",
-                    place.name
+                     space, and run {}",
+                    place.name,
+                    heal_command(&self.layout.dir)
                 ));
                 continue;
             }
-            let advice = rejoin_advice(place, &tail).unwrap_or_default();
-            bail!(
-                "node {} exited ({}) before it was ready:\n{tail}{advice}",
+            let text = format!(
+                "node {} exited ({}) before it was ready:\n{tail}",
                 place.name,
                 ending(status)
             );
+            ensure!(self.nodes[at].refusal.is_some(), "{text}");
+            let until = Instant::now() + VERDICTS_MAX;
+            while let Ok(Some(Event::Ended(at, status))) =
+                timeout_at(until, self.events.next()).await
+            {
+                self.record_end(at, &status);
+            }
+            bail!("{text}\n{}", self.advice_for_refused());
         }
     }
 
+    /// Whether the nodes wait for a recovery, or take part in one.
+    async fn awaits_recovery(&self) -> bool {
+        let places = &self.layout.places;
+        arrival::lost(places, None).is_ok_and(|lost| lost.len() > 1)
+            || places.iter().any(|place| arrival::is_recovering(&place.dir))
+            || up_has_outage(&self.layout.dir).await
+    }
+
     /// Records the end of a node's process, and returns the end of its log. A removal is reported here instead.
-    fn record_end(&mut self, at: usize) -> Option<String> {
+    fn record_end(&mut self, at: usize, status: &std::io::Result<ExitStatus>) -> Option<String> {
         let (node, place) = (&mut self.nodes[at], &self.layout.places[at]);
-        let tail = child::log_tail(place, node.log_from);
-        node.pid = None;
-        node.is_removed = tail.contains("was removed from the cluster");
-        if node.is_removed {
-            screen::say(format!(
-                "tristream: node {} was removed from the cluster and has stopped; you can delete {}",
-                place.name,
-                place.dir.display()
-            ));
+        let (tail, dir) = (child::log_tail(place, node.log_from), place.dir.display());
+        (node.pid, node.refusal) = (None, status.as_ref().ok().and_then(Refusal::of_process));
+        let fate = match node.refusal {
+            Some(Refusal::Removed) => format!("you can delete {dir}"),
+            Some(Refusal::GivenUpAndRemoved) => {
+                format!("keep {dir}, which may hold records that a recovery has lost:\n{tail}")
+            }
+            _ => return Some(tail),
+        };
+        self.publish_removed();
+        screen::say(format!(
+            "tristream: node {} was removed from the cluster and has stopped; {fate}",
+            place.name
+        ));
+        None
+    }
+
+    fn publish_removed(&self) {
+        let is_removed = |number: &u16| self.members().all(|(_, place)| place.number != *number);
+        let names = Vec::from_iter((0..self.layout.ports).filter(is_removed).map(size::name));
+        record_removed(&self.layout.dir, &names);
+    }
+
+    /// What to do about the nodes whose directories were refused.
+    fn advice_for_refused(&self) -> String {
+        let (mut refused, mut unusable) = (Vec::new(), Vec::new());
+        for (at, place) in self.members() {
+            let (node, identity) = (&self.nodes[at], arrival::identity(&place.dir));
+            let is_old = |it: &Identity| it.is_stale || node.former.as_ref() == Some(&it.nonce);
+            if node.refusal.is_some() || identity.as_ref().is_some_and(is_old) {
+                refused.push(place);
+                unusable.push(place);
+            } else if place.number < 3 && identity.is_some_and(|it| it.founding.is_none()) {
+                unusable.push(place);
+            }
         }
-        (!node.is_removed).then_some(tail)
+        let members = Vec::from_iter(self.members().map(|(_, place)| place));
+        advice::for_refused(&self.layout, [&refused, &unusable, &members], self.is_secure)
     }
 
     /// Prints the `ready` line, for which scripts wait, and some commands to try.
@@ -294,32 +363,22 @@ impl Up {
         let tls = self.tls.as_ref().map(|tls| format!(" tls={}", tls.addresses.join(",")));
         let more =
             String::from_iter(tls.into_iter().chain(shared.map(|at| format!(" endpoint={at}"))));
-        screen::line(format!("ready kinesis={kinesis} native={peer}{more}"))?;
-        let endpoint = if peer.split(',').take(3).eq(layout::PEERS_DEFAULT.split(',')) {
-            String::new()
-        } else {
-            format!(" --endpoint {peer}")
-        };
+        screen::log::announce(&format!("ready kinesis={kinesis} native={peer}{more}"))?;
+        let members = self.members().map(|(_, place)| place);
+        let endpoint = advice::client_flags(&self.layout, members, self.is_secure);
         let tls = self.tls.as_ref().map(|tls| format!("\n{}", tls.advice())).unwrap_or_default();
         let secrets = self.layout.dir.join(security::UP_SECRETS);
-        let (endpoint, console) = match self.is_secure {
+        let console = match self.is_secure {
             true => {
                 let credentials = std::path::absolute(secrets.join(secrets::CREDENTIALS))?;
                 screen::say(format!(
                     "The cluster is secured, so every request needs a key. For the root key:\n  \
                      export AWS_SHARED_CREDENTIALS_FILE={}",
-                    tls::quoted(&credentials.display().to_string())
+                    quoted(&credentials)
                 ));
-                let endpoint = match self.layout.dir.as_os_str() == DIR_DEFAULT {
-                    true => endpoint,
-                    false => format!(
-                        "{endpoint} --secrets {}",
-                        tls::quoted(&secrets.display().to_string())
-                    ),
-                };
-                (endpoint.clone(), format!("tristream console{endpoint}"))
+                format!("tristream console{endpoint}")
             }
-            false => (endpoint, format!("{url}/console/")),
+            false => format!("{url}/console/"),
         };
         screen::say(format!(
             "{running}; their files and logs are in {}/az-*/ (node.log). Try:\n  \
@@ -338,13 +397,13 @@ impl Up {
     }
 
     fn ended(&mut self, at: usize, status: std::io::Result<ExitStatus>, respawn: bool) {
-        let Some(tail) = self.record_end(at) else { return };
+        let Some(tail) = self.record_end(at, &status) else { return };
         let place = &self.layout.places[at];
         let is_fault = own_halt::is_down(&place.dir)
             && status.as_ref().is_ok_and(|it| it.code().is_none_or(|it| it == i32::from(STOPPED)));
         let what = format!("tristream: node {} exited ({})", place.name, ending(status));
-        if let Some(advice) = rejoin_advice(place, &tail) {
-            screen::say(format!("{what}:\n{tail}{advice}"));
+        if self.nodes[at].refusal.is_some() {
+            screen::say(format!("{what}:\n{tail}\n{}", self.advice_for_refused()));
         } else if is_fault {
             screen::say(format!("{what} by an injected fault; it returns when that ends"));
             self.spawn_or_later(at);
@@ -352,10 +411,9 @@ impl Up {
             screen::say(format!("{what}; restarting it"));
             self.respawn_later(at);
         } else {
-            let config = place.config.display();
+            let (config, heal) = (quoted(&place.config), heal_command(&self.layout.dir));
             screen::say(format!(
-                "{what}; restart it with: tristream node --config {config} \
-                 (or `tristream fault heal`)"
+                "{what}; restart it with: tristream node --config {config} (or {heal})"
             ));
         }
     }
@@ -413,11 +471,4 @@ impl Up {
             }
         }
     }
-}
-
-/// What to do if the end of a node's log says that its directory can only rejoin.
-fn rejoin_advice(place: &Place, tail: &str) -> Option<String> {
-    let advice =
-        format!("\nTo replace this node, start `tristream up` with --rejoin {}", place.name);
-    tail.contains("start with --rejoin").then_some(advice)
 }

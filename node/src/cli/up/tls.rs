@@ -6,7 +6,7 @@ use std::net::{IpAddr, TcpListener};
 use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
-use tristream_cli::screen;
+use tristream_cli::{screen, shell};
 
 use super::layout::{Layout, Place};
 use crate::cli::certificates::Files;
@@ -99,7 +99,7 @@ impl TlsPorts {
     pub(super) fn advice(&self) -> String {
         let address = self.addresses[0].replace("127.0.0.1:", "localhost:");
         let file = self.authority.canonicalize().unwrap_or_else(|_| self.authority.clone());
-        let file = quoted(&file.display().to_string());
+        let file = shell::quoted(&file);
         format!(
             "TLS is at https://{address}, for clients that trust the certificate of this cluster:\n  \
              export AWS_CA_BUNDLE={file}  # AWS CLI, boto3\n  \
@@ -144,12 +144,6 @@ fn first_port(layout: &Layout, wanted: Option<u16>, earlier: Option<u16>) -> any
     let mut ports =
         earlier.into_iter().chain([GAP, wider, -GAP, -wider].into_iter().filter_map(beside));
     ports.find(fits).context("no ports are available for TLS (see --tls-port)")
-}
-
-/// As a word of a shell.
-pub(super) fn quoted(path: &str) -> String {
-    let is_plain = path.chars().all(|letter| letter.is_alphanumeric() || "/._-+".contains(letter));
-    if is_plain { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]
@@ -226,11 +220,5 @@ mod tests {
         let refused =
             TlsPorts::prepare(&layout, None, Some(8_443), vec![]).expect_err("contradicts");
         assert!(refused.to_string().contains("--tls-port"), "{refused}");
-    }
-
-    #[test]
-    fn paths_are_words_of_a_shell() {
-        assert_eq!(quoted("/a/b-c_1.pem"), "/a/b-c_1.pem");
-        assert_eq!(quoted("/it's here"), r"'/it'\''s here'");
     }
 }

@@ -166,6 +166,17 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
+/// Whether connecting has failed because no trusted authority has issued the server's certificate.
+pub(super) fn is_unknown_issuer(error: &anyhow::Error) -> bool {
+    let mut wrapped = error.chain().filter_map(|it| it.downcast_ref::<std::io::Error>()?.get_ref());
+    wrapped.any(|it| {
+        matches!(
+            it.downcast_ref(),
+            Some(Error::InvalidCertificate(CertificateError::UnknownIssuer))
+        )
+    })
+}
+
 /// Searches for the attribute 2.5.4.3, which is enough in a certificate that the operator has supplied.
 fn has_common_name(certificate: &[u8], host: &str) -> bool {
     certificate.windows(7 + host.len()).any(|part| {

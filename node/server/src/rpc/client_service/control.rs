@@ -75,7 +75,7 @@ impl ClientService {
             }
         };
         let split = router.split_shard(&stream, id, at, self.deadline_default).await;
-        split.map_err(|e| status::of_router(&e))
+        split.map_err(|e| status::of_change(&e))
     }
 
     pub(super) async fn merge(
@@ -86,7 +86,7 @@ impl ClientService {
         let (router, stream) = self.newest((grant, "kinesis:MergeShards"), &request.stream).await?;
         let [shard, adjacent] = [request.shard_index, request.adjacent_index].map(ShardId::from);
         let merged = router.merge_shards(&stream, shard, adjacent, self.deadline_default).await;
-        merged.map_err(|e| status::of_router(&e))
+        merged.map_err(|e| status::of_change(&e))
     }
 
     pub(super) async fn rescale(
@@ -101,7 +101,7 @@ impl ClientService {
             self.newest((grant, "kinesis:UpdateShardCount"), &request.stream).await?;
         let target = request.target;
         let scaled = router.update_shard_count(&stream, target, self.deadline_default).await;
-        scaled.map_err(|e| status::of_router(&e))
+        scaled.map_err(|e| status::of_change(&e))
     }
 
     pub(super) async fn set_mode(
@@ -119,7 +119,7 @@ impl ClientService {
             return Ok(());
         }
         let changed = router.update_mode(&stream, mode, self.deadline_default).await;
-        changed.map_err(|e| status::of_router(&e))
+        changed.map_err(|e| status::of_change(&e))
     }
 
     /// The stream from a confirmed view, as a change needs it.
