@@ -10,7 +10,11 @@ pub const FIRST: u32 = 1;
 ///
 /// A change that older programs cannot read (a command, a field of one, a format that peers or other nodes' disks get)
 /// raises it, and the version of the program with it. A new command also names it in `Command::since`.
-pub const NEWEST: u32 = 8;
+pub const NEWEST: u32 = 9;
+
+/// The first version whose commands carry the direction of a change of retention, and the condition that a stream is unused.
+#[doc(hidden)]
+pub const CONDITIONS: u32 = 9;
 
 /// The first version that stores the settings on which nodes must agree, and marks the streams of deliveries.
 pub const AGREEMENT: u32 = 8;
