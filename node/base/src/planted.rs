@@ -148,6 +148,8 @@ mod table {
             "The handle of an earlier receive changes the visibility timeout of a record.",
         ChildStartsAtLatest "child-starts-at-latest"
             "A queue skips the records that a new shard has before the queue first reads it.",
+        NoRelay "no-relay"
+            "Two nodes whose link is cut do not use a third node that reaches both.",
     }
 
     thread_local! {

@@ -243,6 +243,7 @@ pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
         mark: None,
         commit_can_wait: false,
         drained_ms: 0,
+        reaches: Vec::new(),
         result: result.into(),
         id: id.map(to_wire_id),
         vote,

@@ -50,6 +50,7 @@ use super::state_machine::{Shared, StateMachine};
 use super::takeover::{self, News};
 use super::{
     Config, Leadership, Machine, Status, convert, discard, founding, heartbeats, pulse, renewal,
+    routes,
 };
 
 /// How long a node that stops tries to transfer its leaderships ...
@@ -176,6 +177,13 @@ impl Groups {
             );
         }
         tasks.spawn(Kind::Failover, takeover::run(here));
+        if config.knows_pulses {
+            let Registry { peers, metrics, .. } = &**self.inner;
+            let (peers, transport, metrics) = (peers.clone(), transport.clone(), metrics.clone());
+            let (config, own) = (config.clone(), tasks.clone());
+            let routes = routes::Routes { peers, transport, metrics, config, tasks: own };
+            tasks.spawn(Kind::Failover, routes.run());
+        }
         tasks.spawn(
             Kind::Failover,
             pulse::send_to_all(transport.clone(), log.clone(), config.clone(), tasks.clone()),
@@ -526,8 +534,8 @@ impl Groups {
         doubted.into_iter().filter(|id| self.peer(*id).as_ref().is_some_and(is_unled)).collect()
     }
 
-    pub(super) async fn refuses_connections(&self, node: NodeId) -> bool {
-        self.inner.peers.refuses_connections(node).await
+    pub(super) fn peers(&self) -> &Peers {
+        &self.inner.peers
     }
 
     pub(super) fn tasks(&self) -> &Tasks {

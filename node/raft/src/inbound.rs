@@ -13,6 +13,7 @@ use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use tristream_base::net::Peers;
 use tristream_base::planted;
 use tristream_base::tasks::Kind;
 use tristream_boxed::boxed;
@@ -22,7 +23,7 @@ use tristream_proto::wire;
 use super::groups::Groups;
 use super::peer_stream::{FORMAT, NO_SESSION};
 use super::snapshot::{SnapshotMetaOf, SnapshotOf};
-use super::{checkpoint_recovery, convert, peer, pieces, pulse, repair, takeover};
+use super::{checkpoint_recovery, convert, peer, pieces, pulse, repair, routes, takeover};
 use sessions::Sessions;
 
 /// How many answers of one stream, of all its sessions, may wait to be sent.
@@ -54,6 +55,12 @@ impl Inbound {
     /// Serves `groups` to peers of `cluster`.
     pub fn new(groups: Groups, cluster: String) -> Inbound {
         Inbound { groups, cluster }
+    }
+
+    /// The channels to the other nodes.
+    #[doc(hidden)]
+    pub fn peers(&self) -> &Peers {
+        self.groups.peers()
     }
 
     /// Serves one peer's stream of entries until it ends.
@@ -126,6 +133,7 @@ impl Inbound {
                     knows_dormancy: true,
                     mark: self.groups.mark(),
                     drained_ms: self.groups.drained_for().as_millis() as u64,
+                    reaches: routes::reached_directly(&self.groups),
                     ..Default::default()
                 })
             }

@@ -20,6 +20,7 @@
 //! | moving a replica to another node, its rate, and what stays of it | `membership`, `intake`, `discard` |
 //! | timeouts, settings of openraft | `config` |
 //! | signs of life between nodes: sending, receiving | `pulse`, `heartbeats`; `peer_liveness` |
+//! | relays around a cut link | `routes` |
 //! | elections, failover | `takeover` |
 //! | closed shards, which need no consensus | `dormancy` |
 //! | quiet shards, whose memory is freed | `renewal` |
@@ -67,6 +68,7 @@ mod rebuild;
 mod renewal;
 mod repair;
 mod repairing_log;
+mod routes;
 mod runtime;
 pub mod salvage;
 mod snapshot;

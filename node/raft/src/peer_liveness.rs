@@ -49,6 +49,8 @@ struct Life {
     /// By its last answer. An older program does not.
     knows_pulses: bool,
     knows_dormancy: bool,
+    /// The nodes that it reaches directly, by its last answer.
+    reaches: Vec<u64>,
     claims_version: u64,
     /// The groups that it leads, and in which terms.
     claims: BTreeSet<(GroupId, u64)>,
@@ -179,6 +181,7 @@ impl Neighbour {
         let mut life = self.life.lock();
         life.knows_pulses = answer.claims_version.is_some();
         life.knows_dormancy = answer.knows_dormancy;
+        life.reaches.clone_from(&answer.reaches);
         life.drained_until = Instant::now().checked_add(Duration::from_millis(answer.drained_ms));
         let before = life.answered.replace(Instant::now());
         drop(life);
@@ -208,6 +211,12 @@ impl Neighbour {
 
     pub(super) fn has_answered(&self, within: Duration) -> bool {
         is_within(self.last_answer(), within)
+    }
+
+    /// Whether the peer has said `within` this time that it reaches `node` directly.
+    pub(super) fn reaches(&self, node: NodeId, within: Duration) -> bool {
+        let life = self.life.lock();
+        is_within(life.answered, within) && life.reaches.contains(&node.0)
     }
 
     pub(super) fn knows_pulses(&self) -> bool {

@@ -76,6 +76,7 @@ pub(super) struct Connection {
 }
 
 /// What a session receives.
+#[allow(clippy::large_enum_variant, reason = "nearly every reply is an answer")]
 pub(super) enum Reply {
     Answer(wire::AppendAnswer),
     /// The follower has got a reader since its last answer. At most one of these follows each answer.

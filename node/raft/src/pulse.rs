@@ -113,7 +113,7 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
 /// nobody needs to wait for its pulses.
 pub(super) async fn suspect(groups: &Groups, node: NodeId) {
     let Some(peer) = groups.neighbours().get(node) else { return };
-    if !keeps_refusing(|| groups.refuses_connections(node)).await {
+    if !keeps_refusing(|| groups.peers().refuses_connections(node)).await {
         return;
     }
     if peer.last_answer().is_some() {

@@ -40,6 +40,18 @@ async fn wait_hears(cluster: &Cluster, zone: &str, whom: &[&str]) -> anyhow::Res
     .await
 }
 
+/// Waits until each node reaches so many peers only through a relay.
+async fn wait_relayed(cluster: &Cluster, counts: [f64; 3]) -> anyhow::Result<()> {
+    for (zone, count) in ZONES.into_iter().zip(counts) {
+        admin::wait(&format!("{zone} to need {count} relays"), LIMIT, async || {
+            let relayed = admin::metric(&cluster.kinesis(zone)?, "tristream_relayed_peers").await?;
+            Ok((relayed == count).then_some(()))
+        })
+        .await?;
+    }
+    Ok(())
+}
+
 /// The zones that lead something of the stream, as the node in `zone` sees it; none while something is not led.
 async fn leaders(cluster: &Cluster, zone: &str) -> anyhow::Result<Option<Vec<String>>> {
     let leaders = admin::view(&cluster.kinesis(zone)?).await?.leaders(STREAM);
@@ -116,11 +128,9 @@ async fn one_link_and_one_direction_can_be_cut() -> anyhow::Result<()> {
 
 async fn links(cluster: &Cluster) -> anyhow::Result<()> {
     run(cluster, "fault partition --az az-b --from az-a --for 5m").await?;
-    wait_hears(cluster, "az-a", &["az-a", "az-c"]).await?;
-    wait_hears(cluster, "az-b", &["az-b", "az-c"]).await?;
-    wait_hears(cluster, "az-c", &ZONES).await?;
+    wait_relayed(cluster, [1.0, 1.0, 0.0]).await?;
     run(cluster, "fault heal --az az-b").await?;
-    wait_hears(cluster, "az-a", &ZONES).await?;
+    wait_relayed(cluster, [0.0; 3]).await?;
     // A heartbeat and its answer need both directions, so only an election shows which direction is cut: no follower
     // gets messages of az-b, so they elect others.
     run(cluster, &format!("stream create {STREAM} --shards 4 --wait")).await?;

@@ -3,12 +3,16 @@
 //! One binary, because two tests at a time use the time in which a cluster waits for itself. Each test has a cluster and a
 //! folder of its own.
 
+mod advice;
 mod aws_cli_seeds;
 mod bench;
+mod blocked_output;
 mod causes;
 mod chaos;
+mod concurrent_changes;
 mod console;
 mod cut_answers;
+mod cut_links;
 mod durability;
 mod encryption;
 mod endpoint;
@@ -16,6 +20,7 @@ mod failover;
 mod faults;
 mod group_members;
 mod growth;
+mod histories;
 mod kill_all;
 mod lag;
 mod memory;

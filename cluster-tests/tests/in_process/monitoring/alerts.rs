@@ -114,6 +114,14 @@ async fn two_of_six_nodes_that_share_shards() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs promtool: .ci/run alerts"]
+async fn a_link_that_stays_cut() -> anyhow::Result<()> {
+    let (cluster, mut prometheus) = start(Storage::Simulated, |_| {}).await?;
+    cluster.wires().cut(0, 2);
+    prometheus.wait(&[Fires("TristreamLinkCut", &instance(0))]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs promtool: .ci/run alerts"]
 async fn puts_through_a_partitioned_node() -> anyhow::Result<()> {
     let (cluster, mut prometheus) =
         start(Storage::Simulated, |config| config.put_deadline_ms = 1_500).await?;

@@ -30,6 +30,8 @@ pub enum Standing {
     Isolated,
     /// It is shutting down.
     Stopping,
+    /// Its disk completes no write, so it learns of no new records or streams.
+    Stalled,
 }
 
 /// Marks a request that a TCP proxy has relayed.
@@ -44,6 +46,7 @@ impl Standing {
             Standing::Starting => Some("node=no: this node is starting"),
             Standing::Isolated => Some("node=no: this node is isolated from both other zones"),
             Standing::Stopping => Some("node=no: this node is stopping"),
+            Standing::Stalled => Some("node=no: the disk of this node completes no write"),
         }
     }
 }

@@ -11,6 +11,7 @@ mod dialer;
 mod memory;
 mod name;
 mod peers;
+mod relay;
 mod repeated;
 mod secure;
 mod tcp;
@@ -37,11 +38,15 @@ pub use acceptor::Acceptor as Door;
 pub use caller::{Caller, Transport, zone_of_agent};
 pub use connection_limit::{Admission, Port};
 #[doc(hidden)]
+pub use dialer::Mismatch;
+#[doc(hidden)]
 pub use memory::{MemoryNet, MemoryPort};
 pub use name::KnownNames;
 pub use peers::{
     BULK_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, PeerChannel, Peers, channel, peer_channel,
 };
+#[doc(hidden)]
+pub use relay::{Chunks, Relayed, accept_tunnel};
 pub use repeated::Repeated;
 pub use secure::{Greeter, SecuredNet};
 pub use tcp::TcpNet;

@@ -1,18 +1,23 @@
 //! gRPC channels to the other nodes, which connect on first use and stay open.
 //!
-//! Invariant: each peer has three connections, so that replication never delays heartbeats, and
-//! neither waits for forwarded requests. Must not know the services that run over them.
+//! Invariants: each peer has three connections, so that replication never delays heartbeats, and
+//! neither waits for forwarded requests. All three take the same route, which is either direct or
+//! through one other node, and they close when it changes. Must not know the services that run over
+//! them, nor when a route should change.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 use tristream_boxed::boxed;
 use tristream_proto::domain::NodeId;
 
 use super::dialer::{Addressee, Dialer};
-use super::{Net, caller};
+use super::relay::TunnelNet;
+use super::{Net, Stream, caller};
 use crate::members::{Member, Members, PerPeer, Roster};
 use crate::witness::Witness;
 
@@ -35,11 +40,29 @@ pub struct Peers {
     channels: Arc<PerPeer<Lanes>>,
 }
 
+/// The connections to one peer, by their numbers on the wire.
+const CONTROL: usize = 0;
+const BULK: usize = 1;
+const REQUESTS: usize = 2;
+const WINDOW_BYTES: [u32; 3] = [1 << 20, BULK_WINDOW_BYTES, BULK_WINDOW_BYTES];
+
 struct Lanes {
-    dialer: Arc<Dialer>,
-    control: Channel,
-    bulk: Channel,
-    requests: Channel,
+    endpoint: Endpoint,
+    direct: Arc<Dialer>,
+    route: watch::Sender<Route>,
+    channels: [Channel; 3],
+}
+
+/// How the connections to one peer are opened.
+struct Route {
+    via: Option<NodeId>,
+    dialers: [Arc<Dialer>; 3],
+}
+
+impl Route {
+    fn direct(dialer: &Arc<Dialer>) -> Route {
+        Route { via: None, dialers: std::array::from_fn(|_| dialer.clone()) }
+    }
 }
 
 impl Peers {
@@ -63,14 +86,11 @@ impl Peers {
             let (net, roster, witness) = of_lanes.clone();
             net.introduce(&member.peer, &member.az);
             let addressee = Addressee { node: member.node, az: member.az.clone(), roster, witness };
-            let dialer = Arc::new(Dialer::new(&net, &member.peer, Some(addressee)));
+            let direct = Arc::new(Dialer::new(&net, &member.peer, Some(addressee)));
             let endpoint = peer_endpoint(&zone, &member.peer).ok()?;
-            Some(Lanes {
-                control: lazy(&dialer, &endpoint, 1 << 20),
-                bulk: lazy(&dialer, &endpoint, BULK_WINDOW_BYTES),
-                requests: lazy(&dialer, &endpoint, BULK_WINDOW_BYTES),
-                dialer,
-            })
+            let route = watch::Sender::new(Route::direct(&direct));
+            let channels = std::array::from_fn(|lane| routed(route.subscribe(), lane, &endpoint));
+            Some(Lanes { endpoint, direct, route, channels })
         });
         Ok(Peers { net: net.clone(), roster, witness, channels: Arc::new(channels) })
     }
@@ -97,22 +117,74 @@ impl Peers {
     #[boxed]
     pub async fn refuses_connections(&self, node: NodeId) -> bool {
         let Some(lanes) = self.channels.get(node) else { return false };
-        lanes.dialer.is_refused().await
+        lanes.direct.is_refused().await
+    }
+
+    /// Why the node at this peer's address was not accepted at the last attempt to connect, if it was not.
+    #[doc(hidden)]
+    pub fn mismatch(&self, node: NodeId) -> Option<super::Mismatch> {
+        self.channels.get(node)?.direct.mismatch()
     }
 
     /// For heartbeats and votes.
     pub fn control(&self, node: NodeId) -> Option<Channel> {
-        self.channels.get(node).map(|lanes| lanes.control.clone())
+        self.lane(node, CONTROL)
     }
 
     /// For replication.
     pub fn bulk(&self, node: NodeId) -> Option<Channel> {
-        self.channels.get(node).map(|lanes| lanes.bulk.clone())
+        self.lane(node, BULK)
     }
 
     /// For forwarded requests.
     pub fn requests(&self, node: NodeId) -> Option<Channel> {
-        self.channels.get(node).map(|lanes| lanes.requests.clone())
+        self.lane(node, REQUESTS)
+    }
+
+    pub(super) fn lane(&self, node: NodeId, lane: usize) -> Option<Channel> {
+        self.channels.get(node)?.channels.get(lane).cloned()
+    }
+
+    /// The node that relays the connections to `node`. `None` while they are direct.
+    #[doc(hidden)]
+    pub fn relay_to(&self, node: NodeId) -> Option<NodeId> {
+        self.channels.get(node)?.route.borrow().via
+    }
+
+    /// Tests whether a new connection reaches `node`, either directly or `via` a relay.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn test_route(&self, node: NodeId, via: Option<NodeId>) -> io::Result<()> {
+        let found = self.channels.get(node).zip(self.route(node, via));
+        let (lanes, route) = found.ok_or_else(|| io::Error::other("it is not a member"))?;
+        route.dialers[CONTROL].dial(&lanes.endpoint).await.map(drop)
+    }
+
+    /// Makes the connections to `node` direct, or lets them go `via` a relay. Calls that are under way on another route
+    /// fail.
+    #[doc(hidden)]
+    pub fn set_route(&self, node: NodeId, via: Option<NodeId>) {
+        if self.relay_to(node) != via
+            && let Some((lanes, route)) = self.channels.get(node).zip(self.route(node, via))
+        {
+            lanes.route.send_replace(route);
+        }
+    }
+
+    /// A relayed connection passes the same checks as a direct one, and its TLS ends at `node`.
+    fn route(&self, node: NodeId, via: Option<NodeId>) -> Option<Route> {
+        let Some(relay) = via else { return Some(Route::direct(&self.channels.get(node)?.direct)) };
+        let (members, relay) = (self.roster.now(), self.channels.get(relay)?);
+        let member = members.get(node)?;
+        let dialers = std::array::from_fn(|lane| {
+            let channel = relay.channels[lane].clone();
+            let net: Arc<dyn Net> =
+                Arc::new(TunnelNet { channel, to: node, lane, trust: self.net.trust() });
+            let (roster, witness) = (self.roster.clone(), self.witness.clone());
+            let addressee = Addressee { node, az: member.az.clone(), roster, witness };
+            Arc::new(Dialer::new(&net, &member.peer, Some(addressee)))
+        });
+        Some(Route { via, dialers })
     }
 }
 
@@ -163,14 +235,45 @@ fn endpoint(address: &str) -> anyhow::Result<Endpoint> {
         .keep_alive_while_idle(true))
 }
 
+/// A channel that always connects with `dialer`.
 fn lazy(dialer: &Arc<Dialer>, endpoint: &Endpoint, window_bytes: u32) -> Channel {
-    let endpoint = Arc::new(endpoint.clone().initial_stream_window_size(window_bytes));
-    let (dialer, settings) = (dialer.clone(), endpoint.clone());
+    let route = watch::channel(Route::direct(dialer)).1;
+    connect_lazily(route, CONTROL, endpoint.clone().initial_stream_window_size(window_bytes))
+}
+
+/// The channel of one lane, which follows `route`.
+fn routed(route: watch::Receiver<Route>, lane: usize, endpoint: &Endpoint) -> Channel {
+    connect_lazily(route, lane, endpoint.clone().initial_stream_window_size(WINDOW_BYTES[lane]))
+}
+
+fn connect_lazily(route: watch::Receiver<Route>, lane: usize, endpoint: Endpoint) -> Channel {
+    let settings = Arc::new(endpoint.clone());
     // Timed by the dialer and not by the endpoint, so that tonic reports every failure as the
     // `ConnectError` that it is: callers must be able to tell that nothing was sent.
     let connector = tower::service_fn(move |_| {
-        let (dialer, settings) = (dialer.clone(), settings.clone());
-        async move { dialer.dial(&settings).await.map(TokioIo::new) }
+        let (route, settings) = (route.clone(), settings.clone());
+        async move { dial(route, lane, &settings).await.map(TokioIo::new) }
     });
     endpoint.connect_with_connector_lazy(connector)
+}
+
+/// A connection on the newest route, which closes when that route changes.
+async fn dial(
+    mut route: watch::Receiver<Route>,
+    lane: usize,
+    endpoint: &Endpoint,
+) -> io::Result<Stream> {
+    let stream = loop {
+        let dialer = route.borrow_and_update().dialers[lane].clone();
+        tokio::select! {
+            biased;
+            Ok(()) = route.changed() => {}
+            stream = dialer.dial(endpoint) => break stream?,
+        }
+    };
+    Ok(stream.until(Box::pin(async move {
+        if route.changed().await.is_err() {
+            std::future::pending().await
+        }
+    })))
 }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Request, Response, Status, TimeoutExpired};
 use tristream_base::members::{Member, PerPeer};
-use tristream_base::net::Peers;
+use tristream_base::net::{Mismatch, Peers};
 use tristream_base::tasks::{self, Tasks};
 use tristream_boxed::boxed;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
@@ -347,6 +347,11 @@ impl Forward {
         refused_repeatable(first.refusal.as_ref())?;
         let lost = async move { matches!(answers.message().await, Ok(Some(news)) if news.taken) };
         Ok((!first.taken).then(|| lost.boxed()))
+    }
+
+    /// See [`Peers::mismatch`].
+    pub(super) fn mismatch(&self, node: NodeId) -> Option<Mismatch> {
+        self.peers.mismatch(node)
     }
 
     /// How errors name a node.

@@ -10,6 +10,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tristream_base::members::{Member, Members};
+use tristream_base::net::Mismatch;
 use tristream_boxed::boxed;
 use tristream_proto::domain::NodeId;
 
@@ -48,22 +49,18 @@ pub(super) struct Outlook {
 
 impl Absent {
     /// The cause and its remedy, if there is a sign that the node is not simply down.
-    pub(super) fn obstacle(&self) -> Option<String> {
-        let Absent { name, peer, why, .. } = self;
-        // The dialer's findings arrive here only as text.
-        if let Some((_, found)) = why.split_once(" leads to ") {
-            let found = found.trim_end_matches(')');
-            Some(format!(
+    pub(super) fn obstacle(&self, mismatch: Option<Mismatch>) -> Option<String> {
+        let Absent { name, peer, .. } = self;
+        match mismatch {
+            Some(Mismatch::Node(found)) => Some(format!(
                 "{name}'s address {peer} leads to {found}: correct `nodes`, DNS or `data_dir`"
-            ))
-        } else if why.contains("cluster secret") {
-            Some(format!(
+            )),
+            Some(Mismatch::Secret) => Some(format!(
                 "{peer} has another cluster secret, or is not {name}: correct the secret or `nodes`"
-            ))
-        } else {
-            self.reaches_us.then(|| {
+            )),
+            None => self.reaches_us.then(|| {
                 format!("{name} is running: correct its address {peer}, or check what blocks it")
-            })
+            }),
         }
     }
 

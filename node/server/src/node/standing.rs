@@ -1,4 +1,4 @@
-//! The state that `/readyz?node` reports: whether this node is starting, isolated or stopping.
+//! The state that `/readyz?node` reports: whether this node is starting, isolated, stalled or stopping.
 //!
 //! Invariant: the state of a shard never keeps a node out, because it would keep out all of them. Must not know who asks.
 
@@ -46,6 +46,7 @@ pub(super) fn watch(
             node == members.me || peers.responds(node) && peers.has_called(node, silence_max)
         };
         match members.has_most_zones(|member| is_in_touch(member.node)) {
+            true if floors.groups.is_stalled() => Standing::Stalled,
             true => Standing::Serving,
             false => Standing::Isolated,
         }

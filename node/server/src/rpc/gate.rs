@@ -60,6 +60,10 @@ where
         };
         if let Some(caller) = request.extensions().get::<Caller>() {
             caller.is(zone);
+            // Only a tunnel has no zone now. It meets the faults of the two links that carry it.
+            if caller.zone().is_none() {
+                return Box::pin(self.inner.call(request));
+            }
         }
         let (faults, zone) = (self.faults.clone(), zone.to_owned());
         // `poll_ready` was called on this instance, so it answers; the clone gets the next request.

@@ -16,6 +16,7 @@ mod operator_service;
 pub mod peer_service;
 pub mod raft_service;
 mod recovery_service;
+mod relay_service;
 mod security_service;
 pub mod status;
 #[cfg(test)]
@@ -27,7 +28,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::ready;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::InterceptorLayer;
 use tonic::transport::Server;
 use tonic::{Request, Status};
@@ -51,6 +53,7 @@ use tristream_proto::wire::consumer_groups_server::ConsumerGroupsServer;
 use tristream_proto::wire::group_admin_server::GroupAdminServer;
 use tristream_proto::wire::operator_server::OperatorServer;
 use tristream_proto::wire::raft_server::RaftServer;
+use tristream_proto::wire::relay_server::RelayServer;
 use tristream_proto::wire::security_server::SecurityServer;
 use tristream_proto::wire::{archive_server::ArchiveServer, archiver_server::ArchiverServer};
 use tristream_proto::wire::{cursors_server::CursorsServer, workers_server::WorkersServer};
@@ -191,6 +194,8 @@ pub fn serve(
     };
     let groups = ConsumerGroupsServer::new(groups)
         .max_decoding_message_size(group_service::REQUEST_BYTES_MAX);
+    let (accepted, tunnels) = mpsc::channel(1);
+    let relay = relay_service::RelayService { inbound: raft.inbound.clone(), accepted };
     let raft = RaftServer::new(raft)
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
@@ -208,6 +213,7 @@ pub fn serve(
         .layer(layer_fn(screen))
         .layer(layer_fn(move |inner| Guarded { inner, guard: guard.clone() }))
         .add_service(raft)
+        .add_service(RelayServer::new(relay))
         .add_service(peer.into_server())
         .add_service(client.into_server())
         .add_service(backup)
@@ -227,9 +233,11 @@ pub fn serve(
         .add_service(CursorsServer::new(jobs).max_decoding_message_size(bytes_max))
         .add_service(SecurityServer::new(security))
         .add_service(GroupAdminServer::new(group_admin_service::GroupAdminService(services.lag)));
-    let checks = futures::stream::unfold((door, greeter), |(door, greeter)| async move {
-        let ((stream, from), own) = (door.next().await, greeter.clone());
-        Some((async move { own.greet(stream, from).await }, (door, greeter)))
+    let direct = futures::stream::unfold(door, |door| async { Some((door.next().await, door)) });
+    let all = futures::stream::select(direct, ReceiverStream::new(tunnels));
+    let checks = all.map(move |(stream, from)| {
+        let greeter = greeter.clone();
+        async move { greeter.greet(stream, from).await }
     });
     // The door bounds how many connections wait for their first bytes, and for how long.
     let checked = checks.buffer_unordered(usize::MAX).filter_map(ready);

@@ -10,7 +10,7 @@ use tristream_raft::Inbound;
 
 /// The service. Until `inbound` is set every call answers UNAVAILABLE.
 pub struct RaftService {
-    inbound: watch::Receiver<Option<Inbound>>,
+    pub(super) inbound: watch::Receiver<Option<Inbound>>,
 }
 
 impl RaftService {

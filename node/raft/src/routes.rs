@@ -1,0 +1,242 @@
+//! Routes around a cut link: a peer that is silent here, but responds to a third node, is reached through that node.
+//!
+//! Everything between the two nodes takes the new route, so no leadership has to move. Invariants: a route is taken only
+//! after a connection on it has reached the peer. A route on which the peer responds is left only for the direct one, after
+//! that has worked for a while. Must not know what the connections carry.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+use tristream_base::members::Member;
+use tristream_base::metrics::Metrics;
+use tristream_base::net::Peers;
+use tristream_base::planted;
+use tristream_base::tasks::Tasks;
+use tristream_proto::domain::NodeId;
+
+use super::Config;
+use super::groups::Groups;
+use super::network::Transport;
+
+/// The pause between two tests of the routes to one peer.
+const TEST_PAUSE: Duration = Duration::from_millis(500);
+/// How many relays are tested after one test of the direct link.
+const RELAYS_MAX: usize = 3;
+/// How long a direct link must work before it is used again. The time doubles whenever the link fails again soon.
+const HOLD_MIN: Duration = Duration::from_secs(5);
+const HOLD_MAX: Duration = Duration::from_secs(80);
+/// A link that has been in use for this long is stable again.
+const STABLE_AFTER: Duration = Duration::from_secs(300);
+
+/// After this time without a response, other routes are tested. They are ready about when a leader would be missed.
+fn silence(config: &Config) -> Duration {
+    config.election_timeout_min / 2
+}
+
+/// The peers to which this node can relay.
+pub(super) fn reached_directly(groups: &Groups) -> Vec<u64> {
+    let silence = silence(groups.config());
+    let responding = groups.neighbours().iter().filter(|(_, peer)| peer.has_answered(silence));
+    let direct = responding.filter(|(node, _)| groups.peers().relay_to(*node).is_none());
+    direct.map(|(node, _)| node.0).collect()
+}
+
+/// Chooses the routes of one node.
+pub(super) struct Routes {
+    pub(super) peers: Peers,
+    pub(super) transport: Arc<Transport>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) config: Config,
+    pub(super) tasks: Tasks,
+}
+
+impl Routes {
+    /// Runs until the node stops.
+    pub(super) async fn run(self) {
+        let mut rosters = self.transport.roster.watch();
+        loop {
+            let members = rosters.borrow_and_update().clone();
+            members.former.iter().for_each(|former| self.report(former, None));
+            tokio::select! {
+                _ = join_all(members.others().map(|peer| self.watch(peer))) => return,
+                _ = rosters.changed() => {}
+            }
+        }
+    }
+
+    async fn watch(&self, peer: &Member) {
+        let (node, mut link) = (peer.node, Link::default());
+        loop {
+            self.tasks.tick(self.config.pulse()).await;
+            let is_relayed = self.peers.relay_to(node).is_some();
+            if !is_relayed && (self.responds(node) || self.relays(node).is_empty())
+                || planted!(NoRelay)
+            {
+                continue;
+            }
+            let direct = self.test_direct(node).await;
+            let is_proven = link.tested(direct.is_ok(), Instant::now());
+            match &direct {
+                Ok(()) if is_relayed && (is_proven || !self.responds(node)) => {
+                    tracing::info!(peer = peer.name, "the direct link to a node works again");
+                    self.peers.set_route(node, None);
+                    link.resumed(Instant::now());
+                }
+                Err(why) if !self.responds(node) => self.take_relay(peer, why).await,
+                _ => {}
+            }
+            self.report(peer, direct.as_ref().err().map(String::as_str));
+            sleep(TEST_PAUSE).await;
+        }
+    }
+
+    fn responds(&self, node: NodeId) -> bool {
+        let peer = self.transport.neighbours.get(node);
+        peer.is_some_and(|peer| peer.has_answered(silence(&self.config)))
+    }
+
+    /// The nodes that could relay to `node`. Those with a direct link come first, in an order that spreads the load.
+    fn relays(&self, node: NodeId) -> Vec<NodeId> {
+        let neighbours = self.transport.neighbours.iter();
+        let reaching = neighbours.filter(|(_, peer)| peer.reaches(node, silence(&self.config)));
+        let mut relays: Vec<NodeId> = reaching.map(|(relay, _)| relay).collect();
+        let first = (self.transport.me.0 + node.0).checked_rem(relays.len() as u64).unwrap_or(0);
+        relays.rotate_left(first as usize);
+        relays.sort_by_key(|relay| self.peers.relay_to(*relay).is_some());
+        relays
+    }
+
+    /// Clients wait while the peer is silent, so the test is then given less time.
+    async fn test_direct(&self, node: NodeId) -> Result<(), String> {
+        let patience = self.config.election_timeout_min * if self.responds(node) { 4 } else { 1 };
+        let tested = timeout(patience, self.peers.test_route(node, None)).await;
+        match tested.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(()) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    async fn take_relay(&self, peer: &Member, why: &str) {
+        let node = peer.node;
+        for relay in self.relays(node).into_iter().take(RELAYS_MAX) {
+            let works = self.peers.test_route(node, Some(relay)).await.is_ok();
+            if self.responds(node) || works && self.peers.relay_to(node) == Some(relay) {
+                return;
+            }
+            if works {
+                let name = self.transport.roster.now().name_of(relay);
+                tracing::warn!(peer = peer.name, relay = name, why, "a link is cut: using a relay");
+                return self.peers.set_route(node, Some(relay));
+            }
+        }
+    }
+
+    /// Renews the warning and the metric. `why` the direct link has failed its last test, if it has.
+    fn report(&self, peer: &Member, why: Option<&str>) {
+        let neighbours = &self.transport.neighbours;
+        let relay_of = |node| self.peers.relay_to(node).filter(|_| neighbours.responds(node));
+        let relayed = neighbours.iter().filter_map(|(node, _)| relay_of(node));
+        self.metrics.set_relayed_peers(relayed.count());
+
+        let (Member { name, peer: address, .. }, warnings) = (peer, self.metrics.warnings());
+        let subject = format!("the link to node {}", peer.node);
+        let Some(relay) = relay_of(peer.node) else { return warnings.clear(&subject) };
+        let relay = self.transport.roster.now().name_of(relay);
+        let cause = match why {
+            Some(why) => format!(
+                "it does not respond at {address} ({why}): correct the address, or check what blocks it"
+            ),
+            None => "the direct link has been back for only a short time".to_owned(),
+        };
+        warnings
+            .set(&subject, format!("this node reaches {name} through {relay}, because {cause}"));
+    }
+}
+
+/// Decides when a direct link that has failed may be used again. Pure.
+#[derive(Debug)]
+struct Link {
+    hold: Duration,
+    works_since: Option<Instant>,
+    resumed: Option<Instant>,
+}
+
+impl Default for Link {
+    fn default() -> Link {
+        Link { hold: HOLD_MIN, works_since: None, resumed: None }
+    }
+}
+
+impl Link {
+    /// Notes the result of a test. Returns whether the link has passed all tests for long enough.
+    fn tested(&mut self, works: bool, now: Instant) -> bool {
+        if !works && let Some(resumed) = self.resumed.take() {
+            let was_stable = now - resumed >= STABLE_AFTER;
+            self.hold = if was_stable { HOLD_MIN } else { HOLD_MAX.min(2 * self.hold) };
+        }
+        self.works_since = works.then(|| self.works_since.unwrap_or(now));
+        self.works_since.is_some_and(|since| now - since >= self.hold)
+    }
+
+    /// The link is in use again.
+    fn resumed(&mut self, now: Instant) {
+        self.resumed = Some(now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    /// Tests a link twice a second that is in turn cut and up for so many seconds. Returns the times of its returns.
+    fn returns(phases: impl IntoIterator<Item = (u32, u32)>) -> Vec<Duration> {
+        let (start, mut link, mut is_relayed) = (Instant::now(), Link::default(), false);
+        let states = phases
+            .into_iter()
+            .flat_map(|(cut, up)| (0..2 * (cut + up)).map(move |at| at >= 2 * cut));
+        let mut returns = Vec::new();
+        for (at, works) in (0..).map(|step| TEST_PAUSE * step).zip(states) {
+            is_relayed |= !works;
+            if is_relayed && link.tested(works, start + at) {
+                link.resumed(start + at);
+                is_relayed = false;
+                returns.push(at);
+            }
+        }
+        returns
+    }
+
+    #[test]
+    fn a_link_is_held_back_for_longer_after_each_relapse_until_it_is_stable() {
+        let seconds =
+            |phases: &[_]| Vec::from_iter(returns(phases.to_vec()).iter().map(Duration::as_secs));
+        assert_eq!(seconds(&[(30, 10)]), [35]);
+        assert_eq!(seconds(&[(1, 29), (1, 29), (1, 29), (1, 29)]), [6, 41, 81]);
+        assert_eq!(seconds(&[(1, 29), (1, 399), (1, 9)]), [6, 41, 436]);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(59), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_link_that_flaps_for_ever_is_given_up_after_four_returns(
+            phases in prop::collection::vec((1..30_u32, 1..80_u32), 1..60),
+        ) {
+            prop_assert!(returns(phases).len() <= 4);
+        }
+
+        #[test]
+        fn a_link_that_has_been_repaired_is_always_used_again(
+            mut phases in prop::collection::vec((1..30_u32, 1..400_u32), 0..20),
+        ) {
+            let before = returns(phases.clone()).len();
+            phases.push((1, HOLD_MAX.as_secs() as u32 + 1));
+            prop_assert_eq!(returns(phases).len(), before + 1);
+        }
+    }
+}
