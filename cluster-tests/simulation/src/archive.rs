@@ -377,6 +377,10 @@ impl Point {
     /// Whether an object has expired, or its shard was deleted.
     fn gives_up(&self, key: &str) -> bool {
         let Some((prefix, group, number)) = parse(key) else { return false };
+        // A recovered cluster keeps its earlier prefix until the operator releases it.
+        if prefix != self.prefix {
+            return false;
+        }
         let cut = points::shard(&self.content, GroupId(group));
         let mut spans = cut.iter().flat_map(|cut| &cut.archived).flat_map(|it| &it.spans);
         group < self.content.next_group && !self.content.groups.contains(&group)

@@ -84,6 +84,26 @@ pub(super) enum Undo {
     StopByForce(usize, u64),
 }
 
+impl Undo {
+    /// The node whose own fault this ends.
+    fn faulty_node(self) -> Option<usize> {
+        match self {
+            Undo::Start(node)
+            | Undo::Latency(node)
+            | Undo::Loss(node)
+            | Undo::SyncTime(node)
+            | Undo::Release(node)
+            | Undo::FreeSpace(node)
+            | Undo::Reads(node)
+            | Undo::OwnDisk(node)
+            | Undo::StopByForce(node, _) => Some(node),
+            Undo::Join(..) | Undo::Kill(_) | Undo::Restore | Undo::StartCopy | Undo::Removal(_) => {
+                None
+            }
+        }
+    }
+}
+
 /// A cluster under simulation.
 pub(super) struct Cluster {
     pub(super) sim: Sim<'static>,
@@ -413,6 +433,39 @@ impl Cluster {
     /// Lets a power loss take synced writes, too.
     pub(super) fn let_disks_lie(&self) {
         self.places.iter().for_each(|place| place.disk().lie());
+    }
+
+    /// Ends the faults of all nodes outside `zone` and of the links between them. The others stay until [`Cluster::mend`].
+    pub(super) fn mend_all_but(&mut self, zone: usize) {
+        const NEVER_MS: u64 = 1 << 40;
+        tracing::info!(zone = AZS[zone], "the faults of one zone stay");
+        let nodes = self.places.len();
+        let is_inside = |host: usize| host < nodes && host % 3 == zone;
+        self.armed.clear();
+        self.places.iter().for_each(|place| place.traps.clear());
+        for ((at, number), undo) in std::mem::take(&mut self.undo) {
+            match (undo, undo.faulty_node().map(is_inside)) {
+                (Undo::Join(..), _) | (_, Some(true)) => {
+                    self.undo.insert((NEVER_MS + at, number), undo);
+                }
+                (Undo::StopByForce(..), _) | (_, None) => {
+                    self.undo.insert((at, number), undo);
+                }
+                (_, Some(false)) => self.undo(undo),
+            }
+        }
+        for ((from, to), until) in std::mem::take(&mut self.cuts) {
+            match is_inside(from) || is_inside(to) {
+                true => drop(self.cuts.insert((from, to), until)),
+                false => self.sim.repair_oneway(self.host(from), self.host(to)),
+            }
+        }
+        (0..nodes).filter(|node| !is_inside(*node)).for_each(|node| self.heal_disk(node));
+    }
+
+    /// The nodes whose faults have not ended, once for each fault.
+    pub(super) fn faulty(&self) -> Vec<usize> {
+        self.undo.values().filter_map(|undo| undo.faulty_node()).collect()
     }
 
     /// Ends all faults: every node runs, every link works, disks are fast and reliable. Clocks stay as they were set.

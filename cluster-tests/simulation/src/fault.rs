@@ -316,6 +316,7 @@ pub fn schedule(seed: u64, span_ms: u64, storm: Storm) -> Vec<Event> {
     events.extend(replacements(seed, span_ms, rotten));
     damage::add_to(&mut events, seed, span_ms);
     events.extend(all_clocks_set(seed, span_ms));
+    events.extend(last_cut(seed, span_ms));
     events.sort_by_key(|event| event.at);
     events
 }
@@ -404,6 +405,19 @@ fn all_clocks_set(seed: u64, span_ms: u64) -> Vec<Event> {
         events.push(Event { at, fault: Fault::ClockJumpEverywhere { by: -by } });
     }
     events
+}
+
+/// One seed of three ends with a cut link, which then stays for the check of availability.
+fn last_cut(seed: u64, span_ms: u64) -> Option<Event> {
+    let mut random = SmallRng::seed_from_u64(seed ^ 0x1a57);
+    let (a, lasts) = (random.random_range(0..3), 1_000);
+    let b = (a + random.random_range(1..3)) % 3;
+    let fault = match random.random_range(0..6) {
+        0 => Fault::Bridge { a, b, lasts },
+        1 => Fault::OneWay { from: a, to: b, lasts },
+        _ => return None,
+    };
+    Some(Event { at: span_ms.saturating_sub(100), fault })
 }
 
 /// Two to four times, once in each part of the span except the last, since other faults may keep a node down for a

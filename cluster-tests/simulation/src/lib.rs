@@ -8,6 +8,8 @@
 //! |---|---|
 //! | the commands of `tristream-lab` that simulate | `commands.rs` |
 //! | a run: faults, calm, recovery, verdict | `run.rs` |
+//! | the clients of a run | `workloads.rs` |
+//! | the phase with lasting faults, and its clients | `availability.rs`, `probes.rs` |
 //! | what a run reports | `report.rs` |
 //! | faults, drawn from a seed | `fault.rs` |
 //! | faults, read from a script | `script.rs` |
@@ -50,6 +52,7 @@
 //! | the log of a run, as a hash | `trace.rs` |
 
 mod archive;
+mod availability;
 mod blocks;
 mod board;
 mod bucket;
@@ -76,6 +79,7 @@ mod operator;
 pub mod pinned;
 mod place;
 mod plant;
+mod probes;
 mod receivers;
 mod recoverer;
 mod recovery;
@@ -94,6 +98,7 @@ mod trace;
 mod traps;
 mod tuner;
 mod watched;
+mod workloads;
 mod world;
 
 pub use archive::{archive_workload, has_archive};

@@ -11,7 +11,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 41] = planted![
+pub const PLANTED: [(&str, &str); 42] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -53,6 +53,7 @@ pub const PLANTED: [(&str, &str); 41] = planted![
     "skip-missing-object",
     "delete-by-newest-manifest",
     "fork-unchecked",
+    "no-relay",
 ];
 
 /// The faults that take records at every lower level of durability, whoever leads and however the timing falls: each

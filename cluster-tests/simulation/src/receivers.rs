@@ -73,6 +73,12 @@ pub(super) async fn run(
     Ok(())
 }
 
+/// The ARN of a queue in a response to ListQueues, once that queue is active.
+pub(super) fn active_queue(listed: &Value, name: &str) -> Option<Value> {
+    let is_it = |queue: &&Value| queue["QueueName"] == name && queue["QueueStatus"] == "ACTIVE";
+    Some(listed["QueueSummaries"].as_array()?.iter().find(is_it)?["QueueARN"].clone())
+}
+
 impl Clients {
     fn below(&self, end: u64) -> u64 {
         self.random.borrow_mut().random_range(0..end)
@@ -113,8 +119,8 @@ impl Clients {
             }
             let listed =
                 self.call("ListQueues", &json!({})).await.ok().flatten().unwrap_or_default();
-            if listed["QueueSummaries"][0]["QueueStatus"] == "ACTIVE" {
-                return listed["QueueSummaries"][0]["QueueARN"].clone();
+            if let Some(arn) = active_queue(&listed, "tasks") {
+                return arn;
             }
         }
     }

@@ -34,7 +34,8 @@ pub struct Report {
 }
 
 /// Events that a sweep must show, besides a fault of each kind.
-const MUST_HAPPEN: [&str; 73] = [
+const MUST_HAPPEN: [&str; 74] = [
+    "nodes_served_during_faults",
     "acked_records",
     "terms",
     "elections",

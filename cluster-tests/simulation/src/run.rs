@@ -1,4 +1,4 @@
-//! One run: faults come, all of them end, and the cluster must recover.
+//! One run: faults come, some of them last while the cluster must serve, all of them end, and the cluster must recover.
 //!
 //! Must not know how a verdict is shown.
 
@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use futures::{FutureExt, TryFutureExt};
+use futures::FutureExt;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tracing::Level;
 use tristream_base::disk::SimulatedDisk;
+use tristream_base::planted;
 use tristream_checker::history::{self, History, Hope, RecordId};
 use tristream_checker::losses::{self, Losses};
 use tristream_checker::promises::{self, About, Verdict, three_copies_again};
@@ -26,21 +27,18 @@ use tristream_state::metadata::{View, cluster_version};
 
 use super::blocks::Copy;
 use super::board::{Board, Phase, STREAM};
-use super::clients;
-use super::cluster::{Client, Cluster};
+use super::cluster::Cluster;
 use super::fault::{Event, Fault, Milestone};
 use super::names::{AZS, NODES_MAX, name};
 use super::onlooker::Onlooker;
 use super::plant::Plant;
-use super::receivers;
-use super::recoverer::{self, Stage, interrupted, reading};
+use super::probes::{self, Probes};
+use super::recoverer::Stage;
 use super::report::Report;
 use super::script::Workload;
 use super::trace::Trace;
-use super::{
-    crowd, encryption, fan_out, iterator_client, kinesis, members, operator, resharder, surveyor,
-    table_clients, tuner,
-};
+use super::workloads::all_clients;
+use super::{availability, encryption, receivers};
 
 /// The cluster forms, and the stream is active, within this time.
 const FORMING_MAX_MS: u64 = 60_000;
@@ -69,7 +67,6 @@ const CENSUS_MAX_MS: u64 = 10_000;
 const ENCRYPTED_MAX_MS: u64 = 10_000;
 /// Ends a run before its audit, without which the history cannot be judged.
 const FOUND: &str = "the simulation stopped early, because it has found the planted bug";
-const PRODUCERS: u64 = 2;
 /// Stories that are told of one promise.
 const STORIES_MAX: usize = 2;
 /// Stack of the thread that polls the futures of a whole cluster.
@@ -107,16 +104,23 @@ pub struct Settings {
 }
 
 impl Settings {
-    fn has_queue(&self) -> bool {
+    pub(super) fn has_queue(&self) -> bool {
         self.workloads.contains(&Workload::Queue) && self.older.is_empty() && !self.recovers()
     }
 
-    fn recovers(&self) -> bool {
+    pub(super) fn recovers(&self) -> bool {
         self.script.iter().any(|event| matches!(event.fault, Fault::LostMajority { .. }))
     }
 
+    /// Whether the run has the phase with lasting faults. Other planted bugs and lost records would only confuse it.
+    fn checks_availability(&self) -> bool {
+        let is_sound = self.plant.is_none_or(|plant| plant == Plant::Node(planted::Plant::NoRelay))
+            && self.durability.is_none();
+        self.workloads.contains(&Workload::Availability) && is_sound && !self.recovers()
+    }
+
     /// The number of nodes, with those that the faults add.
-    fn places(&self) -> usize {
+    pub(super) fn places(&self) -> usize {
         let added = self.script.iter().filter_map(|event| match event.fault {
             Fault::AddNode { node } => Some(node.saturating_add(1)),
             _ => None,
@@ -140,12 +144,13 @@ pub fn older_nodes(seed: u64) -> Vec<usize> {
     }
 }
 
-/// The clients of a seed besides those of streams: a table in every seed, a consumer group and a queue each in one of two,
+/// The clients of a seed besides those of streams: a table and the check of availability in every seed, a consumer group and a queue each in one of two,
 /// encryption in one of three, and frequent renewals in one of four.
 pub fn workloads(seed: u64) -> Vec<Workload> {
     let has_group = SmallRng::seed_from_u64(seed ^ 0x6209).random();
     let all = [
         (Workload::Table, true),
+        (Workload::Availability, true),
         (Workload::Group, has_group),
         (Workload::Queue, SmallRng::seed_from_u64(seed ^ 0x90e1).random()),
         (Workload::Encryption, seed.is_multiple_of(3)),
@@ -205,9 +210,12 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     cluster.onlooker = is_watched.then(Onlooker::default);
     let mut clients = all_clients(settings, &board);
     clients.extend(cluster.add_archive(settings, &board));
+    let probes = settings.checks_availability().then(Arc::<Probes>::default);
+    clients.extend(probes.clone().map(|it| probes::run(it, board.clone()).boxed_local()));
     cluster.add_clients(clients);
     let (mut violations, mut fault_notes) = (Vec::new(), Vec::new());
-    if let Err(error) = phases(settings, &mut cluster, &board, &mut fault_notes) {
+    if let Err(error) = phases(settings, &mut cluster, &board, probes.as_deref(), &mut fault_notes)
+    {
         violations.push(error);
     }
     cluster.report_archive();
@@ -247,7 +255,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     coverage.insert("table_logs_purged".to_owned(), cluster.tables_purged());
     coverage.insert("table_snapshots".to_owned(), trace.table_snapshots());
     if let Some(Plant::Node(_)) = settings.plant {
-        coverage.insert("planted_reached".to_owned(), tristream_base::planted::reached());
+        coverage.insert("planted_reached".to_owned(), planted::reached());
     }
     if let Some(path) = &settings.history {
         board.with_history(|history| record(history, &fault_notes, path))?;
@@ -259,82 +267,12 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     Ok(Report { seed, hash, log_lines, simulated_ms, violations, stories, coverage, losses })
 }
 
-fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
-    let seed = settings.seed;
-    // A short run would otherwise spend half of its time in the audit.
-    let reads_max = if settings.storm_ms <= 3_000 { 6 } else { 1 };
-    let (mut founder, mut auditor) = (
-        clients::founder(board.clone()).boxed_local(),
-        clients::auditor(board.clone(), reads_max).boxed_local(),
-    );
-    if let Some(shards) = settings.shards {
-        founder = crowd::create(shards).and_then(|()| founder).boxed_local();
-        auditor = crowd::write_and_read(seed, board.clone()).and_then(|()| auditor).boxed_local();
-    }
-    let mut all = vec![founder];
-    for number in 0..PRODUCERS {
-        all.push(clients::producer(number, seed, board.clone()).boxed_local());
-    }
-    all.push(kinesis::producer(seed, board.clone()).boxed_local());
-    if settings.recovers() {
-        return all.into_iter().chain([auditor]).chain(recovery_clients(settings, board)).collect();
-    }
-    all.push(clients::reader(board.clone()).boxed_local());
-    all.push(operator::operator(seed, 0, board.clone()).boxed_local());
-    all.push(resharder::resharder(seed, board.clone()).boxed_local());
-    all.push(tuner::tuner(seed, board.clone()).boxed_local());
-    all.push(kinesis::reader(seed, board.clone()).boxed_local());
-    all.push(fan_out::reader(seed, board.clone()).boxed_local());
-    all.push(iterator_client::iterator_client(seed, board.clone()).boxed_local());
-    all.push(auditor);
-    if settings.places() > AZS.len() {
-        all.push(operator::remover(board.clone()).boxed_local());
-    }
-    if board.expires() {
-        all.extend((0..3).map(|node| surveyor::surveyor(node, board.clone()).boxed_local()));
-    }
-    all.extend(settings.workloads.iter().filter_map(|workload| match workload {
-        Workload::Queue => {
-            settings.has_queue().then(|| {
-                receivers::run(seed, settings.retention_seconds, board.clone()).boxed_local()
-            })
-        }
-        Workload::Table => Some(table_clients::run(seed, board.clone()).boxed_local()),
-        Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
-        Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
-        Workload::Renewal | Workload::Archive | Workload::LateArchive => None,
-    }));
-    all
-}
-
-/// The further clients of a run that loses a majority. None of them insists on settings or items that may fall back.
-fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
-    let seed = settings.seed;
-    let mut all = vec![
-        recoverer::run(board.clone()).boxed_local(),
-        clients::reader(board.clone()).boxed_local(),
-        reading(board, kinesis::READER, kinesis::reader(seed, board.clone())),
-        reading(board, fan_out::READER, fan_out::reader(seed, board.clone())),
-        interrupted(board, move |it, again| operator::operator(seed, 1_000 * u64::from(again), it)),
-        interrupted(board, move |it, _| resharder::resharder(seed, it)),
-    ];
-    all.extend(settings.workloads.iter().filter_map(|workload| match workload {
-        Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
-        Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
-        Workload::Queue
-        | Workload::Table
-        | Workload::Renewal
-        | Workload::Archive
-        | Workload::LateArchive => None,
-    }));
-    all
-}
-
 /// Goes through the phases. The error says why the run could not continue.
 fn phases(
     settings: &Settings,
     cluster: &mut Cluster,
     board: &Arc<Board>,
+    probes: Option<&Probes>,
     fault_notes: &mut Vec<FaultNote>,
 ) -> Result<(), String> {
     let formed = |_: &Cluster| board.phase() == Phase::Storm;
@@ -402,6 +340,9 @@ fn phases(
     let archive = cluster.archive.as_ref().filter(|_| settings.plant.is_some());
     if archive.is_some_and(|archive| !archive.bucket.lock().breaches.is_empty()) {
         return Err(FOUND.to_owned());
+    }
+    if let Some(probes) = probes {
+        availability::check(cluster, probes, |cluster| step(cluster, board))?;
     }
     cluster.mend();
     let unrecovered = |_: &Cluster| {

@@ -71,6 +71,8 @@ pub enum Workload {
     Archive,
     /// The same, but the nodes are restarted with that setting when the faults begin.
     LateArchive,
+    /// A client of each node, which must be served while the last faults stay.
+    Availability,
 }
 
 impl Script {

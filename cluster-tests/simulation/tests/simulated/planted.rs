@@ -88,6 +88,7 @@ pinned! {
         stale_leader_read "stale-leader-read",
         no_dedupe "no-dedupe",
         split_without_seal "split-without-seal",
+        no_relay "no-relay",
     ]
     ack_before_fsync "ack-before-fsync",
     ignored_fsync_error "ignored-fsync-error",

@@ -1,0 +1,78 @@
+//! The phase with lasting faults: two zones are mended, the faults of the third one stay, and clients must be served.
+//!
+//! Invariant: every node of the two zones must serve its client, and so must every other node for as long as it passes its
+//! health check. Must not know what the clients call.
+
+use std::collections::BTreeMap;
+
+use rand::seq::IndexedRandom;
+
+use super::cluster::Cluster;
+use super::names::{AZS, name};
+use super::probes::Probes;
+
+/// The word by which a breach is reported.
+const PROMISE: &str = "serves_during_faults";
+/// A client has been served within this time. Some of its calls may first wait for a node that has just restarted.
+const SERVED_MAX_MS: u64 = 25_000;
+/// A node of the third zone has at least this long to pass its health check.
+const HEALTH_WAIT_MS: u64 = 2_000;
+
+/// Runs the phase, unless a node runs an older release, which cannot relay. `step` runs one tick.
+pub(super) fn check(
+    cluster: &mut Cluster,
+    probes: &Probes,
+    mut step: impl FnMut(&mut Cluster) -> Result<(), String>,
+) -> Result<(), String> {
+    if cluster.growth.present().any(|node| cluster.places[node].is_older()) {
+        return Ok(());
+    }
+    let zone = faulty_zone(cluster);
+    cluster.mend_all_but(zone);
+    let begun = cluster.now();
+    // The nodes that have yet to serve, each with the time since which it has had to.
+    let members = cluster.growth.present().filter(|node| cluster.growth.stays(*node));
+    let mut waiting: BTreeMap<usize, u64> = members.map(|node| (node, begun)).collect();
+    probes.begin(waiting.keys().copied());
+    while !waiting.is_empty() {
+        step(cluster)?;
+        let now = cluster.now();
+        let is_last = now > begun + HEALTH_WAIT_MS && waiting.keys().all(|node| node % 3 == zone);
+        waiting.retain(|&node, since| {
+            if probes.is_served(node) {
+                cluster.count("nodes_served_during_faults", 1);
+                let is_cut = cluster.cuts.keys().any(|(from, to)| *from == node || *to == node);
+                cluster.count("nodes_served_with_a_cut_link", is_cut.into());
+                return false;
+            }
+            if node % 3 == zone && !probes.is_healthy(node) {
+                *since = now;
+                return !is_last;
+            }
+            let is_late = now > *since + SERVED_MAX_MS;
+            if is_late {
+                let (name, zone, missing) = (name(node), AZS[zone], probes.missing(node));
+                cluster.violate(format!(
+                    "{PROMISE} BROKEN: with faults only in {zone}, {name} has not served its client within \
+                     {SERVED_MAX_MS} ms\n    {missing}"
+                ));
+            }
+            !is_late
+        });
+    }
+    cluster.count("ms_with_lasting_faults", cluster.now() - begun);
+    probes.end();
+    Ok(())
+}
+
+/// The zone whose faults stay: the one with incomplete replicas, or else one with a cut link, or else one with any fault.
+fn faulty_zone(cluster: &mut Cluster) -> usize {
+    let between_nodes = cluster.cuts.keys().filter(|(a, b)| *a.max(b) < cluster.places.len());
+    let choices = [
+        cluster.damaged().collect(),
+        between_nodes.flat_map(|(from, to)| [*from, *to]).collect(),
+        cluster.faulty(),
+    ];
+    let nodes = choices.into_iter().find(|nodes| !nodes.is_empty()).unwrap_or_default();
+    nodes.choose(&mut cluster.random).map_or(0, |node| node % 3)
+}

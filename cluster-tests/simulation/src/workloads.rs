@@ -1,0 +1,95 @@
+//! Which clients a run has.
+//!
+//! Must not know faults.
+
+use std::sync::Arc;
+
+use futures::{FutureExt, TryFutureExt};
+
+use super::board::Board;
+use super::cluster::Client;
+use super::names::AZS;
+use super::recoverer::{self, interrupted, reading};
+use super::run::Settings;
+use super::script::Workload;
+use super::{
+    clients, crowd, encryption, fan_out, iterator_client, kinesis, members, operator, receivers,
+    resharder, surveyor, table_clients, tuner,
+};
+
+const PRODUCERS: u64 = 2;
+
+/// All clients of a run, except those of the archive and of the phase with lasting faults.
+pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
+    let seed = settings.seed;
+    // A short run would otherwise spend half of its time in the audit.
+    let reads_max = if settings.storm_ms <= 3_000 { 6 } else { 1 };
+    let (mut founder, mut auditor) = (
+        clients::founder(board.clone()).boxed_local(),
+        clients::auditor(board.clone(), reads_max).boxed_local(),
+    );
+    if let Some(shards) = settings.shards {
+        founder = crowd::create(shards).and_then(|()| founder).boxed_local();
+        auditor = crowd::write_and_read(seed, board.clone()).and_then(|()| auditor).boxed_local();
+    }
+    let mut all = vec![founder];
+    for number in 0..PRODUCERS {
+        all.push(clients::producer(number, seed, board.clone()).boxed_local());
+    }
+    all.push(kinesis::producer(seed, board.clone()).boxed_local());
+    if settings.recovers() {
+        return all.into_iter().chain([auditor]).chain(recovery_clients(settings, board)).collect();
+    }
+    all.push(clients::reader(board.clone()).boxed_local());
+    all.push(operator::operator(seed, 0, board.clone()).boxed_local());
+    all.push(resharder::resharder(seed, board.clone()).boxed_local());
+    all.push(tuner::tuner(seed, board.clone()).boxed_local());
+    all.push(kinesis::reader(seed, board.clone()).boxed_local());
+    all.push(fan_out::reader(seed, board.clone()).boxed_local());
+    all.push(iterator_client::iterator_client(seed, board.clone()).boxed_local());
+    all.push(auditor);
+    if settings.places() > AZS.len() {
+        all.push(operator::remover(board.clone()).boxed_local());
+    }
+    if board.expires() {
+        all.extend((0..3).map(|node| surveyor::surveyor(node, board.clone()).boxed_local()));
+    }
+    all.extend(settings.workloads.iter().filter_map(|workload| match workload {
+        Workload::Queue => {
+            settings.has_queue().then(|| {
+                receivers::run(seed, settings.retention_seconds, board.clone()).boxed_local()
+            })
+        }
+        Workload::Table => Some(table_clients::run(seed, board.clone()).boxed_local()),
+        Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
+        Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
+        Workload::Renewal | Workload::Archive | Workload::LateArchive | Workload::Availability => {
+            None
+        }
+    }));
+    all
+}
+
+/// The further clients of a run that loses a majority. None of them insists on settings or items that may fall back.
+fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
+    let seed = settings.seed;
+    let mut all = vec![
+        recoverer::run(board.clone()).boxed_local(),
+        clients::reader(board.clone()).boxed_local(),
+        reading(board, kinesis::READER, kinesis::reader(seed, board.clone())),
+        reading(board, fan_out::READER, fan_out::reader(seed, board.clone())),
+        interrupted(board, move |it, again| operator::operator(seed, 1_000 * u64::from(again), it)),
+        interrupted(board, move |it, _| resharder::resharder(seed, it)),
+    ];
+    all.extend(settings.workloads.iter().filter_map(|workload| match workload {
+        Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
+        Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
+        Workload::Queue
+        | Workload::Table
+        | Workload::Renewal
+        | Workload::Archive
+        | Workload::LateArchive
+        | Workload::Availability => None,
+    }));
+    all
+}
