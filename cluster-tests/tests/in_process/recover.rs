@@ -13,6 +13,7 @@ use tristream_cluster_tests::clusters::in_process::reading::{judge, read_whole};
 use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
 use tristream_cluster_tests::clusters::{admin, binary, processes, secured};
 use tristream_cluster_tests::command;
+use tristream_server::node::Stop;
 
 const STREAMS: [&str; 2] = ["orders", "payments"];
 /// It survives in every test.
@@ -80,6 +81,7 @@ async fn consume(cluster: &Cluster, mut wanted: Vec<String>) -> anyhow::Result<(
 async fn restart(cluster: &mut Cluster, seat: usize) -> anyhow::Result<()> {
     let reason = cluster.failure(seat).await?;
     ensure!(reason.contains("restarting for a recovery"), "{reason}");
+    ensure!(cluster.node(seat).stop_reason() == Some(Stop::Recovery));
     cluster.crash(seat).await?;
     cluster.run(seat).await
 }
@@ -166,7 +168,13 @@ async fn only_shards_without_a_majority_are_sealed_and_no_number_is_reused() -> 
 
     cluster.run(3).await?;
     let refusal = cluster.failure(3).await?;
-    ensure!(refusal.contains("was removed from the cluster"), "{refusal}");
+    let given_up = Some(Stop::GivenUp { is_removed: true });
+    ensure!(cluster.node(3).stop_reason() == given_up, "{refusal}");
+    for seat in [3, 0, 1, 2, 5] {
+        cluster.crash(seat).await?;
+    }
+    let again = cluster.run(3).await.err().context("it starts while no survivor runs")?;
+    ensure!(Stop::of(&again) == given_up, "{again:#}");
     Ok(())
 }
 

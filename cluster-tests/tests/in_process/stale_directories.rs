@@ -103,7 +103,9 @@ async fn an_older_copy_is_refused_and_then_rejoins() -> anyhow::Result<()> {
     let before = files(&original)?;
     let why = refusal(&mut cluster, &original).await?;
     ensure!(why.contains("node 3, which was replaced by node 4"), "{why}");
-    ensure!(files(&original)? == before, "a replaced node's directory was changed");
+    let mut after = files(&original)?;
+    ensure!(after.remove(&original.join("refused.toml")).is_some(), "the refusal is not stored");
+    ensure!(after == before, "a replaced node's data was changed");
     Ok(())
 }
 

@@ -24,6 +24,9 @@ const FORMAT: u32 = 1;
 pub const FORMAT_JOINED: u32 = 2;
 /// The name of the file.
 pub const FILE: &str = "identity.toml";
+/// The file in which a directory remembers that its cluster has refused it.
+#[doc(hidden)]
+pub const REFUSED_FILE: &str = "refused.toml";
 /// The subdirectory in which `--rejoin` keeps the old data.
 const SET_ASIDE: &str = "set-aside";
 /// No file that is read as a whole is longer.
@@ -213,7 +216,7 @@ impl Folder {
         if !earlier.is_ok_and(|earlier| earlier.nonce == identity.nonce) {
             bail!(
                 "this directory has rejoined before, and {} still holds its old data. Nothing was changed. Start \
-                 without --rejoin, or delete that subdirectory to rejoin once more",
+                 without --rejoin, or move that subdirectory away to rejoin once more",
                 aside.display()
             );
         }
@@ -231,7 +234,7 @@ impl Folder {
         self.save_in(&aside, identity).await?;
         let (from, to) = (self.dir.join("log"), aside.join("log"));
         self.move_files(&from, &to, |_| true).await.with_context(failed)?;
-        let is_data = |name: &str| name == "ages" || name == crate::witness::FILE;
+        let is_data = |name: &str| ["ages", crate::witness::FILE, REFUSED_FILE].contains(&name);
         self.move_files(&self.dir, &aside, is_data).await.with_context(failed)?;
         Ok(aside)
     }

@@ -1,7 +1,8 @@
 //! The members of the cluster: the id, name, AZ and addresses of every node.
 //!
 //! Invariants: a node id stands for one data directory and is never used again; every node learns the same successors
-//! in the same order, because they are committed in the metadata log. Must not know which nodes are alive.
+//! in the same order, because they are committed in the metadata log. Only the nodes that a recovery gave up may know
+//! others, and no survivor learns from them. Must not know which nodes are alive.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -9,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tristream_proto::domain::NodeId;
+use tristream_proto::domain::admissions::{Admission, has_further_recovery};
 use tristream_proto::wire;
 
 /// Node ids stay below this number. Each node that joins uses one.
@@ -118,6 +120,17 @@ pub fn succession<'a>(
         Some(newest)
     });
     std::iter::once(node).chain(later)
+}
+
+/// `successors` in the form in which histories are compared.
+#[doc(hidden)]
+pub fn admissions(successors: &[Successor]) -> Vec<Admission> {
+    let admission = |it: &Successor| Admission {
+        node: it.node,
+        nonce: it.nonce.clone(),
+        replaces: it.replaces,
+    };
+    successors.iter().map(admission).collect()
 }
 
 /// The nodes of the cluster at one time, and which of them this one is.
@@ -231,6 +244,15 @@ impl Members {
             self.removed.push(node);
         }
     }
+
+    /// Takes over the `unknown` admissions of a recovery that has ended this node's history. The node is gone afterward,
+    /// even if the survivors have never heard of it.
+    fn give_up(&mut self, unknown: &[Successor]) {
+        self.learn(&[&self.successors, unknown].concat(), &[]);
+        if !self.is_gone(self.me) {
+            self.learn(&[], &[&self.removed[..], &[self.me]].concat());
+        }
+    }
 }
 
 /// The newest members that this node knows of. Clones are handles.
@@ -279,10 +301,21 @@ impl Roster {
         });
     }
 
-    /// The same, from the response of a node of this cluster.
+    /// The same, from the response of a node of this cluster. The nodes that a recovery gave up may have admitted and
+    /// removed others without the survivors' knowledge. Where the lists differ, those of the recovered cluster hold.
     pub fn learn_from(&self, response: &wire::ProbeResponse) {
         let successors: Vec<Successor> = response.successors.iter().map(Into::into).collect();
-        self.learn(&successors, &response.removed.iter().copied().map(NodeId).collect::<Vec<_>>());
+        let members = self.now();
+        let (own, theirs) = (admissions(&members.successors), admissions(&successors));
+        if has_further_recovery(&own, &theirs) {
+            return;
+        }
+        let shared = own.iter().zip(&theirs).take_while(|(own, theirs)| own == theirs).count();
+        if shared == own.len().min(theirs.len()) {
+            self.learn(&successors, &Vec::from_iter(response.removed.iter().copied().map(NodeId)));
+        } else if has_further_recovery(&theirs, &own) {
+            self.0.send_modify(|members| Arc::make_mut(members).give_up(&successors[shared..]));
+        }
     }
 }
 
@@ -329,6 +362,9 @@ impl<T> PerPeer<T> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
     use super::*;
 
     fn successor(node: u64, replaces: u64) -> Successor {
@@ -353,5 +389,50 @@ mod tests {
         let current: Vec<_> = addresses.iter().map(|(node, at)| (node.0, at.as_str())).collect();
         assert_eq!(current, [(6, "az-2:1"), (5, "az-3:1")]);
         assert!(addresses.get(NodeId(4)).is_some() && addresses.get(NodeId(1)).is_none());
+    }
+
+    /// The roster of `me` after the nodes at these places were replaced. The first id is `step` above the newest.
+    fn replaced(members: &Members, me: NodeId, places: &[usize], step: u64) -> Roster {
+        let mut members = Members { me, ..members.clone() };
+        let first = members.ids()[2].0 + step;
+        for (node, place) in (first..).zip(places) {
+            let new = successor(node, members.members[*place].node.0);
+            members.learn(&[&members.successors[..], &[new]].concat(), &[]);
+        }
+        Roster::new(members)
+    }
+
+    fn response(members: &Members) -> wire::ProbeResponse {
+        let successors = members.successors.iter().map(Into::into).collect();
+        let removed = members.removed.iter().map(|node| node.0).collect();
+        wire::ProbeResponse { successors, removed, ..Default::default() }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(59), failure_persistence: None, ..Default::default() })]
+
+        #[test]
+        fn a_recovery_prevails_over_whatever_the_lost_nodes_did_alone(
+            known in prop::collection::vec(0..3usize, 0..3),
+            unheard in prop::collection::vec(0..3usize, 0..6),
+            has_removed_survivor: bool,
+            place in 0..3usize,
+        ) {
+            let before = replaced(&Roster::of(3).now(), NodeId(1), &known, 1).now();
+            let survivor = before.members[2].node;
+            let recovered = replaced(&before, survivor, &[0, 1], 16);
+            let lost = replaced(&before, survivor, &unheard, 1);
+            lost.learn(&[], &Vec::from_iter(has_removed_survivor.then_some(survivor)));
+
+            let expected = recovered.now();
+            recovered.learn_from(&response(&lost.now()));
+            prop_assert_eq!(recovered.now(), expected.clone());
+
+            let ids = lost.now().ids();
+            let me = ids[place % ids.len()];
+            let returned = Roster::new(Members { me, ..Members::clone(&lost.now()) });
+            returned.learn_from(&response(&expected));
+            prop_assert!(me == survivor || returned.now().is_gone(me));
+        }
     }
 }

@@ -9,6 +9,7 @@
 
 pub mod eligibility;
 mod probe;
+mod refusal;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,6 +29,9 @@ use tristream_proto::wire::refusal::Kind;
 #[doc(hidden)]
 pub use eligibility as standing;
 pub use probe::SelfPortrait;
+#[doc(hidden)]
+pub use refusal::Stop;
+use refusal::{Refusal, restore_advice};
 
 /// Pause between two rounds of probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -162,6 +166,13 @@ pub async fn join_or_found(
                 missing.extend(responses.values().filter(|one| one.holds_data).map(|one| {
                     format!("the directory of {} holds data and belongs to no cluster", one.az)
                 }));
+                missing.extend(matches!(arrival, Arrival::Rejoin(_)).then(|| {
+                    format!(
+                        "a rejoin needs the running nodes of both other zones. If their directories are refused too, \
+                         stop this node and {}",
+                        restore_advice(folder.path())
+                    )
+                }));
                 match missing.is_empty() {
                     true => waits("the other nodes respond, but none belongs to a cluster yet"),
                     false => waits(&missing.join("; ")),
@@ -190,11 +201,18 @@ pub async fn join_or_found(
     };
     // Only after the admission: until then the old data may be what the cluster needs.
     if let Arrival::Rejoin(former) = arrival {
+        // The refusal moves with the old data, which is a data directory itself.
+        let refusal = Refusal::of_former(former, &identity.successors, &identity.removed);
+        refusal.store(folder).await;
         let aside = folder.set_aside(former).await?;
-        tracing::info!(
-            "moved the old data to {}; delete it once this node has caught up",
-            aside.display()
-        );
+        let advice = match refusal.is_given_up() {
+            true => format!(
+                "keep it, because it may hold records that a recovery has lost. To get them back, {}",
+                restore_advice(&aside)
+            ),
+            false => "delete it once this node has caught up".to_owned(),
+        };
+        tracing::info!("moved the old data to {}; {advice}", aside.display());
     }
     let founding = identity.founding.as_ref();
     let cluster = founding.map(|founding| founding.cluster.clone()).unwrap_or_default();
@@ -222,11 +240,11 @@ async fn apply(others: &Others, me: &Identity, portrait: &SelfPortrait) -> Resul
     for (az, channel) in others {
         let mut client = PeerClient::new(channel.open());
         match timeout(JOIN_TIMEOUT, client.join(request.clone())).await {
-            Ok(Ok(response)) => match response.into_inner().refusal {
+            Ok(Ok(response)) => match response.get_ref().refusal.clone() {
                 None => return Ok(()),
                 Some(refusal) if refusal.kind() == Kind::NotLeader => {
                     // That node may be the one that is cut off, so the others are still asked.
-                    if refusal.message.starts_with("no majority") {
+                    if response.get_ref().is_without_majority() {
                         why = refusal.message;
                     }
                 }

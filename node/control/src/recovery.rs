@@ -40,11 +40,14 @@ use tristream_state::metadata::offline;
 use tristream_state::shard::salvage::{self, End};
 use tristream_state::table_group;
 
-use crate::founding::SelfPortrait;
+use crate::founding::{SelfPortrait, Stop};
 use plan::Plan;
 
 /// A node that stops with this reason must be started again.
 pub const RESTART: &str = "restarting for a recovery";
+/// How the name of the file begins that a data directory has while a recovery is pending.
+#[doc(hidden)]
+pub const FILE_PREFIX: &str = "recovery-";
 /// The largest message between survivors. It holds the metadata.
 pub const MESSAGE_BYTES_MAX: usize = 512 << 20;
 const PAUSE: Duration = Duration::from_millis(200);
@@ -121,7 +124,7 @@ pub struct Recovery {
 
 /// A directory that has rejoined ignores the order of its former id.
 fn file_name(roster: &Roster) -> String {
-    format!("recovery-{}", roster.now().me)
+    format!("{FILE_PREFIX}{}", roster.now().me)
 }
 
 impl Recovery {
@@ -226,7 +229,7 @@ impl Recovery {
             if is_new {
                 // The response leaves first.
                 sleep(PAUSE).await;
-                this.tasks.failed(Kind::Boot, RESTART);
+                this.portrait.fail(&this.tasks, &Stop::Recovery.error(RESTART));
             }
         });
         result.await.context("it is stopping")?.map(drop)

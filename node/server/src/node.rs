@@ -34,12 +34,15 @@ use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::trust::Trust;
 use tristream_base::world::World;
 use tristream_boxed::boxed;
+use tristream_control::founding::SelfPortrait;
 use tristream_control::securing::{self, Keeper};
 
 use crate::config::Config;
 use crate::rpc;
 
 pub use inspector::Window;
+#[doc(hidden)]
+pub use tristream_control::founding::Stop;
 
 /// How a program runs its node, apart from the operator's [`Config`].
 #[derive(Default)]
@@ -91,6 +94,7 @@ pub struct Node {
     is_stopping: Arc<AtomicBool>,
     processes: Arc<OnceLock<Box<dyn Processes>>>,
     faults: Option<Faults>,
+    portrait: SelfPortrait,
 }
 
 impl Node {
@@ -215,7 +219,7 @@ impl Node {
             config,
             world,
             folder,
-            portrait,
+            portrait: portrait.clone(),
             arrival,
             tasks: tasks.clone(),
             metrics: metrics.clone(),
@@ -240,10 +244,10 @@ impl Node {
             server = console::attach(server, &boot, net, faults.clone(), processes.clone());
         }
         server.open_behind(doors, &tasks);
-        let failing = tasks.clone();
+        let (failing, own) = (tasks.clone(), portrait.clone());
         tasks.spawn(Kind::Boot, async move {
             if let Err(error) = boot.run().await {
-                failing.failed(Kind::Boot, format!("{error:#}"));
+                own.fail(&failing, &error);
             }
         });
         Ok(Node {
@@ -258,6 +262,7 @@ impl Node {
             is_stopping,
             processes,
             faults,
+            portrait,
         })
     }
 
@@ -307,6 +312,12 @@ impl Node {
         self.tasks.failure().await
     }
 
+    /// The reason of [`Node::failure`] as a type, if it has one.
+    #[doc(hidden)]
+    pub fn stop_reason(&self) -> Option<Stop> {
+        self.portrait.stop_reason()
+    }
+
     /// Graceful shutdown: hands the leaderships of this node to its peers, closes the groups, syncs and closes the
     /// log, then ends all tasks.
     pub async fn shutdown(self) {
@@ -327,7 +338,18 @@ fn faults(config: &Config, world: &World, metrics: &Arc<Metrics>, tasks: &Tasks)
     Faults::new(peers, world.entropy.clone(), metrics.clone(), tasks.clone())
 }
 
+/// The context of the error with which a node does not start because it cannot open a port.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct CannotListen(pub String);
+
+impl std::fmt::Display for CannotListen {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(&self.0)
+    }
+}
+
 async fn bind(net: &dyn Net, addr: &str, users: &str) -> anyhow::Result<Box<dyn Listener>> {
     let bound = net.bind(addr).await;
-    bound.with_context(|| format!("cannot listen on {addr} for {users}"))
+    bound.with_context(|| CannotListen(format!("cannot listen on {addr} for {users}")))
 }

@@ -1,5 +1,7 @@
 //! Pure vocabulary: ids, keys, numbers, records, the shard map, errors. No I/O, no generated types.
 
+#[doc(hidden)]
+pub mod admissions;
 mod call;
 mod durability;
 mod error;

@@ -1,13 +1,12 @@
 //! Whether a directory that belongs to a cluster may still take part in it: it may have been replaced or removed, or be stale, or
 //! be a copy of a running node.
 //!
-//! Invariants: a replaced node that is told so at its start changes nothing in its directory; a directory that was
-//! found stale is refused from then on, even if no witness responds. Must not know Raft.
+//! Invariants: a replaced node that is told so at its start does not touch its log; a directory that was refused here
+//! once is refused from then on, even if no peer responds. Must not know Raft.
 
 use std::io;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
 use tristream_base::identity::{Folder, Identity};
 use tristream_base::members::{Members, Roster};
 use tristream_base::tasks::Tasks;
@@ -16,16 +15,26 @@ use tristream_boxed::boxed;
 use tristream_log::Shortened;
 use tristream_proto::wire;
 
-use super::{Others, SelfPortrait, probe_all};
+use super::refusal::{REJOIN, Refusal, restore_advice};
+use super::{Others, SelfPortrait, Stop, probe_all};
 
 /// How often the marks of peers are saved, if they have changed.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
-const REJOIN: &str = "start with --rejoin, which sets the old data aside and joins as a new node";
+
+/// Refuses a directory that was refused before, for any reason.
+#[doc(hidden)]
+#[boxed]
+pub async fn check_not_refused(folder: &Folder, identity: &Identity) -> anyhow::Result<()> {
+    match Refusal::load(folder, identity).await? {
+        Some(refusal) => Err(refusal.error(folder)),
+        None => check_not_stale(folder, identity),
+    }
+}
 
 /// Refuses a directory that was found stale before.
 pub fn check_not_stale(folder: &Folder, identity: &Identity) -> anyhow::Result<()> {
     match identity.is_stale {
-        true => Err(refusal(folder, Verdict::Stale)),
+        true => Err(stale(folder)),
         false => Ok(()),
     }
 }
@@ -39,7 +48,7 @@ pub async fn ask_peers(
     others: &Others,
 ) -> anyhow::Result<Vec<wire::ProbeResponse>> {
     let members = roster.now();
-    check_not_replaced(folder, &members)?;
+    check_member(folder, portrait, &members).await?;
     let request = wire::ProbeRequest {
         az: portrait.identity().az,
         cluster: members.cluster.clone(),
@@ -52,7 +61,7 @@ pub async fn ask_peers(
     for response in &responses {
         roster.learn_from(response);
     }
-    check_not_replaced(folder, &roster.now())?;
+    check_member(folder, portrait, &roster.now()).await?;
     match responses.iter().try_for_each(|response| portrait.witness().hear(response)) {
         Ok(()) => Ok(responses),
         Err(verdict) => Err(condemn(folder, portrait, verdict).await),
@@ -83,7 +92,10 @@ pub async fn judge_unopened(
     match Shortened::of(&error) {
         Some(loss) => condemn(folder, portrait, Verdict::Stale).await.context(loss),
         None if error.kind() == io::ErrorKind::InvalidData => {
-            anyhow!("{error}. To copy the data from the other zones, {REJOIN}")
+            let advice = without_rejoin(folder);
+            Stop::Damaged.error(format!(
+                "{error}. To copy the data from the other zones, {REJOIN}. {advice}"
+            ))
         }
         None => error.into(),
     }
@@ -105,7 +117,7 @@ pub async fn keep(
     loop {
         let members = rosters.borrow_and_update().clone();
         let is_last = stopping.is_cancelled();
-        check_not_replaced(folder, &members)?;
+        check_member(folder, portrait, &members).await?;
         // After a failure the next round tries again. Meanwhile the peers and the metadata log have the same facts.
         let (known, Members { successors, removed, .. }) = (portrait.identity(), &*members);
         if (successors, removed) != (&known.successors, &known.removed) {
@@ -140,44 +152,47 @@ pub async fn keep(
     }
 }
 
-fn check_not_replaced(folder: &Folder, members: &Members) -> anyhow::Result<()> {
-    let (me, successor) = (members.me, members.in_place_of(members.me));
-    if members.removed.contains(&successor) {
-        bail!(
-            "data directory {} belongs to node {me}, which was removed from the cluster. It can be deleted. To add \
-             this node again, start it on an empty directory with --join",
-            folder.path().display()
-        );
+/// Refuses the directory of a node that was replaced, removed or given up.
+async fn check_member(
+    folder: &Folder,
+    portrait: &SelfPortrait,
+    members: &Members,
+) -> anyhow::Result<()> {
+    if !members.is_gone(members.me) {
+        return Ok(());
     }
-    if successor != me {
-        bail!(
-            "data directory {} belongs to node {me}, which was replaced by node {successor}. It was not changed, and \
-             can be deleted. If node {successor} is lost too, {REJOIN}",
-            folder.path().display()
-        );
-    }
-    Ok(())
+    let refusal = Refusal::of_former(&portrait.identity(), &members.successors, &members.removed);
+    refusal.store(folder).await;
+    Err(refusal.error(folder))
 }
 
 async fn condemn(folder: &Folder, portrait: &SelfPortrait, verdict: Verdict) -> anyhow::Error {
-    if verdict == Verdict::Stale
-        && let Err(error) = portrait.change(folder, |identity| identity.is_stale = true).await
-    {
+    if verdict == Verdict::Duplicate {
+        // The other process may have voted and acknowledged under this id.
+        let refusal = Refusal::of_copy(&portrait.identity());
+        refusal.store(folder).await;
+        return refusal.error(folder);
+    }
+    if let Err(error) = portrait.change(folder, |identity| identity.is_stale = true).await {
         tracing::warn!(error = format!("{error:#}"), "cannot mark the data directory as stale");
     }
-    refusal(folder, verdict)
+    stale(folder)
 }
 
-fn refusal(folder: &Folder, verdict: Verdict) -> anyhow::Error {
-    let dir = folder.path().display();
-    match verdict {
-        Verdict::Stale => anyhow!(
-            "data directory {dir} is stale: this node had written more than it holds, so it is an older copy or its \
-             disk lost writes. Its vote could undo acknowledged records. Use the current directory, or {REJOIN}"
-        ),
-        Verdict::Duplicate => anyhow!(
-            "data directory {dir} is a copy: another process is running as the same node. To use this directory \
-             instead, stop that process and {REJOIN}"
-        ),
-    }
+fn stale(folder: &Folder) -> anyhow::Error {
+    Stop::Stale.error(format!(
+        "data directory {} is stale: this node had written more than it holds, so it is an older copy or its disk lost \
+         writes. Its vote could undo acknowledged records. Use the current directory, or {REJOIN}. {}",
+        folder.path().display(),
+        without_rejoin(folder)
+    ))
+}
+
+/// What to do if a rejoin cannot succeed.
+fn without_rejoin(folder: &Folder) -> String {
+    format!(
+        "A rejoin needs the nodes of both other zones. If one of them is refused too, run `tristream recover`; if all \
+         are, {}",
+        restore_advice(folder.path())
+    )
 }

@@ -3,16 +3,19 @@
 //! Invariant: an identity is durable before a peer sees it, except for successors, which the metadata log holds. Must
 //! not know who asks or why.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 use tristream_base::identity::{Folder, Founder, Founding, Identity};
 use tristream_base::members::Address;
+use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::witness::Witness;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{Durability, NodeId};
 use tristream_proto::wire;
 use tristream_state::metadata::SharedSettings;
+
+use super::Stop;
 
 /// The identity that this node shows to peers; the peer service has a clone.
 #[derive(Clone)]
@@ -23,6 +26,7 @@ pub struct SelfPortrait {
     settings: Vec<u8>,
     witness: Witness,
     is_rejoining: bool,
+    stop: Arc<OnceLock<Option<Stop>>>,
     /// `None` if the node is named after its zone.
     pub(super) address: Option<Address>,
 }
@@ -37,6 +41,7 @@ impl SelfPortrait {
             settings: Vec::new(),
             witness: Witness::default(),
             is_rejoining: false,
+            stop: Arc::default(),
             address: None,
         }
     }
@@ -70,6 +75,19 @@ impl SelfPortrait {
     /// What this node remembers of its peers.
     pub fn witness(&self) -> &Witness {
         &self.witness
+    }
+
+    /// Stops the node with `error`, and remembers the reason in the first such error.
+    #[doc(hidden)]
+    pub fn fail(&self, tasks: &Tasks, error: &anyhow::Error) {
+        self.stop.get_or_init(|| Stop::of(error));
+        tasks.failed(Kind::Boot, format!("{error:#}"));
+    }
+
+    /// The reason that [`SelfPortrait::fail`] has remembered.
+    #[doc(hidden)]
+    pub fn stop_reason(&self) -> Option<Stop> {
+        self.stop.get().copied().flatten()
     }
 
     /// Saves a changed identity, and then shows it. For one caller at a time.

@@ -15,7 +15,8 @@ use tristream_state::metadata::{Health, Node, View};
 
 use super::plan::{Refused, Survey};
 
-/// The lost nodes may have admitted others that no survivor has heard of.
+/// The lost nodes may have admitted others that no survivor has heard of. Backups and refused directories recognize a
+/// recovery by this gap in the ids (`proto/src/domain/admissions.rs`).
 const ID_STEP: u64 = 16;
 
 pub(super) struct Nodes {

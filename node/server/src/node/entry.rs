@@ -1,6 +1,6 @@
 //! How a node enters its cluster: as whom it starts, founding or joining, and opening the log.
 //!
-//! Invariant: the log is opened only in a directory that belongs to a cluster and is not known to be stale. Must not know
+//! Invariant: the log is opened only in a directory that belongs to a cluster and has never been refused. Must not know
 //! what runs on the log.
 
 use std::io;
@@ -14,7 +14,7 @@ use tristream_base::planted;
 use tristream_base::tasks::Kind;
 use tristream_base::witness::Witness;
 use tristream_base::world::World;
-use tristream_control::founding::{self, Arrival, SelfPortrait, eligibility};
+use tristream_control::founding::{self, Arrival, SelfPortrait, Stop, eligibility};
 use tristream_control::recovery::Recovery;
 use tristream_log::{self as log, Log, Watermark};
 use tristream_proto::domain::GroupId;
@@ -50,7 +50,7 @@ pub(super) async fn arrive(
         let fresh = Identity::new(&config.az, &*world.entropy);
         arrival = Arrival::Rejoin(Box::new(std::mem::replace(&mut identity, fresh)));
     } else {
-        eligibility::check_not_stale(folder, &identity)?;
+        eligibility::check_not_refused(folder, &identity).await?;
         check_log(config, world, &identity)?;
         witness.load(folder).await;
     }
@@ -74,11 +74,11 @@ fn check_log(config: &Config, world: &World, identity: &Identity) -> anyhow::Res
         );
     }
     if identity.log_created && !names.iter().any(|name| name.contains(".seg")) {
-        bail!(
+        return Err(Stop::Damaged.error(format!(
             "the log in {} is missing: this node must not vote without it. Put it back, or start with --rejoin to \
              join as a new node",
             dir.display()
-        );
+        )));
     }
     let is_new = identity.founding.is_none() && identity.restored_ids_from.is_none();
     // Releases up to 0.7.0 wrote a blank identity in place of a missing one.
@@ -123,7 +123,7 @@ impl Boot {
         let (folder, portrait, tasks) = (folder.clone(), portrait.clone(), self.tasks.clone());
         self.tasks.spawn_to_end(Kind::Boot, async move {
             if let Err(reason) = eligibility::keep(&folder, &portrait, &roster, &tasks).await {
-                tasks.failed(Kind::Boot, format!("{reason:#}"));
+                portrait.fail(&tasks, &reason);
             }
         });
         self.recover(peers.roster().clone(), log.clone()).await?;
@@ -177,10 +177,10 @@ impl Boot {
         let members = founding.founders.iter().map(member).collect::<anyhow::Result<Vec<_>>>()?;
         let is_unknown = |node: &&NodeAddress| members.iter().all(|founder| founder.az != node.az);
         if let Some(NodeAddress { az, .. }) = self.config.nodes.iter().find(is_unknown) {
-            bail!(
+            return Err(Stop::Damaged.error(format!(
                 "identity.toml is damaged, or the settings are wrong: the cluster has no founder in {az}. Correct \
                  `nodes`, or start with --rejoin to join as a new node"
-            );
+            )));
         }
         let (cluster, configured) = (
             founding.cluster.clone(),
