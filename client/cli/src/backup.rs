@@ -4,11 +4,13 @@
 //! |---|---|
 //! | what a backup consists of; pure | `backup/manifest.rs` |
 //! | its files: reading, writing, removing | `backup/directory.rs` |
+//! | whether the cluster continues it; pure | `backup/history.rs` |
 //! | the calls to the cluster | `backup/take.rs` |
 //!
-//! `tristream restore` reads a backup through [`Backup`]. Must not know what an entry or a checkpoint holds.
+//! `tristream restore` reads a backup through [`Backup`]. Must not know what an entry or a shard's checkpoint holds.
 
 mod directory;
+mod history;
 mod manifest;
 mod point;
 mod take;
@@ -36,6 +38,9 @@ const HELP: &str = "\
 The backup holds all streams with their settings, and every retained record that was acknowledged
 before it began. Run the command again to update it: only new entries are copied, and expired
 records and deleted streams are removed. An interrupted run leaves the previous backup usable.
+
+After `tristream recover` or a restore, use a new directory. The earlier backup may hold records that
+the cluster has lost, so the command refuses to update it.
 
 If shards, the lease tables or the metadata lack a majority, the command saves what it can as a
 partial backup beside the last complete one, names the gaps, and fails.

@@ -68,7 +68,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         plan = client.recover(&args.lost, true).await.map_err(failed)?;
         wait(&client, args.timeout).await?;
         screen::say(
-            "Recovered. `tristream moves --wait` returns when every record has three copies again.",
+            "Recovered. `tristream moves --wait` returns when every record has three copies again.\n\
+             Earlier backups and the lost nodes' directories may hold lost records: keep them, and back up into a new \
+             directory. An archive keeps its earlier contents until you release them, as `tristream status` explains.",
         );
     }
     if args.json {

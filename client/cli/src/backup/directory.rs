@@ -124,16 +124,20 @@ impl Backup {
     }
 
     pub(super) fn read(&self, file: &DataFile) -> anyhow::Result<Bytes> {
-        let path = self.dir.join(&file.name);
-        let (shown, expected) = (path.display(), file.bytes);
-        let unreadable = || format!("cannot read {shown}");
-        let bytes = fs::metadata(&path).with_context(unreadable)?.len();
-        ensure!(bytes == expected, "{shown} is damaged: it has {bytes} bytes, not {expected}");
-        let content = fs::read(&path).with_context(unreadable)?;
-        let is_intact = manifest::sha256(&content) == file.sha256;
-        ensure!(is_intact, "{shown} is damaged: its checksum is wrong");
-        Ok(content.into())
+        read(&self.dir, file)
     }
+}
+
+fn read(dir: &Path, file: &DataFile) -> anyhow::Result<Bytes> {
+    let path = dir.join(&file.name);
+    let (shown, expected) = (path.display(), file.bytes);
+    let unreadable = || format!("cannot read {shown}");
+    let bytes = fs::metadata(&path).with_context(unreadable)?.len();
+    ensure!(bytes == expected, "{shown} is damaged: it has {bytes} bytes, not {expected}");
+    let content = fs::read(&path).with_context(unreadable)?;
+    let is_intact = manifest::sha256(&content) == file.sha256;
+    ensure!(is_intact, "{shown} is damaged: its checksum is wrong");
+    Ok(content.into())
 }
 
 /// Keeps writers out by a shared lock on `path`, if that file exists. `advice` says what to do if one is at work.
@@ -190,6 +194,11 @@ impl Writer {
     /// Whether the file is still there with its size.
     pub(super) fn has(&self, file: &DataFile) -> bool {
         fs::metadata(self.dir.join(&file.name)).is_ok_and(|found| found.len() == file.bytes)
+    }
+
+    /// The content of a file of an earlier run.
+    pub(super) fn read(&self, file: &DataFile) -> anyhow::Result<Bytes> {
+        read(&self.dir, file)
     }
 
     /// Writes a data file. `end` is the index after the last entry that it holds or covers.

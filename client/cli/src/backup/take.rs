@@ -25,6 +25,7 @@ use tristream_proto::wire;
 
 use super::Progress;
 use super::directory::{Writer, next_run};
+use super::history::{Break, History};
 use super::manifest::{
     CHECKPOINT, DataFile, ENTRIES, FORMAT, FORMAT_PARTIAL, LastEntry, Manifest, ShardLog,
 };
@@ -45,6 +46,8 @@ const BEGIN_PATIENCE: Duration = Duration::from_secs(5);
 const COPY_PATIENCE: Duration = Duration::from_secs(30);
 /// How long a call is retried if the nodes reach no majority of its group.
 const MAJORITY_PATIENCE: Duration = Duration::from_secs(5);
+
+const UNREADABLE: &str = "cannot read the metadata";
 
 type Client = wire::backup_client::BackupClient<NodeChannel>;
 
@@ -72,13 +75,12 @@ pub(super) async fn run(
     nodes.add(endpoints)?;
     let first = nodes.metadata().await?;
     let cluster = first.cluster.clone();
-    if let Some(previous) = previous.filter(|previous| previous.cluster != cluster) {
-        bail!(
-            "{} holds a backup of cluster {}, but this is cluster {cluster}: choose a new directory",
-            writer.dir.display(),
-            previous.cluster
-        );
-    }
+    let check = |begun: &wire::BackupBeginResponse| {
+        let is_confirmed = !nodes.gaps.lock().contains_key(&GroupId::META);
+        let mut held = writer.complete.iter().chain(previous);
+        held.try_for_each(|held| check_continues(writer, held, begun, is_confirmed))
+    };
+    check(&first)?;
     // The node that the user named may lack a shard, or fail.
     nodes.add(&first.peers)?;
     let begun = Timestamp(first.begun_ms);
@@ -92,14 +94,27 @@ pub(super) async fn run(
                     .context("cannot back up the lease tables")?;
                 let again = nodes.metadata().await?;
                 ensure!(again.cluster == cluster, "the endpoints belong to different clusters");
+                check(&again)?;
                 (file, again)
             }
         };
+    let history = History::decode(&metadata).context(UNREADABLE)?;
     let metadata = writer.add(GroupId::META, 0, CHECKPOINT, metadata).await?;
     let progress = Progress::new("shards", shards.len());
     let run = Run { cluster: &cluster, nodes, writer, progress };
     let copies = futures::stream::iter(shards).map(|shard| run.copy(shard, previous));
-    let shards = copies.buffer_unordered(SHARDS_AT_ONCE).try_collect().await?;
+    let shards: BTreeMap<GroupId, ShardLog> =
+        copies.buffer_unordered(SHARDS_AT_ONCE).try_collect().await?;
+    // A shard is also gone if a recovery has lost it meanwhile.
+    if shards.values().any(|log| log.is_gone) {
+        let now = run.nodes.begin().await.context("cannot confirm the deletion of a shard")?;
+        ensure!(
+            History::decode(&now.metadata).context(UNREADABLE)?.break_from(&history).is_none(),
+            "the cluster was recovered or reset during the backup, so {} was not updated. Keep it, and back up into a \
+             new directory",
+            writer.dir.display()
+        );
+    }
     let gaps = run.nodes.gaps.into_inner();
     let secret_id = Some(secret_id).filter(|id| !id.is_empty());
     Ok(Manifest {
@@ -113,6 +128,39 @@ pub(super) async fn run(
         tables,
         shards,
     })
+}
+
+/// Refuses to replace the backup `held` if it may have records that the cluster has lost rather than deleted.
+fn check_continues(
+    writer: &Writer,
+    held: &Manifest,
+    begun: &wire::BackupBeginResponse,
+    is_confirmed: bool,
+) -> anyhow::Result<()> {
+    let (dir, cluster) = (writer.dir.display(), &begun.cluster);
+    ensure!(
+        held.cluster == *cluster,
+        "{dir} holds a backup of cluster {}, but this is cluster {cluster}: choose a new directory",
+        held.cluster
+    );
+    // The run may repair a damaged file, but only for a cluster that has never been recovered.
+    let earlier = writer.read(&held.metadata).ok().map(|file| History::decode(&file));
+    let earlier = earlier.transpose().context(UNREADABLE)?.unwrap_or_default();
+    let why = match History::decode(&begun.metadata).context(UNREADABLE)?.break_from(&earlier) {
+        None => return Ok(()),
+        Some(Break::Recovered) => "the cluster was recovered after that backup",
+        Some(Break::GivenUp) => "the endpoints lead to nodes that a recovery gave up",
+        Some(Break::Behind) if is_confirmed => "the cluster was reset to older data",
+        // The run will be partial, and leave the complete backup in place.
+        Some(Break::Behind) if !held.is_partial() => return Ok(()),
+        Some(Break::Behind) => "the nodes that respond have older metadata",
+    };
+    let flag = if held.is_partial() { " --partial" } else { "" };
+    bail!(
+        "the backup in {dir} was not updated: {why}, so it may hold the only copy of acknowledged records. Keep it, and \
+         back up into a new directory. `tristream restore {dir}{flag} --data-dir NEW_DIR` makes a separate cluster with \
+         its records"
+    )
 }
 
 struct Run<'a> {
@@ -222,9 +270,39 @@ impl Run<'_> {
             let content = checkpoint.encode_to_vec().into();
             log.restart_at(self.writer.add(group, end, CHECKPOINT, content).await?);
         }
+        if cut.end < log.end() {
+            self.check_last(&mut node, group, log, cut.end).await?;
+        }
         while log.end() < *end {
             self.copy_file(&mut node, group, log, *end).await?;
         }
+        Ok(())
+    }
+
+    /// Compares the last entry of a replica that ends before `log`, which its node cannot do. The replica of a closed shard
+    /// may lack entries that follow the seal, but another seal means that the cluster was reset.
+    async fn check_last(
+        &self,
+        node: &mut Client,
+        group: GroupId,
+        log: &ShardLog,
+        end: u64,
+    ) -> anyhow::Result<()> {
+        let is_covered = log.checkpoint.as_ref().is_some_and(|file| file.end >= end);
+        let Some(file) = log.entries.iter().find(|file| file.end >= end && !is_covered) else {
+            return Ok(());
+        };
+        let (cluster, from) = (self.cluster.to_owned(), end.saturating_sub(1));
+        let found = node.read(wire::BackupReadRequest { cluster, group: group.0, from }).await?;
+        let last = |all: wire::GroupEntries| {
+            let mut marks = all.entries.into_iter().map(|entry| (entry.id, entry.stamp_ms));
+            marks.find(|(id, _)| id.is_some_and(|id| id.index == from))
+        };
+        ensure!(
+            last(found.into_inner()) == last(Message::decode(self.writer.read(file)?)?),
+            "the backup holds entries that the cluster does not have, so the cluster was reset to older data. Keep this \
+             backup, and back up into a new directory"
+        );
         Ok(())
     }
 

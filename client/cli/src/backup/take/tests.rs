@@ -1,5 +1,6 @@
 //! What happens to a shard while it is being copied, shown with a scripted node.
 
+use serde_json::json;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response};
@@ -15,6 +16,8 @@ struct Overtaking {
     /// Whether the metadata was read since the tables were. Their checkpoints must not be newer than it.
     has_begun_anew: AtomicBool,
     has_sent_tables: AtomicBool,
+    /// Whether shard 2 is lost in a recovery instead.
+    recovers: bool,
 }
 
 fn id(index: u64) -> Option<wire::LogId> {
@@ -29,8 +32,15 @@ impl backup_server::Backup for Overtaking {
     ) -> Result<Response<wire::BackupBeginResponse>, Status> {
         let shards = [1, 2].map(|group| wire::BackupShard { group, name: String::new() }).into();
         self.has_begun_anew.store(self.has_sent_tables.load(Ordering::Relaxed), Ordering::Relaxed);
-        let has_tables = true;
-        Ok(Response::new(wire::BackupBeginResponse { shards, has_tables, ..Default::default() }))
+        let is_recovered = self.recovers && self.is_purged.load(Ordering::Relaxed);
+        let heir = is_recovered.then(|| json!({ "node": 19, "nonce": "heir", "replaces": 1 }));
+        let metadata = json!({
+            "next_group": 3, "next_incarnation": 2, "map_version": 1, "streams": [], "successors": heir.as_slice(),
+        });
+        let (metadata, has_tables) = (metadata.to_string().into(), true);
+        let begun =
+            wire::BackupBeginResponse { shards, metadata, has_tables, ..Default::default() };
+        Ok(Response::new(begun))
     }
 
     async fn tables(
@@ -75,17 +85,30 @@ impl backup_server::Backup for Overtaking {
     }
 }
 
-#[tokio::test]
-async fn a_purge_or_a_deletion_that_overtakes_the_copy_does_not_fail_the_backup() {
+async fn back_up(node: Overtaking, writer: &Writer) -> anyhow::Result<Manifest> {
     let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
     let endpoints = [incoming.local_addr().unwrap().to_string()];
-    let service = BackupServer::new(Overtaking::default());
+    let service = BackupServer::new(node);
+    tokio::select! {
+        ended = Server::builder().add_service(service).serve_with_incoming(incoming) => panic!("{ended:?}"),
+        manifest = run(&endpoints, None, writer, None) => manifest,
+    }
+}
+
+#[tokio::test]
+async fn a_shard_that_a_recovery_loses_during_the_copy_does_not_count_as_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let (writer, _) = Writer::open(dir.path()).unwrap();
-    let manifest = tokio::select! {
-        ended = Server::builder().add_service(service).serve_with_incoming(incoming) => panic!("{ended:?}"),
-        manifest = run(&endpoints, None, &writer, None) => manifest.unwrap(),
-    };
+    let node = Overtaking { recovers: true, ..Overtaking::default() };
+    let error = back_up(node, &writer).await.unwrap_err().to_string();
+    assert!(error.contains("recovered or reset during the backup"), "{error}");
+}
+
+#[tokio::test]
+async fn a_purge_or_a_deletion_that_overtakes_the_copy_does_not_fail_the_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let (writer, _) = Writer::open(dir.path()).unwrap();
+    let manifest = back_up(Overtaking::default(), &writer).await.unwrap();
     writer.commit(&manifest).unwrap();
     assert!(Backup::open(dir.path()).unwrap_err().to_string().contains("is locked"));
     drop(writer);
