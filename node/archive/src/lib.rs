@@ -5,6 +5,7 @@
 //!  PREFIX/GROUP/(N div 4096)/N    the records of a shard (`object`, `read`)
 //!  PREFIX/points/NAME             restore points (`points`)
 //!  PREFIX/adopted                 names the cluster that has taken this prefix over
+//!  PREFIX/released                the operator's permission to delete here after a recovery (`sweep`)
 //! ```
 //!
 //! Invariants: no object is ever overwritten, and every call has a deadline. Must not know Raft, or what an entry holds.

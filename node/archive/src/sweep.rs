@@ -1,6 +1,8 @@
 //! Deletes old restore points, and then the objects that no remaining point needs.
 //!
-//! Invariant: it deletes only under the cluster's own and adopted prefixes, and only keys of the forms that it writes.
+//! Invariants: it deletes only under the cluster's own and adopted prefixes, and only keys of the forms that it writes. A
+//! prefix that a recovery has left may hold records that the cluster has lost, so it stays whole until the operator releases
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +35,30 @@ fn needed_from(point: &RestorePoint, prefix: &str, is_own: bool, group: u64) -> 
     }
 }
 
+/// The ID of the cluster in a prefix. A recovery keeps it, and appends eight digits.
+fn cluster_of(prefix: &str) -> &str {
+    prefix.rsplit_once('-').filter(|(_, suffix)| suffix.len() == 8).map_or(prefix, |(id, _)| id)
+}
+
 impl Archive {
+    /// The adopted prefixes under which nothing may be deleted, oldest first. The last one was left by a recovery, and
+    /// lacks the object `released`. Its points may need the objects of all earlier ones.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn unreleased(&self, state: &State) -> Result<Vec<String>> {
+        let mut next = state.prefix.as_deref().unwrap_or_default();
+        for (at, former) in state.adopted.iter().enumerate().rev() {
+            if cluster_of(former) == cluster_of(next) {
+                match self.read(&format!("{former}/released"), None).await {
+                    Err(Error::Missing(_)) => return Ok(state.adopted[..=at].to_vec()),
+                    found => drop(found?),
+                }
+            }
+            next = former;
+        }
+        Ok(Vec::new())
+    }
+
     /// Does nothing unless the cluster has a point, and still owns its prefix.
     #[boxed]
     pub async fn sweep(&self, state: &State, swept: &mut Swept) -> Result<()> {
@@ -53,6 +78,8 @@ impl Archive {
             }
             owned.push(former);
         }
+        let unreleased = self.unreleased(state).await?;
+        owned.retain(|former| !unreleased.contains(former));
         // The point at which the history begins stays, so one within the history is complete however late it arrives.
         let limit = now.checked_sub(self.settings().history.as_millis() as u64);
         let before = &names[..names.partition_point(|name| running_ms(name) <= limit)];

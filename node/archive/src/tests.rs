@@ -273,6 +273,43 @@ async fn only_the_first_adopter_deletes_under_a_former_prefix() {
     }
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 96, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
+
+    /// Each step is a recovery or a restore with `--adopt`, after which the operator may release the earlier prefix.
+    #[test]
+    fn what_precedes_a_recovery_stays_until_it_is_released(steps in proptest::collection::vec(any::<(bool, bool)>(), 1..5)) {
+        block_on(async {
+            let ((archive, store), mut state) = (archive(), state("cluster-0"));
+            let (mut cluster, mut kept, mut prefixes) = (0, 0, Vec::new());
+            for (step, (is_recovery, is_released)) in (1..).zip(steps) {
+                let former = state.prefix.clone().unwrap();
+                write(&archive, &mut state, 0, point(&former, 0)).await;
+                archive.create(&format!("{former}/11/0/0"), Bytes::new()).await.unwrap();
+                if is_released {
+                    archive.create(&format!("{former}/released"), Bytes::new()).await.unwrap();
+                }
+                prefixes.push(former);
+                kept = if is_recovery && !is_released { step } else { kept };
+                cluster += usize::from(!is_recovery);
+                let suffix = if is_recovery { format!("-{step:08x}") } else { String::new() };
+                state = State { prefix: Some(format!("cluster-{cluster}{suffix}")), ..state.succeeded(true) };
+            }
+            for _ in 0..2 {
+                write(&archive, &mut state, 500, point("none", 0)).await;
+            }
+            archive.sweep(&state, &mut sweep::Swept::new()).await.unwrap();
+            assert_eq!(archive.unreleased(&state).await.unwrap(), prefixes[..kept]);
+            for (at, prefix) in prefixes.iter().enumerate() {
+                let has_object = store.objects.lock().contains_key(&format!("{prefix}/11/0/0"));
+                let has_point = !archive.points(prefix).await.unwrap().is_empty();
+                assert_eq!((has_object, has_point), (at < kept, at < kept), "{prefix}");
+                assert!(archive.adopter(prefix).await.unwrap().is_some(), "{prefix} is not fenced");
+            }
+        });
+    }
+}
+
 #[test]
 fn a_recovery_does_not_take_a_lost_object_for_the_end() {
     block_on(async {

@@ -157,13 +157,19 @@ impl Keeper {
             self.tasks.tick(TICK).await;
             let Some(state) = self.router.view().archive.clone().filter(|_| self.leads()) else {
                 self.report(WORK, None);
+                self.warn_of_unreleased(None);
+                done = None;
                 continue;
             };
             if listed.elapsed() > RELIST_PAUSE {
                 (swept, listed) = (Swept::new(), Instant::now());
             }
             if done.as_ref() != Some(&state.newest) {
-                let failure = self.archive.sweep(&state, &mut swept).await.err();
+                let sweep = async {
+                    self.warn_of_unreleased(self.archive.unreleased(&state).await?.last());
+                    self.archive.sweep(&state, &mut swept).await
+                };
+                let failure = sweep.await.err();
                 done = failure.is_none().then(|| state.newest.clone());
                 self.report(WORK, failure.map(|error| error.to_string()));
                 if done.is_none() {

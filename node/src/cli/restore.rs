@@ -62,7 +62,8 @@ pub(super) struct Args {
     #[arg(long)]
     partial: bool,
     /// Take the old cluster's archive over: that cluster stops writing to it, and the new one deletes
-    /// what expires. Without it, the old cluster can still delete records that the new one needs.
+    /// what expires and what it has not restored. Without it, the old cluster can still delete records
+    /// that the new one needs.
     #[arg(long)]
     adopt: bool,
     /// The cluster to restore, if the archive holds several.

@@ -173,7 +173,10 @@ async fn write_directory(
     if let Some(state) = &mut Arc::make_mut(&mut old).archive {
         *state = Arc::new(state.succeeded(adopts));
         let owner = match adopts {
-            true => "Once the new cluster has started, the old one can no longer write to it.",
+            true => {
+                "Once the new cluster has started, the old one can no longer write to it. After --archive-history, the new \
+                 one deletes the old restore points, and all archived records that it has not restored."
+            }
             false => {
                 "Without --adopt, the old cluster still owns them, and whatever it deletes is lost here too."
             }

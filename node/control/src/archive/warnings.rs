@@ -1,4 +1,4 @@
-//! Warns in `status` about archived records that are lost, or that another cluster may delete.
+//! Warns in `status` about archived records that are lost, that another cluster may delete, or that a recovery keeps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,21 @@ use super::Keeper;
 
 const TICK: Duration = Duration::from_secs(1);
 const NOT_ADOPTED: &str = "archive: not adopted";
+const UNRELEASED: &str = "archive: not released";
 
 impl Keeper {
+    /// Names the newest prefix under which nothing is deleted because of a recovery.
+    pub(super) fn warn_of_unreleased(&self, prefix: Option<&String>) {
+        let (url, warnings) = (&self.archive.settings().url, self.metrics.warnings());
+        let Some(prefix) = prefix else { return warnings.clear(UNRELEASED) };
+        warnings.set(UNRELEASED, format!(
+            "the archive keeps everything from before the recovery, also expired records, because it may hold lost ones. \
+             `tristream restore {url} --cluster {prefix} --data-dir NEW_DIR` makes a separate cluster with them. To let \
+             this cluster delete what it does not need, create the object {}/{prefix}/released",
+            url.trim_end_matches('/')
+        ));
+    }
+
     pub(super) async fn warn(self: Arc<Self>) {
         loop {
             let mut failure = None;
