@@ -237,8 +237,8 @@ impl Node {
         damage::attach(&boot, faults.clone());
         let processes = Arc::new(OnceLock::new());
         let is_stopping = Arc::new(AtomicBool::new(false));
+        server = server.with_standing(standing::watch(&boot, reported, is_stopping.clone()));
         if !core_only {
-            server = server.with_standing(standing::watch(&boot, reported, is_stopping.clone()));
             let names = boot.config.nodes.iter().map(|node| node.kinesis.as_str());
             let net = Arc::new(tristream_base::net::KnownNames::new(clients_net, names));
             server = console::attach(server, &boot, net, faults.clone(), processes.clone());
