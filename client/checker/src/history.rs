@@ -237,6 +237,8 @@ pub struct History {
     by_data: BTreeMap<Bytes, RecordId>,
     events: Vec<Noted>,
     tips: Vec<(Tip, u64)>,
+    /// See [`History::note_first_after_latest`].
+    pub(crate) firsts_after_latest: Vec<Tip>,
     begun: Vec<(Begun, u64)>,
     copies: copies::Copies,
     hopes: Vec<Hope>,
@@ -269,6 +271,7 @@ impl History {
             by_data: BTreeMap::new(),
             events: Vec::new(),
             tips: Vec::new(),
+            firsts_after_latest: Vec::new(),
             begun: Vec::new(),
             copies: copies::Copies::default(),
             hopes: Vec::new(),
@@ -385,6 +388,12 @@ impl History {
     /// These answers, each with what [`History::latest_at`] was then.
     pub fn tips(&self) -> &[(Tip, u64)] {
         &self.tips
+    }
+
+    /// A reader asked to begin at `LATEST`, and the first record that it got is the one in `upto`.
+    #[doc(hidden)]
+    pub fn note_first_after_latest(&mut self, first: Tip) {
+        self.firsts_after_latest.push(first);
     }
 
     /// A reader began at a place that it asked for.

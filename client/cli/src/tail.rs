@@ -246,13 +246,16 @@ async fn merged(
     Ok(Consumer::new(subscriptions))
 }
 
+/// The counter of a tip that no node can tell for lack of a quorum. That shard is read to the end of a replica.
+const UNKNOWN_TIP: u64 = u64::MAX;
+
 /// Where `--no-follow` stops: at the tip that each open shard had when the command started. Closed shards are read
 /// completely; shards that were created later are not read.
 #[derive(Debug, Default)]
 struct StopAt {
     closed: BTreeSet<ShardId>,
     open: BTreeMap<ShardId, SequenceNumber>,
-    /// Shards whose tip was reported by a node without a quorum, so that more records may exist.
+    /// Shards whose tip no quorum has confirmed, so more records may exist.
     stale: BTreeSet<ShardId>,
 }
 
@@ -265,13 +268,22 @@ impl StopAt {
         let mut stop_at = StopAt { closed, ..StopAt::default() };
         while stop_at.open.len() < open.len() {
             let Some(event) = tips.next().await else { break };
-            let event = event?;
+            let event = match event {
+                Err(error) if error.retry() != Retry::Never => break,
+                event => event?,
+            };
             let tip =
                 event.next.ok_or_else(|| Error::Protocol("an event without position".into()))?;
             if event.stale && !stop_at.open.contains_key(&event.shard) {
                 stop_at.stale.insert(event.shard);
             }
             stop_at.open.entry(event.shard).or_insert(tip);
+        }
+        for shard in open {
+            stop_at.open.entry(shard).or_insert_with(|| {
+                stop_at.stale.insert(shard);
+                SequenceNumber { counter: UNKNOWN_TIP, ..SequenceNumber::start_of(shard, 0) }
+            });
         }
         Ok(stop_at)
     }
@@ -300,8 +312,10 @@ impl StopAt {
     }
 
     fn is_at_tip(&self, event: &Event) -> bool {
-        let tip = self.open.get(&event.shard);
-        tip.zip(event.next).is_some_and(|(tip, next)| next.counter >= tip.counter)
+        self.open.get(&event.shard).is_some_and(|tip| match tip.counter {
+            UNKNOWN_TIP => event.millis_behind == 0,
+            tip => event.next.is_some_and(|next| next.counter >= tip),
+        })
     }
 
     /// Whether the shard has reached a tip that a quorum confirmed.

@@ -369,6 +369,10 @@ impl Board {
         }
     }
 
+    pub(super) fn note_first_after_latest(&self, first: Tip) {
+        self.state.lock().history.note_first_after_latest(first);
+    }
+
     pub(super) fn note_begun(&self, begun: Begun) {
         self.state.lock().history.note_begun(begun);
     }

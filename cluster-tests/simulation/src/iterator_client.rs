@@ -14,7 +14,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
-use tristream_checker::history::{Asked, Begun, RecordId, SequenceNumber};
+use tristream_checker::history::{Asked, Begun, RecordId, SequenceNumber, Tip};
 use tristream_checker::promises::ranges_tile::tile;
 use tristream_client::wire::subscribe_request::From as WireFrom;
 use tristream_raw_http::Answer;
@@ -223,15 +223,20 @@ fn events(board: &Board) -> usize {
     board.with_history(|history| history.events().len())
 }
 
+/// `asked` and `told` count the events before the request for the place, and before its response.
 fn note(
     board: &Board,
     way: &str,
     shard: &str,
     place: &Place,
-    told: usize,
+    (asked, told): (usize, usize),
     first: Option<SequenceNumber>,
 ) {
     board.count(&format!("{way}_{}", place.kind), 1);
+    if place.due.is_none() {
+        let (shard, upto) = (shard.to_owned(), first.clone());
+        board.note_first_after_latest(Tip { reader: READER, shard, asked, upto });
+    }
     let (reader, shard, asked) = (READER, shard.to_owned(), place.asked(told));
     board.note_begun(Begun { reader, shard, asked, first });
 }
@@ -243,6 +248,7 @@ async fn iterate(
     shard: &str,
     place: Place,
 ) -> anyhow::Result<()> {
+    let asked = events(board);
     let Some(mut from) = iterator(random, board, shard, &place.body).await? else { return Ok(()) };
     let (told, until) = (events(board), Instant::now() + PATIENCE);
     while Instant::now() < until && board.phase() < Phase::Audit {
@@ -256,7 +262,14 @@ async fn iterate(
             // At the end of the shard only newer records may follow.
             let at_tip = answer["MillisBehindLatest"] == 0 && !stale && place.due.is_some();
             if first.is_some() || next.is_none() || at_tip {
-                note(board, "iterators", shard, &place, told, first.map(|first| first.number));
+                note(
+                    board,
+                    "iterators",
+                    shard,
+                    &place,
+                    (asked, told),
+                    first.map(|first| first.number),
+                );
                 return Ok(());
             }
             from = next.unwrap_or_default().to_owned();
@@ -276,6 +289,7 @@ async fn subscribe(
     let index = shard.rsplit('-').next().and_then(|digits| digits.parse().ok());
     let index: u32 = index.with_context(|| format!("{shard} is no shard"))?;
     let node = next_in(random.random_range(0..3));
+    let asked = events(board);
     let begun = Subscription::begin(board, node, index, place.from.clone()).await;
     let Ok(mut subscription) = begun else { return Ok(()) };
     let (mut told, until) = (None, Instant::now() + PATIENCE);
@@ -287,7 +301,7 @@ async fn subscribe(
         let first = records.into_iter().next().map(|record| record.position.number);
         // The end of a replica need not be the end of the shard.
         if first.is_some() || !event.children.is_empty() {
-            note(board, "subscriptions", shard, &place, told, first);
+            note(board, "subscriptions", shard, &place, (asked, told), first);
             return Ok(());
         }
     }

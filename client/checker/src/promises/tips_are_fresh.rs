@@ -1,5 +1,6 @@
 //! A reader that is told that no record follows has got every record that was acknowledged before it asked, unless the
-//! answer says that it may be stale, or the record may have expired.
+//! answer says that it may be stale, or the record may have expired. A reader that begins at `LATEST` gets no record that
+//! was acknowledged before it asked.
 
 use std::collections::HashMap;
 
@@ -18,10 +19,23 @@ pub fn check(history: &History) -> Verdict {
             newest.push((place, number, *id));
         }
     }
+    let newest_before = |shard: &str, asked: usize| {
+        let all = acked.get(shard).map_or(&[][..], Vec::as_slice);
+        let before = all.partition_point(|(place, ..)| *place < asked);
+        before.checked_sub(1).map(|at| all[at])
+    };
+    for Tip { reader, shard, asked, upto } in &history.firsts_after_latest {
+        let (Some(first), Some((_, newest, _))) = (upto, newest_before(shard, *asked)) else {
+            continue;
+        };
+        verdict.check_about(first > newest, || {
+            let about = About::place(&Position { shard: shard.clone(), number: first.clone() });
+            let words = format!("{reader} asked for LATEST in {shard} when {newest} was already acked, and got {first}");
+            (about.by(reader), words)
+        });
+    }
     for (Tip { reader, shard, asked, upto }, latest) in history.tips() {
-        let all = acked.get(shard.as_str()).map_or(&[][..], Vec::as_slice);
-        let before = all.partition_point(|(place, ..)| place < asked);
-        let newest = before.checked_sub(1).map(|at| all[at]);
+        let newest = newest_before(shard, *asked);
         // When the newest is gone, so are those before it.
         let is_gone = newest.is_some_and(|(.., id)| history.may_have_expired(id, *latest));
         let newest = newest.map(|(_, number, _)| number);
@@ -78,6 +92,23 @@ mod tests {
         assert_eq!(check(&story.0).broken, 1);
         tip(&mut story, asked, Some(2));
         assert_eq!(check(&story.0).broken, 1);
+    }
+
+    #[test]
+    fn latest_begins_after_all_that_was_acked_before_the_question() {
+        for (first, broken) in [(1, 1), (2, 1), (3, 0), (4, 0)] {
+            let mut story = Story::new();
+            let [a, b, c] = ["a", "b", "c"].map(|data| story.send("k", data));
+            story.ack(a, 1);
+            story.ack(b, 2);
+            let asked = story.0.events().count();
+            story.ack(c, 3);
+            let (shard, upto) =
+                ("s".to_owned(), Some(SequenceNumber::parse(&first.to_string()).unwrap()));
+            story.0.note_first_after_latest(Tip { reader: "one", shard, asked, upto });
+            let verdict = check(&story.0);
+            assert_eq!((verdict.checked, verdict.broken), (1, broken), "{first}: {verdict}");
+        }
     }
 
     #[test]

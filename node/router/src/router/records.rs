@@ -1,7 +1,7 @@
 //! Reads records from this node's own replica, and asks the leader for a barrier when a page ends at the tip.
 //!
-//! Invariant: an answer that is not marked stale has every record that was acked before the read began. Must not know
-//! what the reader does with it.
+//! Invariant: an answer that is not marked stale has every record that was acked before the read began, and no such record
+//! follows the position of `Latest`. Must not know what the reader does with it.
 
 use std::time::Duration;
 
@@ -15,6 +15,8 @@ use super::{Error, Router};
 
 /// How long a read waits for a quorum to confirm the tip. After that its answer is marked stale.
 const CONFIRM_TIME: Duration = Duration::from_millis(500);
+/// How long a search for the tip waits for a quorum. It outlasts a failover, but not the attempt of a forwarding node.
+const TIP_TIME: Duration = Duration::from_millis(1_500);
 /// How long a read waits for a replica that is about to open.
 const OPEN_TIME: Duration = Duration::from_millis(500);
 /// Reads at a time. They may wait for memory, and must leave some of the node's requests to puts.
@@ -86,11 +88,11 @@ impl Router {
         Ok((page, !has_caught_up && !is_certain))
     }
 
-    /// The position at which a read of `from` begins. A quorum confirms `Latest`, if there is one.
+    /// The position at which a read of `from` begins.
     ///
     /// # Errors
-    /// `Unavailable` when no record of this replica has reached the time asked for, and the replica cannot catch up:
-    /// the records that it lacks may be older than that time, and the read must not show them. The caller may try
+    /// `Unavailable` when the position is the tip, and no quorum confirms it: for `Latest`, and for a time that no record
+    /// of this replica has reached. The replica may lack records that the read must not show. The caller may try
     /// again, at any node. (A time in the future means the tip, although records with earlier stamps follow.)
     #[boxed]
     pub async fn seek(&self, shard: &Shard, from: ReadFrom) -> Result<RecordPosition, Error> {
@@ -114,9 +116,8 @@ impl Router {
             ReadFrom::At(position) => return Ok(position),
             ReadFrom::Latest => {
                 // Whether this replica has caught up does not matter: reads wait for the rest.
-                if let Ok(confirmed) = self.barrier(shard.group, &shard.replicas, until).await {
-                    return Ok(RecordPosition { index: confirmed.saturating_add(1), position: 0 });
-                }
+                let confirmed = self.confirmed_tip(shard, Instant::now() + TIP_TIME).await?;
+                return Ok(RecordPosition { index: confirmed.saturating_add(1), position: 0 });
             }
             ReadFrom::Time(_) => {}
         }
@@ -124,13 +125,10 @@ impl Router {
         // Read before the search, which may miss entries that are applied meanwhile.
         let known = *replica.watch_applied().borrow();
         let found = replica.seek(from).await?;
-        let is_time = matches!(from, ReadFrom::Time(_));
-        let is_at_tip = known.is_none_or(|at| found.index > at);
-        if !is_time || !is_at_tip {
+        if known.is_some_and(|at| found.index <= at) {
             return Ok(found);
         }
-        let confirmed = self.barrier(shard.group, &shard.replicas, until).await;
-        let confirmed = confirmed.map_err(|error| self.explained_in(shard.group, error, "read"))?;
+        let confirmed = self.confirmed_tip(shard, until).await?;
         let left = until.saturating_duration_since(Instant::now());
         if !replica.wait_applied(confirmed, left).await {
             let why = "this replica is lagging, and may be missing records from before the requested \
@@ -138,6 +136,11 @@ impl Router {
             return Err(Error::Unavailable(why.to_owned()));
         }
         Ok(replica.seek(from).await?)
+    }
+
+    async fn confirmed_tip(&self, shard: &Shard, until: Instant) -> Result<u64, Error> {
+        let confirmed = self.barrier(shard.group, &shard.replicas, until).await;
+        confirmed.map_err(|error| self.explained_in(shard.group, error, "read"))
     }
 
     /// This node's replica. Waits a moment if it is not open yet.
