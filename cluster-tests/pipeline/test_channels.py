@@ -261,32 +261,6 @@ def test_each_record_is_delivered_once_through_kills_and_a_split(o, mock):
     assert len(lines("kinesis-channel-errors")) == 2
 
 
-def test_a_channel_that_loses_its_stream_fails_and_does_not_read_its_namesake(o):
-    api, names = o.kinesis, (f"lost{n}" for n in range(100))
-
-    def lose():
-        on_demand(o, name := next(names))
-        calls = partial(start, api, settings(name)), partial(api.delete_stream, StreamName=name)
-        return race(*calls) == ["ok", "ok"] and name
-
-    name = wait("a lost race", lose)
-    wait("the deletion", lambda: name not in api.list_streams()["StreamNames"])
-    on_demand(o, name)
-    [failed] = api.list_channels(StreamFilter=[{"StreamARN": o.arn(name)}])["ChannelSummaries"]
-    assert failed["ChannelStatus"] == "FAILED" and "deleted" in failed["ChannelStatusReason"]
-    arn, change = failed["ChannelARN"], {S3: {"DataFreshnessInSeconds": 1}}
-    assert "ResourceInUse" in refusal(api.update_channel, ChannelARN=arn, **change)
-    group = start(api, settings("heir", name))[1]
-    o.put(name, numbered(1))
-    o.process.restart()
-    o.rows("heir", 1)
-    o.counts(group, state="running")
-    assert o.counts(f"channel.{name}.{failed['ChannelId']}", state="failing")
-    assert not o.objects(name)
-    api.delete_channel(ChannelARN=arn)
-    assert "ResourceInUse" in refusal(api.delete_stream, StreamName=name)
-
-
 def test_callers_and_roles_are_checked_and_audited(root):
     with Cluster(root / "channels-secured", "--secure", "--quotas", "off") as c:
         on_demand(c, "safe", "denied", "narrow")

@@ -1,5 +1,7 @@
 //! Finds streams, and has the metadata leader create, change and delete them.
 
+mod unused;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -304,17 +306,6 @@ impl Router {
         Ok(())
     }
 
-    /// Begins to delete a stream, which the caller took from a confirmed view, and waits until this node's view has
-    /// the change.
-    #[boxed]
-    pub async fn delete_stream(&self, stream: &Stream, deadline: Duration) -> Result<(), Error> {
-        self.check_no_channel(stream).await?;
-        self.outlast_arns(stream.settings.consumers.iter()).await;
-        let incarnation = Some(stream.incarnation);
-        let command = Command::DeleteStream { name: stream.name.clone(), incarnation };
-        self.change(command, stream.name.clone(), deadline).await
-    }
-
     /// Waits until these consumers may be removed: see [`Consumer::removable_in`].
     async fn outlast_arns(&self, consumers: impl Iterator<Item = &Consumer>) {
         let now = self.inner.clock.now();
@@ -391,16 +382,19 @@ impl Router {
         mode: StreamMode,
         deadline: Duration,
     ) -> Result<(), Error> {
+        let (name, incarnation) = (stream.name.clone(), stream.incarnation);
+        let (now, limited) = (self.inner.clock.now(), self.inner.limited);
         if mode == StreamMode::Provisioned {
-            self.check_no_channel(stream).await?;
+            let command = |checked_at| Command::ProvisionUnusedStream {
+                name: name.clone(),
+                incarnation,
+                checked_at,
+                now,
+                limited,
+            };
+            return self.change_unused(stream, false, command, deadline).await;
         }
-        let command = Command::SetMode {
-            name: stream.name.clone(),
-            incarnation: stream.incarnation,
-            mode,
-            now: self.inner.clock.now(),
-            limited: self.inner.limited,
-        };
+        let command = Command::SetMode { name, incarnation, mode, now, limited };
         self.change(command, stream.name.clone(), deadline).await
     }
 
@@ -443,6 +437,7 @@ impl Router {
         deadline: Duration,
     ) -> Result<(), Error> {
         let until = Instant::now() + deadline;
+        let command = command.for_version(self.view().cluster_version);
         let (index, outcome) = self.proposed(&command, until).await?;
         judge(outcome, name)?;
         self.applied(index, until).await;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::data_keys::StoredKey;
 use super::settings::{Distribution, ShardMetric};
+use super::view::Stream;
 
 /// A change of a stream's settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +33,16 @@ pub enum Change {
     },
     /// Keeps records for this long.
     Retention {
+        /// 24 to 8,760.
+        hours: u32,
+    },
+    /// Like `Retention`, but refused if it would shorten the period.
+    IncreaseRetention {
+        /// 24 to 8,760.
+        hours: u32,
+    },
+    /// Like `Retention`, but refused if it would lengthen the period.
+    DecreaseRetention {
         /// 24 to 8,760.
         hours: u32,
     },
@@ -90,4 +101,24 @@ pub enum Change {
         /// Its id.
         consumer: u64,
     },
+}
+
+impl Change {
+    /// Refuses, in AWS's words, a retention period that is on the wrong side of the stream's current one.
+    #[doc(hidden)]
+    pub fn check_direction(&self, stream: &Stream) -> Result<(), String> {
+        let current = stream.retention_hours;
+        let (hours, side, other) = match *self {
+            Change::IncreaseRetention { hours } if hours < current => {
+                (hours, "shorter", "Decrease")
+            }
+            Change::DecreaseRetention { hours } if hours > current => (hours, "longer", "Increase"),
+            _ => return Ok(()),
+        };
+        Err(format!(
+            "Requested retention period ({hours} hours) for stream {} can not be {side} than existing retention period \
+             ({current} hours). Use {other}RetentionPeriod API.",
+            stream.name.plain()
+        ))
+    }
 }

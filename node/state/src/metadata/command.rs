@@ -3,6 +3,9 @@
 //! An on-disk format (tagged JSON): variants and fields are only ever added, each with a new cluster version
 //! (`cluster_version.rs`). Invariant: a node that does not know a command stops the group; it never skips one. Must not
 //! know what a command does (`apply`).
+//!
+//! Other commands can be applied between a proposer's check and its command. A condition that must hold when the command
+//! takes effect therefore belongs in the command or in `apply`, even if the proposer checks it as well.
 
 use std::collections::BTreeMap;
 
@@ -61,6 +64,40 @@ pub enum Command {
         /// created in the meantime.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         incarnation: Option<Incarnation>,
+    },
+    /// Like `DeleteStream`, but refused if the stream has come into use.
+    DeleteUnusedStream {
+        /// The stream.
+        name: StreamName,
+        /// Which of that name.
+        incarnation: Incarnation,
+        /// The last entry that the proposer had applied when it began to look for the stream's jobs. See `NoteJob`.
+        checked_at: u64,
+        /// Whether registered consumers are deleted with the stream. Otherwise they prevent the deletion.
+        with_consumers: bool,
+    },
+    /// Like `SetMode` to provisioned, but refused if the stream has come into use.
+    ProvisionUnusedStream {
+        /// The stream.
+        name: StreamName,
+        /// Which of that name.
+        incarnation: Incarnation,
+        /// See `DeleteUnusedStream`.
+        checked_at: u64,
+        /// When, by the proposer's clock.
+        now: Timestamp,
+        /// See `SetMode`.
+        limited: bool,
+    },
+    /// Confirms that a stream still suits the channel or DirectPut delivery that was just stored in the tables.
+    ///
+    /// The metadata group cannot read the tables. From here on, it therefore refuses every command with an earlier
+    /// `checked_at` as [`Outcome::StaleMap`], and its proposer looks for jobs again.
+    NoteJob {
+        /// The stream.
+        name: StreamName,
+        /// Which of that name.
+        incarnation: Incarnation,
     },
     /// DELETING -> gone.
     ForgetStream {
@@ -286,9 +323,39 @@ impl Command {
         serde_json::from_slice(json)
     }
 
+    /// The command for a cluster of this version. An older one gets the same change without its condition.
+    #[doc(hidden)]
+    pub fn for_version(mut self, version: u32) -> Command {
+        match self {
+            _ if version >= cluster_version::CONDITIONS => self,
+            Command::DeleteUnusedStream { name, incarnation, .. } => {
+                Command::DeleteStream { name, incarnation: Some(incarnation) }
+            }
+            Command::ProvisionUnusedStream { name, incarnation, now, limited, .. } => {
+                Command::SetMode { name, incarnation, mode: StreamMode::Provisioned, now, limited }
+            }
+            Command::ChangeStream { ref mut change, .. } => {
+                if let Change::IncreaseRetention { hours } | Change::DecreaseRetention { hours } =
+                    *change
+                {
+                    *change = Change::Retention { hours };
+                }
+                self
+            }
+            _ => self,
+        }
+    }
+
     /// The first cluster version whose nodes know the command.
     pub fn since(&self) -> u32 {
         match self {
+            Command::DeleteUnusedStream { .. }
+            | Command::ProvisionUnusedStream { .. }
+            | Command::NoteJob { .. }
+            | Command::ChangeStream {
+                change: Change::IncreaseRetention { .. } | Change::DecreaseRetention { .. },
+                ..
+            } => cluster_version::CONDITIONS,
             Command::SetArchive { .. } => cluster_version::ARCHIVE,
             Command::ChangeQueue { .. } => cluster_version::QUEUES,
             Command::Agree { version, .. } => cluster_version::AGREEMENT.max(*version),
@@ -377,7 +444,7 @@ pub enum Outcome {
         /// In AWS's words.
         reason: String,
     },
-    /// The map has changed since the command was made. The caller makes a new one.
+    /// The map has changed, or a job was noted, since the command was made. The caller makes a new one.
     StaleMap,
     /// The command is invalid, and always will be.
     Invalid {

@@ -31,6 +31,8 @@ pub(super) struct Machine {
     view: watch::Sender<Arc<View>>,
     /// The last applied entry.
     last: Option<EntryId>,
+    /// The index of the last [`Command::NoteJob`] that was carried out. Jobs are created rarely, so one serves all streams.
+    job_noted: Option<u64>,
     /// The newest cluster version that this node speaks.
     cluster_version_max: u32,
     /// The length of the last checkpoint that was taken or restored.
@@ -66,6 +68,8 @@ struct Checkpoint {
     archive: Option<Arc<tristream_archive::points::State>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     queues: Arc<BTreeMap<u64, Arc<super::Queue>>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    job_noted: Option<u64>,
     streams: Vec<Arc<Stream>>,
 }
 
@@ -93,7 +97,13 @@ impl Machine {
     /// A machine with an empty view, on a node that speaks cluster versions up to `cluster_version_max`.
     pub(super) fn new(cluster_version_max: u32) -> Machine {
         let view = watch::channel(Arc::default()).0;
-        Machine { view, last: None, cluster_version_max, checkpoint_bytes: Cell::new(0) }
+        Machine {
+            view,
+            last: None,
+            job_noted: None,
+            cluster_version_max,
+            checkpoint_bytes: Cell::new(0),
+        }
     }
 
     /// A machine that has `view`, and has applied no entry.
@@ -142,7 +152,18 @@ impl raft::Machine for Machine {
         };
         cluster_version::check_spoken(needed, self.cluster_version_max).map_err(MachineError)?;
         let before = self.view.borrow().clone();
-        let (after, outcome) = apply(&before, &command);
+        let (after, outcome) = match command {
+            Command::DeleteUnusedStream { checked_at, .. }
+            | Command::ProvisionUnusedStream { checked_at, .. }
+                if Some(checked_at) < self.job_noted =>
+            {
+                (None, Outcome::StaleMap)
+            }
+            _ => apply(&before, &command),
+        };
+        if matches!(command, Command::NoteJob { .. }) && outcome == Outcome::Done {
+            self.job_noted = Some(at.index);
+        }
         match after {
             None => self.note(at),
             Some(after) => {
@@ -175,6 +196,7 @@ impl raft::Machine for Machine {
             shared: view.shared.clone(),
             archive: view.archive.clone(),
             queues: view.queues.clone(),
+            job_noted: self.job_noted,
             streams: view.streams.values().cloned().collect(),
         };
         let bytes = serde_json::to_vec(&checkpoint).map_err(|it| MachineError(it.to_string()))?;
@@ -196,6 +218,7 @@ impl raft::Machine for Machine {
                 .map_err(|error| bad(format!("stream {}: {error}", stream.name)))?;
         }
         self.checkpoint_bytes.set(checkpoint.len() as u64);
+        self.job_noted = from.job_noted;
         self.last = from.last.map(|l| EntryId { term: l.term, node: l.node, index: l.index });
         self.view.send_replace(Arc::new(View {
             applied: self.last.map_or(0, |id| id.index),

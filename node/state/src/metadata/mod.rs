@@ -11,6 +11,8 @@ mod apply;
 mod change;
 pub mod cluster_version;
 mod command;
+#[cfg(test)]
+mod concurrency_tests;
 pub mod continuation;
 mod data_keys;
 mod machine;

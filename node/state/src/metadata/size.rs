@@ -114,6 +114,9 @@ fn may_grow(command: &Command) -> bool {
         ),
         Command::ActivateStream { .. }
         | Command::DeleteStream { .. }
+        | Command::DeleteUnusedStream { .. }
+        | Command::ProvisionUnusedStream { .. }
+        | Command::NoteJob { .. }
         | Command::ForgetStream { .. }
         | Command::ReachGoal { .. }
         | Command::FinishReshard { .. }

@@ -15,7 +15,9 @@ pub(super) async fn create(call: &JobCall<'_>) -> Output {
         (arn(call.caller, name), call.input["KinesisStreamSourceConfiguration"].clone());
     let output = json!({"DeliveryStreamARN": arn});
     match call.jobs.get(&arn).await? {
-        Some(job) if call.has_written(&job) => return Ok(output),
+        Some(job) if call.has_written(&job) => {
+            return Ok(call.jobs.confirm(&job).await.map(|()| output)?);
+        }
         Some(_) => {
             let account = call.caller.account;
             return Err(Failure::Exists(format!(
@@ -46,20 +48,13 @@ pub(super) async fn create(call: &JobCall<'_>) -> Output {
     let mut job = call.new_job(arn, name, stream, kind);
     add_tags(&mut job, listed_tags(&fields)?)?;
     call.check(&job).await?;
-    let own = match is_direct {
-        true => Some(direct_put::create_stream(call, &job.stream, key).await?),
-        false => None,
-    };
-    if let Err(failure) = call.put(&mut job, None).await {
-        // Puts must not be accepted without a delivery.
-        if is_direct && matches!(&failure, Failure::Other(it) if it.status.is_client_error()) {
-            direct_put::delete_stream(call, &job.stream).await?;
-        }
-        return Err(failure);
-    }
-    if let Some(stream) = own {
+    if is_direct {
+        let stream = direct_put::create_stream(call, &job.stream, key).await?;
+        direct_put::save(call, &mut job, None).await?;
         // If the cluster version rose during this call, the stream was taken for an ordinary one.
         call.jobs.router().mark_stream(&stream, true, direct_put::DEADLINE).await?;
+    } else {
+        call.put(&mut job, None).await?;
     }
     call.jobs.begin(&job, job.start()).await;
     Ok(output)

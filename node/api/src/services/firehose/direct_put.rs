@@ -133,7 +133,48 @@ async fn set_encryption(call: &JobCall<'_>, new: Json) -> Output {
     if let Kind::Delivery { encryption, .. } = &mut job.kind {
         *encryption = new;
     }
-    call.put(&mut job, Some(&old)).await.map(|()| Json::Null)
+    save(call, &mut job, Some(&old)).await.map(|()| Json::Null)
+}
+
+/// Stores a delivery whose stream the call has prepared. Concurrent calls prepare the same stream, so each one then makes
+/// it match the delivery that is stored, even if that is not its own.
+pub(super) async fn save(
+    call: &JobCall<'_>,
+    job: &mut Job,
+    old: Option<&Job>,
+) -> Result<(), Failure> {
+    let mut saved = call.put(job, old).await;
+    match &saved {
+        Ok(()) if old.is_none() => saved = call.jobs.confirm(job).await.map_err(Failure::from),
+        Ok(()) => {}
+        // The delivery may still be stored.
+        Err(Failure::Other(it)) if it.status == http::StatusCode::INTERNAL_SERVER_ERROR => {}
+        // Puts must not be accepted without a delivery.
+        Err(_) => delete_stream(call, &job.stream).await?,
+    }
+    let matched = match_key(call, &job.arn).await.map_err(|error| {
+        let why = format!("the encryption of the delivery may not match its description ({error}): repeat the call");
+        Failure::from(Error::Unknown(why))
+    });
+    saved.and(matched)
+}
+
+/// Gives the stream the key that the stored delivery names. Both are read again after each change.
+async fn match_key(call: &JobCall<'_>, arn: &str) -> Result<(), Error> {
+    let (router, until) = (call.jobs.router(), Instant::now() + DEADLINE);
+    while let Some(job) = call.jobs.get(arn).await?.filter(Job::is_direct_put)
+        && let Kind::Delivery { encryption, .. } = &job.kind
+        && let Ok(key) = key(encryption)
+        && let Some(stream) = router.confirmed_view().await?.streams.get(&job.stream).cloned()
+        && is_own(&stream)
+        && stream.settings.encryption_key != key
+    {
+        match router.change_stream(&stream, Change::Encryption { key }, DEADLINE).await {
+            Err(Error::NotActive(_)) if Instant::now() < until => sleep(PAUSE).await,
+            changed => changed?,
+        }
+    }
+    Ok(())
 }
 
 /// The `KeyId` of the stream for a `DeliveryStreamEncryptionConfigurationInput`.
@@ -149,7 +190,8 @@ pub(super) fn key(encryption: &Json) -> Result<Option<String>, Failure> {
     })
 }
 
-/// Creates the stream unless an earlier attempt has, waits until it is active, and gives it this key.
+/// Creates the stream unless an earlier attempt has, waits until it is active, and starts encryption if there is a
+/// key. Only [`save`] stops encryption, so a call that fails never does.
 pub(super) async fn create_stream(
     call: &JobCall<'_>,
     name: &StreamName,
@@ -167,7 +209,7 @@ pub(super) async fn create_stream(
                 )));
             }
             Some(stream) if stream.status == StreamStatus::Active => {
-                if key.is_some() || stream.settings.encryption_key.is_some() {
+                if key.is_some() {
                     let change = Change::Encryption { key: key.clone() };
                     match router.change_stream(stream, change, DEADLINE).await {
                         // Autoscaling has just begun a split.
@@ -187,7 +229,10 @@ pub(super) async fn create_stream(
                     tags: BTreeMap::new(),
                     settings: router.settings_at_first(),
                 };
-                router.create_own_stream(new, DEADLINE).await?;
+                match router.create_own_stream(new, DEADLINE).await {
+                    Err(Error::AlreadyExists(_)) => {}
+                    created => created?,
+                }
             }
         }
     }
@@ -211,11 +256,12 @@ pub(super) async fn check_unused(call: &JobCall<'_>, name: &StreamName) -> Resul
     Ok(router.check_no_channel(stream).await?)
 }
 
+/// Deletes the stream, unless its delivery exists.
 pub(super) async fn delete_stream(call: &JobCall<'_>, name: &StreamName) -> Result<(), Failure> {
     let router = call.jobs.router();
     let stream: Option<Arc<Stream>> = router.confirmed_view().await?.streams.get(name).cloned();
     match stream.filter(|stream| is_own(stream)) {
-        Some(stream) => Ok(router.delete_stream(&stream, DEADLINE).await?),
+        Some(stream) => Ok(router.delete_abandoned_stream(&stream, DEADLINE).await?),
         None => Ok(()),
     }
 }

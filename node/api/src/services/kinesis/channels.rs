@@ -188,11 +188,12 @@ async fn create(call: &JobCall<'_>, api: &Api, input: &Input) -> Result<Job, Fai
     job.tags.clone_from(&input.tags);
     call.check(&job).await?;
     if call.jobs.put(&job, None).await? {
+        call.jobs.confirm(&job).await?;
         call.jobs.begin(&job, None).await;
         return Ok(job);
     }
     match call.list("kinesis").await?.into_iter().find(|it| it.name == name) {
-        Some(job) if call.has_written(&job) => Ok(job),
+        Some(job) if call.has_written(&job) => Ok(call.jobs.confirm(&job).await.map(|()| job)?),
         Some(job) => Err(Failure::Exists(format!("Channel {name} already exists: {}", job.arn))),
         None => Err(Failure::from(match call.jobs.router().channel_of(&stream).await? {
             Some(arn) => Error::LimitExceeded(format!(
@@ -233,6 +234,17 @@ pub(super) async fn check_none(api: &Api, stream: &Stream) -> Result<(), Error> 
         router::Error::Invalid(why) => Error::InUse(why),
         other => other.into(),
     })
+}
+
+/// The error for a refused change, which is that of [`check_none`] if the stream has just got a channel.
+pub(super) async fn refused(api: &Api, stream: &Stream, error: router::Error) -> Error {
+    if let router::Error::Invalid(_) = error
+        && let Ok(now) = api.newest(&stream.name).await
+        && let Err(in_use) = check_none(api, &now.stream).await
+    {
+        return in_use;
+    }
+    api.refused(&stream.name, error).await
 }
 
 fn describe(job: &Job, status: &str) -> Json {

@@ -32,12 +32,16 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
             name
         )));
     }
-    match api.streams.delete_stream(&stream, CONTROL_DEADLINE).await {
+    let deleted = match api.streams.router().filter(|_| !with_consumers) {
+        Some(router) => router.delete_stream_without_consumers(&stream, CONTROL_DEADLINE).await,
+        None => api.streams.delete_stream(&stream, CONTROL_DEADLINE).await,
+    };
+    match deleted {
         Ok(()) => Ok(Reply::default()),
         Err(router::Error::StreamNotFound(_)) => Err(api.no_such_stream(&name)),
         Err(router::Error::NotActive(_)) => Err(Error::InUse(format!(
-            "Stream {name} was not deleted, because it has just got a queue or a channel."
+            "Stream {name} was not deleted, because it has just got a consumer or a queue. Remove that first."
         ))),
-        Err(other) => Err(other.into()),
+        Err(other) => Err(super::channels::refused(api, &stream, other).await),
     }
 }

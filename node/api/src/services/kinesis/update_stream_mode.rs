@@ -43,7 +43,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     }
     super::channels::check_none(api, &stream).await?;
     if let Err(error) = api.streams.update_mode(&stream, mode, CONTROL_DEADLINE).await {
-        return Err(api.refused(&name, error).await);
+        return Err(super::channels::refused(api, &stream, error).await);
     }
     match warm {
         Some(mib_per_second) => {

@@ -8,9 +8,8 @@ use tristream_boxed::boxed;
 use tristream_jobs::Job;
 use tristream_proto::domain::Incarnation;
 use tristream_state::metadata::{Stream, StreamMode, StreamStatus, View};
-use tristream_tables::Call;
 
-use super::{SCOPE, TABLE, call, items, store, text};
+use super::{call, store, text};
 use crate::router::{Error, Router};
 
 impl Router {
@@ -39,7 +38,7 @@ impl Router {
     }
 }
 
-/// The `ChannelStatus`. A channel fails if its creation loses a race with the deletion of its stream.
+/// The `ChannelStatus`. A channel fails if its stream was deleted during a creation that was not confirmed.
 pub fn channel_status(view: &View, job: &Job) -> &'static str {
     match view.stream(&job.stream) {
         Some(it)
@@ -51,19 +50,19 @@ pub fn channel_status(view: &View, job: &Job) -> &'static str {
     }
 }
 
-/// The call that stores a new job, with its claims if it is a channel.
-pub(super) fn creation(job: &Job, put: Value) -> Call {
+/// The actions that store a new job, with its claims if it is a channel.
+pub(super) fn creation(job: &Job, own: Value) -> Vec<(&'static str, Value)> {
     with_claims(
         job,
         "Put",
-        put,
+        own,
         |key| json!({"Item": {"arn": key, "channel": text(&job.arn)}, "ConditionExpression": "attribute_not_exists(arn)"}),
     )
 }
 
-/// The call that deletes a job. A repeat leaves the claims of a later channel alone.
-pub(super) fn deletion(job: &Job) -> Call {
-    with_claims(job, "Delete", json!({"Key": {"arn": text(&job.arn)}}), |key| {
+/// The actions that delete a job. A repeat leaves the claims of a later channel alone.
+pub(super) fn deletion(job: &Job, own: Value) -> Vec<(&'static str, Value)> {
+    with_claims(job, "Delete", own, |key| {
         json!({
             "Key": {"arn": key},
             "ConditionExpression": "channel = :own",
@@ -72,14 +71,15 @@ pub(super) fn deletion(job: &Job) -> Call {
     })
 }
 
-fn with_claims(job: &Job, action: &str, own: Value, claim: impl Fn(Value) -> Value) -> Call {
-    let Some(stream) = job.incarnation() else { return call(&format!("{action}Item"), own) };
+fn with_claims(
+    job: &Job,
+    action: &'static str,
+    own: Value,
+    claim: impl Fn(Value) -> Value,
+) -> Vec<(&'static str, Value)> {
+    let Some(stream) = job.incarnation() else { return vec![(action, own)] };
     let name = text(format!("name/{}/{}/{}", job.account(), job.region(), job.name));
-    let parts = [own, claim(name), claim(stream_claim(stream))].map(|mut part| {
-        part["TableName"] = TABLE.into();
-        json!({action: part})
-    });
-    items::call(SCOPE, SCOPE, "TransactWriteItems", &json!({"TransactItems": parts}))
+    [own, claim(name), claim(stream_claim(stream))].map(|body| (action, body)).into()
 }
 
 fn stream_claim(stream: Incarnation) -> Value {

@@ -2,6 +2,9 @@
 //!
 //! The table belongs to an account that no caller can have. Invariant: the node runs no command and contacts no
 //! destination. Must not know the APIs through which jobs are defined.
+//!
+//! Some rules concern all jobs together, such as their limits. A job is therefore stored in one transaction with the next
+//! revision of the table, on the condition that no other job was stored since those rules were checked.
 
 mod channels;
 pub(crate) mod tags;
@@ -12,23 +15,28 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 use tristream_boxed::boxed;
 use tristream_jobs::catalog::{Catalog, Name};
-use tristream_jobs::{Invalid, Job};
+use tristream_jobs::{Invalid, Job, Plan};
 use tristream_proto::domain::{Incarnation, ReadFrom, StreamName, Timestamp};
 use tristream_proto::wire::{JobReport, JobStatus};
+use tristream_state::metadata::Stream;
 use tristream_tables::Call;
 
 pub use self::channels::channel_status;
 use self::workers::Workers;
-use super::items::{self, Key, text};
+use super::items::{self, Key, number, text};
 use super::{ConsumerGroups, store};
 use crate::router::{Error, Router};
 
 const TABLE: &str = "tristream.jobs";
 /// Stands for the account and the region of the table.
 const SCOPE: &str = "cluster";
+/// The key of the item that counts the writes of jobs.
+const REVISION: &str = "revision";
+/// How long a write competes with others.
+const WRITE_TIME: Duration = Duration::from_secs(10);
 const JOBS_MAX: usize = 1_000;
 const JOB_BYTES_MAX: usize = 64 << 10;
 const JOBS_BYTES_MAX: usize = 4 << 20;
@@ -40,12 +48,14 @@ const CATALOG_PAUSE: Duration = Duration::from_millis(100);
 pub struct Jobs {
     groups: ConsumerGroups,
     workers: Mutex<Workers>,
+    /// Keeps the writes of one node from competing with each other.
+    writing: tokio::sync::Mutex<()>,
 }
 
 impl Jobs {
     /// Knows no worker yet.
     pub fn new(groups: ConsumerGroups) -> Arc<Jobs> {
-        Arc::new(Jobs { groups, workers: Mutex::default() })
+        Arc::new(Jobs { groups, workers: Mutex::default(), writing: Default::default() })
     }
 
     /// The groups in which jobs keep their checkpoints.
@@ -76,6 +86,31 @@ impl Jobs {
     /// Stores a job in place of `old`. Returns `false` if another call has interfered.
     #[boxed]
     pub async fn put(&self, job: &Job, old: Option<&Job>) -> Result<bool, Error> {
+        let until = Instant::now() + WRITE_TIME;
+        let Ok(_alone) = timeout_at(until, self.writing.lock()).await else { return Ok(false) };
+        let mut revision = self.revision().await?;
+        while !self.put_at(job, old, revision).await? {
+            let tried = std::mem::replace(&mut revision, self.revision().await?);
+            if tried == revision || Instant::now() >= until {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn revision(&self) -> Result<u64, Error> {
+        let get = json!({"Key": {"arn": text(REVISION)}, "ConsistentRead": true});
+        let found = store::run(self.router(), call("GetItem", get)).await?.unwrap_or_default();
+        Ok(found["Item"]["writes"]["N"].as_str().and_then(|it| it.parse().ok()).unwrap_or(0))
+    }
+
+    async fn put_at(&self, job: &Job, old: Option<&Job>, revision: u64) -> Result<bool, Error> {
+        // A new job must not inherit the members or the checkpoints of a group that has its name. The group is read
+        // before the jobs, so that one of a job that is created concurrently is not mistaken for such a leftover.
+        let leftover = match self.key(job).filter(|_| old.is_none()) {
+            Some(key) => key.delete(&store::load(self.router(), &key).await?),
+            None => Vec::new(),
+        };
         let stored = |job| serde_json::to_string(job).unwrap_or_default();
         let (all, new) = (self.list().await?, stored(job));
         let others = all.iter().filter(|other| other.arn != job.arn).map(|it| stored(it).len());
@@ -94,23 +129,62 @@ impl Jobs {
             });
             store::run(self.router(), call("CreateTable", table)).await?;
         }
-        // A new job must not inherit the members or the checkpoints of a group that has its name.
-        let is_new = old.is_none()
-            && !all.iter().any(|it| it.stream == job.stream && it.group() == job.group());
-        if let Some(key) = self.key(job).filter(|_| is_new)
-            && !store::write(self.router(), key.delete(&store::load(self.router(), &key).await?))
-                .await?
-        {
+        let same_stream = || all.iter().filter(|it| it.stream == job.stream);
+        if old.is_none() && same_stream().any(|it| is_same_mapping(it, job)) {
             return Ok(false);
         }
+        let mut calls =
+            if same_stream().any(|it| it.group() == job.group()) { vec![] } else { leftover };
         let item = json!({"arn": text(&job.arn), "writer": text(&job.call), "job": text(new)});
-        let mut put = json!({"Item": item, "ConditionExpression": "attribute_not_exists(arn)"});
-        let Some(old) = old else {
-            return store::write(self.router(), vec![channels::creation(job, put)]).await;
+        let put = json!({"Item": item, "ConditionExpression": "attribute_not_exists(arn)"});
+        let mut actions = match old {
+            None => channels::creation(job, put),
+            Some(old) => vec![("Put", if_written_by(old, put))],
         };
-        put["ConditionExpression"] = "writer = :writer".into();
-        put["ExpressionAttributeValues"] = json!({":writer": text(&old.call)});
-        store::write(self.router(), vec![call("PutItem", put)]).await
+        actions.push((
+            "Put",
+            json!({
+                "Item": {"arn": text(REVISION), "writes": number(revision + 1)},
+                "ConditionExpression": "attribute_not_exists(arn) OR writes = :writes",
+                "ExpressionAttributeValues": {":writes": number(revision)},
+            }),
+        ));
+        calls.push(transaction(actions));
+        store::write(self.router(), calls).await
+    }
+
+    /// Completes the creation of a channel or a DirectPut delivery. If its stream was deleted or changed meanwhile, this
+    /// deletes the job again and fails. Repeating it is safe.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn confirm(&self, job: &Job) -> Result<(), Error> {
+        if job.incarnation().is_none() && !job.is_direct_put() {
+            return Ok(());
+        }
+        let is_kept = async {
+            let view = self.router().confirmed_view().await?;
+            let stream = view.streams.get(&job.stream);
+            let is_own =
+                |it: &&Arc<Stream>| job.incarnation().is_none_or(|own| own == it.incarnation);
+            if let Some(stream) = stream.filter(is_own) {
+                match self.router().note_job(stream, WRITE_TIME).await {
+                    Err(Error::StreamNotFound(_) | Error::NotActive(_)) => {}
+                    noted => return noted.map(|()| true),
+                }
+            }
+            // If another call has changed or deleted the job by now, its creation has taken effect.
+            Ok(!self.delete_with(job, if_written_by(job, own_key(job))).await?)
+        };
+        let (name, stream) = (&job.name, job.stream.plain());
+        match is_kept.await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Error::Unavailable(format!(
+                "another call has just deleted or changed the stream {stream}, so {name} was not created: try again"
+            ))),
+            Err(error) => Err(Error::Unknown(format!(
+                "{name} may have been created, but its stream could not be confirmed ({error}): repeat the call"
+            ))),
+        }
     }
 
     /// Creates the group of a new job, at `start` or else at the newest records. If this fails, a worker creates it.
@@ -127,11 +201,21 @@ impl Jobs {
     /// Deletes a job, and then its checkpoints.
     #[boxed]
     pub async fn delete(&self, job: &Job) -> Result<(), Error> {
-        let mut calls = vec![channels::deletion(job)];
-        if let Some(key) = self.key(job) {
-            calls.extend(key.delete(&store::load(self.router(), &key).await?));
+        self.delete_with(job, own_key(job)).await.map(drop)
+    }
+
+    /// Returns `false` if the condition of `own`, which deletes the job's item, does not hold.
+    async fn delete_with(&self, job: &Job, own: Value) -> Result<bool, Error> {
+        let group = match self.key(job) {
+            Some(key) => key.delete(&store::load(self.router(), &key).await?),
+            None => Vec::new(),
+        };
+        let is_deleted =
+            store::write(self.router(), vec![transaction(channels::deletion(job, own))]).await?;
+        if is_deleted {
+            store::write(self.router(), group).await?;
         }
-        store::write(self.router(), calls).await.map(drop)
+        Ok(is_deleted)
     }
 
     /// Notes a worker's report. Returns `false` if there are too many workers.
@@ -210,6 +294,35 @@ pub(crate) async fn direct_put_streams(router: &Router) -> Result<Vec<StreamName
 fn call(operation: &str, mut body: Value) -> Call {
     body["TableName"] = TABLE.into();
     items::call(SCOPE, SCOPE, operation, &body)
+}
+
+/// One transaction of actions such as `Put`.
+fn transaction(actions: Vec<(&str, Value)>) -> Call {
+    let item = |(action, mut body): (&str, Value)| {
+        body["TableName"] = TABLE.into();
+        json!({action: body})
+    };
+    let all = Value::from_iter(actions.into_iter().map(item));
+    items::call(SCOPE, SCOPE, "TransactWriteItems", &json!({"TransactItems": all}))
+}
+
+fn own_key(job: &Job) -> Value {
+    json!({"Key": {"arn": text(&job.arn)}})
+}
+
+/// The action, on the condition that the stored job is still this one.
+fn if_written_by(job: &Job, mut action: Value) -> Value {
+    action["ConditionExpression"] = "writer = :writer".into();
+    action["ExpressionAttributeValues"] = json!({":writer": text(&job.call)});
+    action
+}
+
+/// Whether both are mappings of the same source to the same function.
+fn is_same_mapping(one: &Job, other: &Job) -> bool {
+    let (Ok(Plan::Mapping(one)), Ok(Plan::Mapping(other))) = (one.plan(), other.plan()) else {
+        return false;
+    };
+    (one.source, one.function) == (other.source, other.function)
 }
 
 fn parsed(item: &Value) -> Option<Job> {

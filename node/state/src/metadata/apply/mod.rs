@@ -20,7 +20,7 @@ use std::time::Duration;
 use tristream_proto::domain::{Incarnation, StreamName, Timestamp};
 
 use super::command::{Command, Outcome};
-use super::view::{Stream, StreamStatus, View};
+use super::view::{Stream, StreamMode, StreamStatus, View};
 
 /// The period for which AWS counts changes of a stream.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -29,7 +29,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 type Applied = Result<Option<View>, Outcome>;
 
 /// The view after `command`, or `None` when it changes nothing; and the outcome of the command. Does not move
-/// `View::applied`.
+/// `View::applied`, and does not compare `checked_at`: the machine does both.
 pub fn apply(view: &View, command: &Command) -> (Option<View>, Outcome) {
     match carry_out(view, command) {
         Ok(after) => (after, Outcome::Done),
@@ -65,6 +65,16 @@ fn carry_out(view: &View, command: &Command) -> Applied {
             streams::activate(view, known(view, name, *incarnation)?)
         }
         Command::DeleteStream { name, incarnation } => streams::delete(view, name, *incarnation),
+        Command::DeleteUnusedStream { name, incarnation, with_consumers, .. } => {
+            streams::delete_unused(view, known(view, name, *incarnation)?, *with_consumers)
+        }
+        Command::ProvisionUnusedStream { name, incarnation, now, limited, .. } => {
+            let stream = known(view, name, *incarnation)?;
+            modes::set(view, stream, StreamMode::Provisioned, *now, *limited)
+        }
+        Command::NoteJob { name, incarnation } => {
+            streams::admit_job(known(view, name, *incarnation)?)
+        }
         Command::ForgetStream { name, incarnation } => {
             streams::forget(view, known(view, name, *incarnation)?)
         }

@@ -42,7 +42,10 @@ pub(super) fn change(
             None => after.settings.policy = text.clone(),
             Some(id) => consumer_mut(&mut after, *id)?.policy = text.clone(),
         },
-        Change::Retention { hours } => {
+        Change::Retention { hours }
+        | Change::IncreaseRetention { hours }
+        | Change::DecreaseRetention { hours } => {
+            change.check_direction(stream).map_err(invalid)?;
             if !(RETENTION_HOURS_DEFAULT..=RETENTION_HOURS_MAX).contains(hours) {
                 return Err(invalid("no legal retention"));
             }
@@ -119,6 +122,8 @@ fn needs_active(change: &Change) -> bool {
         | Change::Deregister { .. }
         | Change::EndEncryption { .. } => false,
         Change::Retention { .. }
+        | Change::IncreaseRetention { .. }
+        | Change::DecreaseRetention { .. }
         | Change::RecordSize { .. }
         | Change::ShardMetrics { .. }
         | Change::Encryption { .. }

@@ -128,6 +128,22 @@ pub(super) fn delete(view: &View, name: &StreamName, incarnation: Option<Incarna
     }
 }
 
+pub(super) fn delete_unused(view: &View, stream: &Stream, with_consumers: bool) -> Applied {
+    if !with_consumers && !stream.settings.consumers.is_empty() {
+        return Err(Outcome::NotActive);
+    }
+    delete(view, &stream.name, Some(stream.incarnation))
+}
+
+/// A channel needs an on-demand stream. A delivery can use its own stream in either mode.
+pub(super) fn admit_job(stream: &Stream) -> Applied {
+    let suits = stream.mode == StreamMode::OnDemand || stream.is_of_delivery();
+    match suits && stream.status != StreamStatus::Deleting {
+        true => Ok(None),
+        false => Err(Outcome::NotActive),
+    }
+}
+
 pub(super) fn forget(view: &View, stream: &Stream) -> Applied {
     if stream.status != StreamStatus::Deleting {
         return Err(invalid("the stream is not being deleted"));
