@@ -298,8 +298,8 @@ impl Inbound {
         if message.only_asks {
             let needed = message.last.as_ref().map(convert::from_wire_id);
             let needed = needed.as_ref().map(convert::entry_id);
-            let is_drained = !self.groups.drained_for().is_zero()
-                || self.groups.is_excused(GroupId(message.group));
+            let is_drained =
+                self.groups.avoids_leading() || self.groups.is_excused(GroupId(message.group));
             let accepted = self.group(message.group)?.may_take_over(needed) && !is_drained;
             return Ok(wire::TransferAnswer { accepted });
         }

@@ -20,7 +20,7 @@
 //! | moving a replica to another node, its rate, and what stays of it | `membership`, `intake`, `discard` |
 //! | timeouts, settings of openraft | `config` |
 //! | signs of life between nodes: sending, receiving | `pulse`, `heartbeats`; `peer_liveness` |
-//! | relays around a cut link | `routes` |
+//! | relays around a cut link; slow links and nodes | `routes`; `slowness` |
 //! | elections, failover | `takeover` |
 //! | closed shards, which need no consensus | `dormancy` |
 //! | quiet shards, whose memory is freed | `renewal` |
@@ -71,6 +71,7 @@ mod repairing_log;
 mod routes;
 mod runtime;
 pub mod salvage;
+mod slowness;
 mod snapshot;
 mod state_machine;
 mod takeover;

@@ -13,6 +13,8 @@ use tristream_base::members::{PerPeer, Roster};
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
+use super::slowness::RoundTrips;
+
 /// A peer that has not answered for longer may be down.
 const QUIET: Duration = Duration::from_secs(2);
 
@@ -49,7 +51,8 @@ struct Life {
     /// By its last answer. An older program does not.
     knows_pulses: bool,
     knows_dormancy: bool,
-    /// The nodes that it reaches directly, by its last answer.
+    round_trips: RoundTrips,
+    /// The nodes that it reaches directly and promptly, by its last answer.
     reaches: Vec<u64>,
     claims_version: u64,
     /// The groups that it leads, and in which terms.
@@ -190,6 +193,15 @@ impl Neighbour {
         }
     }
 
+    /// See [`RoundTrips::note`].
+    pub(super) fn note_round_trip(&self, round_trip: Duration, limit: Duration) {
+        self.life.lock().round_trips.note(round_trip, limit);
+    }
+
+    pub(super) fn is_slow(&self) -> bool {
+        self.life.lock().round_trips.is_slow
+    }
+
     /// The peer's process has died.
     pub(super) fn died(&self) {
         let mut life = self.life.lock();
@@ -213,7 +225,7 @@ impl Neighbour {
         is_within(self.last_answer(), within)
     }
 
-    /// Whether the peer has said `within` this time that it reaches `node` directly.
+    /// Whether the peer has said `within` this time that it reaches `node` directly and promptly.
     pub(super) fn reaches(&self, node: NodeId, within: Duration) -> bool {
         let life = self.life.lock();
         is_within(life.answered, within) && life.reaches.contains(&node.0)

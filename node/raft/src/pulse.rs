@@ -103,6 +103,7 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
                 if let Some(answer) = answer {
                     known = answer.claims_version;
                     peer.answered(&answer);
+                    peer.note_round_trip(sent.elapsed(), config.heartbeat);
                 }
             }
         }

@@ -1,8 +1,9 @@
-//! Routes around a cut link: a peer that is silent here, but responds to a third node, is reached through that node.
+//! Routes around a cut link: a peer that is silent or slow here, but responds promptly to a third node, is reached through
+//! that node.
 //!
 //! Everything between the two nodes takes the new route, so no leadership has to move. Invariants: a route is taken only
-//! after a connection on it has reached the peer. A route on which the peer responds is left only for the direct one, after
-//! that has worked for a while. Must not know what the connections carry.
+//! after a connection on it has reached the peer. A relay that works is left only after the direct link has worked for a
+//! while. Must not know what the connections carry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use tristream_proto::domain::NodeId;
 use super::Config;
 use super::groups::Groups;
 use super::network::Transport;
+use super::peer_liveness::Neighbour;
 
 /// The pause between two tests of the routes to one peer.
 const TEST_PAUSE: Duration = Duration::from_millis(500);
@@ -38,7 +40,8 @@ fn silence(config: &Config) -> Duration {
 /// The peers to which this node can relay.
 pub(super) fn reached_directly(groups: &Groups) -> Vec<u64> {
     let silence = silence(groups.config());
-    let responding = groups.neighbours().iter().filter(|(_, peer)| peer.has_answered(silence));
+    let is_prompt = |peer: &Neighbour| peer.has_answered(silence) && !peer.is_slow();
+    let responding = groups.neighbours().iter().filter(|(_, peer)| is_prompt(peer));
     let direct = responding.filter(|(node, _)| groups.peers().relay_to(*node).is_none());
     direct.map(|(node, _)| node.0).collect()
 }
@@ -71,7 +74,7 @@ impl Routes {
         loop {
             self.tasks.tick(self.config.pulse()).await;
             let is_relayed = self.peers.relay_to(node).is_some();
-            if !is_relayed && (self.responds(node) || self.relays(node).is_empty())
+            if !is_relayed && (self.is_prompt(node) || self.relays(node).is_empty())
                 || planted!(NoRelay)
             {
                 continue;
@@ -84,7 +87,7 @@ impl Routes {
                     self.peers.set_route(node, None);
                     link.resumed(Instant::now());
                 }
-                Err(why) if !self.responds(node) => self.take_relay(peer, why).await,
+                Err(why) if !self.is_prompt(node) => self.take_relay(peer, why).await,
                 _ => {}
             }
             self.report(peer, direct.as_ref().err().map(String::as_str));
@@ -97,20 +100,26 @@ impl Routes {
         peer.is_some_and(|peer| peer.has_answered(silence(&self.config)))
     }
 
+    fn is_prompt(&self, node: NodeId) -> bool {
+        self.responds(node) && !self.transport.neighbours.get(node).is_some_and(Neighbour::is_slow)
+    }
+
     /// The nodes that could relay to `node`. Those with a direct link come first, in an order that spreads the load.
     fn relays(&self, node: NodeId) -> Vec<NodeId> {
         let neighbours = self.transport.neighbours.iter();
         let reaching = neighbours.filter(|(_, peer)| peer.reaches(node, silence(&self.config)));
         let mut relays: Vec<NodeId> = reaching.map(|(relay, _)| relay).collect();
+        // A slow relay is no better than a slow link.
+        relays.retain(|relay| self.is_prompt(*relay) || !self.responds(node));
         let first = (self.transport.me.0 + node.0).checked_rem(relays.len() as u64).unwrap_or(0);
         relays.rotate_left(first as usize);
         relays.sort_by_key(|relay| self.peers.relay_to(*relay).is_some());
         relays
     }
 
-    /// Clients wait while the peer is silent, so the test is then given less time.
+    /// The test takes two or three round trips, so a slow link fails it too.
     async fn test_direct(&self, node: NodeId) -> Result<(), String> {
-        let patience = self.config.election_timeout_min * if self.responds(node) { 4 } else { 1 };
+        let patience = self.config.election_timeout_min;
         let tested = timeout(patience, self.peers.test_route(node, None)).await;
         match tested.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(()) => Ok(()),
@@ -122,7 +131,7 @@ impl Routes {
         let node = peer.node;
         for relay in self.relays(node).into_iter().take(RELAYS_MAX) {
             let works = self.peers.test_route(node, Some(relay)).await.is_ok();
-            if self.responds(node) || works && self.peers.relay_to(node) == Some(relay) {
+            if self.is_prompt(node) || works && self.peers.relay_to(node) == Some(relay) {
                 return;
             }
             if works {

@@ -148,9 +148,9 @@ impl Lookout {
         };
         let others = self.peers.iter().filter(may_stand).map(|(node, _)| *node);
         let candidates: Vec<NodeId> = others.chain([groups.me()]).collect();
-        match groups.drained_for().is_zero() {
-            true => agenda::turn(&candidates, groups.me(), id),
-            false => candidates.len() as u32,
+        match groups.avoids_leading() {
+            true => candidates.len() as u32,
+            false => agenda::turn(&candidates, groups.me(), id),
         }
     }
 }

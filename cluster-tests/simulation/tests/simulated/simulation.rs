@@ -158,6 +158,14 @@ fn rot_under_the_longest_log_stops_nothing() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run simulation"]
+fn a_slow_or_stalled_node_gives_way_and_fails_its_health_check() {
+    for script in ["lasting_delay.json", "lasting_stall.json"] {
+        assert_eq!(scripted(script).coverage["nodes_served_during_faults"], 2, "{script}");
+    }
+}
+
+#[test]
 fn misuse_is_told_from_violation() {
     for arguments in [
         &["simulate", "--script", "/nowhere/at/all.json"][..],

@@ -32,6 +32,8 @@ pub enum Standing {
     Stopping,
     /// Its disk completes no write, so it learns of no new records or streams.
     Stalled,
+    /// It is too far from the other zones to confirm reads in time.
+    Slow,
 }
 
 /// Marks a request that a TCP proxy has relayed.
@@ -47,6 +49,7 @@ impl Standing {
             Standing::Isolated => Some("node=no: this node is isolated from both other zones"),
             Standing::Stopping => Some("node=no: this node is stopping"),
             Standing::Stalled => Some("node=no: the disk of this node completes no write"),
+            Standing::Slow => Some("node=no: this node is slow to reach the other zones"),
         }
     }
 }

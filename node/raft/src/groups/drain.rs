@@ -1,5 +1,6 @@
-//! Draining: this node transfers its leaderships and accepts none, so that it can be stopped without a pause. A node
-//! with a nearly full disk does the same for the shards that can do without it (`full_disk`).
+//! Draining: this node transfers its leaderships and accepts none, so that it can be stopped without a pause. A slow
+//! node does the same (`slowness`), and so does one with a nearly full disk for the shards that can do without it
+//! (`full_disk`).
 //!
 //! Invariant: a drained node still votes, and stands for election when no other replica does. A drain ends by itself,
 //! with its time or with the process. Must not know why the node is drained.
@@ -15,8 +16,9 @@ use super::{Groups, YIELDS_AT_ONCE};
 
 /// The pause between two passes over the groups of a drained node.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The pause between two looks at the disk, and how many of them pass between two reports of the same state to the log.
-const DISK_PAUSE: Duration = Duration::from_millis(200);
+/// The pause between two looks at the disk or the network, and how many of them pass between two reports of the same state
+/// to the log.
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
 const LOOKS_PER_REPORT: u64 = 5;
 
 impl Groups {
@@ -30,6 +32,11 @@ impl Groups {
         let until = *self.inner.drained_until.borrow();
         until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()))
     }
+
+    /// Whether this node leads only what no other one can.
+    pub(crate) fn avoids_leading(&self) -> bool {
+        !self.drained_for().is_zero() || self.is_slow()
+    }
 }
 
 /// Runs until the node has closed its groups.
@@ -37,7 +44,19 @@ pub(super) async fn run(
     drains: watch::Receiver<Option<Instant>>,
     groups: impl Fn() -> Option<Groups>,
 ) {
-    futures::future::join(drain(drains, &groups), relieve_disk(&groups)).await;
+    futures::future::join3(drain(drains, &groups), relieve_disk(&groups), give_way(&groups)).await;
+}
+
+async fn give_way(groups: impl Fn() -> Option<Groups>) {
+    while let Some(groups) = groups() {
+        groups.review_slowness();
+        if groups.is_slow() {
+            yield_all(&groups, groups.transport().claims.groups()).await;
+        }
+        let tick = groups.tasks().tick(LOOK_PAUSE);
+        drop(groups);
+        tick.await;
+    }
 }
 
 async fn relieve_disk(groups: impl Fn() -> Option<Groups>) {
@@ -55,7 +74,7 @@ async fn relieve_disk(groups: impl Fn() -> Option<Groups>) {
             led.retain(|id| groups.is_excused(*id));
             yield_all(&groups, led).await;
         }
-        let tick = groups.tasks().tick(DISK_PAUSE);
+        let tick = groups.tasks().tick(LOOK_PAUSE);
         drop(groups);
         tick.await;
     }

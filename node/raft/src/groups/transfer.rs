@@ -36,7 +36,8 @@ impl Groups {
     ) -> anyhow::Result<()> {
         let group = self.get(id)?;
         let connection = Connection::new(self.inner.transport.clone(), id, to);
-        let would = connection.ask_take_over(needed, TAKE_OVER_TIMEOUT).await;
+        let patience = if self.is_slow() { self.lease() } else { TAKE_OVER_TIMEOUT };
+        let would = connection.ask_take_over(needed, patience).await;
         let refused = "it cannot read all of its log, or is missing committed entries";
         anyhow::ensure!(would.map_err(anyhow::Error::msg)?, refused);
         group.transfer_leadership(to.0).await.map_err(anyhow::Error::msg)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tristream_base::disk::FreeSpace;
 use tristream_base::members::{Member, PerPeer, Roster};
@@ -24,6 +25,7 @@ use crate::lost_memory::Acks;
 use crate::peer_liveness::Neighbours;
 use crate::peer_stream::{FORMAT, Lane, PeerStream};
 use crate::pulse::Claims;
+use crate::slowness::Slowness;
 
 /// The connections to all peers, shared by all groups of the node.
 pub(crate) struct Transport {
@@ -37,6 +39,7 @@ pub(crate) struct Transport {
     pub(crate) intake: Intake,
     pub(crate) diverged: Diverged,
     pub(crate) neighbours: Neighbours,
+    pub(crate) slowness: Mutex<Slowness>,
     pub(crate) claims: Claims,
     pub(crate) copies: Arc<Copies>,
     pub(crate) room: FreeSpace,
@@ -109,6 +112,7 @@ impl Transport {
             commit_delay,
             diverged: Diverged::default(),
             neighbours: Neighbours::new(&roster, missed_after),
+            slowness: Mutex::default(),
             roster,
             witness,
             intake: Intake::default(),

@@ -1,4 +1,4 @@
-//! The state that `/readyz?node` reports: whether this node is starting, isolated, stalled or stopping.
+//! The state that `/readyz?node` reports: whether this node is starting, isolated, stalled, slow or stopping.
 //!
 //! Invariant: the state of a shard never keeps a node out, because it would keep out all of them. Must not know who asks.
 
@@ -47,6 +47,7 @@ pub(super) fn watch(
         };
         match members.has_most_zones(|member| is_in_touch(member.node)) {
             true if floors.groups.is_stalled() => Standing::Stalled,
+            true if floors.groups.is_slow() => Standing::Slow,
             true => Standing::Serving,
             false => Standing::Isolated,
         }
