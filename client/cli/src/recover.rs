@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
+use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use tristream_client::{Client, Error, Options};
 use tristream_proto::domain::Timestamp;
@@ -59,6 +60,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     screen::say(format!("Asking the survivors through {address}"));
     let mut plan = client.recover(&args.lost, false).await.map_err(failed)?;
+    check_with_the_others(&args, address).await.map_err(failed)?;
     match args.json {
         true => screen::say(describe(&plan)),
         false => screen::line(describe(&plan))?,
@@ -100,6 +102,22 @@ async fn survivor(args: &Args) -> anyhow::Result<(&String, Client)> {
         "no survivor responds, so nothing was changed. Name one with --endpoint ({})",
         errors.join("; ")
     )
+}
+
+/// Fails if a node that is named as lost responds at another endpoint, and objects. It may run behind a cut link.
+async fn check_with_the_others(args: &Args, coordinator: &String) -> Result<(), Error> {
+    let ask = async |address: &String| {
+        let (connect_timeout, access) = (CONNECT_TIME, args.endpoints.access().ok()?);
+        let options = Options { deadline: CONNECT_TIME, connect_timeout, ..Options::default() };
+        let client = connect(std::slice::from_ref(address), options, access).ok()?;
+        let objection = client.recover(&args.lost, false).await.err();
+        let objection = objection.filter(|it| matches!(it, Error::Invalid(_)))?;
+        let status = client.cluster_status().await.ok()?;
+        let node = status.nodes.iter().find(|node| node.id == status.collected_by)?;
+        args.lost.contains(&node.name).then_some(objection)
+    };
+    let others = args.endpoints.endpoints.iter().filter(|address| *address != coordinator);
+    join_all(others.map(ask)).await.into_iter().flatten().next().map_or(Ok(()), Err)
 }
 
 fn describe(plan: &RecoverResponse) -> String {

@@ -348,3 +348,19 @@ async fn a_second_copy_stays_refused_without_a_witness() -> anyhow::Result<()> {
     cluster.restart("az-c")?;
     cluster.wait_serving("az-c").await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn a_node_behind_a_cut_link_is_not_given_up() -> anyhow::Result<()> {
+    let up_arguments = vec!["--enable-faults".to_owned(), "--stream=orders:1".to_owned()];
+    let mut cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
+    run(&cluster, "fault partition --az az-a --from az-b --for 5m").await?;
+    cluster.wipe("az-c").await?;
+    cluster.join("az-c")?;
+    // Until the empty node responds, the command fails for the lack of a second zone.
+    admin::wait("the objection of az-b", LIMIT, async || {
+        refusal(&cluster, "recover az-b az-c --dry-run", "az-b is running").await.map(Some)
+    })
+    .await
+    .map(drop)
+}

@@ -140,7 +140,7 @@ impl Recovery {
                 (named, true) if named != Some(node) => survivors.push(*node),
                 (None, _) if order.is_some() => bail!("{name} has not restarted yet"),
                 (None, _) => bail!(
-                    "{name} does not respond: start it, or name it too if it is lost for good"
+                    "{name} does not respond: start it or repair the link to it, and name it too only if it is lost for good"
                 ),
                 (Some(_), _) => {
                     let waiting = probe.filter(|it| it.cluster.is_empty());
