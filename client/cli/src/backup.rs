@@ -125,7 +125,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     ensure!(
         !manifest.is_partial(),
         "the backup is partial, and {dir} holds {kept}. Back up again when `tristream status` shows a leader for \
-         every group, or use this backup with `tristream restore --partial`"
+         every group (into a new directory after a recovery), or use this backup with `tristream restore --partial`"
     );
     Ok(ExitCode::SUCCESS)
 }

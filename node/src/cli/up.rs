@@ -38,6 +38,8 @@ use layout::Layout;
 use supervisor::Up;
 use tls::TlsPorts;
 
+const ADD_AGAIN: &str = "move its directory elsewhere and start with --nodes. Keep that directory if a recovery gave the \
+                         node up, because it may hold lost records";
 const DIR_DEFAULT: &str = "tristream-data";
 
 /// Variables of `tristream node` that have no effect here, and the flags to use instead.
@@ -162,7 +164,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(name) = &args.rejoin
         && layout.places.iter().all(|place| place.name != *name)
     {
-        bail!("the cluster has no node {name}: correct --rejoin");
+        bail!("the cluster has no node {name}: correct --rejoin. If it was removed, {ADD_AGAIN}");
     }
     layout.check_free()?;
     let lacking = arrival::notice(&layout.places, args.rejoin.as_deref())?;
@@ -180,8 +182,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     if args.nodes.is_some_and(|wanted| usize::from(wanted) > layout.places.len()) {
         screen::say(format!(
-            "tristream: only {} nodes start, because the others were removed: to add one again, delete \
-             its directory",
+            "tristream: only {} nodes start, because the others were removed. To add one again, {ADD_AGAIN}",
             layout.places.len()
         ));
     }

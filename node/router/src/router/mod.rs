@@ -77,9 +77,8 @@ use unreachable_peers::Outlook;
 pub use moves::MoveMetrics;
 pub use shard_metrics::ShardMetrics;
 
-/// Why a node of a new cluster refuses clients.
-pub const AWAITS_VERSION: &str =
-    "the cluster is new and serves once all three nodes have been up together";
+/// Why a node that is new, or of a new cluster, refuses clients.
+pub const AWAITS_VERSION: &str = "this node waits for the cluster version, which a new cluster has once all three nodes have been up together";
 
 /// The stream that `Router::create_stream` makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
