@@ -189,7 +189,8 @@ fn grpc_doors(named: &Named) -> Vec<Door> {
                     ("Tristream", _) => wire::DeleteStreamRequest { name: stream }.encode_to_vec(),
                     _ => Vec::new(),
                 };
-                let is_for_nodes = ["Raft", "Peer", "Survivor", "Archiver"].contains(&service)
+                let is_for_nodes = ["Raft", "Relay", "Peer", "Survivor", "Archiver"]
+                    .contains(&service)
                     && method != "Probe";
                 doors.push(Door {
                     name: if is_for_nodes { "NodeCall".to_owned() } else { method.clone() },
