@@ -60,7 +60,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     screen::say(format!("Asking the survivors through {address}"));
     let mut plan = client.recover(&args.lost, false).await.map_err(failed)?;
-    check_with_the_others(&args, address).await.map_err(failed)?;
+    check_other_endpoints(&args, address).await?;
     match args.json {
         true => screen::say(describe(&plan)),
         false => screen::line(describe(&plan))?,
@@ -104,20 +104,25 @@ async fn survivor(args: &Args) -> anyhow::Result<(&String, Client)> {
     )
 }
 
-/// Fails if a node that is named as lost responds at another endpoint, and objects. It may run behind a cut link.
-async fn check_with_the_others(args: &Args, coordinator: &String) -> Result<(), Error> {
+/// Fails if a node that is named as lost runs at another endpoint. The coordinator cannot see it behind a cut link.
+async fn check_other_endpoints(args: &Args, coordinator: &String) -> anyhow::Result<()> {
     let ask = async |address: &String| {
         let (connect_timeout, access) = (CONNECT_TIME, args.endpoints.access().ok()?);
         let options = Options { deadline: CONNECT_TIME, connect_timeout, ..Options::default() };
         let client = connect(std::slice::from_ref(address), options, access).ok()?;
-        let objection = client.recover(&args.lost, false).await.err();
-        let objection = objection.filter(|it| matches!(it, Error::Invalid(_)))?;
+        // During a recovery, the node may be the one that replaces the lost one.
+        client.recover(&[], false).await.ok().filter(|it| it.waits_for.is_empty())?;
         let status = client.cluster_status().await.ok()?;
-        let node = status.nodes.iter().find(|node| node.id == status.collected_by)?;
-        args.lost.contains(&node.name).then_some(objection)
+        let name = &status.nodes.iter().find(|node| node.id == status.collected_by)?.name;
+        args.lost.contains(name).then(|| format!("{name} is running at {address}"))
     };
     let others = args.endpoints.endpoints.iter().filter(|address| *address != coordinator);
-    join_all(others.map(ask)).await.into_iter().flatten().next().map_or(Ok(()), Err)
+    if let Some(found) = join_all(others.map(ask)).await.into_iter().flatten().next() {
+        bail!(
+            "{found}, so it is not lost. Repair the links to it, or stop it first to give it up. Nothing was changed"
+        );
+    }
+    Ok(())
 }
 
 fn describe(plan: &RecoverResponse) -> String {
