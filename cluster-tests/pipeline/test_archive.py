@@ -233,5 +233,6 @@ def test_lost_objects_are_uploaded_again_or_reported_and_a_stale_copy_is_refused
         c.stop()
         c.up.words = [place / "stale" if str(it) == str(archive) else it for it in c.up.words]
         c.up.start()
-        log = c.data / "az-a/node.log"
-        wait("the refusal", lambda: "the cluster's records are in" in log.read_text())
+        # The first refusal stops the other nodes.
+        logs, words = list(c.data.glob("az-*/node.log")), "the cluster's records are in"
+        wait("the refusal", lambda: any(words in log.read_text() for log in logs))
