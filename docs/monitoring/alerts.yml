@@ -89,11 +89,11 @@ groups:
           summary: "Node {{ $labels.node }} is falling behind"
           description: "New records have two copies. The node is down, or its disk or link is too slow."
       - alert: TristreamLinkCut
-        expr: tristream_relayed_peers > 0
+        expr: max by (job) (tristream_relayed_peers) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} reaches a peer only through a third node"
+          summary: "A node reaches a peer only through a third node"
           description: "`tristream status` names the link. Repair it, because the loss of the relay could stop puts."
       - alert: TristreamMovesWait
         expr: max by (job) (tristream_moves_waiting) > 0

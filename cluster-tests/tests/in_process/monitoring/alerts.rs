@@ -117,7 +117,7 @@ async fn two_of_six_nodes_that_share_shards() -> anyhow::Result<()> {
 async fn a_link_that_stays_cut() -> anyhow::Result<()> {
     let (cluster, mut prometheus) = start(Storage::Simulated, |_| {}).await?;
     cluster.wires().cut(0, 2);
-    prometheus.wait(&[Fires("TristreamLinkCut", &instance(0))]).await
+    prometheus.wait(&[Fires("TristreamLinkCut", JOB)]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
