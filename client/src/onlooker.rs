@@ -3,6 +3,8 @@
 //! Invariants: each node has one question under way, so a silent one delays no news of the others; no connection or
 //! cache is shared with a client, so watching does not change where that sends. Must not know where notes go.
 
+mod logs;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

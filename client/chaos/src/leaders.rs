@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use futures::StreamExt;
 use tokio::sync::watch::Sender;
 use tristream_checker::history::{Shared, with};
 use tristream_client::Onlooker;
@@ -23,7 +24,7 @@ pub(crate) fn led_by(leaders: &Leaders, node: &str) -> Vec<String> {
     led.map(|(shard, _)| shard.clone()).collect()
 }
 
-/// Follows the shards of one stream, and notes their changes in the history.
+/// Follows the shards of one stream, and notes their changes and samples of their logs in the history.
 pub(crate) async fn of_stream(
     cluster: &Cluster,
     stream: &StreamName,
@@ -35,8 +36,13 @@ pub(crate) async fn of_stream(
     onlooker.take_status(cluster.client.cluster_status().await?);
     with(history, |history| history.note(onlooker.watching()));
     let mut open = BTreeMap::<String, (u128, u128)>::new();
+    let mut logs = onlooker.logs();
     loop {
-        for note in onlooker.look().await.notes {
+        let notes = tokio::select! {
+            look = onlooker.look() => look.notes,
+            Some(log) = logs.next() => vec![log],
+        };
+        for note in notes {
             match &note {
                 Note::Map { opened } => {
                     // A whole generation may pass between two looks, so the parents do not tell what has closed.

@@ -1,12 +1,15 @@
-//! Notes phases, faults, moves, shards and leaders of a run that is recorded.
+//! Notes phases, faults, moves, shards, leaders and logs of a run that is recorded.
 //!
 //! Invariant: it looks between two ticks, and neither sends, logs nor draws a random number, so a seed is the same run
 //! with and without it. Must not judge.
 
 use std::collections::BTreeMap;
 
+use tristream_client::domain::GroupId;
 use tristream_client::recording::{Changes, FaultKind, Note, Route, Sight};
 use tristream_client::wire::MoveRoute;
+use tristream_raft::Status;
+use tristream_server::node::Window;
 use tristream_state::metadata::View;
 
 use super::board::{Board, Phase};
@@ -28,6 +31,35 @@ pub(super) struct Onlooker {
     lasting: Vec<(u64, String)>,
     /// The version of the newest view, and its moves.
     moves: (u64, Vec<Route>),
+    /// By group and term.
+    logs: BTreeMap<(GroupId, u64), Note>,
+}
+
+impl Onlooker {
+    /// Notes the logs that have changed, of the shards that this node takes itself to lead.
+    fn note_logs(&mut self, leader: &str, window: &Window, board: &Board) {
+        let Some(view) = window.view() else { return };
+        let Some(stream) = view.stream(&board.stream) else { return };
+        for (group, Status { term, last_index, committed, matched, .. }) in window.replicas() {
+            let shard = stream.map.shards().iter().find(|shard| shard.group == group);
+            let Some(shard) = shard.filter(|_| !matched.is_empty()) else { continue };
+            let matched = matched.into_iter().filter_map(|(node, index)| {
+                Some((names::name(names::node_of(&view, node)?).to_owned(), index.unwrap_or(0)))
+            });
+            let log = Note::Log {
+                shard: shard.id.to_string(),
+                leader: leader.to_owned(),
+                term,
+                last: last_index.unwrap_or(0),
+                committed: committed.unwrap_or(0),
+                matched: matched.collect(),
+            };
+            if self.logs.get(&(group, term)) != Some(&log) {
+                self.logs.insert((group, term), log.clone());
+                board.aside(log);
+            }
+        }
+    }
 }
 
 impl Cluster {
@@ -85,6 +117,11 @@ impl Cluster {
                 (true, true) => board.aside(Note::FaultEnds { id }),
                 (false, true) => sights.extend(state.window.sight(zone, &board.stream)),
                 (true, false) => {}
+            }
+        }
+        for (node, place) in self.places.iter().enumerate() {
+            if !onlooker.down[node] {
+                onlooker.note_logs(names::name(node), &place.window(), board);
             }
         }
         let views = self.places.iter().filter_map(|place| place.state.lock().window.view());

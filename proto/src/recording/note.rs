@@ -80,6 +80,22 @@ pub enum Note {
         /// Which record.
         record: RecordName,
     },
+    /// What the leader of a term reports of a shard's log. It may have been deposed without knowing it.
+    #[doc(hidden)]
+    Log {
+        /// `shardId-…`.
+        shard: String,
+        /// The name of the leader.
+        leader: String,
+        /// Its term.
+        term: u64,
+        /// Its newest entry, which may be in memory only.
+        last: u64,
+        /// The newest entry that it knows to be committed.
+        committed: u64,
+        /// By node: the newest entry that the leader knows to be on that disk, or 0.
+        matched: BTreeMap<String, u64>,
+    },
     /// What the run itself found of a promise. It may know more than its recording holds.
     Judged(Finding),
     /// Something failed that is no promise.

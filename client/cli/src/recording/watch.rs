@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -34,7 +35,6 @@ pub(super) async fn run(
     first_look: oneshot::Sender<()>,
 ) -> anyhow::Result<()> {
     let (client, addresses) = (endpoints.client()?, endpoints.endpoints.clone());
-    let level = durability(writer, &client);
     let mut onlooker = Onlooker::connect_with(addresses, stream, client.access().cloned()).await?;
     let mut moves = Vec::new();
     if onlooker.wants_status()
@@ -43,17 +43,28 @@ pub(super) async fn run(
         moves = onlooker.take_status(status);
     }
     [onlooker.watching()].into_iter().chain(moves).try_for_each(|note| writer.note(note))?;
+    let level = durability(writer, &client, onlooker.logs());
     let (nodes, names) = (onlooker.nodes().to_vec(), onlooker.names().to_vec());
     let faults = nodes.iter().zip(&names).map(|(node, name)| faults(writer, &client, node, name));
     tokio::try_join!(leaders(writer, &client, onlooker, first_look), try_join_all(faults), level)?;
     Ok(())
 }
 
-/// Notes the durability that the cluster has at the beginning, if it answers before the command ends.
-async fn durability(writer: &Writer, client: &Client) -> anyhow::Result<()> {
+/// Notes the durability that the cluster has at the beginning, if it answers before the command ends. At a level that
+/// can lose records, goes on to note the `logs`, which cost the nodes more than the other requests.
+async fn durability(
+    writer: &Writer,
+    client: &Client,
+    mut logs: BoxStream<'_, Note>,
+) -> anyhow::Result<()> {
     if let Ok(status) = client.cluster_status().await {
-        let durability = Durability::from_wire(&status.durability).to_string();
-        writer.note(Note::Durability { durability })?;
+        let level = Durability::from_wire(&status.durability);
+        writer.note(Note::Durability { durability: level.to_string() })?;
+        while !level.is_full()
+            && let Some(log) = logs.next().await
+        {
+            writer.note(log)?;
+        }
     }
     Ok(())
 }
@@ -123,6 +134,8 @@ async fn faults(
 
 fn begins(id: String, name: &str, fault: &Value) -> Note {
     let kind = match fault["fault"].as_str() {
+        Some("kill" | "stop" | "wipe" | "power_loss") => FaultKind::Down,
+        Some("pause") => FaultKind::Paused,
         Some("partition") => FaultKind::Cut,
         Some("delay") => FaultKind::Slow,
         Some("loss") => FaultKind::Lossy,

@@ -114,3 +114,25 @@ async fn run(cluster: &Cluster, zone: &str, line: &str) -> anyhow::Result<String
     command.args(line.split(' ')).env("TRISTREAM_ENDPOINTS", cluster.peer(zone)?);
     command::stdout(&mut command, LIMIT).await
 }
+
+#[tokio::test]
+async fn a_recording_at_a_lower_level_follows_the_logs() -> anyhow::Result<()> {
+    let up_arguments = vec!["--durability=leader-memory".to_owned()];
+    let cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
+    for line in ["stream create logs --shards 1 --wait", "put logs one"] {
+        ensure!(cluster.tristream(line).output().await?.status.success(), "{line}");
+    }
+    let file = cluster.data_dir().join("run.jsonl");
+    let _tail = cluster.tristream("tail logs --history").arg(&file).kill_on_drop(true).spawn()?;
+    let is_on_three_disks = |line: &str| {
+        let log: Value = serde_json::from_str(line).unwrap_or_default();
+        let ends = ZONES.map(|node| &log["matched"][node]);
+        log["note"] == "log" && log["committed"] == log["last"] && ends == [&log["last"]; 3]
+    };
+    let noted = async {
+        while !std::fs::read_to_string(&file).is_ok_and(|it| it.lines().any(is_on_three_disks)) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(LIMIT, noted).await.context("no whole log was noted")
+}
