@@ -8,9 +8,11 @@
 //! | what ran, and how to repeat it | `report/head.rs` |
 //! | each promise in words, and the sentence on top | `report/verdicts.rs`, `report/wording.rs` |
 //! | the steps that show a breach | `report/story.rs` |
+//! | the replicas' logs around the first lost record | `report/logs.rs`, `report/picture/logs.rs` |
 //! | who watched the nodes when, and their faults | `report/nodes.rs` |
 //! | shards from birth to close, and their leaders | `report/shards.rs` |
 //! | the calls of each producer; times without acks | `report/calls.rs`; `report/gaps.rs` |
+//! | how long each put took | `report/latency.rs` |
 //! | how far each reader is behind | `report/readers.rs` |
 //! | one HTML file, of the scripts in `report/page/` | `report/page.rs` |
 //! | a small SVG picture | `report/picture.rs` |
@@ -18,6 +20,8 @@
 mod calls;
 mod gaps;
 mod head;
+mod latency;
+mod logs;
 mod nodes;
 mod page;
 mod picture;
@@ -55,7 +59,10 @@ pub struct Proof {
     shards: Vec<shards::Shard>,
     #[serde(flatten)]
     calls: calls::Calls,
+    latencies: Vec<latency::Put>,
     readers: Vec<readers::Reader>,
+    #[serde(skip)]
+    logs: Option<logs::Logs>,
 }
 
 impl Proof {
@@ -65,15 +72,32 @@ impl Proof {
         let nodes = nodes::Nodes::of(&run);
         let shards = shards::of(&run, &nodes);
         let mut promises = verdicts::of(&run, judgement);
+        let survival = promises.iter().find(|it| it.finding.promise == wording::SURVIVE);
+        let logs = survival.and_then(|it| logs::Logs::of(&it.finding, &run));
         for promise in &mut promises {
-            promise.story = story::of(&promise.finding, &run, &nodes, &shards);
+            let logs = logs.as_ref().filter(|_| promise.finding.promise == wording::SURVIVE);
+            let acker = logs.map(|logs| logs.before.leader.as_str());
+            promise.story = story::of(&promise.finding, acker, &run, &nodes, &shards);
         }
         let calls = calls::Calls::of(&run, &verdicts::accused(&promises));
         let head = head::Head::of(&run, judgement);
-        let verdict = verdicts::sentence(&promises, &head, nodes.faults.len());
+        let faults = nodes.faults.iter().filter(|fault| !fault.foreign).count();
+        let verdict = verdicts::sentence(&promises, &head, faults);
         let clean = head.failures.is_empty() && !promises.iter().any(verdicts::Promise::is_broken);
-        let (length, readers) = (run.length, readers::of(&run));
-        Proof { verdict, clean, length, head, promises, nodes, shards, calls, readers }
+        let (length, latencies, readers) = (run.length, latency::of(&run), readers::of(&run));
+        Proof {
+            verdict,
+            clean,
+            length,
+            head,
+            promises,
+            nodes,
+            shards,
+            calls,
+            latencies,
+            readers,
+            logs,
+        }
     }
 
     /// Writes the page, or the picture if the name ends in `.svg`.

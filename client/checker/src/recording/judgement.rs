@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::assembly::{Assembly, assemble};
 use super::{Place, Recording};
 use crate::promises::{self, Verdict};
-use tristream_client::recording::{Event, Finding};
+use tristream_client::recording::{Event, Finding, Note};
 
 /// Most lines of a story; further ones are only counted.
 pub(super) const LINES_MAX: usize = 16;
@@ -219,6 +219,14 @@ fn faults_near(recording: &Recording, lines: &[usize]) -> Vec<usize> {
     let Some(moment) = put.or(lines.first()).copied() else { return Vec::new() };
     let is_fault = |number: &usize| matches!(event(*number), Event::Fault { .. });
     let before = (0..moment).rev().filter(is_fault).take(FAULTS_BEFORE);
-    let after = (moment..recording.lines.len()).filter(is_fault).take(FAULTS_AFTER);
+    // The next election of its shard decides the fate of an acked record.
+    let is_undecided = |number: &usize| match (event(moment), event(*number)) {
+        (Event::Ok { shard, .. }, Event::Note(Note::Leaders { leaders })) => {
+            leaders.get(shard).is_none_or(Option::is_none)
+        }
+        _ => true,
+    };
+    let after = (moment..recording.lines.len()).take_while(is_undecided);
+    let after = after.filter(is_fault).take(FAULTS_AFTER);
     before.chain(after).collect()
 }

@@ -1,8 +1,8 @@
 //! The nodes of a run: who watched them when, the faults that were on them, their replacements, and the moves
 //! between them.
 //!
-//! Invariants: at any time the word of one watcher counts, or of none; a fault that several saw is one fault. Must not
-//! know shards.
+//! Invariants: at any time the word of one watcher counts, or of none; a fault that several saw is one fault, and so are
+//! a halt and the silence that it causes. Must not know shards.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -10,6 +10,11 @@ use serde::Serialize;
 use tristream_client::recording::{Event, FaultKind, Note, Route};
 
 use super::{Span, Timeline};
+
+/// How the id of a fault begins that the run saw but did not inject.
+const FOREIGN: &str = "foreign-";
+/// A node's faults and its silence are polled separately, and may be noted so many milliseconds apart.
+const NOTED_WITHIN: u64 = 1_500;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Nodes {
@@ -41,7 +46,8 @@ pub(super) struct Fault {
     pub(super) span: Span,
     pub(super) kind: FaultKind,
     /// Its kind in a word or two.
-    pub(super) label: &'static str,
+    pub(super) label: String,
+    pub(super) foreign: bool,
     pub(super) zones: Vec<String>,
     pub(super) what: String,
     /// Whether its end was seen. If not, it is shown for as long as somebody watched.
@@ -160,7 +166,9 @@ fn faults(run: &Timeline<'_>) -> Vec<Fault> {
                 }
                 newest.insert(id, faults.len());
                 let (kind, zones, what) = (*kind, zones.clone(), what.clone());
-                faults.push(Fault { span, kind, label: label(kind), zones, what, ended: false });
+                let foreign = id.starts_with(FOREIGN);
+                let label = format!("{}{}", label(kind), if foreign { " (foreign)" } else { "" });
+                faults.push(Fault { span, kind, label, foreign, zones, what, ended: false });
             }
             Note::FaultEnds { id } => {
                 if let Some(fault) = newest.remove(id.as_str()).map(|place| &mut faults[place]) {
@@ -170,8 +178,30 @@ fn faults(run: &Timeline<'_>) -> Vec<Fault> {
             _ => {}
         }
     }
+    join_silences(&mut faults);
     faults.sort_by_key(|fault| fault.span.from);
     faults
+}
+
+/// A node lists its own kill or pause only until it takes effect. The silence that follows is the rest of that fault.
+fn join_silences(faults: &mut Vec<Fault>) {
+    let silences = Vec::from_iter(faults.extract_if(.., |it| it.kind == FaultKind::Silent));
+    let listed = Vec::from_iter(faults.iter().map(|it| it.span));
+    for silence in silences {
+        let Span { from, to } = silence.span;
+        let onset = Span {
+            from: from.saturating_sub(NOTED_WITHIN),
+            to: to.min(from.saturating_add(NOTED_WITHIN)),
+        };
+        let cause = faults.iter_mut().zip(&listed).rfind(|(fault, listed)| {
+            let halts = matches!(fault.kind, FaultKind::Down | FaultKind::Paused);
+            halts && fault.zones == silence.zones && listed.touches(onset)
+        });
+        match cause {
+            Some((halt, _)) => (halt.span.to, halt.ended) = (halt.span.to.max(to), silence.ended),
+            None => faults.push(silence),
+        }
+    }
 }
 
 fn label(kind: FaultKind) -> &'static str {

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use super::Proof;
+use super::{Proof, picture};
 
 /// How every page begins.
 const OPENING: &str = "<!doctype html>\n<!-- Tristream: the proof of one run -->\n";
@@ -19,6 +19,7 @@ const SCRIPT: &str = concat!(
     include_str!("page/marks.js"),
     include_str!("page/cluster.js"),
     include_str!("page/producers.js"),
+    include_str!("page/latency.js"),
     include_str!("page/readers.js"),
     include_str!("page/figure.js"),
     include_str!("page/steering.js"),
@@ -28,6 +29,7 @@ const SCRIPT: &str = concat!(
 pub(super) fn html(proof: &Proof) -> anyhow::Result<String> {
     let json = serde_json::to_string(proof)?.replace('<', "\\u003c");
     let body = BODY.replace("{style}", STYLE).replace("{verdict}", &escaped(&proof.verdict));
+    let body = body.replace("{logs}", &picture::of_logs(proof));
     Ok(format!(
         "{OPENING}{body}<script type=\"application/json\" id=\"proof\">{json}</script>\n\
          <script type=\"module\">\n{SCRIPT}</script>\n"

@@ -1,8 +1,12 @@
-//! A proof as a small SVG picture for documents: faults, shards with their leaders, acks, and times without them.
+//! A proof as a small SVG picture for documents: faults, shards with their leaders, acks, times without them, latencies,
+//! and the logs around a lost record.
 //!
 //! Invariants: it has no script and its own background; its marks mean what those of the page do. Must not judge.
 
+mod logs;
+
 use super::calls::Outcome;
+use super::latency::{self, Put};
 use super::page::escaped;
 use super::wording::{cut, duration};
 use super::{Proof, Span};
@@ -15,6 +19,8 @@ const RIGHT: f64 = WIDTH - 14.0;
 const LETTER: f64 = 6.8;
 const MAP_HEIGHT: f64 = 96.0;
 const BARS: usize = 136;
+const LATENCY_HEIGHT: f64 = 72.0;
+const DOTS_MAX: usize = 1_500;
 const STYLE: &str = include_str!("page/picture.css");
 
 struct Picture<'a> {
@@ -30,7 +36,9 @@ pub(super) fn svg(proof: &Proof) -> String {
     picture.nodes();
     picture.shards();
     picture.acks();
+    picture.latencies();
     picture.axis();
+    proof.logs.iter().for_each(|logs| picture.logs(logs));
     let (height, title, marks) = (picture.y, escaped(&proof.verdict), picture.marks.join("\n"));
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" role="img">
@@ -42,6 +50,14 @@ pub(super) fn svg(proof: &Proof) -> String {
 </svg>
 "#
     )
+}
+
+/// The logs alone, as an element for the page; empty if there are none.
+pub(super) fn of_logs(proof: &Proof) -> String {
+    let Some(logs) = &proof.logs else { return String::new() };
+    let mut picture = Picture { proof, marks: Vec::new(), y: 0.0 };
+    picture.logs(logs);
+    format!(r#"<svg viewBox="13 0 {RIGHT} {}">{}</svg>"#, picture.y, picture.marks.join("\n"))
 }
 
 impl Picture<'_> {
@@ -73,7 +89,7 @@ impl Picture<'_> {
             let mut free = 0.0;
             for fault in faults {
                 self.band("fault", fault.span, 14.0, 12.0);
-                self.label(&mut free, fault.span.from, 11.0, fault.label);
+                self.label(&mut free, fault.span.from, 11.0, &fault.label);
             }
             for replacement in replacements {
                 self.band("soft", replacement.span, 14.0, 12.0);
@@ -156,6 +172,28 @@ impl Picture<'_> {
             }
             self.y += 26.0;
         }
+    }
+
+    fn latencies(&mut self) {
+        let puts = latency::thinned(self.proof.latencies.clone(), DOTS_MAX);
+        let Some(longest) = puts.iter().map(|Put(_, took, _)| *took).max() else { return };
+        let decades = (longest as f64).log10().ceil().max(2.0);
+        let top = |ms: u64| (1.0 - (ms.max(1) as f64).log10() / decades) * LATENCY_HEIGHT;
+        self.text("", 14.0, 14.0, "latency of each put");
+        self.y += 28.0;
+        for ms in (0..=decades as u32).map(|power| 10_u64.saturating_pow(power)) {
+            self.rect("well", LEFT, top(ms), RIGHT - LEFT, 1.0);
+            self.text("soft end", LEFT - 6.0, top(ms) + 4.0, &duration(ms).replace(".0", ""));
+        }
+        for (acked, class, sign) in [(true, "dot", "h0"), (false, "sign", "m-3-3l6 6m0-6l-6 6")] {
+            let alike = puts.iter().filter(|Put(.., is_acked)| *is_acked == acked);
+            let mark = |&Put(sent, took, _): &Put| {
+                format!("M{:.0} {:.0}{sign}", self.x(sent), self.y + top(took))
+            };
+            let path: String = alike.map(mark).collect();
+            self.marks.push(format!(r#"<path class="{class}" d="{path}"/>"#));
+        }
+        self.y += LATENCY_HEIGHT + 10.0;
     }
 
     fn axis(&mut self) {

@@ -9,7 +9,7 @@ use serde::Serialize;
 use tristream_client::recording::{Breach, Data, Event, FaultKind, Finding, Note};
 
 use super::nodes::{Fault, Nodes};
-use super::shards::Shard;
+use super::shards::{Reign, Shard};
 use super::wording::{self, DURABLE, SURVIVE};
 use super::{Span, Timeline};
 
@@ -41,9 +41,11 @@ fn step(at: u64, lane: Lane, says: String) -> Step {
     Step { at, lane, says, wrong: false }
 }
 
-/// The steps in order; none if nothing is broken, or the breach names no record and no place.
+/// The steps in order; none if nothing is broken, or the breach names no record and no place. `acker` is the leader
+/// that acked the record, if that is known.
 pub(super) fn of(
     finding: &Finding,
+    acker: Option<&str>,
     run: &Timeline<'_>,
     nodes: &Nodes,
     shards: &[Shard],
@@ -64,9 +66,11 @@ pub(super) fn of(
     if let Some(put) = put {
         let name = breach.places.first().map(|(shard, _)| wording::shard(shard));
         let shard = shards.iter().find(|shard| Some(&shard.name) == name.as_ref());
-        let around = faults(put, nodes)
-            .into_iter()
-            .chain(shard.and_then(|shard| successor(put, shard, nodes)));
+        let may_have_acked =
+            |node: &str| finding.promise == SURVIVE && acker.is_none_or(|it| it == node);
+        let successor = shard.and_then(|shard| successor(put, may_have_acked, shard, nodes));
+        let elected = successor.as_ref().map(|step| step.at);
+        let around = faults(put, elected, nodes).into_iter().chain(successor);
         steps.extend(around.filter(|step| step.at <= wrong.at));
     }
     steps.push(wrong);
@@ -167,8 +171,9 @@ fn reads(breach: &Breach, run: &Timeline<'_>) -> Vec<Step> {
     breach.places.iter().take(PUT_STEPS_MAX).filter_map(read).collect()
 }
 
-/// The last faults that were on during the put, and the next that took a node away. Those of one moment are one step.
-fn faults(put: Span, nodes: &Nodes) -> Vec<Step> {
+/// The last faults that were on during the put, and the next that took a node away before a new leader was `elected`:
+/// that election decides the fate of the record. Those of one moment are one step.
+fn faults(put: Span, elected: Option<u64>, nodes: &Nodes) -> Vec<Step> {
     let takes_a_node = |fault: &Fault| {
         matches!(
             fault.kind,
@@ -176,6 +181,8 @@ fn faults(put: Span, nodes: &Nodes) -> Vec<Step> {
         )
     };
     let next = nodes.faults.iter().find(|fault| fault.span.from > put.to && takes_a_node(fault));
+    let is_explained = nodes.faults.iter().any(|it| it.span.touches(put) && takes_a_node(it));
+    let next = next.filter(|next| elected.map_or(!is_explained, |at| next.span.from <= at));
     let is_near = |fault: &&Fault| {
         fault.span.touches(put) || next.is_some_and(|next| next.span.from == fault.span.from)
     };
@@ -201,11 +208,20 @@ fn together(faults: &[&Fault]) -> String {
     format!("{}.", alike.collect::<Vec<_>>().join("; "))
 }
 
-/// The first leader that the shard gets after the put began.
-fn successor(put: Span, shard: &Shard, nodes: &Nodes) -> Option<Step> {
+/// The first leader that the shard gets after the put began, apart from one that a lost put waited for.
+fn successor(
+    put: Span,
+    may_have_acked: impl Fn(&str) -> bool,
+    shard: &Shard,
+    nodes: &Nodes,
+) -> Option<Step> {
     // A reign that follows a time in which nobody watched may be the old one.
     let mut pairs = shard.reigns.windows(2).filter(|pair| pair[0].node != pair[1].node);
-    let next = &pairs.find(|pair| pair[1].span.from > put.from && pair[1].node.is_some())?[1];
+    let follows = |reign: &Reign| {
+        let Some(node) = reign.node else { return false };
+        reign.span.from > if may_have_acked(&nodes.zones[node]) { put.to } else { put.from }
+    };
+    let next = &pairs.find(|pair| follows(&pair[1]))?[1];
     let mut before = shard.reigns.iter().rev().filter(|reign| reign.span.from < next.span.from);
     let how = match before.find_map(|reign| reign.node)? {
         before if Some(before) == next.node => "again".to_owned(),

@@ -1,5 +1,7 @@
 //! Proofs of hand-made recordings.
 
+mod logs;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -54,12 +56,26 @@ impl Lines {
         self.add(at, by, json!({"note": "fault_begins", "id": "1", "kind": "down", "zones": ["a"], "what": "a dies"}))
     }
 
-    fn proof(&self) -> Proof {
+    fn fault(&mut self, [from, to]: [u64; 2], id: &str, kind: &str, zone: &str) -> &mut Lines {
+        self.add(
+            from,
+            "lab",
+            json!({"note": "fault_begins", "id": id, "kind": kind, "zones": [zone], "what": id}),
+        );
+        self.add(to, "lab", json!({"note": "fault_ends", "id": id}))
+    }
+
+    fn recording(&self) -> Recording {
         let file = tempfile::NamedTempFile::new().unwrap();
         let lines: Vec<String> = self.0.iter().map(Value::to_string).collect();
         std::fs::write(&file, lines.join("\n")).unwrap();
         let recording = Recording::read(&[file.path().to_owned()]).unwrap();
         assert_eq!(recording.torn, 0);
+        recording
+    }
+
+    fn proof(&self) -> Proof {
+        let recording = self.recording();
         Proof::new(&recording, &recording.judge(&Settings::default()).unwrap())
     }
 
@@ -134,6 +150,86 @@ fn a_lost_record_counts_once_and_is_told_in_steps() {
     assert_eq!(story[3]["says"], "b leads s0 in the place of a.");
     assert_eq!(story[5]["says"], "Record 3 was acked, and r did not get it.");
     assert!(lines.add(40, "lab", json!({"note": "run", "expires": true})).proof().clean);
+}
+
+#[test]
+fn a_fault_after_the_next_election_is_no_part_of_a_story() {
+    let mut lines = Lines::default();
+    lines.watch(0, "lab", "a").fault([1, 8], "cause", "cut", "a").put(3, 4, "s0");
+    lines.lead(9, "lab", "b").fault([12, 15], "unrelated", "cut", "b").read_all(20, "r", &[]);
+    lines.add(12, "lab", json!({"event": "fault", "what": "unrelated"}));
+    let story = lines.shown()["promises"][0]["story"].to_string();
+    assert!(story.contains("cause") && !story.contains("unrelated"), "{story}");
+    let printed = json!(lines.recording().judge(&Settings::default()).unwrap()).to_string();
+    assert!(printed.contains("is acked") && !printed.contains("unrelated"), "{printed}");
+}
+
+#[test]
+fn the_election_that_a_put_waited_for_does_not_end_its_story() {
+    let mut lines = Lines::default();
+    lines.watch(0, "lab", "b").lead(2, "lab", "a").put(1, 4, "s0").kill(5, "lab");
+    let shown = lines.lead(9, "lab", "b").read_all(20, "r", &[]).shown();
+    assert_eq!(shown["promises"][0]["story"][2]["says"], "a dies.");
+}
+
+#[test]
+fn a_halt_and_its_silence_are_one_fault() {
+    let mut lines = Lines::default();
+    lines.fault([0, 150], "a/1", "down", "a").fault([200, 5_000], "a/silent", "silent", "a");
+    assert!(lines.proof().verdict.contains("through 1 fault,"));
+    assert_eq!(column(&lines.shown()["faults"], "to"), json!([5_000]));
+    // Neither another node's halt, nor an earlier one, nor a delay explains a silence.
+    lines.fault([300, 400], "b/silent", "silent", "b").fault([5_100, 7_000], "a/2", "slow", "a");
+    lines.fault([5_500, 6_000], "a/silent", "silent", "a");
+    assert!(lines.proof().verdict.contains("through 4 faults"));
+}
+
+#[test]
+fn a_foreign_fault_is_drawn_but_not_counted() {
+    let mut lines = Lines::default();
+    lines.fault([0, 5], "1", "cut", "a").fault([2, 9], "foreign-b/1", "slow", "b");
+    assert!(lines.proof().verdict.contains("through 1 fault,"));
+    assert!(picture::svg(&lines.proof()).contains("slow (foreign)"));
+}
+
+#[test]
+fn a_run_is_shown_as_it_judged_itself() {
+    let mut lines = Lines::default();
+    lines.put(0, 5, "s0").read_all(10, "r", &["0"]).add(20, "lab", json!({"note": "run"}));
+    assert!(!lines.shown().to_string().contains("scenario_expectations"));
+    for (promise, checked, broken, ruling, evidence) in [
+        (wording::SURVIVE, 77, 0, "held", "77 checks"),
+        ("nothing_stored_twice", 0, 0, "not_applicable", "nothing happened"),
+        (wording::DURABLE, 0, 0, "not_applicable", "--scenario power-loss"),
+        ("serves_during_faults", 9, 2, "broken", "; 2 failed"),
+        ("scenario_expectations", 3, 0, "held", "3 checks"),
+    ] {
+        let finding =
+            json!({"note": "judged", "promise": promise, "checked": checked, "broken": broken});
+        let shown = lines.add(20, "lab", finding).shown();
+        let mut promises = shown["promises"].as_array().unwrap().iter();
+        let shown = promises.find(|it| it["promise"] == promise).unwrap();
+        assert!(shown["ruling"] == ruling && shown.to_string().contains(evidence), "{shown}");
+    }
+}
+
+#[test]
+fn the_latency_of_a_put_includes_its_retries_until_the_first_ack() {
+    let mut lines = Lines::default();
+    let ack = json!({"event": "ok", "record": 1, "shard": "s0", "sequence_number": "1"});
+    let invoke = |record| json!({"event": "invoke", "record": record, "key": "k", "data": "d"});
+    let again = json!({"event": "again", "record": 1});
+    lines.add(0, "p", invoke(1)).add(10, "p", invoke(2)).add(500, "p", again.clone());
+    lines.add(700, "p", ack.clone()).add(800, "p", again).add(900, "p", ack);
+    assert_eq!(lines.shown()["latencies"], json!([[0, 700, true], [10, 890, false]]));
+}
+
+#[test]
+fn a_long_run_keeps_its_slowest_put_and_its_failure() {
+    let rare = [latency::Put(501, 901, true), latency::Put(502, 5, false)];
+    let usual = (0..1_000).map(|at| latency::Put(at, if at == 500 { 900 } else { 5 }, true));
+    let kept = latency::thinned(usual.chain(rare).collect(), 20);
+    assert!(kept.len() <= 20 && rare.iter().all(|put| kept.contains(put)), "{kept:?}");
 }
 
 #[test]

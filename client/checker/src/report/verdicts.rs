@@ -1,7 +1,7 @@
 //! The ruling on each promise, from the judgement of a recording and from what its run found.
 //!
-//! Invariants: what was not tested is never shown as held; a breach that the lines show stands whatever the run says of
-//! itself, unless records expired by clocks that only the run knew. Must not check a promise.
+//! Invariants: what was not tested is never shown as held; a run that has judged itself is shown as it judged, but its
+//! word does not hide a breach in a recording that it shares with other commands. Must not check a promise.
 
 use std::collections::HashSet;
 
@@ -11,7 +11,7 @@ use tristream_client::recording::{Finding, Note};
 use super::Timeline;
 use super::head::Head;
 use super::story::Step;
-use super::wording::{DURABLE, PROMISES, SURVIVE, Words, counted, listed};
+use super::wording::{DURABLE, OCCASIONAL, PROMISES, SURVIVE, Words, counted, how_to_test, listed};
 use crate::recording::{Judgement, Ruling};
 
 #[derive(Debug, Serialize)]
@@ -41,12 +41,16 @@ impl Promise {
             (0, _) => Ruling::Held,
             _ => Ruling::Broken,
         };
+        let mut checked = counted(finding.checked, words.checked);
+        if ruling == Ruling::Broken {
+            checked += &format!("; {}", counted(finding.broken, "failed"));
+        }
         let evidence = match (ruling, note) {
             (Ruling::NotApplicable, note) => {
                 note.unwrap_or("nothing happened that could break it").to_owned()
             }
-            (_, None) => counted(finding.checked, words.checked),
-            (_, Some(note)) => format!("{}; {note}", counted(finding.checked, words.checked)),
+            (_, None) => checked,
+            (_, Some(note)) => format!("{checked}; {note}"),
         };
         // Several readers miss the same record.
         let records = (words.promise == SURVIVE).then_some(finding.records.len() as u64);
@@ -74,23 +78,27 @@ pub(super) fn of(run: &Timeline<'_>, judgement: &Judgement) -> Vec<Promise> {
         _ => None,
     });
     let (noted, nothing): (Vec<&Finding>, _) = (noted.collect(), Finding::default());
+    let knows_best = expires || has_lost || run.recording.runs().count() == 1;
+    let own = |words: &Words| noted.iter().find(|finding| finding.promise == words.promise);
     let rule = |words: &Words| {
-        let own = noted.iter().find(|finding| finding.promise == words.promise);
         let mut cases = judgement.promises.iter().zip(&judgement.findings);
-        match (own, cases.find(|(case, _)| case.promise == words.promise)) {
-            (Some(own), case) if expires || has_lost || own.broken > 0 || case.is_none() => {
-                Promise::new(words, own, None)
+        let case = cases.find(|(case, _)| case.promise == words.promise);
+        let is_broken = case.is_some_and(|(case, _)| case.ruling == Ruling::Broken);
+        let advice = Some(how_to_test(words.promise));
+        match (own(words), case) {
+            (Some(own), _) if knows_best || own.broken > 0 || !is_broken => {
+                let needs_advice = own.checked == 0 && words.promise == DURABLE;
+                Promise::new(words, own, advice.filter(|_| needs_advice))
             }
             (_, Some((case, finding))) => {
                 let shown = if case.ruling == Ruling::NotApplicable { &nothing } else { finding };
                 Promise::new(words, shown, case.note.as_deref())
             }
-            (_, None) => {
-                Promise::new(words, &nothing, Some("a simulation at quorum-fsync tests it"))
-            }
+            (_, None) => Promise::new(words, &nothing, advice),
         }
     };
-    let mut promises: Vec<Promise> = PROMISES.iter().map(rule).collect();
+    let occasional = OCCASIONAL.iter().filter(|words| own(words).is_some());
+    let mut promises: Vec<Promise> = PROMISES.iter().chain(occasional).map(rule).collect();
     promises.sort_by_key(|promise| (!promise.is_broken(), promise.ruling != Ruling::Held));
     promises
 }

@@ -18,7 +18,7 @@ pub(super) struct Words {
 }
 
 /// In the order of the page.
-pub(super) const PROMISES: [Words; 16] = [
+pub(super) const PROMISES: [Words; 17] = [
     Words {
         promise: SURVIVE,
         name: "No acked record is lost",
@@ -28,7 +28,7 @@ pub(super) const PROMISES: [Words; 16] = [
     Words {
         promise: DURABLE,
         name: "An ack means two disks of three",
-        checked: "[ack|acks] compared with what the disks had synced at that moment",
+        checked: "[ack|acks] checked against what the disks had synced, or kept through a power loss",
         broken: "[ack|acks] came too early",
     },
     Words {
@@ -74,6 +74,12 @@ pub(super) const PROMISES: [Words; 16] = [
         broken: "[iterator|iterators] began elsewhere",
     },
     Words {
+        promise: "serves_during_faults",
+        name: "Clients are served while two zones can communicate",
+        checked: "[check|checks] that a client of the endpoint or of a healthy node was served again within the time limit, even if the fault lasted",
+        broken: "[check|checks] found a client not served in time",
+    },
+    Words {
         promise: "heals_when_calm",
         name: "The cluster heals by itself",
         checked: "[check|checks] after the last fault: puts succeed, and every node can be read",
@@ -116,6 +122,32 @@ pub(super) const PROMISES: [Words; 16] = [
         broken: "[check|checks] found a late commit accepted or a group set back",
     },
 ];
+
+/// Listed only if the run has judged them.
+pub(super) const OCCASIONAL: [Words; 2] = [
+    Words {
+        promise: "scenario_expectations",
+        name: "The scenario's own expectations were met",
+        checked: "[check|checks] of what the scenario expects",
+        broken: "[check|checks] found an expectation of the scenario not met",
+    },
+    Words {
+        promise: "read_records_survive",
+        name: "No record that was read is lost",
+        checked: "[check|checks] that every reader got a committed record",
+        broken: "[check|checks] found a committed record missing",
+    },
+];
+
+/// For a promise that a recording alone cannot show.
+pub(super) fn how_to_test(promise: &str) -> &'static str {
+    match promise {
+        DURABLE => "to test it, run “tristream chaos --scenario power-loss”",
+        "told_never_falls" => "a simulation tests it",
+        "tips_are_fresh" => "a default run of “tristream chaos” at quorum-fsync tests it",
+        _ => "a default run of “tristream chaos” tests it",
+    }
+}
 
 /// `1,234 records` of 1234 and `[record|records]`.
 pub(super) fn counted(number: u64, text: &str) -> String {

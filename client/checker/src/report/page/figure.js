@@ -11,6 +11,7 @@ const GROUPS = [
   ['Shards', `height: hash keys${proof.watches.length ? '; colour and name: the leader; hatched: none; grey: not watched' : ''}`,
     [proof.shards.length && shardLane()]],
   ['Producers', producersLegend(), producers.map(producerLane)],
+  ['Latency', 'of each put with its retries, at the time of its sending; ×\u00a0never acked', [proof.latencies.length && latencyLane()]],
   ['No ack', 'for 250 ms or more while calls wait',
     [proof.gaps.length && gapLane('all shards', proof.gaps), proof.shard_gaps.length && gapLane('one shard', proof.shard_gaps)]],
   ['Readers', 'height: acked records that each has yet to read', proof.readers.map(readerLane)],

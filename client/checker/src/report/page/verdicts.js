@@ -9,6 +9,7 @@ function facts() {
   const moves = total(proof.shards.map(({ reigns }) =>
     reigns.filter(reign => reign.node !== null).filter((reign, i, led) => i && reign.node !== led[i - 1].node).length));
   const longest = greatest([...proof.gaps, ...proof.shard_gaps].map(lengthOf));
+  const foreign = proof.faults.filter(fault => fault.foreign).length;
   const all = [
     { chaos: 'Chaos on real processes', simulate: 'Simulation' }[kind] ?? `Stream ${head.stream}`,
     kind !== 'simulate' && new Date(head.began).toJSON()?.replace(/T(.{5}).*/, ' $1 UTC'),
@@ -19,6 +20,7 @@ function facts() {
     !proof.clean && `${counted(head.acked, 'record')} acked`,
     head.unknown && counted(head.unknown, 'unknown outcome'),
     proof.watches.length && counted(moves, 'change of leader', 'changes of leader'),
+    foreign && `${counted(foreign, 'foreign fault')} that this run did not inject`,
     reshards && counted(reshards, 'split or merge', 'splits and merges'),
     longest && `a shard without acks for up to ${duration(longest)}`,
   ];
