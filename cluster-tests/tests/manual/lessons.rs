@@ -17,7 +17,7 @@ const HELD: &str = "Every tested promise held";
 /// What a lesson prints, its picture if it has one, and words in that.
 type Teaches = (&'static [&'static str], Option<&'static str>, &'static [&'static str]);
 const LESSONS: [Teaches; 6] = [
-    (&["ON DISK AT THE ACK"], Some("acks.svg"), &[HELD, "3 records", "cut off"]),
+    (&["ON DISK AT THE ACK"], Some("acks.svg"), &[HELD, "3 records", "cut off", "latency"]),
     (&[HELD], Some("failover.svg"), &["az-a", "cut off", "class=\"zone"]),
     (&["each number is in its place"], Some("split.svg"), &[HELD]),
     (
@@ -26,7 +26,7 @@ const LESSONS: [Teaches; 6] = [
         &[],
     ),
     (&["exit status 1"], Some("bug.svg"), &["missing", "too early", "slow disk"]),
-    (&["all nodes have every replica"], Some("replace.svg"), &[HELD, "no answer", "copying"]),
+    (&["all nodes have every replica"], Some("replace.svg"), &[HELD, "class=\"fault", "copying"]),
 ];
 
 #[tokio::test]
