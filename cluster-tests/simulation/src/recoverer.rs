@@ -184,6 +184,8 @@ fn note_outcome(board: &Board, plans: &[RecoverResponse]) -> bool {
         "recoveries_from_archive",
         plan.shards.iter().any(|it| it.source == "the archive").into(),
     );
+    let revived = plan.shards.iter().filter(|it| it.warning.contains("was deleted"));
+    board.count("deleted_shards_recovered", revived.count() as u64);
     board.count("recoveries_of_metadata", plan.metadata_lost_majority.into());
     board.count("recoveries_that_lost_a_key", has_lost_key.into());
     board.count("recoveries_that_lost_shards", (!gone.is_empty()).into());

@@ -1,6 +1,6 @@
 //! A damaged file loses nothing, and a recovery from a lost majority loses only what no survivor had.
 
-use crate::lab::{DAMAGED_FILES, RECOVERY, count, scripted};
+use crate::lab::{DAMAGED_FILES, RECOVERY, count, reports, script, scripted};
 
 #[test]
 #[ignore = "slow: .ci/run simulation"]
@@ -35,4 +35,14 @@ fn six_nodes_lose_two_during_moves_and_lose_power_during_the_recovery() {
 fn a_recovery_keeps_the_records_that_only_the_archive_has() {
     let report = scripted("recovery_from_archive.json");
     assert_eq!(count([&report], "recoveries_from_archive"), 1, "{report:?}");
+}
+
+/// The survivor has missed the deletion of a stream and of its objects. In about one seed of four, it lists some of them.
+#[test]
+#[ignore = "slow: .ci/run simulation"]
+fn a_stream_that_a_recovery_brings_back_lists_no_deleted_objects() {
+    let script = script("recovery_of_a_deleted_stream.json");
+    let mut runs =
+        (1..=30).map(|seed| reports(&["--script", &script, "--seed", &seed.to_string()]));
+    assert!(runs.any(|run| count(&run, "deleted_shards_recovered") > 0));
 }

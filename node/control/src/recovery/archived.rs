@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use tristream_archive::Archive;
 use tristream_archive::points::{self, State};
+use tristream_proto::wire::ArchivedShard;
 use tristream_state::shard::salvage::Archived;
 
 use super::plan::Survey;
 
-/// Adds the shards to `survey` of which the archive has more than the best replica.
+/// Adds the shards to `survey` of which the archive has more than the best replica, and the objects that it still keeps.
 pub(super) async fn add(archive: Option<&Archive>, survey: &mut Survey) -> anyhow::Result<()> {
     let Some(archive) = archive else {
         anyhow::ensure!(survey.view.archive.is_none(), "this node was started without --archive");
@@ -35,6 +36,10 @@ pub(super) async fn add(archive: Option<&Archive>, survey: &mut Survey) -> anyho
             let cut = points::shard(&point, shard.group);
             let is_deleted = shard.group.0 < point.next_group
                 && point.groups.binary_search(&shard.group.0).is_err();
+            let nothing = ArchivedShard { kept_from: u64::MAX, ..Default::default() };
+            let kept =
+                if is_deleted { Some(nothing) } else { cut.and_then(|it| it.archived.clone()) };
+            survey.kept.extend(kept.map(|kept| (shard.group, kept)));
             if is_deleted || !survey.has_lost_majority(shard.group) {
                 continue;
             }

@@ -158,6 +158,7 @@ impl Recovery {
         let pending = all().filter_map(|it| it.pending).max();
         let mut survey = Survey {
             archived: BTreeMap::new(),
+            kept: BTreeMap::new(),
             view: offline::decode(best.view.clone().into())?,
             voters: best.metadata.voters.clone(),
             term: all()

@@ -48,6 +48,8 @@ pub(super) struct Survey {
     pub(super) replicas: BTreeMap<NodeId, Replicas>,
     /// The shards of which the archive has more than any survivor.
     pub(super) archived: BTreeMap<GroupId, Archived>,
+    /// The objects of each shard in the newest restore point. Earlier ones, which a survivor may list, may be gone.
+    pub(super) kept: BTreeMap<GroupId, wire::ArchivedShard>,
     /// Whether an earlier plan may have been written in part.
     pub(super) is_interrupted: bool,
     /// The latest time of any survivor.
@@ -215,7 +217,10 @@ impl Planner<'_> {
         let (mut closed, mut ends) = (Vec::new(), BTreeMap::new());
         for shard in stream.map.shards().iter().filter(|shard| broken.contains(&shard.id)) {
             let end = ends.entry(shard.id).or_insert(end(shard));
-            closed.push(end.seal(shard, survey.now, self.rebuild(shard.group))?);
+            let log = self.rebuild(shard.group);
+            let has_released =
+                survey.kept.get(&shard.group).map_or(Ok(false), |it| end.release(it, log))?;
+            closed.push(end.seal(shard, survey.now, log)?);
             if let Some((archived, log)) =
                 survey.archived.get(&shard.group).zip(self.groups.get_mut(&shard.group))
             {
@@ -223,7 +228,7 @@ impl Planner<'_> {
             }
             self.ends.insert(shard.group, end.last_number);
             self.report.sealed_shards += u32::from(shard.is_open());
-            self.report.shards.extend(loss(survey, old, shard));
+            self.report.shards.extend(loss(survey, old, shard, has_released));
         }
         let (second, first_child) =
             (continuation::creation_second(closed.into_iter(), survey.now), self.view.next_group);
@@ -249,7 +254,12 @@ impl Planner<'_> {
 }
 
 /// What a rebuilt shard may have lost.
-fn loss(survey: &Survey, stream: &Stream, shard: &Shard) -> Option<wire::RecoveredShard> {
+fn loss(
+    survey: &Survey,
+    stream: &Stream,
+    shard: &Shard,
+    has_released: bool,
+) -> Option<wire::RecoveredShard> {
     let named = wire::RecoveredShard {
         stream: stream.name.to_string(),
         shard: shard.id.to_string(),
@@ -270,6 +280,8 @@ fn loss(survey: &Survey, stream: &Stream, shard: &Shard) -> Option<wire::Recover
     };
     let warning = if remains.usable < remains.last.map(|last| last.2) {
         "its later records are dropped, because their data key was lost"
+    } else if has_released {
+        "its earlier records are dropped, because they had expired or their stream was deleted"
     } else if !survey.has_lost_majority(shard.group) {
         return None;
     } else if remains.is_damaged {

@@ -2,8 +2,9 @@
 
 use std::io;
 
+use prost::Message;
 use serde::{Deserialize, Serialize};
-use tristream_archive::{Archive, Wait, object};
+use tristream_archive::{Archive, Wait, archived_end, object};
 use tristream_boxed::boxed;
 use tristream_log::{EntryId, GroupLog};
 use tristream_proto::domain::{NodeId, SequenceNumber, Shard, Timestamp};
@@ -28,6 +29,9 @@ pub struct End {
     pub last_arrival: Timestamp,
     /// The number of that record.
     pub last_number: Option<SequenceNumber>,
+    /// Its encoded [`ArchivedShard`]. Release 0.8.0 sends none.
+    #[serde(default)]
+    archived: Vec<u8>,
 }
 
 /// Reads a replica up to the first batch whose data key is newer than `epoch_max`, which nobody can decrypt.
@@ -50,7 +54,20 @@ impl End {
             closed_second: machine.sealed().map(|sealed| sealed.closed_second),
             last_arrival: machine.last_arrival(),
             last_number: machine.last_sequence_number(),
+            archived: machine.archived().encode_to_vec(),
         }
+    }
+
+    /// Adds commands that give up the objects which a `later` state of the shard had given up, because they may have been
+    /// deleted. Returns whether there are any.
+    #[doc(hidden)]
+    pub fn release(&self, later: &ArchivedShard, log: &mut Refounding) -> io::Result<bool> {
+        let Some(released) = released(ArchivedShard::decode(&*self.archived)?, later) else {
+            return Ok(false);
+        };
+        log.push::<ShardMachine>(&command::trim(released.kept_from - 1));
+        log.push::<ShardMachine>(&command::archived(&released));
+        Ok(true)
     }
 
     /// Adds the opening and the seal that the replica lacks. Returns the second in which the shard is closed.
@@ -70,6 +87,21 @@ impl End {
     pub fn open(&self, child: &Shard, log: &mut Refounding) -> io::Result<()> {
         opening(child, self.last_arrival).map(|command| log.push::<ShardMachine>(&command))
     }
+}
+
+/// The next revision of `own`, without the objects that `later` has given up. `None` if there are none.
+fn released(mut own: ArchivedShard, later: &ArchivedShard) -> Option<ArchivedShard> {
+    let kept_from =
+        Some(later.kept_from.min(archived_end(&own))).filter(|it| *it > own.kept_from)?;
+    // The newest span stays, because its numbers continue.
+    let expired = own.spans.partition_point(|span| span.end <= kept_from);
+    own.spans.drain(..expired.min(own.spans.len() - 1));
+    let span = &mut own.spans[0];
+    (span.first, span.expired_bytes) = match later.spans.first() {
+        Some(kept) if kept_from < span.end => (kept.first, kept.expired_bytes),
+        _ => (span.next, span.bytes),
+    };
+    Some(ArchivedShard { kept_from, revision: own.revision + 1, ..own })
 }
 
 /// A shard as the archive has it: its state in the newest restore point, and the objects that followed.
@@ -133,5 +165,41 @@ impl Archived {
     /// Makes `log` begin with this state, after the commands that it has so far.
     pub fn continue_in(&self, log: &mut Refounding) -> io::Result<()> {
         log.begin_with(self.0.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tristream_proto::wire::ArchivedSpan;
+
+    use super::*;
+
+    /// Each object has two entries, and each prefix three objects.
+    fn state(objects: u64, kept_from: u64) -> ArchivedShard {
+        let span = |at: u64| {
+            let next = (objects - 3 * at).min(3);
+            let first = (kept_from / 2).saturating_sub(3 * at);
+            let (prefix, end) = (at.to_string(), 2 * (3 * at + next));
+            ArchivedSpan { prefix, first, next, end, expired_bytes: first, bytes: next }
+        };
+        let last = (objects - 1) / 3;
+        let spans = ((kept_from / 6).min(last)..=last).map(span).collect();
+        ArchivedShard { spans, kept_from, ..Default::default() }
+    }
+
+    #[test]
+    fn a_survivor_gives_up_exactly_the_objects_that_the_lost_nodes_had() {
+        let deleted = ArchivedShard { kept_from: u64::MAX, ..Default::default() };
+        for objects in 1..=8 {
+            for own in 0..=2 * objects {
+                for later in (0..=16).map(|from| state(8, from)).chain([deleted.clone()]) {
+                    let from = Some(later.kept_from.min(2 * objects)).filter(|from| *from > own);
+                    let expected =
+                        from.map(|from| ArchivedShard { revision: 1, ..state(objects, from) });
+                    assert_eq!(released(state(objects, own), &later), expected);
+                }
+            }
+        }
+        assert_eq!(released(ArchivedShard::default(), &deleted), None);
     }
 }
