@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use rand::seq::IndexedRandom;
+use tristream_state::metadata::cluster_version::NEWEST;
 
 use super::cluster::Cluster;
 use super::names::{AZS, name};
@@ -18,13 +19,16 @@ const SERVED_MAX_MS: u64 = 25_000;
 /// A node of the third zone has at least this long to pass its health check.
 const HEALTH_WAIT_MS: u64 = 2_000;
 
-/// Runs the phase, unless a node runs an older release, which cannot relay. `step` runs one tick.
+/// Runs the phase, unless an upgrade is unfinished: an older node cannot relay, and the cluster version, which the tables
+/// and queues need, rises only when all nodes respond. `step` runs one tick.
 pub(super) fn check(
     cluster: &mut Cluster,
     probes: &Probes,
+    began_older: bool,
     mut step: impl FnMut(&mut Cluster) -> Result<(), String>,
 ) -> Result<(), String> {
-    if cluster.growth.present().any(|node| cluster.places[node].is_older()) {
+    let mut views = cluster.places.iter().filter_map(|place| place.window().view());
+    if began_older && !views.any(|view| view.cluster_version == NEWEST) {
         return Ok(());
     }
     let zone = faulty_zone(cluster);

@@ -58,6 +58,10 @@ impl Cluster {
                 let now = history.events().len();
                 history.replicas.moved.values_mut().for_each(|since| *since = since.or(Some(now)));
                 self.observer.moves.clear();
+                // A move that begins now may promote its replica unobserved, so it must not be watched from a later time on.
+                let views = Vec::from_iter(self.windows().filter_map(|window| window.view()));
+                let ordered = views.iter().flat_map(|view| view.moves());
+                self.observer.known.extend(ordered.map(|order| (order.to, order.group)));
             } else if !self.growth.view.layout.is_empty() {
                 if is_news {
                     self.note_orders(board, history);

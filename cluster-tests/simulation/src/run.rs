@@ -342,7 +342,9 @@ fn phases(
         return Err(FOUND.to_owned());
     }
     if let Some(probes) = probes {
-        availability::check(cluster, probes, |cluster| step(cluster, board))?;
+        availability::check(cluster, probes, !settings.older.is_empty(), |cluster| {
+            step(cluster, board)
+        })?;
     }
     cluster.mend();
     let unrecovered = |_: &Cluster| {
