@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
+use tristream_checker::history::{Census, Replica};
+use tristream_checker::promises::three_copies_again::flaw;
 use tristream_cli::backup::request_point;
 use tristream_cli::{endpoints, first_shortfall};
-use tristream_client::domain::{Durability, StreamName};
+use tristream_client::domain::{Durability, GroupId, NodeId, StreamName};
 use tristream_client::wire::ClusterStatusResponse as Status;
 use tristream_client::{Client, Options, StreamStatus};
 
@@ -28,6 +31,10 @@ pub struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) durability: Durability,
     pub(crate) has_archive: bool,
+    pub(crate) version: u32,
+    id: String,
+    /// The one endpoint in front of all nodes, if it is known.
+    pub(crate) endpoint: Option<Port>,
     token: Option<String>,
 }
 
@@ -46,15 +53,25 @@ pub(crate) fn zones(nodes: &[Node]) -> Vec<&[Node]> {
 
 /// Repeats `attempt` until it succeeds, for up to [`RECOVERY_LIMIT`].
 pub(crate) async fn eventually<T>(
+    attempt: impl AsyncFnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    within(RECOVERY_LIMIT, attempt).await
+}
+
+/// The same with another limit. An attempt counts for a quarter of it at most, because this process may have been stalled.
+pub(crate) async fn within<T>(
+    limit: Duration,
     mut attempt: impl AsyncFnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let until = Instant::now() + RECOVERY_LIMIT;
+    let mut spent = Duration::ZERO;
     loop {
+        let begun = Instant::now();
         match attempt().await {
             Ok(found) => return Ok(found),
-            Err(why) if Instant::now() >= until => bail!("after {RECOVERY_LIMIT:?}, {why:#}"),
+            Err(why) if spent >= limit => bail!("after {limit:?}, {why:#}"),
             Err(_) => sleep(RETRY_PAUSE).await,
         }
+        spent += begun.elapsed().min(limit / 4);
     }
 }
 
@@ -67,6 +84,9 @@ impl Cluster {
             nodes: Vec::new(),
             durability: Durability::default(),
             has_archive: status.archive.is_some(),
+            version: 0,
+            id: String::new(),
+            endpoint: None,
             token,
         };
         // A refusal is reported without waiting for the other nodes.
@@ -88,6 +108,7 @@ impl Cluster {
         });
         self.nodes = nodes.collect();
         self.nodes.sort_by_key(|node| (node.zone.clone(), node.name.len(), node.name.clone()));
+        (self.version, self.id) = (status.cluster_version, status.cluster.clone());
         self.durability = Durability::from_wire(&status.durability);
         for node in &self.nodes {
             // Healing a fault that does not exist takes the same permission as injecting one.
@@ -112,6 +133,18 @@ impl Cluster {
             );
         }
         Ok(())
+    }
+
+    /// Takes the endpoint at this address (`host:port`), if it leads to this cluster.
+    pub(crate) async fn use_endpoint(&mut self, address: &str) -> anyhow::Result<()> {
+        let port = Port { address: address.to_owned(), ..self.nodes[0].port.clone() };
+        ensure!(port.cluster().await? == self.id, "it leads to another cluster");
+        self.endpoint = Some(port);
+        Ok(())
+    }
+
+    pub(crate) fn first_of_each_zone(&self, count: usize) -> Vec<&Node> {
+        zones(&self.nodes).into_iter().flat_map(|zone| zone.iter().take(count)).collect()
     }
 
     pub(crate) fn peers(&self) -> Vec<String> {
@@ -141,13 +174,17 @@ impl Cluster {
         tristream_cli::end_halt(&node.peer, self.token.as_deref()).await
     }
 
+    /// The active faults of a node, whoever has injected them.
+    pub(crate) async fn faults(&self, node: &Node) -> anyhow::Result<Vec<Value>> {
+        let mut listed =
+            node.port.faults(Method::GET, "", self.token.as_deref(), String::new()).await?;
+        Ok(serde_json::from_value(listed.body.get_mut("faults").context("no list")?.take())?)
+    }
+
     /// Whether the node reports that this fault has affected something.
     pub(crate) async fn has_hit(&self, node: &Node, id: u64) -> bool {
-        let listed = node.port.faults(Method::GET, "", self.token.as_deref(), String::new()).await;
-        listed.is_ok_and(|listed| {
-            let mut faults = listed.body["faults"].as_array().into_iter().flatten();
-            faults.any(|fault| fault["id"] == id && fault["hits"].as_u64() > Some(0))
-        })
+        let faults = self.faults(node).await.unwrap_or_default();
+        faults.iter().any(|fault| fault["id"] == id && fault["hits"].as_u64() > Some(0))
     }
 
     /// Has the node write a restore point, for which every acknowledged record must be archived.
@@ -181,6 +218,40 @@ impl Cluster {
             Ok(())
         })
         .await
+    }
+
+    /// The replicas of a stream that nobody writes to, as their leaders report them once they are complete or after `limit`.
+    pub(crate) async fn census(&self, stream: &str, limit: Duration) -> Vec<Census> {
+        let mut census = Vec::new();
+        let zones = Vec::from_iter(zones(&self.nodes).iter().map(|it| &*it[0].zone.clone().leak()));
+        let is_complete = async || {
+            let status = self.client.cluster_status().await?;
+            census.clear();
+            for group in status.groups.iter().filter(|it| it.stream == stream) {
+                let mut listed = Vec::from_iter(group.members.iter().copied().map(NodeId));
+                listed.sort_unstable();
+                let replicas = group.replicas.iter().filter_map(|replica| {
+                    let node = status.nodes.iter().find(|it| it.id == replica.node && it.alive)?;
+                    Some(Replica {
+                        node: NodeId(node.id),
+                        zone: zones.iter().find(|zone| **zone == node.az)?,
+                        voters: listed.clone(),
+                        last: Some(replica.matched),
+                        committed: Some(group.committed),
+                        is_sealed: false,
+                    })
+                });
+                census.push(Census {
+                    group: GroupId(group.group),
+                    replicas: replicas.collect(),
+                    listed,
+                });
+            }
+            census.iter().find_map(flaw).map_or(Ok(()), |why| bail!(why))
+        };
+        // The verdict names what is missing.
+        let _ = within(limit, is_complete).await;
+        census
     }
 
     /// Waits until the leaders of a stream that nobody writes to have committed all of their entries.

@@ -11,39 +11,47 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
-use tristream_checker::report::is_page;
 use tristream_cli::endpoints::{Endpoints, explain};
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{FaultToken, screen, text_file};
+use tristream_cli::{FaultToken, screen, text_file, when};
+use tristream_client::domain::StreamName;
 
-use crate::cluster::{Cluster, RECOVERY_LIMIT};
-use crate::load::PutClient;
-use crate::load::native::Native;
-use crate::load::raw::Raw;
+use crate::cluster::{Cluster, RECOVERY_LIMIT, within};
 use crate::run::{Load, Run, failure};
 use crate::scenarios::{SCENARIOS, Scenario};
 use crate::schedule::Plan;
 use crate::script::Script;
+use crate::testbed::how_to_delete_table;
+use crate::watch::Watch;
 
 const HELP: &str = "\
 The cluster must run with faults enabled, and a supervisor such as `tristream up`, Docker or systemd
-must restart its nodes. The command writes only to a stream of its own, but its faults interrupt
-every client of the cluster. Ctrl-C heals the faults, and they expire if the command dies.
+must restart its nodes. The command writes only to a stream and a table of its own, but its faults
+interrupt every client of the cluster. Ctrl-C heals the faults, and they expire if the command dies.
 
-The exit status is 0 if every fault hit and every promise held, 1 if not, 2 if the run could not
-begin, and 130 if it was interrupted without a violation.
+The exit status is 0 if every fault hit, every tested promise held and every expectation was met, 1
+if not, 2 if the run could not begin, and 130 if it was interrupted without a violation.
 
 Examples:
   tristream chaos
   tristream chaos --scenario list
   tristream chaos --scenario leader-crash
-  tristream chaos --faults-only --minutes 10";
+  tristream chaos --faults-only --watch orders --minutes 10";
 
 const INTERRUPTED: u8 = 130;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Every record stays in memory, so a longer run writes and reshards more slowly.
 const FULL_PACE_MAX: Duration = Duration::from_secs(180);
 const LOAD_MINUTES_MAX: f64 = 60.0;
+const RECOVER_WITHIN: Duration = Duration::from_secs(15);
+/// A fault must be able to outlast it.
+const RECOVER_WITHIN_MAX: Duration = Duration::from_secs(240);
+/// A load balancer may take a moment to notice that the nodes have started.
+const ENDPOINT_WAIT: Duration = Duration::from_secs(10);
+/// The port of the first node of `tristream up`, and that of its endpoint.
+const UP_PORTS: (&str, u16) = ("4567", 4560);
+/// The cluster version of the first release with the fault `power_loss`.
+const POWER_LOSS_VERSION: u32 = 9;
 const UNCHANGED: &str = "nothing was changed";
 
 /// Arguments of `tristream chaos`.
@@ -60,11 +68,23 @@ pub struct Arguments {
     /// Run a named scenario or a script instead of random faults. `list` describes the scenarios.
     #[arg(long, value_name = "NAME|FILE")]
     scenario: Option<String>,
-    /// Only inject faults, to test your own application. No stream is created or checked.
-    #[arg(long, conflicts_with_all = ["report", "history"])]
+    /// Only inject faults, to test your own application. No stream is created.
+    #[arg(long, conflicts_with_all = ["report", "history", "recover_within"])]
     faults_only: bool,
+    /// With --faults-only, follow this stream from every zone without writing, and report its gaps,
+    /// equal records, order and consumer lag.
+    #[arg(long, value_name = "STREAM", requires = "faults_only")]
+    watch: Option<StreamName>,
+    /// The one endpoint for all nodes, which some of the clients use. By default that of
+    /// `tristream up`.
+    #[arg(long, env = "TRISTREAM_URL", value_name = "URL")]
+    url: Option<String>,
+    /// While two zones can communicate, every client of the endpoint or of a healthy node must be
+    /// served again within this time. One random fault lasts longer. The default is 15s.
+    #[arg(long, value_name = "TIME", value_parser = recover_within)]
+    recover_within: Option<Duration>,
     /// Write the HTML report to this file. By default chaos-SEED.html, in TRISTREAM_REPORT_DIR or
-    /// the current directory.
+    /// the current directory, with a further number if that file exists.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
     /// Write the recording to this file. That of a failed run is always kept, beside the report.
@@ -83,6 +103,11 @@ pub struct Arguments {
 pub fn minutes(text: &str) -> Result<f64, String> {
     let minutes = text.parse::<f64>().ok().filter(|minutes| *minutes > 0.0 && *minutes <= 1440.0);
     minutes.ok_or_else(|| "expected a number above 0, up to 1440".to_owned())
+}
+
+fn recover_within(text: &str) -> Result<Duration, String> {
+    let time = when::span(text).ok().filter(|time| *time <= RECOVER_WITHIN_MAX);
+    time.ok_or_else(|| "expected a time from 1s to 4m, such as 30s".to_owned())
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
@@ -108,8 +133,17 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let load = load.transpose().context(UNCHANGED)?;
     let (nodes, durability) = (cluster.nodes.len(), cluster.durability);
     screen::say(format!("{nodes} nodes, durability {durability}, seed {seed}"));
+    let mut watch = None;
+    if let Some(stream) = &arguments.watch {
+        let begun = Watch::begin(&cluster, stream).await;
+        watch = Some(begun.with_context(|| format!("{UNCHANGED}: cannot watch {stream}"))?);
+    }
+    if arguments.faults_only && script.as_ref().is_some_and(Script::has_expectations) {
+        screen::say("the scenario's expectations are not checked with --faults-only");
+    }
     let plan = script.map_or(Plan::Random, Plan::Script);
-    let run = Run::new(&cluster, plan, seed, length, &|line| screen::say(line));
+    let mut run = Run::new(&cluster, plan, seed, length, &|line| screen::say(line));
+    run.recover_within = load.as_ref().map(|_| arguments.recover_within.unwrap_or(RECOVER_WITHIN));
     let stop = run.stop.clone();
     let abandoned = async {
         signals.next().await;
@@ -119,15 +153,22 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         screen::say("any remaining fault expires by itself");
         if let Some(Load { stream, .. }) = &load {
             screen::say(format!("delete the stream with `tristream stream delete {stream}`"));
+            screen::say(format!("to delete the table, {}", how_to_delete_table(stream)));
         }
     };
     let finished = async {
         if let Some(load) = &load {
-            return run.under_load(load, clients(&cluster)?).await;
+            return run.under_load(load, cluster.producers()?).await;
         }
-        let mut report = run.faults_only().await;
-        report.not_healed = failure(run.recover().await);
-        Ok(report)
+        let faults = Box::pin(async {
+            let mut report = run.faults_only().await;
+            report.not_healed = failure(run.recover().await);
+            report
+        });
+        Ok(match watch {
+            Some(watch) => watch.during(&run, faults).await,
+            None => faults.await,
+        })
     };
     let report = tokio::select! {
         report = Box::pin(finished) => report?,
@@ -143,10 +184,12 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 }
 
 fn list(as_json: bool) -> anyhow::Result<()> {
-    for Scenario { name, shows, script } in SCENARIOS {
+    for Scenario { name, shows, script, expect } in SCENARIOS {
         let events: Value = serde_json::from_str(script)?;
+        let expect: Value = serde_json::from_str(expect)?;
         screen::line(match as_json {
-            true => json!({"name": name, "shows": shows, "events": events}).to_string(),
+            true => json!({"name": name, "shows": shows, "events": events, "expect": expect})
+                .to_string(),
             false => format!("{name:<23}{shows}"),
         })?;
     }
@@ -155,7 +198,7 @@ fn list(as_json: bool) -> anyhow::Result<()> {
 
 fn script(name: &str) -> anyhow::Result<Script> {
     let text = match SCENARIOS.iter().find(|scenario| scenario.name == name) {
-        Some(scenario) => scenario.script.to_owned(),
+        Some(scenario) => scenario.text(),
         None => text_file::read(Path::new(name)).with_context(|| {
             format!("{name:?} is neither a scenario (see --scenario list) nor a readable file")
         })?,
@@ -177,24 +220,48 @@ async fn connect(arguments: &Arguments, script: Option<&Script>) -> anyhow::Resu
         screen::say(format!("waiting: {error}"));
         sleep(Duration::from_secs(1)).await;
     };
-    let cluster = Cluster::connect(client, token.read()?).await?;
+    let mut cluster = Cluster::connect(client, token.read()?).await?;
     script.iter().try_for_each(|script| script.check(&cluster.nodes, !faults_only))?;
     ensure!(
         cluster.has_archive || !script.is_some_and(Script::needs_archive),
         "the scenario needs an archive: start the cluster with --archive"
     );
+    ensure!(
+        cluster.version >= POWER_LOSS_VERSION || !script.is_some_and(Script::needs_power_loss),
+        "to lose their unsynced writes, all nodes need version 0.9.0 or later"
+    );
+    if !faults_only {
+        find_endpoint(arguments, &mut cluster).await?;
+    }
     Ok(cluster)
 }
 
-/// Three native producers, and three that call the Kinesis API and begin in different zones.
-fn clients(cluster: &Cluster) -> anyhow::Result<Vec<(String, Box<dyn PutClient>)>> {
-    let mut clients = Vec::<(String, Box<dyn PutClient>)>::new();
-    for number in 0..3 {
-        let http = Raw::new(cluster.ports(), number * cluster.nodes.len() / 3, 5);
-        clients.push((format!("native-{number}"), Box::new(Native(cluster.new_client()?))));
-        clients.push((format!("http-{number}"), Box::new(http)));
+async fn find_endpoint(arguments: &Arguments, cluster: &mut Cluster) -> anyhow::Result<()> {
+    if let Some(url) = arguments.url.as_deref().filter(|url| !url.is_empty()) {
+        let uri = url
+            .parse::<http::Uri>()
+            .ok()
+            .filter(|it| it.scheme_str() == Some("http") && it.path() == "/");
+        let address =
+            uri.and_then(|it| Some(format!("{}:{}", it.host()?, it.port_u16().unwrap_or(80))));
+        let address = address.with_context(|| {
+            format!("--url must be like http://127.0.0.1:4560, without TLS or a path, not {url:?}")
+        })?;
+        let used = within(ENDPOINT_WAIT, async || cluster.use_endpoint(&address).await).await;
+        used.with_context(|| format!("cannot use --url {url}"))?;
+    } else if let Some((host, port)) = cluster.nodes[0].port.address.clone().rsplit_once(':') {
+        let usual = (host == "127.0.0.1" && port == UP_PORTS.0).then_some(UP_PORTS.1);
+        if let Some(port) = arguments.endpoints.saved_endpoint_port().or(usual).filter(|it| *it > 0)
+        {
+            // `up` runs without its endpoint if the port is in use.
+            let _ = cluster.use_endpoint(&format!("{host}:{port}")).await;
+        }
     }
-    Ok(clients)
+    screen::say(match &cluster.endpoint {
+        Some(endpoint) => format!("some clients use the endpoint http://{}", endpoint.address),
+        None => "no endpoint for all nodes is known, so none is tested (see --url)".to_owned(),
+    });
+    Ok(())
 }
 
 fn load(
@@ -220,7 +287,10 @@ fn load(
     let mut command = format!("tristream chaos --seed {seed}");
     command.extend(arguments.minutes.map(|minutes| format!(" --minutes {minutes}")));
     command.extend(arguments.scenario.iter().map(|name| format!(" --scenario {name}")));
+    command
+        .extend(arguments.recover_within.map(|it| format!(" --recover-within {}s", it.as_secs())));
     let mut load = Load::new(stream.parse()?, history, command);
+    load.keeps_reports = arguments.report.is_none();
     let length = length + script.map(Script::length).unwrap_or_default();
     let slower = |pause: Duration| pause.mul_f64(length.div_duration_f64(FULL_PACE_MAX).max(1.0));
     load.pace.pause = slower(load.pace.pause);
@@ -235,13 +305,7 @@ fn default_report(seed: u64) -> anyhow::Result<PathBuf> {
         fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         hand_over(&dir);
     }
-    let path = dir.join(format!("chaos-{seed}.html"));
-    ensure!(
-        !path.exists() || is_page(&path),
-        "{} is not a report: move it, or name another file with --report",
-        path.display()
-    );
-    Ok(path)
+    Ok(dir.join(format!("chaos-{seed}.html")))
 }
 
 /// Gives what root has written to the owner of its directory, who in a container is the user of the host.

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tristream_client::recording::FaultKind;
 
 use crate::cluster::{Node, zones};
+use crate::expect::Expect;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -46,12 +47,16 @@ pub enum Kind {
     Split,
     /// No node can reach the archive.
     ArchiveOutage,
+    /// SIGKILL, which also takes the writes that were not synced.
+    PowerLoss,
 }
 
 impl Kind {
     pub(crate) fn effect(self) -> FaultKind {
         match self {
-            Kind::Kill | Kind::KillTwo | Kind::Terminate | Kind::Wipe => FaultKind::Down,
+            Kind::Kill | Kind::KillTwo | Kind::Terminate | Kind::Wipe | Kind::PowerLoss => {
+                FaultKind::Down
+            }
             Kind::Pause => FaultKind::Paused,
             Kind::Isolate | Kind::OneWay | Kind::Bridge => FaultKind::Cut,
             Kind::Delay => FaultKind::Slow,
@@ -111,6 +116,7 @@ pub(crate) struct Fault {
     pub(crate) delay_ms: (u64, u64),
     /// How many of a thousand messages are lost.
     pub(crate) permille: u64,
+    pub(crate) expect: Expect,
 }
 
 /// The part of a fault at one node.
@@ -124,8 +130,8 @@ pub(crate) struct Part<'a> {
 
 impl Fault {
     pub(crate) fn new(kind: Kind, targets: Vec<(Target, Duration)>) -> Fault {
-        let at = Duration::ZERO;
-        Fault { kind, at, targets, peer: None, is_inbound: false, delay_ms: (0, 0), permille: 0 }
+        let (at, peer, is_inbound, delay_ms, permille, expect) = Default::default();
+        Fault { kind, at, targets, peer, is_inbound, delay_ms, permille, expect }
     }
 
     pub(crate) fn archive_outage(lasts: Duration) -> Fault {
@@ -186,6 +192,7 @@ impl Fault {
         let (peers, (least, most)) = (parts[0].peers.join(" and "), self.delay_ms);
         match self.kind {
             Kind::Kill | Kind::KillTwo => format!("{who} killed"),
+            Kind::PowerLoss => format!("power loss at {who}"),
             Kind::Terminate => format!("{who} stopped gracefully"),
             Kind::Pause => format!("{who} paused"),
             Kind::Isolate | Kind::Bridge => format!("{who} cut off from {peers}"),

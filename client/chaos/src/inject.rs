@@ -3,6 +3,7 @@
 //! Invariants: every fault expires at its node, even if this process dies. Only faults of this run are healed. A hit is
 //! observed: the port closed, the node was silent or was replaced, or it counted something that met the fault.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -14,9 +15,12 @@ use tristream_checker::recording::FaultNote;
 use tristream_client::domain::ShardId;
 use tristream_client::recording::{FaultKind, Note};
 
+use crate::availability::{OPEN, Span, Trouble};
 use crate::cluster::{RECOVERY_LIMIT, eventually};
+use crate::expect::Expect;
 use crate::fault::{Fault, Kind, Part, names};
 use crate::leaders::{Leaders, led_by};
+use crate::monitor::{Own, troubled_zones};
 use crate::port::{Health, Response};
 use crate::run::Run;
 
@@ -24,6 +28,8 @@ use crate::run::Run;
 const GRACE: Duration = Duration::from_secs(15);
 /// A process halts this long after the request, so that all nodes of a fault have responded by then.
 const HALT_AFTER: Duration = Duration::from_millis(300);
+/// A disk completes no sync between the request of a power loss and the loss.
+const POWER_LOSS_AFTER: Duration = Duration::from_millis(500);
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
@@ -45,6 +51,43 @@ pub struct Injected {
     pub failover_ms: Option<u64>,
     /// The longest time for which puts waited and their shard acknowledged nothing; `None` in a run without load.
     pub pause_ms: Option<u64>,
+    /// The longest wait of any client, and the calls that failed, except at unhealthy nodes.
+    pub(crate) wait_ms: Option<u64>,
+    pub(crate) failed_calls: Option<u64>,
+    /// The longest time in which a watched stream got no record.
+    pub(crate) gap_ms: Option<u64>,
+    /// Whether a signal ended it.
+    pub(crate) interrupted: bool,
+    /// For how long this process was stalled while it waited for new leaders.
+    #[serde(skip)]
+    pub(crate) stalled_ms: u64,
+    /// How many zones it hit.
+    #[serde(skip)]
+    pub(crate) zones: usize,
+    #[serde(skip)]
+    pub(crate) expect: Expect,
+}
+
+impl Injected {
+    /// A fault that hit, and whose effects have yet to be measured.
+    pub(crate) fn new(kind: Kind, what: &str, span: Span) -> Injected {
+        Injected {
+            at_ms: span.start,
+            until_ms: span.end,
+            kind,
+            what: what.to_owned(),
+            hit: true,
+            failover_ms: None,
+            pause_ms: None,
+            wait_ms: None,
+            failed_calls: None,
+            gap_ms: None,
+            interrupted: false,
+            stalled_ms: 0,
+            zones: 0,
+            expect: Expect::default(),
+        }
+    }
 }
 
 impl Run<'_> {
@@ -58,7 +101,7 @@ impl Run<'_> {
         let led = parts.iter().flat_map(|part| led_by(&self.leaders.borrow(), &part.node.name));
         let led: Vec<String> = led.collect();
         let done = match fault.kind {
-            Kind::Split => self.split(&led, &what).await,
+            Kind::Split => self.split(fault, &led, &what).await,
             _ => self.carry_out(fault, &parts, &led, &what).await,
         };
         done.with_context(|| format!("\"{what}\" failed"))
@@ -89,7 +132,7 @@ impl Run<'_> {
     ) -> anyhow::Result<()> {
         let kind = fault.kind;
         let begins = Instant::now() + notice(kind).unwrap_or_default();
-        let ids = join_all(parts.iter().map(|part| self.request(fault, part))).await;
+        let ids = join_all(parts.iter().map(|part| self.begin(fault, part))).await;
         // If only some nodes have accepted it, it still has to end at those.
         let accepted = parts.iter().zip(&ids);
         let accepted =
@@ -112,16 +155,22 @@ impl Run<'_> {
             std::future::pending().await
         };
         let hits = tokio::select! {
-            hits = join_all(accepted.iter().map(|(part, id)| self.observe(kind, part, *id))) => hits,
+            hits = join_all(accepted.iter().map(|(part, begun)| self.outlast(kind, part, *begun))) => hits,
             never = failover => never,
         };
         self.note(format!("over: {what}"), Note::FaultEnds { id });
         let hit = hits.iter().all(|hit| !matches!(hit, Ok(false)));
-        let until_ms = self.now_ms();
-        if hit || !self.stop.is_cancelled() {
-            let event = Injected { at_ms, until_ms, kind, what, hit, failover_ms, pause_ms: None };
-            self.events.borrow_mut().push(event);
-        }
+        let (interrupted, expect) = (self.stop.is_cancelled(), fault.expect.clone());
+        let zones = BTreeSet::from_iter(accepted.iter().map(|(part, _)| &part.node.zone)).len();
+        let event = Injected::new(kind, &what, at_ms..self.now_ms());
+        self.events.borrow_mut().push(Injected {
+            hit,
+            failover_ms,
+            interrupted,
+            zones,
+            expect,
+            ..event
+        });
         hits.into_iter().try_for_each(|hit| hit.map(drop))?;
         let end = match kind {
             _ if !hit => "was not seen to be affected",
@@ -135,11 +184,38 @@ impl Run<'_> {
         refusal
     }
 
+    /// Tells the monitor of a part, and requests it. Returns what [`Self::request`] does, with the part's place there.
+    async fn begin(&self, fault: &Fault, part: &Part<'_>) -> anyhow::Result<Option<(u64, usize)>> {
+        let zones = troubled_zones(part.node, &fault.order(part, None));
+        let (node, trouble) =
+            (part.node.name.clone(), Trouble { span: self.now_ms()..OPEN, zones });
+        let (place, is_wipe) = (self.monitor.borrow().own.len(), fault.kind == Kind::Wipe);
+        self.monitor.borrow_mut().own.push(Own { node, id: None, trouble, is_wipe });
+        let id = self.request(fault, part).await;
+        let own = &mut self.monitor.borrow_mut().own[place];
+        match id {
+            Ok(Some(id)) => own.id = (!halts(fault.kind)).then_some(id),
+            _ => own.trouble.span.end = self.now_ms(),
+        }
+        Ok(id?.map(|id| (id, place)))
+    }
+
+    /// Observes a part, and tells the monitor of its end.
+    async fn outlast(
+        &self,
+        kind: Kind,
+        part: &Part<'_>,
+        (id, place): (u64, usize),
+    ) -> anyhow::Result<bool> {
+        let hit = self.observe(kind, part, id).await?;
+        self.monitor.borrow_mut().own[place].trouble.span.end = self.now_ms();
+        Ok(hit)
+    }
+
     /// Returns the id of the fault, or for a wipe that of the node; `None` if the run was stopped first.
     async fn request(&self, fault: &Fault, part: &Part<'_>) -> anyhow::Result<Option<u64>> {
         let mut order = fault.order(part, self.stream.as_ref().map(ToString::to_string));
-        let is_healed = !matches!(fault.kind.effect(), FaultKind::Down | FaultKind::Paused);
-        let expires = if is_healed { part.lasts + GRACE } else { part.lasts };
+        let expires = if halts(fault.kind) { part.lasts } else { part.lasts + GRACE };
         order["for_ms"] = (expires.as_millis() as u64).into();
         if let Some(after) = notice(fault.kind) {
             order["after_ms"] = (after.as_millis() as u64).into();
@@ -229,7 +305,7 @@ impl Run<'_> {
         Some(took_ms)
     }
 
-    async fn split(&self, led: &[String], what: &str) -> anyhow::Result<()> {
+    async fn split(&self, fault: &Fault, led: &[String], what: &str) -> anyhow::Result<()> {
         let (stream, shard) = self.stream.as_ref().zip(led.first()).context("there is no shard")?;
         let (client, shard) =
             (&self.cluster.client, ShardId::parse_lenient(shard).context("it has no ID")?);
@@ -247,10 +323,8 @@ impl Run<'_> {
         })
         .await?;
         self.say(&format!("  {shard} was split"));
-        let (until_ms, kind, what) = (self.now_ms(), Kind::Split, what.to_owned());
-        let (failover_ms, pause_ms) = (None, None);
-        let event = Injected { at_ms, until_ms, kind, what, hit: true, failover_ms, pause_ms };
-        self.events.borrow_mut().push(event);
+        let event = Injected::new(Kind::Split, what, at_ms..self.now_ms());
+        self.events.borrow_mut().push(Injected { expect: fault.expect.clone(), ..event });
         Ok(())
     }
 
@@ -265,5 +339,13 @@ impl Run<'_> {
 
 /// How long a fault is requested before it begins.
 fn notice(kind: Kind) -> Option<Duration> {
-    matches!(kind, Kind::Kill | Kind::KillTwo | Kind::Terminate | Kind::Pause).then_some(HALT_AFTER)
+    match kind {
+        Kind::PowerLoss => Some(POWER_LOSS_AFTER),
+        Kind::Wipe => None,
+        _ => halts(kind).then_some(HALT_AFTER),
+    }
+}
+
+fn halts(kind: Kind) -> bool {
+    matches!(kind.effect(), FaultKind::Down | FaultKind::Paused)
 }

@@ -1,23 +1,31 @@
 //! `tristream chaos`, `verify` and `report`: puts a running cluster under load and faults, and checks its promises.
 //!
-//! Invariants: it reaches the nodes only through their ports, and uses no stream but the one that it creates. The public
+//! Invariants: it reaches the nodes only through their ports, and changes no stream or table but those that it creates. The public
 //! items are shared with `tristream-lab`, and are not a stable API.
 //!
 //! | part | file |
 //! |---|---|
 //! | the commands | `command.rs`, `verify.rs`, `report.rs` |
-//! | the phases of a run, and its result | `run.rs`, `verdict.rs`, `pauses.rs` |
+//! | the phases of a run, and its result | `run.rs`, `verdict.rs`, `summary.rs` |
+//! | promises and expectations | `judgement.rs`, `availability.rs`, `pauses.rs`, `expect.rs` |
 //! | which fault comes when | `fault.rs`, `schedule.rs`, `script.rs`, `scenarios.rs` |
-//! | injecting faults, and observing their effects | `inject.rs`, `leaders.rs` |
-//! | producers, readers and reshards | `load.rs` |
+//! | injecting faults, and observing their effects | `inject.rs`, `leaders.rs`, `monitor.rs` |
+//! | producers, readers and reshards | `load.rs`, `applications.rs` |
+//! | the clients of iterators, tables and consumer groups | `workloads.rs`, `testbed.rs` |
+//! | following a stream of the user's | `watch.rs` |
 //! | calls to the nodes | `cluster.rs`, `port.rs` |
 
+mod applications;
+mod availability;
 mod cluster;
 mod command;
+mod expect;
 mod fault;
 mod inject;
+mod judgement;
 mod leaders;
 pub mod load;
+mod monitor;
 mod pauses;
 mod port;
 pub mod report;
@@ -25,8 +33,13 @@ mod run;
 mod scenarios;
 mod schedule;
 mod script;
+mod summary;
+mod testbed;
 mod verdict;
 pub mod verify;
+mod watch;
+#[doc(hidden)]
+pub mod workloads;
 
 use std::process::ExitCode;
 

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tristream_checker::history::{Event, History};
 
+use crate::applications::AT;
+
 /// The start and the end of each pause, in milliseconds.
 pub(crate) struct Pauses(BTreeSet<(u64, u64)>);
 
@@ -21,6 +23,10 @@ impl Pauses {
                     waiting.remove(history.sender(*id));
                     let (acks, mut from) = (acks.entry(&position.shard).or_default(), since[id.0]);
                     acks.push(at);
+                    // This producer may have waited for its own node, since before the shard existed.
+                    if history.sender(*id).starts_with(AT) {
+                        continue;
+                    }
                     for to in &acks[acks.partition_point(|ack| *ack <= from)..] {
                         pauses.insert((std::mem::replace(&mut from, *to), *to));
                     }

@@ -1,11 +1,14 @@
-//! Requests to the Kinesis port of one node, each on a connection of its own, so that none outlives a fault.
+//! Requests to the Kinesis port of a node, or to the one endpoint in front of all nodes.
+//!
+//! A request has a connection of its own, so that none outlives a fault, unless its caller keeps one as an SDK does.
 
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE};
 use http::request::Builder;
 use http::{Method, Request};
+use hyper::body::Incoming;
 use serde_json::Value;
 use tokio::time::timeout;
 use tristream_cli::when;
@@ -25,11 +28,29 @@ pub struct Port {
     pub(crate) key: Option<Credentials>,
 }
 
-pub(crate) struct Response {
+/// An AWS API that the port serves.
+#[derive(Clone, Copy)]
+pub enum Service {
+    Kinesis,
+    DynamoDb,
+}
+
+/// A complete response.
+pub struct Response {
     pub(crate) status: u16,
     pub(crate) is_stale: bool,
     /// A string if it is not JSON.
     pub(crate) body: Value,
+}
+
+/// The key lacks a permission.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Denied(String);
+
+/// Whether a call over either API has failed for lack of a permission.
+pub(crate) fn is_denied(error: &anyhow::Error) -> bool {
+    error.is::<Denied>() || error.downcast_ref().is_some_and(tristream_client::Error::is_denied)
 }
 
 /// How a node reacts to a health check.
@@ -45,9 +66,54 @@ pub(crate) enum Health {
 
 /// The head of a request for an operation of the Kinesis API.
 pub(crate) fn operation(name: &str) -> Builder {
-    Request::post("/")
-        .header(CONTENT_TYPE, "application/x-amz-json-1.1")
-        .header("x-amz-target", format!("Kinesis_20131202.{name}"))
+    Service::Kinesis.operation(name)
+}
+
+impl Service {
+    pub(crate) fn operation(self, name: &str) -> Builder {
+        let (version, prefix) = match self {
+            Service::Kinesis => ("1.1", "Kinesis_20131202"),
+            Service::DynamoDb => ("1.0", "DynamoDB_20120810"),
+        };
+        Request::post("/")
+            .header(CONTENT_TYPE, format!("application/x-amz-json-{version}"))
+            .header("x-amz-target", format!("{prefix}.{name}"))
+    }
+
+    /// Its name in a signature.
+    pub(crate) fn scope(self) -> Option<&'static str> {
+        Some(match self {
+            Service::Kinesis => "kinesis",
+            Service::DynamoDb => "dynamodb",
+        })
+    }
+}
+
+impl Response {
+    pub fn new(status: u16, is_stale: bool, body: &[u8]) -> Response {
+        let text = |_| String::from_utf8_lossy(body).into();
+        Response { status, is_stale, body: serde_json::from_slice(body).unwrap_or_else(text) }
+    }
+
+    pub(crate) async fn read(response: http::Response<Incoming>) -> anyhow::Result<Response> {
+        let (head, body) = response.into_parts();
+        let is_stale = head.headers.get("x-tristream-stale").is_some_and(|it| it == "true");
+        Ok(Response::new(head.status.as_u16(), is_stale, &LIMITS.read(body).await?))
+    }
+
+    /// The name of its exception; empty if it has none.
+    pub(crate) fn exception(&self) -> &str {
+        self.body["__type"].as_str().and_then(|name| name.rsplit('#').next()).unwrap_or_default()
+    }
+
+    /// The error for a caller that did not expect this response.
+    pub(crate) fn error(&self) -> anyhow::Error {
+        let Response { status, body, .. } = self;
+        match body["message"].as_str().or(body["Message"].as_str()) {
+            Some(why) if self.exception() == "AccessDeniedException" => Denied(why.into()).into(),
+            _ => anyhow!("{status} {body}"),
+        }
+    }
 }
 
 impl From<&String> for Port {
@@ -59,7 +125,24 @@ impl From<&String> for Port {
 
 impl Port {
     pub(crate) async fn kinesis(&self, head: Builder, body: &Value) -> anyhow::Result<Response> {
-        self.send(head, Some("kinesis"), body.to_string()).await
+        self.send(head, Service::Kinesis.scope(), body.to_string()).await
+    }
+
+    /// The same on the `kept` connection, which is replaced only after it has failed.
+    pub(crate) async fn kinesis_over(
+        &self,
+        kept: &mut Option<Connection>,
+        head: Builder,
+        body: &Value,
+    ) -> anyhow::Result<Response> {
+        let mut connection = match kept.take().filter(|it| !it.is_closed()) {
+            Some(connection) => connection,
+            None => self.connect().await?,
+        };
+        let begun = self.begin(&mut connection, head, Service::Kinesis.scope(), body.to_string());
+        let response = Response::read(begun.await?).await?;
+        *kept = Some(connection);
+        Ok(response)
     }
 
     /// Calls the fault API, with the token if there is one and otherwise with the key.
@@ -78,6 +161,15 @@ impl Port {
         self.send(head.header(CONTENT_TYPE, "application/json"), service, body).await
     }
 
+    /// The ID of the cluster behind this port.
+    pub(crate) async fn cluster(&self) -> anyhow::Result<String> {
+        let head = Request::get("/admin/v1/cluster");
+        let Response { status, body, .. } =
+            self.send(head, Some(NATIVE_SERVICE), String::new()).await?;
+        let id = body["cluster"].as_str().map(str::to_owned);
+        id.with_context(|| format!("it returned {status} instead of the cluster's status"))
+    }
+
     pub(crate) async fn health(&self, path: &str, patience: Duration) -> Health {
         let Ok(mut connection) = Connection::open(&self.address, PROBE_CONNECT).await else {
             return Health::Gone;
@@ -91,27 +183,34 @@ impl Port {
         }
     }
 
-    async fn send(
+    pub(crate) async fn connect(&self) -> anyhow::Result<Connection> {
+        Connection::open(&self.address, CONNECT).await
+    }
+
+    /// Sends a request, signed for `service` if there is a key, and waits for the head of its response.
+    pub(crate) async fn begin(
         &self,
+        connection: &mut Connection,
         mut head: Builder,
         service: Option<&str>,
         body: String,
-    ) -> anyhow::Result<Response> {
+    ) -> anyhow::Result<http::Response<Incoming>> {
         let Port { address, key } = self;
         if let Some((key, service)) = key.as_ref().zip(service) {
             let (scope, now) = ((OWN_REGION, service), when::now());
             head = tristream_http::sign_for(scope, head, address, body.as_bytes(), key, now)?;
         }
-        let mut connection = Connection::open(address, CONNECT).await?;
-        let response = connection.begin(head.header(CONNECTION, "close"), body.into(), LIMITS);
-        let (head, body) =
-            response.await.with_context(|| format!("no response from {address}"))?.into_parts();
-        let body = LIMITS.read(body).await?;
-        let text = |_| String::from_utf8_lossy(&body).into();
-        Ok(Response {
-            status: head.status.as_u16(),
-            is_stale: head.headers.get("x-tristream-stale").is_some_and(|it| it == "true"),
-            body: serde_json::from_slice(&body).unwrap_or_else(text),
-        })
+        let response = connection.begin(head, body.into(), LIMITS).await;
+        response.with_context(|| format!("no response from {address}"))
+    }
+
+    async fn send(
+        &self,
+        head: Builder,
+        service: Option<&str>,
+        body: String,
+    ) -> anyhow::Result<Response> {
+        let (mut connection, head) = (self.connect().await?, head.header(CONNECTION, "close"));
+        Response::read(self.begin(&mut connection, head, service, body).await?).await
     }
 }

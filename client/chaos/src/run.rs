@@ -5,6 +5,7 @@
 //! verdict. A stream is deleted only if this run has created it.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,14 +21,19 @@ use tristream_checker::recording::FaultNote;
 use tristream_client::domain::StreamName;
 use tristream_client::recording::Note;
 
-use crate::cluster::{Cluster, Node, eventually, zones};
+use crate::availability::{Conditions, Experience};
+use crate::cluster::{Cluster, Node, RECOVERY_LIMIT, eventually};
 use crate::inject::Injected;
 use crate::leaders::{self, Leaders};
 use crate::load::live::Live;
 use crate::load::producers::{Pace, Producers};
+use crate::load::subscriber::{self, Subscriber};
 use crate::load::{PutClient, phases, reading, reshards};
+use crate::monitor::Monitor;
 use crate::schedule::Plan;
+use crate::testbed::Real;
 use crate::verdict::Report;
+use crate::workloads::Phase;
 
 /// Each reading stays in memory.
 const READERS_PER_ZONE: usize = 2;
@@ -51,6 +57,8 @@ pub struct Load {
     pub report: Option<PathBuf>,
     /// The command line that repeats the run.
     pub command: String,
+    /// Whether the report takes another name if its file exists.
+    pub(crate) keeps_reports: bool,
 }
 
 impl Load {
@@ -67,6 +75,7 @@ impl Load {
             keeps_history,
             report: None,
             command,
+            keeps_reports: false,
         }
     }
 }
@@ -85,6 +94,13 @@ pub struct Run<'a> {
     pub(crate) leaders: watch::Sender<Leaders>,
     pub(crate) notes: RefCell<Vec<FaultNote>>,
     pub(crate) events: RefCell<Vec<Injected>>,
+    /// The limit of a client's wait. Without it, availability is not tested.
+    pub(crate) recover_within: Option<Duration>,
+    pub(crate) monitor: RefCell<Monitor>,
+    /// The times at which every replica had caught up.
+    whole_at: RefCell<Vec<u64>>,
+    /// The clients that have ended early, each with the reason.
+    pub(crate) skipped: RefCell<BTreeMap<&'static str, String>>,
 }
 
 impl<'a> Run<'a> {
@@ -97,15 +113,35 @@ impl<'a> Run<'a> {
         narrate: &'a dyn Fn(&str),
     ) -> Run<'a> {
         let (stop, stream, history, leaders, notes, events) = Default::default();
-        Run { cluster, plan, seed, length, narrate, stop, stream, history, leaders, notes, events }
+        let (recover_within, monitor, whole_at, skipped) = Default::default();
+        Run {
+            cluster,
+            plan,
+            seed,
+            length,
+            narrate,
+            stop,
+            stream,
+            history,
+            leaders,
+            notes,
+            events,
+            recover_within,
+            monitor,
+            whole_at,
+            skipped,
+        }
     }
 
     /// Injects the faults without any load, and returns as soon as the last one is over.
     pub async fn faults_only(&self) -> Report {
-        tokio::select! {
+        let mut report = tokio::select! {
             report = Box::pin(self.faults()) => report,
             never = leaders::of_cluster(self.cluster, &self.leaders) => match never {},
-        }
+            never = self.monitor() => match never {},
+        };
+        self.add_foreign_faults(&mut report);
+        report
     }
 
     /// Injects the faults while these clients write. An error means that no fault was injected.
@@ -126,7 +162,7 @@ impl<'a> Run<'a> {
                 Err(error)
             }
         };
-        let is_evidence = ran.as_ref().is_ok_and(Report::has_unexplained_violation);
+        let is_evidence = ran.as_ref().is_ok_and(Report::has_evidence);
         let deleted = match is_evidence {
             true => Err(anyhow!("it shows a violation")),
             false => client.delete_stream(stream).await.map_err(Into::into),
@@ -151,27 +187,88 @@ impl<'a> Run<'a> {
         live.add_native(&cluster.new_client()?, &load.stream, history).await?;
         let mut producers = Producers::start(clients, &name, *seed, load.pace, history);
         phases::warm_up(&mut producers).await?;
-        self.say(&format!("{count} producers and 2 readers use the new stream {name}"));
+        let subscriber = Subscriber::register(cluster.subscribers_port().0, &name).await;
+        self.say(&format!(
+            "{count} producers, 4 readers and a consumer group use the new stream {name}"
+        ));
+        let testbed = Real::new(self, &load.stream);
+        let (mut report, clients, recovered) = tokio::select! {
+            ended = Box::pin(self.faults_and_calm(load, &testbed, producers, live)) => ended,
+            never = Box::pin(testbed.work(subscriber)) => match never {},
+            never = self.monitor() => match never {},
+        };
+        self.add_foreign_faults(&mut report);
+        report.failures.extend(testbed.failures.take());
+        let readers = Live::READERS.into_iter().chain([subscriber::NAME]);
+        with(history, |history| readers.for_each(|reader| history.reader_ends(reader)));
+        testbed.clean_up().await;
+        let recovered = recovered.and(self.wait_active(&name).await);
+        let limit = if recovered.is_ok() { RECOVERY_LIMIT } else { RECOVERY_LIMIT / 6 };
+        let census = cluster.census(&name, limit).await;
+        with(history, |history| history.replicas.census = census);
+        self.enter("reading back");
+        let read = Box::pin(self.read_back(&name)).await;
+        let is_read = read.is_ok();
+        report.not_healed = failure(recovered.and(read));
+        self.say("checking every record");
+        report.judge(self, &clients, is_read);
+        if let Plan::Script(script) = &self.plan
+            && !report.interrupted
+        {
+            report.expectations = script.expect.check(&report);
+        }
+        report.save(self, load, is_read);
+        Ok(report)
+    }
+
+    /// Injects the faults, and stops the clients once all are served again. The last result says whether they were.
+    async fn faults_and_calm(
+        &self,
+        load: &Load,
+        testbed: &Real<'_>,
+        mut producers: Producers,
+        mut live: Live,
+    ) -> (Report, Vec<Experience>, anyhow::Result<()>) {
         self.enter("faults");
         let mut report = tokio::select! {
             report = Box::pin(self.faults()) => report,
             never = reshards::run(self, load) => match never {},
         };
         self.enter("calm");
-        let recovered = self.recover().await;
-        let recovered = recovered.inspect(|()| self.say("checking that puts succeed again"));
-        let (recovered, stopped) = phases::calm(recovered, &mut producers, &mut live).await;
+        testbed.phase.set(Phase::Calm);
+        let served = async {
+            self.recover().await?;
+            self.say("checking that every client is served again");
+            self.wait_served(&producers).await
+        };
+        let (served, stopped) = phases::calm(served.await, &mut producers, &mut live).await;
         report.failures.extend(stopped.into_iter().filter_map(failure));
         report.errors = producers.complaints().len();
-        with(history, |history| Live::READERS.map(|reader| history.reader_ends(reader)));
-        let recovered = recovered.and(self.wait_active(&name).await);
-        self.enter("reading back");
-        let read = Box::pin(self.read_back(&name)).await;
-        let is_read = read.is_ok();
-        report.not_healed = failure(recovered.and(read));
-        self.say("checking every record");
-        report.judge(self, load, is_read);
-        Ok(report)
+        let served = if served.is_ok() { testbed.wait_settled().await } else { served };
+        (report, self.experiences(&producers), served)
+    }
+
+    fn add_foreign_faults(&self, report: &mut Report) {
+        report.foreign_faults.clone_from(&self.monitor.borrow().foreign);
+        report
+            .foreign_faults
+            .iter_mut()
+            .for_each(|it| it.until_ms = it.until_ms.min(self.now_ms()));
+    }
+
+    pub(crate) fn conditions(&self) -> Conditions {
+        self.monitor.borrow().conditions(&self.whole_at.borrow())
+    }
+
+    /// The time for several calls of each client after the recovery.
+    pub(crate) fn served_again_within(&self) -> Duration {
+        self.recover_within.map_or(RECOVERY_LIMIT, |limit| limit + RECOVERY_LIMIT / 4)
+    }
+
+    async fn wait_whole(&self) -> anyhow::Result<()> {
+        self.cluster.wait_whole().await?;
+        self.whole_at.borrow_mut().push(self.now_ms());
+        Ok(())
     }
 
     async fn faults(&self) -> Report {
@@ -189,12 +286,15 @@ impl<'a> Run<'a> {
         loop {
             let outage = self.plan.archive_outage().filter(|_| self.cluster.has_archive);
             let round = self.plan.round(&mut rng, &self.cluster.nodes, is_first);
-            for step in round.into_iter().chain(outage) {
+            let limit = self.recover_within.filter(|_| is_first);
+            let lasting =
+                limit.and_then(|it| self.plan.lasting(self.seed, &self.cluster.nodes, it));
+            for step in round.into_iter().chain(lasting).chain(outage) {
                 if self.stop.is_cancelled() || !is_first && Instant::now() >= until {
                     return Ok(());
                 }
                 if matches!(self.plan, Plan::Script(_)) && !self.events.borrow().is_empty() {
-                    self.cluster.wait_whole().await?;
+                    self.wait_whole().await?;
                 }
                 // An error must not drop the other faults before they are healed.
                 let ended = join_all(step.iter().map(|fault| self.inject(fault))).await;
@@ -207,7 +307,7 @@ impl<'a> Run<'a> {
     pub(crate) async fn recover(&self) -> anyhow::Result<()> {
         self.say("the faults are over; waiting for every replica to catch up");
         try_join_all(self.cluster.nodes.iter().map(Node::wait_ready)).await?;
-        self.cluster.wait_whole().await?;
+        self.wait_whole().await?;
         if self.cluster.has_archive {
             self.say("waiting for the archive to catch up");
             eventually(async || self.cluster.write_point(&self.cluster.nodes[0]).await).await?;
@@ -231,8 +331,7 @@ impl<'a> Run<'a> {
     }
 
     async fn read_back(&self, stream: &str) -> anyhow::Result<()> {
-        let nodes = zones(&self.cluster.nodes).into_iter();
-        let nodes: Vec<&Node> = nodes.flat_map(|zone| zone.iter().take(READERS_PER_ZONE)).collect();
+        let nodes = self.cluster.first_of_each_zone(READERS_PER_ZONE);
         self.say(&format!("reading everything back from each of {} nodes", nodes.len()));
         if !self.cluster.durability.is_full() {
             // The last records were acknowledged before their commit, and are not lost if they are still on their way.

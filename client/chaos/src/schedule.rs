@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
+use rand::{Rng, SeedableRng};
 
 use crate::cluster::Node;
 use crate::fault::{Fault, Kind, Target};
@@ -16,6 +16,10 @@ const OF_MESSAGES: [Kind; 5] = [Kind::OneWay, Kind::Isolate, Kind::Bridge, Kind:
 const OF_PROCESSES: [Kind; 4] = [Kind::Kill, Kind::Pause, Kind::KillTwo, Kind::Terminate];
 /// In the first round these hit a leader for long enough to depose it, so that even a short run has failovers.
 const AIMED: [Kind; 4] = [Kind::Isolate, Kind::OneWay, Kind::Kill, Kind::Pause];
+
+/// One of these outlasts the time in which clients must be served again, by this margin.
+const LASTING: [Kind; 5] = [Kind::Bridge, Kind::Isolate, Kind::OneWay, Kind::Kill, Kind::Pause];
+const MARGIN: Duration = Duration::from_secs(3);
 
 /// Where the faults of a run come from.
 #[derive(Clone, Debug)]
@@ -37,6 +41,18 @@ impl Plan {
     pub(crate) fn archive_outage(&self) -> Option<Step> {
         let is_random = !matches!(self, Plan::Script(_));
         is_random.then(|| vec![Fault::archive_outage(Duration::from_secs(3))])
+    }
+
+    /// The step of the first round that shows whether clients are served within `limit` while a fault lasts.
+    pub(crate) fn lasting(&self, seed: u64, nodes: &[Node], limit: Duration) -> Option<Step> {
+        let rng = &mut SmallRng::seed_from_u64(seed ^ 0x1a57);
+        let kind = LASTING[rng.random_range(0..LASTING.len())];
+        let mut fault =
+            Fault { at: Duration::from_secs(1), ..draw(rng, nodes, kind, limit + MARGIN) };
+        if AIMED.contains(&kind) {
+            fault.targets[0].0 = Target::Leader;
+        }
+        (!matches!(self, Plan::Script(_))).then(|| vec![fault])
     }
 
     pub(crate) fn round(&self, rng: &mut SmallRng, nodes: &[Node], is_first: bool) -> Vec<Step> {
@@ -96,8 +112,6 @@ fn draw(rng: &mut SmallRng, nodes: &[Node], kind: Kind, lasts: Duration) -> Faul
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-
-    use rand::SeedableRng;
 
     use super::*;
     use crate::fault::tests::nodes;

@@ -9,6 +9,7 @@ use anyhow::{Context, bail, ensure};
 use serde_json::{Map, Value};
 
 use crate::cluster::Node;
+use crate::expect::Expect;
 use crate::fault::{Fault, Kind, Target};
 use crate::schedule::Step;
 
@@ -31,22 +32,24 @@ pub struct Script {
     pub(crate) seed: Option<u64>,
     /// The cluster recovers between two steps.
     pub(crate) steps: Vec<Step>,
+    pub(crate) expect: Expect,
 }
 
 impl Script {
     /// Reads a list of events, or an object that has one in `events`.
     pub fn parse(text: &str) -> anyhow::Result<Script> {
-        let (events, seed) = match serde_json::from_str(text).context("it is not valid JSON")? {
-            Value::Object(mut settings) => {
-                settings.retain(|name, value| !IGNORED.contains(&&**name) && !value.is_null());
-                let mut fields = Fields(settings);
-                let seed = fields.has("seed").then(|| fields.number("seed", 0..=u64::MAX));
-                let events = fields.take("events")?;
-                fields.finish()?;
-                (events, seed.transpose()?)
-            }
-            events => (events, None),
-        };
+        let (events, seed, expect) =
+            match serde_json::from_str(text).context("it is not valid JSON")? {
+                Value::Object(mut settings) => {
+                    settings.retain(|name, value| !IGNORED.contains(&&**name) && !value.is_null());
+                    let mut fields = Fields(settings);
+                    let seed = fields.has("seed").then(|| fields.number("seed", 0..=u64::MAX));
+                    let (events, expect) = (fields.take("events")?, fields.expect(false)?);
+                    fields.finish()?;
+                    (events, seed.transpose()?, expect)
+                }
+                events => (events, None, Expect::default()),
+            };
         let Value::Array(events) = events else { bail!("the events must be a list") };
         ensure!(events.len() <= EVENTS_MAX, "a script has at most {EVENTS_MAX} events");
         let read = |(number, it)| event(it).with_context(|| format!("event {number}"));
@@ -65,7 +68,7 @@ impl Script {
         steps.push(step);
         steps.retain(|step| !step.is_empty());
         ensure!(!steps.is_empty(), "it has no faults");
-        Ok(Script { seed, steps })
+        Ok(Script { seed, steps, expect })
     }
 
     /// Fails unless a run on these nodes can carry out every event, whichever of them leads.
@@ -78,6 +81,15 @@ impl Script {
             );
         }
         Ok(())
+    }
+
+    pub(crate) fn has_expectations(&self) -> bool {
+        let of_events = self.steps.iter().flatten().map(|fault| &fault.expect);
+        of_events.chain([&self.expect]).any(|expect| *expect != Expect::default())
+    }
+
+    pub(crate) fn needs_power_loss(&self) -> bool {
+        self.steps.iter().flatten().any(|fault| fault.kind == Kind::PowerLoss)
     }
 
     pub(crate) fn needs_archive(&self) -> bool {
@@ -101,7 +113,7 @@ fn event(event: Value) -> anyhow::Result<(Duration, Option<Fault>)> {
         ensure!(fields.take("until")? == "whole", "\"until\" must be \"whole\"");
         None
     } else {
-        Some(fault(&name, &mut fields)?)
+        Some(Fault { expect: fields.expect(true)?, ..fault(&name, &mut fields)? })
     };
     fields.finish()?;
     Ok((at, fault))
@@ -112,14 +124,17 @@ fn fault(name: &Value, fields: &mut Fields) -> anyhow::Result<Fault> {
         "process_crash" => fields.fault(Kind::Kill, "node", "back_after")?,
         "stop" => fields.fault(Kind::Terminate, "node", "back_after")?,
         "lost_disk" => fields.fault(Kind::Wipe, "node", "back_after")?,
-        "power_loss" => fields.fault(Kind::Kill, "nodes", "back_after")?,
+        "power_loss" => {
+            let kind = fields.power_loss()?;
+            fields.fault(kind, "nodes", "back_after")?
+        }
         "power_loss_everywhere" => {
             let times = fields.take("back_after")?;
             let times = times.as_array().filter(|times| times.len() == 3);
             let times = times.context("\"back_after\" must list one time for each zone")?;
             let zone = |(zone, time)| Ok((Target::Zone(zone), lasts("back_after", time)?));
             let targets = times.iter().enumerate().map(zone);
-            Fault::new(Kind::Kill, targets.collect::<anyhow::Result<_>>()?)
+            Fault::new(fields.power_loss()?, targets.collect::<anyhow::Result<_>>()?)
         }
         "pause" => fields.lasting(Kind::Pause)?,
         "isolate" => {
@@ -175,6 +190,19 @@ impl Fields {
 
     fn number(&mut self, name: &str, range: RangeInclusive<u64>) -> anyhow::Result<u64> {
         number(name, &self.take(name)?, range)
+    }
+
+    fn expect(&mut self, is_of_event: bool) -> anyhow::Result<Expect> {
+        let expect = self.0.remove("expect").map(|it| Expect::parse(it, is_of_event));
+        Ok(expect.transpose().context("\"expect\"")?.unwrap_or_default())
+    }
+
+    fn power_loss(&mut self) -> anyhow::Result<Kind> {
+        match self.0.remove("drop_unsynced") {
+            Some(Value::Bool(true)) => Ok(Kind::PowerLoss),
+            Some(Value::Bool(false)) | None => Ok(Kind::Kill),
+            Some(_) => bail!("\"drop_unsynced\" must be true or false"),
+        }
     }
 
     fn lasting(&mut self, kind: Kind) -> anyhow::Result<Fault> {
@@ -255,6 +283,8 @@ mod tests {
             (r#""isolate", "node": 0, "clients": true"#, "cuts off clients"),
             (r#""bridge", "a": 1, "b": 4"#, "within az-b"),
             (r#""loss", "node": 0, "permille": 1001"#, "from 1 to 1000"),
+            (r#""pause", "node": 0, "expect": {"failed": 0}"#, "unknown field `failed`"),
+            (r#""pause", "node": 0, "expect": {"reshards": 1}"#, "the whole script"),
         ] {
             let error = described(&format!(r#"[{{"at": 1, "lasts": 1, "fault": {fields}}}]"#));
             let error = format!("{:#}", error.unwrap_err());
@@ -267,11 +297,18 @@ mod tests {
         let values = json!([null, -1, 0, 4, 1.5, u64::MAX, "", "wait", "stop", [], [0, 1, 2], {}]);
         let (mut rng, mut accepted) = (SmallRng::seed_from_u64(1), 0);
         for scenario in SCENARIOS.iter().cycle().take(2_000) {
+            assert!(Script::parse(&scenario.text()).unwrap().has_expectations());
             described(scenario.script).unwrap();
             let mut events: Vec<Map<_, _>> = serde_json::from_str(scenario.script).unwrap();
-            let field = events.iter_mut().flat_map(Map::values_mut).choose(&mut rng).unwrap();
+            let mut expect: Map<_, _> = serde_json::from_str(scenario.expect).unwrap();
+            let field = events
+                .iter_mut()
+                .chain([&mut expect])
+                .flat_map(Map::values_mut)
+                .choose(&mut rng)
+                .unwrap();
             field.clone_from(values.as_array().unwrap().choose(&mut rng).unwrap());
-            let text = json!(events).to_string();
+            let text = json!({"events": events, "expect": expect}).to_string();
             if described(&text).is_ok() {
                 assert!(Script::parse(&text).unwrap().length().as_secs() < 60, "{text}");
                 accepted += 1;

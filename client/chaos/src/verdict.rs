@@ -1,34 +1,36 @@
-//! The result of a run: judges its history, writes its files, and prints it.
+//! The result of a run, and its files.
 //!
-//! Invariant: a run is clean only if every promise was tested and held, every fault hit, and the cluster recovered.
+//! Invariant: a run is clean only if the promises about records were tested, every tested promise held, every expectation
+//! was met, every fault hit, and the cluster recovered.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::io::{BufWriter, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde::Serialize;
 use tristream_checker::history::{History, with};
-use tristream_checker::losses::{self, Losses};
-use tristream_checker::promises::{self, Verdict};
+use tristream_checker::losses::Losses;
+use tristream_checker::promises::Verdict;
 use tristream_checker::recording::{self, Case, Recording, Ruling, Settings, Story};
 use tristream_checker::report::Proof;
 use tristream_cli::{screen, when};
 use tristream_client::domain::Durability;
-use tristream_client::recording::{Breach, Finding, Note, Run as Head};
+use tristream_client::recording::{Note, Run as Head};
 
+use crate::expect::Expectation;
 use crate::fault::Kind;
 use crate::inject::Injected;
-use crate::load::reshards;
-use crate::pauses::Pauses;
+use crate::judgement::{DURABLE, HEALS, SURVIVE, verdict};
+use crate::monitor::Foreign;
 use crate::run::{Load, Run};
-use crate::{report, verify};
+use crate::watch::Findings;
+use crate::{availability, report};
 
 /// Violations of a promise that are shown with what was recorded about them.
 const STORIES_MAX: usize = 3;
-const HEALS: &str = "heals_when_calm";
 
 /// The faults of one kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -120,18 +122,28 @@ pub struct Report {
     pub history: Option<PathBuf>,
     /// Where the HTML report is.
     pub report: Option<PathBuf>,
+    /// The promises that were not tested, each with the reason.
+    pub(crate) untested: BTreeMap<&'static str, String>,
+    /// The longest wait of any client, and the calls that failed, except at unhealthy nodes.
+    pub(crate) wait_ms: Option<u64>,
+    pub(crate) failed_calls: Option<u64>,
+    pub(crate) expectations: Vec<Expectation>,
+    pub(crate) foreign_faults: Vec<Foreign>,
+    pub(crate) watch: Option<Findings>,
 }
 
 impl Report {
     pub(crate) fn new(seed: u64, durability: Durability, mut events: Vec<Injected>) -> Report {
         events.sort_by_key(|event| event.at_ms);
         let (mut faults, mut failures) = (BTreeMap::<Kind, Count>::new(), Vec::new());
-        for Injected { kind, hit, what, .. } in &events {
+        for Injected { kind, hit, what, interrupted, .. } in &events {
             let count = faults.entry(*kind).or_default();
             count.inflicted += 1;
             count.hit += u64::from(*hit);
-            failures
-                .extend((!hit).then(|| format!("\"{what}\" had no effect, and tested nothing")));
+            failures.extend(
+                (!hit && !interrupted)
+                    .then(|| format!("\"{what}\" had no effect, and tested nothing")),
+            );
         }
         Report {
             seed,
@@ -151,12 +163,21 @@ impl Report {
             losses: Losses::of(&History::new(), durability),
             history: None,
             report: None,
+            untested: BTreeMap::new(),
+            wait_ms: None,
+            failed_calls: None,
+            expectations: Vec::new(),
+            foreign_faults: Vec::new(),
+            watch: None,
         }
     }
 
     /// Whether nothing is wrong.
     pub fn is_clean(&self) -> bool {
-        self.promises.iter().all(|promise| promise.holds) && !self.has_failed()
+        self.promises.iter().all(|promise| promise.holds)
+            && !self.has_failed()
+            && !self.has_unmet_expectation()
+            && !self.has_unexplained_violation()
     }
 
     /// Whether records were lost as the level allows, and nothing else is wrong.
@@ -164,14 +185,29 @@ impl Report {
         self.losses.lost > 0 && !self.has_unexplained_violation() && !self.has_failed()
     }
 
-    fn has_failed(&self) -> bool {
+    pub(crate) fn has_unmet_expectation(&self) -> bool {
+        self.expectations.iter().any(|expectation| !expectation.met)
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
         self.not_healed.is_some() || !self.failures.is_empty()
     }
 
     pub(crate) fn has_unexplained_violation(&self) -> bool {
-        self.promises
-            .iter()
-            .any(|it| !it.holds && it.checked > 0 && !self.losses.explain(it.promise))
+        self.unexplained().next().is_some()
+            || self.watch.as_ref().is_some_and(|it| !it.disagreements.is_empty())
+    }
+
+    /// Whether the run's stream may show a violation. One that only kept clients waiting does not.
+    pub(crate) fn has_evidence(&self) -> bool {
+        self.unexplained().any(|promise| ![HEALS, availability::PROMISE].contains(&promise))
+    }
+
+    /// The broken promises that the level of durability does not explain.
+    fn unexplained(&self) -> impl Iterator<Item = &'static str> {
+        let broken =
+            self.promises.iter().filter(|it| !it.holds && it.checked > 0).map(|it| it.promise);
+        broken.filter(|name| !self.losses.explain(if *name == DURABLE { SURVIVE } else { name }))
     }
 
     /// Prints it to standard output.
@@ -185,26 +221,16 @@ impl Report {
         }
     }
 
-    /// Adds what the history shows, and writes the files. `is_read` says whether every zone was read to its end.
-    pub(crate) fn judge(&mut self, run: &Run<'_>, load: &Load, is_read: bool) {
+    /// Writes the recording and the HTML report. `is_read` says whether every zone was read to its end.
+    pub(crate) fn save(&mut self, run: &Run<'_>, load: &Load, is_read: bool) {
         with(&run.history, |history| {
-            let verdicts = losses::verdicts(history, run.cluster.durability, promises::judge);
-            self.losses = Losses::of(history, run.cluster.durability);
-            for verdict in verdicts.iter().filter(|_| self.losses.lost > 0 && is_read) {
-                history.note(Note::Judged(verdict.finding(|id| history.name(id))));
-            }
-            self.promises = verdicts.into_iter().map(Into::into).collect();
-            self.reshards = reshards::done(history);
-            (self.acked, self.unknown) = (history.acked(), history.unknown());
-            self.silence_ms = history.longest_silence(None).as_millis();
-            let pauses = Pauses::of(history);
-            let begins: Vec<u64> = self.events.iter().map(|event| event.at_ms).collect();
-            for event in &mut self.events {
-                let next =
-                    begins.iter().copied().find(|at| *at > event.until_ms).unwrap_or(u64::MAX);
-                event.pause_ms = Some(pauses.longest(event.at_ms, event.until_ms, next));
-            }
-            self.notes(load).for_each(|note| history.note(note));
+            let unmet = self.expectations.iter().filter(|it| !it.met);
+            let told = unmet.map(|it| format!("expected {} ({})", it.expected, it.observed));
+            let expected =
+                verdict("scenario_expectations", self.expectations.len() as u64, told.collect());
+            let expected = (expected.checked > 0)
+                .then(|| Note::Judged(expected.finding(|id| history.name(id))));
+            self.notes(load).chain(expected).for_each(|note| history.note(note));
         });
         if let Err(error) = self.write(run, load, is_read) {
             self.failures.push(format!("no report was written: {error:#}"));
@@ -224,11 +250,8 @@ impl Report {
             all_puts: true,
             expires: false,
         };
-        let breach = self.not_healed.clone().map(|what| Breach { what, ..Breach::default() });
-        let (promise, broken) = (HEALS.to_owned(), u64::from(breach.is_some()));
-        let healed = Finding { promise, checked: 1, broken, breach, ..Finding::default() };
         let failures = self.failures.iter().map(|what| Note::Failed { what: what.clone() });
-        failures.chain(self.losses.notes()).chain([Note::Judged(healed), Note::Run(head)])
+        failures.chain(self.losses.notes()).chain([Note::Run(head)])
     }
 
     fn write(&mut self, run: &Run<'_>, load: &Load, is_read: bool) -> anyhow::Result<()> {
@@ -243,7 +266,7 @@ impl Report {
         let judged = recording.judge(&Settings { all_puts: true, ..Settings::default() })?;
         if !is_read {
             // Records that could not be read are not known to be lost. A recording knows how far its readers came.
-            self.promises = judged.promises.iter().map(Into::into).collect();
+            self.promises.splice(..0, judged.promises.iter().map(Into::into));
         }
         for Case { promise, stories, .. } in &judged.promises {
             let is_broken = self.promises.iter().any(|it| it.promise == *promise && !it.holds);
@@ -252,29 +275,26 @@ impl Report {
             }
         }
         let proof = Proof::new(&recording, &judged);
-        self.report = Some(report::write(&proof, &files, load.report.as_deref())?);
+        let page = load
+            .report
+            .as_deref()
+            .map(|it| if load.keeps_reports { unused(it) } else { it.into() });
+        self.report = Some(report::write(&proof, &files, page.as_deref())?);
         Ok(())
-    }
-
-    fn conclusion(&self) -> String {
-        let Losses { lost, durability, .. } = self.losses;
-        match self.is_clean() {
-            true if self.events.is_empty() => "No fault was injected.".into(),
-            true if self.promises.is_empty() => {
-                "DONE: every fault hit, and the cluster recovered. No records were checked.".into()
-            }
-            true => "PASSED: every fault hit, and every promise held.".into(),
-            false if self.has_only_lost() => {
-                format!("FAILED: {durability} lost {lost} of the acknowledged records.")
-            }
-            false if self.has_unexplained_violation() => "FAILED: a promise was broken.".into(),
-            false => "FAILED: the test could not be completed.".into(),
-        }
     }
 }
 
+/// This path of a page, or else the first free one with a number after its stem.
+fn unused(path: &Path) -> PathBuf {
+    let stem = path.file_stem().unwrap_or_default().display();
+    let mut all = [path.to_owned()]
+        .into_iter()
+        .chain((2..).map(|number: u64| path.with_file_name(format!("{stem}-{number}.html"))));
+    all.find(|path| path.symlink_metadata().is_err()).unwrap_or_default()
+}
+
 /// Writes the whole recording or nothing, because a part could pass `verify`.
-fn record(run: &Run<'_>, load: &Load, path: &std::path::Path) -> anyhow::Result<()> {
+fn record(run: &Run<'_>, load: &Load, path: &Path) -> anyhow::Result<()> {
     let cause = || format!("cannot write the recording to {}", path.display());
     let mut file = BufWriter::new(File::create(path).with_context(cause)?);
     let (stream, begun_ms) = (load.stream.to_string(), when::now().0 - run.now_ms());
@@ -288,58 +308,14 @@ fn record(run: &Run<'_>, load: &Load, path: &std::path::Path) -> anyhow::Result<
     written.with_context(cause)
 }
 
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Report { seed, acked, unknown, errors, reshards, .. } = self;
-        let time =
-            |ms: Option<u64>| ms.map_or("-".into(), |ms| format!("{:.1} s", ms as f64 / 1e3));
-        writeln!(f, "\n      AT  HIT  NEW LEADERS  LONGEST PAUSE  FAULT")?;
-        for Injected { at_ms, what, hit, failover_ms, pause_ms, .. } in &self.events {
-            let [at, failover, pause] = [Some(*at_ms), *failover_ms, *pause_ms].map(time);
-            let hit = if *hit { "yes" } else { "NO" };
-            writeln!(f, "{at:>8}  {hit:<3}  {failover:>11}  {pause:>13}  {what}")?;
-        }
-        writeln!(f)?;
-        for promise in &self.promises {
-            writeln!(f, "{promise}")?;
-            let lines: Vec<String> = match self.stories.get(promise.promise) {
-                _ if self.losses.explain(promise.promise) => continue,
-                Some(stories) => stories.iter().flat_map(verify::story_in_words).collect(),
-                None => promise.told.iter().map(|told| format!("    {told}")).collect(),
-            };
-            lines.iter().try_for_each(|line| writeln!(f, "{line}"))?;
-        }
-        match &self.not_healed {
-            None => writeln!(f, "{HEALS:<24} holds\n")?,
-            Some(why) => writeln!(f, "{HEALS:<24} BROKEN: {why}\n")?,
-        }
-        if !self.promises.is_empty() {
-            writeln!(
-                f,
-                "{acked} records acked, {unknown} outcomes unknown, {errors} calls failed, \
-                 {reshards} reshards, seed {seed}\n{}",
-                self.losses
-            )?;
-        }
-        self.failures.iter().try_for_each(|failure| writeln!(f, "FAILED: {failure}"))?;
-        for (name, path) in [("history", &self.history), ("report", &self.report)] {
-            path.iter().try_for_each(|path| writeln!(f, "{name}: {}", path.display()))?;
-        }
-        f.write_str(&self.conclusion())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn report(hits: [bool; 2], ruling: Ruling) -> Report {
-        let events = hits.map(|hit| {
-            let (at_ms, until_ms, what, failover_ms, pause_ms) = Default::default();
-            Injected { at_ms, until_ms, kind: Kind::Kill, what, hit, failover_ms, pause_ms }
-        });
+        let events = hits.map(|hit| Injected { hit, ..Injected::new(Kind::Kill, "", 0..0) });
         let case =
-            Case { promise: "p", ruling, checked: 7, broken: 0, note: None, stories: vec![] };
+            Case { promise: SURVIVE, ruling, checked: 7, broken: 0, note: None, stories: vec![] };
         Report {
             promises: vec![(&case).into()],
             ..Report::new(1, Default::default(), events.into())
@@ -347,9 +323,23 @@ mod tests {
     }
 
     #[test]
+    fn an_interrupted_run_has_not_passed() {
+        let event =
+            Injected { hit: false, interrupted: true, ..Injected::new(Kind::Loss, "", 0..0) };
+        let report =
+            Report { interrupted: true, ..Report::new(1, Default::default(), vec![event]) };
+        assert!(
+            report.is_clean() && report.to_string().contains("INTERRUPTED: 0 of 1 faults had hit")
+        );
+    }
+
+    #[test]
     fn a_run_is_clean_only_if_all_holds_and_every_fault_hit() {
         let clean = report([true; 2], Ruling::Held);
-        assert!(clean.is_clean());
+        assert!(
+            clean.is_clean()
+                && clean.to_string().ends_with("1 of 17 promises were tested and held.")
+        );
         for (wrong, words) in [
             (report([true, false], Ruling::Held), "had no effect"),
             (report([true; 2], Ruling::Broken), "BROKEN: 7 checked"),

@@ -145,6 +145,12 @@ impl Connection {
         Ok(Connection { address: address.to_owned(), sender, _driver: driver })
     }
 
+    /// Whether the other side has closed it.
+    #[doc(hidden)]
+    pub fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
     /// Sends a request and reads the whole response.
     #[boxed]
     pub async fn send(

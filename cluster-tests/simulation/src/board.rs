@@ -10,9 +10,10 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use rand::rngs::SmallRng;
-use tokio::time::sleep;
+pub(super) use tristream_chaos::workloads::Phase;
+use tristream_chaos::workloads::Testbed;
 use tristream_checker::history::{
-    Begun, Event, History, Hope, Position, RecordId, SequenceNumber, ShardSeen, Source, Tip,
+    Event, History, Hope, Position, RecordId, SequenceNumber, ShardSeen, Source, Tip,
 };
 use tristream_client::domain::{HashKey, ShardId, StreamName};
 use tristream_client::recording::Note;
@@ -45,21 +46,6 @@ pub(super) enum Outcome {
     /// Nothing was stored.
     Refused(String),
     Unknown(String),
-}
-
-/// The phase of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
-    /// The stream does not take records yet.
-    Forming,
-    /// Faults.
-    Storm,
-    /// No more faults; puts continue.
-    Calm,
-    /// No more puts; replicas are read.
-    Audit,
-    /// Everything has been read.
-    Done,
 }
 
 /// What clients share with each other and with the run.
@@ -369,21 +355,11 @@ impl Board {
         }
     }
 
-    pub(super) fn note_first_after_latest(&self, first: Tip) {
-        self.state.lock().history.note_first_after_latest(first);
-    }
-
-    pub(super) fn note_begun(&self, begun: Begun) {
-        self.state.lock().history.note_begun(begun);
-    }
-
     pub(super) fn note_hope(&self, hope: Hope) {
         self.state.lock().history.note_hope(hope);
     }
 
     pub(super) async fn reached(&self, phase: Phase) {
-        while self.phase() < phase {
-            sleep(Duration::from_millis(5)).await;
-        }
+        Testbed::reached(self, phase).await;
     }
 }

@@ -11,6 +11,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};
 use tristream_base::net::Net;
+use tristream_chaos::workloads::{Link, Subscription};
 use tristream_checker::history::{self, Event, Position, ShardSeen};
 use tristream_client::domain::{
     Effect, PartitionKey, Record, SequenceNumber, Shard, StoredRecord, StreamName,
@@ -21,9 +22,8 @@ use tristream_client::{
 };
 
 use super::board::{Board, Outcome, Phase, explicit_hash};
-use super::link::Link;
 use super::names::{AZS, given, peer_address};
-use super::subscription::Subscription;
+use super::testbed::subscribe_at;
 use super::world::SimulatedNet;
 
 /// Most records of one call.
@@ -256,7 +256,7 @@ async fn read_replica(
 }
 
 async fn oldest(board: &Board, node: usize, shard: &Shard) -> anyhow::Result<Subscription> {
-    Subscription::begin(board, node, shard.id.index(), WireFrom::TrimHorizon(true)).await
+    subscribe_at(board, node, shard.id.index(), WireFrom::TrimHorizon(true)).await
 }
 
 async fn read_replica_once(

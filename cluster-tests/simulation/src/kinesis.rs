@@ -14,6 +14,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
+pub(super) use tristream_chaos::workloads::Silence;
 use tristream_checker::history::{Event, Position, RecordId, SequenceNumber, Stored, Tip};
 use tristream_raw_http::{Answer, kinesis_over};
 use turmoil::net::TcpStream;
@@ -42,14 +43,6 @@ pub(super) const READER: &str = "kinesis";
 
 /// Attempts of one call.
 const ATTEMPTS: u32 = 3;
-
-/// Why a call has no answer.
-pub(super) enum Silence {
-    /// Nothing was sent.
-    NotConnected,
-    /// It may have arrived.
-    Broken,
-}
 
 /// Calls one of the nodes of a zone.
 pub(super) async fn call(

@@ -34,14 +34,9 @@
 //! | the phase and the history, shared by clients and run | `board.rs` |
 //! | native producers and readers, and the last reading of every replica | `clients.rs` |
 //! | a producer and a reader that speak Kinesis | `kinesis.rs` |
-//! | a reader that begins in the middle of a shard | `iterator_client.rs` |
 //! | a registered consumer that subscribes over HTTP | `fan_out.rs` |
-//! | clients that compete for the leases of a table | `table_clients.rs` |
-//! | their calls in DynamoDB's JSON, with repeats | `dynamodb.rs` |
-//! | the members of a consumer group | `members.rs` |
+//! | the clients of iterators, tables and consumer groups, from `tristream-chaos` | `testbed.rs` |
 //! | the receivers of a queue | `receivers.rs` |
-//! | connections of one client that can be held up | `link.rs` |
-//! | one subscription to one node | `subscription.rs` |
 //! | creates and deletes streams, and removes nodes | `operator.rs` |
 //! | splits and merges shards | `resharder.rs` |
 //! | watches each node's list of shards | `surveyor.rs` |
@@ -62,17 +57,13 @@ mod cluster;
 pub mod commands;
 mod crowd;
 mod damage;
-mod dynamodb;
 mod encryption;
 mod fan_out;
 mod fault;
 mod growth;
 mod growth_faults;
 mod inject;
-mod iterator_client;
 mod kinesis;
-mod link;
-mod members;
 mod names;
 mod onlooker;
 mod operator;
@@ -91,9 +82,8 @@ mod rot;
 mod run;
 mod script;
 mod shrink;
-mod subscription;
 mod surveyor;
-mod table_clients;
+mod testbed;
 mod trace;
 mod traps;
 mod tuner;

@@ -15,7 +15,7 @@ use tristream_client::wire::subscribe_request::From as WireFrom;
 
 use super::board::{Board, Phase};
 use super::bucket::Bucket;
-use super::subscription::Subscription;
+use super::testbed::subscribe_at;
 
 const READ_TIME: Duration = Duration::from_millis(400);
 
@@ -38,7 +38,7 @@ pub(super) async fn run(
         let node = board.holder(shard.into(), random.random_range(0..3));
         let read = async {
             let from = WireFrom::TrimHorizon(true);
-            let mut replica = Subscription::begin(&board, node, shard, from).await?;
+            let mut replica = subscribe_at(&board, node, shard, from).await?;
             while replica.next(&mut records).await?.millis_behind > 0 {}
             anyhow::Ok(())
         };

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, TryFutureExt};
+use tristream_chaos::workloads::{iterators, leases, members};
 
 use super::board::Board;
 use super::cluster::Client;
@@ -13,8 +14,7 @@ use super::recoverer::{self, interrupted, reading};
 use super::run::Settings;
 use super::script::Workload;
 use super::{
-    clients, crowd, encryption, fan_out, iterator_client, kinesis, members, operator, receivers,
-    resharder, surveyor, table_clients, tuner,
+    clients, crowd, encryption, fan_out, kinesis, operator, receivers, resharder, surveyor, tuner,
 };
 
 const PRODUCERS: u64 = 2;
@@ -46,7 +46,7 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
     all.push(tuner::tuner(seed, board.clone()).boxed_local());
     all.push(kinesis::reader(seed, board.clone()).boxed_local());
     all.push(fan_out::reader(seed, board.clone()).boxed_local());
-    all.push(iterator_client::iterator_client(seed, board.clone()).boxed_local());
+    all.push(shared(board, async move |it| iterators::run(seed, it).await));
     all.push(auditor);
     if settings.places() > AZS.len() {
         all.push(operator::remover(board.clone()).boxed_local());
@@ -60,14 +60,23 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
                 receivers::run(seed, settings.retention_seconds, board.clone()).boxed_local()
             })
         }
-        Workload::Table => Some(table_clients::run(seed, board.clone()).boxed_local()),
-        Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
+        Workload::Table => Some(shared(board, async move |it| leases::run(seed, it).await)),
+        Workload::Group => Some(shared(board, async move |it| members::run(seed, it).await)),
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
         Workload::Renewal | Workload::Archive | Workload::LateArchive | Workload::Availability => {
             None
         }
     }));
     all
+}
+
+/// A client that `tristream chaos` has too.
+fn shared(
+    board: &Arc<Board>,
+    run: impl AsyncFnOnce(&Board) -> anyhow::Result<()> + 'static,
+) -> Client {
+    let board = board.clone();
+    Box::pin(async move { Ok(run(&board).await.map_err(|error| format!("{error:#}"))?) })
 }
 
 /// The further clients of a run that loses a majority. None of them insists on settings or items that may fall back.
@@ -82,7 +91,7 @@ fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
         interrupted(board, move |it, _| resharder::resharder(seed, it)),
     ];
     all.extend(settings.workloads.iter().filter_map(|workload| match workload {
-        Workload::Group => Some(members::run(seed, board.clone()).boxed_local()),
+        Workload::Group => Some(shared(board, async move |it| members::run(seed, it).await)),
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
         Workload::Queue
         | Workload::Table

@@ -2,21 +2,18 @@
 //!
 //! Invariant: as in the KCL, a shard is read once all of its parents have been read to their ends.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use tristream_checker::history::{Event, Shared, Stored, with};
+use tristream_checker::history::{Event, Shared, Tip, with};
 use tristream_client::domain::{Retry, StreamName};
 use tristream_client::{Client, Start};
 
 use super::native;
-use super::reading::{Page, oldest, shards};
+use super::reading::{Children, Page, follow_all, oldest, shards};
 use crate::port::{Port, operation};
 
 /// Between two calls for a shard.
@@ -64,9 +61,7 @@ impl Live {
                     Err(_) => sleep(PAUSE).await,
                     Ok(event) => {
                         for record in event.records {
-                            let position = native::position(record.sequence_number)?;
-                            let key = record.partition_key.as_str().to_owned();
-                            let stored = Stored { position, key, data: record.data };
+                            let stored = native::stored(record)?;
                             with(&history, |history| history.push(Event::Read(NATIVE, stored)));
                         }
                     }
@@ -97,35 +92,19 @@ struct Poller {
 
 impl Poller {
     async fn run(self, roots: Vec<String>) -> anyhow::Result<()> {
-        let mut readers: FuturesUnordered<_> =
-            roots.into_iter().enumerate().map(|(turn, root)| self.follow(root, turn)).collect();
-        let mut ended = BTreeSet::new();
-        while let Some(end) = readers.next().await {
-            let (shard, children) = end?;
-            ended.insert(shard);
-            for (child, parents) in children {
-                if parents.iter().all(|parent| ended.contains(parent)) {
-                    readers.push(self.follow(child, ended.len()));
-                }
-            }
-        }
-        Ok(())
+        follow_all(roots, |shard, turn| self.follow(shard, turn)).await
     }
 
     /// Reads a shard to its end, and returns its children. An iterator is valid at every node, so the reader moves on to
     /// the next node whenever it gets no records.
-    async fn follow(
-        &self,
-        shard: String,
-        mut turn: usize,
-    ) -> anyhow::Result<(String, BTreeMap<String, Vec<String>>)> {
-        let mut iterator = None;
+    async fn follow(&self, shard: String, mut turn: usize) -> anyhow::Result<Children> {
+        let (mut iterator, mut upto) = (None, None);
         loop {
             let port = &self.ports[turn % self.ports.len()];
             if iterator.is_none() {
                 iterator = oldest(port, &self.stream, &shard).await.ok();
             }
-            let mut records = Vec::new();
+            let (mut records, asked) = (Vec::new(), with(&self.history, |it| it.events().len()));
             if iterator.is_some()
                 && let request = json!({"ShardIterator": iterator})
                 && let Ok(response) = port.kinesis(operation("GetRecords"), &request).await
@@ -135,8 +114,13 @@ impl Poller {
                 Page { records, next: iterator, children } = Page::parse(&shard, &response.body)?;
                 let events = records.iter().map(|record| Event::Read(LIVE, record.clone()));
                 with(&self.history, |history| events.for_each(|event| history.push(event)));
+                upto = records.last().map(|record| record.position.number.clone()).or(upto);
+                if response.body["MillisBehindLatest"] == 0 && !response.is_stale {
+                    let tip = Tip { reader: LIVE, shard: shard.clone(), asked, upto: upto.clone() };
+                    with(&self.history, |history| history.note_tip(tip));
+                }
                 if iterator.is_none() {
-                    return Ok((shard, children));
+                    return Ok(children);
                 }
             }
             turn += usize::from(records.is_empty());

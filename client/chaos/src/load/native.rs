@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use tristream_checker::history::Position;
-use tristream_client::domain::{Effect, PartitionKey, Record, Retry, SequenceNumber, StreamName};
+use tristream_checker::history::{Position, Stored};
+use tristream_client::domain::{
+    Effect, PartitionKey, Record, Retry, SequenceNumber, StoredRecord, StreamName,
+};
 use tristream_client::{Client, Error};
 
 use super::{Failure, Outcome, Put, PutClient};
@@ -44,6 +46,11 @@ fn record(put: &Put) -> Record {
 /// Converts a sequence number of the native client to a position in a history.
 pub fn position(number: SequenceNumber) -> anyhow::Result<Position> {
     super::position(&number.shard.to_string(), &number.to_string())
+}
+
+pub(crate) fn stored(record: StoredRecord) -> anyhow::Result<Stored> {
+    let key = record.partition_key.as_str().to_owned();
+    Ok(Stored { position: position(record.sequence_number)?, key, data: record.data })
 }
 
 fn failure(error: &Error) -> Failure {

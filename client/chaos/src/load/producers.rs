@@ -3,6 +3,7 @@
 //! Invariant: a producer has keys of its own and one call under way at a time; a call is in the history before it is
 //! sent. Must not judge.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 use tristream_checker::history::{Event, RecordId, Shared, with};
 
 use super::{Failure, Outcome, Put, PutClient};
+use crate::availability::{Experience, Span};
 
 /// Keys of a producer: enough that each has some in every one of a few shards.
 const KEYS: u32 = 8;
@@ -45,11 +47,15 @@ pub struct Complaint {
     pub failure: Failure,
 }
 
+/// By producer: the time of each call in milliseconds of the history, and its error.
+type Calls = Arc<Mutex<BTreeMap<String, Vec<(Span, Option<String>)>>>>;
+
 /// Producers at work.
 pub struct Producers {
     stop: Arc<AtomicBool>,
     acks: Arc<AtomicUsize>,
     complaints: Arc<Mutex<Vec<Complaint>>>,
+    calls: Calls,
     tasks: JoinSet<anyhow::Result<()>>,
 }
 
@@ -66,9 +72,11 @@ impl Producers {
             stop: Arc::default(),
             acks: Arc::default(),
             complaints: Arc::default(),
+            calls: Arc::default(),
             tasks: JoinSet::new(),
         };
         for (number, (name, client)) in (0_u64..).zip(clients) {
+            producers.calls.lock().insert(name.clone(), Vec::new());
             let producer = Producer {
                 name,
                 client,
@@ -78,6 +86,8 @@ impl Producers {
                 history: history.clone(),
                 acks: producers.acks.clone(),
                 complaints: producers.complaints.clone(),
+                calls: producers.calls.clone(),
+                failed_keys: Vec::new(),
                 made: 0,
             };
             producers.tasks.spawn(producer.run(producers.stop.clone()));
@@ -98,6 +108,37 @@ impl Producers {
     /// Every error that a client saw so far, in the order in which they ended.
     pub fn complaints(&self) -> Vec<Complaint> {
         self.complaints.lock().clone()
+    }
+
+    /// The producers with fewer than `count` successful calls since this time of the history, each with its last error.
+    pub(crate) fn unserved(&self, since_ms: u64, count: usize) -> Vec<String> {
+        let mut unserved = Vec::new();
+        for (name, calls) in self.calls.lock().iter() {
+            let recent = calls.iter().rev().take_while(|(span, _)| span.start >= since_ms);
+            if recent.clone().filter(|(_, error)| error.is_none()).count() < count {
+                let error = recent.filter_map(|(_, error)| error.as_deref()).next();
+                unserved.push(format!("{name} ({})", error.unwrap_or("no response")));
+            }
+        }
+        unserved
+    }
+
+    /// The waits and the failed calls of each producer. A wait lasts through failed calls until one succeeds.
+    pub(crate) fn experiences(&self) -> Vec<Experience> {
+        let mut all = Vec::new();
+        for (name, calls) in self.calls.lock().iter() {
+            let waits = calls.split_inclusive(|(_, error)| error.is_none());
+            let waits = waits.map(|calls| calls[0].0.start..calls[calls.len() - 1].0.end).collect();
+            let failures =
+                calls.iter().filter_map(|(span, why)| Some((span.clone(), why.clone()?)));
+            all.push(Experience {
+                name: name.clone(),
+                node: None,
+                waits,
+                failures: failures.collect(),
+            });
+        }
+        all
     }
 
     /// Waits until `count` more records were acked.
@@ -139,6 +180,9 @@ struct Producer {
     history: Shared,
     acks: Arc<AtomicUsize>,
     complaints: Arc<Mutex<Vec<Complaint>>>,
+    calls: Calls,
+    /// The keys that the last call could not write. As an application would, the next call writes these again.
+    failed_keys: Vec<String>,
     made: usize,
 }
 
@@ -153,6 +197,7 @@ impl Producer {
     async fn one_call(&mut self) -> anyhow::Result<()> {
         let one = self.rng.random_bool(0.5);
         let count = if one { 1 } else { self.rng.random_range(1..=self.pace.batch_max) };
+        let count = if self.failed_keys.is_empty() { count } else { self.failed_keys.len() };
         let records = (0..count).map(|_| self.make()).collect();
         let failed = self.put(records).await?;
         if self.pace.again && !failed.is_empty() && self.rng.random_bool(0.5) {
@@ -169,6 +214,12 @@ impl Producer {
         let outcomes = self.client.put(&self.stream, &puts).await?;
         anyhow::ensure!(outcomes.len() == ids.len(), "{} outcomes", outcomes.len());
         let failed = self.note(&ids, &outcomes);
+        let ended_ms = with(&self.history, |history| history.age().as_millis() as u64);
+        let span = ended_ms.saturating_sub(begun.elapsed().as_millis() as u64)..ended_ms;
+        let call = (span, failed.as_ref().map(|failure| failure.why.clone()));
+        self.calls.lock().entry(self.name.clone()).or_default().push(call);
+        let unwritten = puts.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_err());
+        self.failed_keys = unwritten.map(|(put, _)| put.key.clone()).collect();
         if let Some(failure) = failed {
             let (producer, ended) = (self.name.clone(), Instant::now());
             self.complaints.lock().push(Complaint { producer, begun, ended, failure });
@@ -181,7 +232,8 @@ impl Producer {
 
     fn make(&mut self) -> (RecordId, Put) {
         self.made += 1;
-        let key = format!("{}-k{}", self.name, self.rng.random_range(0..KEYS));
+        let drawn = format!("{}-k{}", self.name, self.rng.random_range(0..KEYS));
+        let key = self.failed_keys.pop().unwrap_or(drawn);
         let padding = self.rng.random_range(0..100);
         let data = format!("{}-{} {}", self.name, self.made, "x".repeat(padding));
         let id = with(&self.history, |history| history.intend(Some(key.clone()), data.clone()));

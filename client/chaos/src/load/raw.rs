@@ -1,4 +1,4 @@
-//! Puts over the Kinesis API. Like an SDK, it retries a call under the same invocation id, but at the next node.
+//! Puts over the Kinesis API. Like an SDK, it retries a call under the same invocation id, at the next of its ports.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
+use tristream_http::Connection;
 
 use super::{Failure, Outcome, Put, PutClient, is_retryable};
 use crate::port::{self, Port};
@@ -13,19 +14,37 @@ use crate::port::{self, Port};
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// In the standard retry mode of the AWS SDKs, the pause is random up to this time, which doubles with each attempt.
+const SDK_BACKOFF: Duration = Duration::from_secs(1);
+const SDK_ATTEMPTS: u32 = 3;
+
 /// A client of the Kinesis API.
 pub struct Raw {
     ports: Vec<Port>,
     turn: usize,
     attempts: u32,
     repeats_parts: bool,
+    is_like_an_sdk: bool,
+    kept: Option<Connection>,
 }
 
 impl Raw {
     /// One that begins at the node `first` of `ports`, and sends a call up to `attempts` times.
     pub fn new(ports: impl IntoIterator<Item: Into<Port>>, first: usize, attempts: u32) -> Raw {
         let ports = ports.into_iter().map(Into::into).collect();
-        Raw { ports, turn: first, attempts, repeats_parts: false }
+        Raw {
+            ports,
+            turn: first,
+            attempts,
+            repeats_parts: false,
+            is_like_an_sdk: false,
+            kept: None,
+        }
+    }
+
+    /// One that keeps its connection to one address, and backs off between its attempts.
+    pub(crate) fn like_an_sdk(port: Port) -> Raw {
+        Raw { is_like_an_sdk: true, ..Raw::new([port], 0, SDK_ATTEMPTS) }
     }
 
     /// Also repeats a call of which only some records failed. The shards recognize those that they have stored.
@@ -43,7 +62,11 @@ impl Raw {
             let head = port::operation(operation)
                 .header("amz-sdk-invocation-id", &invocation)
                 .header("amz-sdk-request", counted);
-            let sent = self.ports[self.turn % self.ports.len()].kinesis(head, &body).await;
+            let port = &self.ports[self.turn % self.ports.len()];
+            let sent = match self.is_like_an_sdk {
+                true => port.kinesis_over(&mut self.kept, head, &body).await,
+                false => port.kinesis(head, &body).await,
+            };
             last = match sent {
                 Ok(answer) if answer.status == 200 => {
                     let mut outcomes = outcomes(&answer.body, records)?;
@@ -73,7 +96,11 @@ impl Raw {
             };
             nothing_stored &= last.nothing_stored;
             self.turn += 1;
-            tokio::time::sleep(PAUSE).await;
+            let pause = match self.is_like_an_sdk && attempt < self.attempts {
+                true => (SDK_BACKOFF * (1 << (attempt - 1))).mul_f64(rand::random()),
+                false => PAUSE,
+            };
+            tokio::time::sleep(pause).await;
         }
         Ok(super::all(records.len(), &Failure { nothing_stored, ..last }))
     }

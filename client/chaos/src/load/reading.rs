@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryFutureExt};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use tristream_checker::history::{Event, ShardSeen, Shared, Stored, with};
@@ -25,17 +27,19 @@ const FAILURES_MAX: u32 = 3;
 const THROTTLES_MAX: u32 = 240;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// A response of GetRecords.
-pub(super) struct Page {
-    pub(super) records: Vec<Stored>,
+/// A shard's children, each with its parents.
+pub(crate) type Children = BTreeMap<String, Vec<String>>;
+
+/// A response of GetRecords, or an event of a subscription.
+pub(crate) struct Page {
+    pub(crate) records: Vec<Stored>,
     /// `None` at the end of a closed shard.
-    pub(super) next: Option<String>,
-    /// The shard's children, each with its parents.
-    pub(super) children: BTreeMap<String, Vec<String>>,
+    pub(crate) next: Option<String>,
+    pub(crate) children: Children,
 }
 
 impl Page {
-    pub(super) fn parse(shard: &str, body: &Value) -> anyhow::Result<Page> {
+    pub(crate) fn parse(shard: &str, body: &Value) -> anyhow::Result<Page> {
         let record = |record: &Value| {
             Ok(Stored {
                 position: position(shard, &text(record, "SequenceNumber")?)?,
@@ -64,22 +68,21 @@ fn list<'a>(object: &'a Value, name: &str) -> &'a [Value] {
 }
 
 /// Calls an operation, and retries as an SDK does.
-async fn call(port: &Port, name: &str, body: Value) -> anyhow::Result<Response> {
+pub(crate) async fn call(port: &Port, name: &str, body: Value) -> anyhow::Result<Response> {
     let (mut failures, mut throttles) = (0, 0);
     loop {
         let (is_throttled, is_final, error) = match port.kinesis(operation(name), &body).await {
             Ok(response) if response.status == 200 => return Ok(response),
-            Ok(Response { status, body, .. }) => {
-                let code = body["__type"].as_str().unwrap_or_default();
-                (code.ends_with("ExceededException"), status < 500, anyhow!("{status} {body}"))
-            }
+            Ok(it) => (it.exception().ends_with("ExceededException"), it.status < 500, it.error()),
             Err(error) => (false, false, error),
         };
         match is_throttled {
             true => throttles += 1,
             false => failures += if is_final { FAILURES_MAX } else { 1 },
         }
-        ensure!(failures < FAILURES_MAX && throttles < THROTTLES_MAX, "{name} failed: {error:#}");
+        if failures >= FAILURES_MAX || throttles >= THROTTLES_MAX {
+            return Err(error.context(format!("{name} failed")));
+        }
         sleep(RETRY_PAUSE).await;
     }
 }
@@ -90,13 +93,13 @@ pub(crate) async fn is_active(port: &Port, stream: &str) -> anyhow::Result<bool>
 }
 
 /// An iterator at the oldest record.
-pub(super) async fn oldest(port: &Port, stream: &str, shard: &str) -> anyhow::Result<String> {
+pub(crate) async fn oldest(port: &Port, stream: &str, shard: &str) -> anyhow::Result<String> {
     let body = json!({"StreamName": stream, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON"});
     text(&call(port, "GetShardIterator", body).await?.body, "ShardIterator")
 }
 
 /// All shards that the node lists, parents before children.
-pub(super) async fn shards(port: &Port, stream: &str) -> anyhow::Result<Vec<ShardSeen>> {
+pub(crate) async fn shards(port: &Port, stream: &str) -> anyhow::Result<Vec<ShardSeen>> {
     let (mut request, mut seen) = (json!({"StreamName": stream}), Vec::new());
     loop {
         let page = call(port, "ListShards", request).await?.body;
@@ -122,6 +125,28 @@ pub fn shard_seen(shard: &Value) -> anyhow::Result<ShardSeen> {
         parents: parents.iter().flat_map(|name| text(shard, name)).collect(),
         open: shard["SequenceNumberRange"]["EndingSequenceNumber"].is_null(),
     })
+}
+
+/// Follows the roots and their descendants. As in the KCL, a shard begins once all of its parents have ended. `follow` also
+/// gets a number that spreads the shards over the nodes.
+pub(crate) async fn follow_all<F: Future<Output = anyhow::Result<Children>>>(
+    roots: Vec<String>,
+    follow: impl Fn(String, usize) -> F,
+) -> anyhow::Result<()> {
+    let begin = |shard: String, turn| follow(shard.clone(), turn).map_ok(|next| (shard, next));
+    let mut readers: FuturesUnordered<_> =
+        (0..).zip(roots).map(|(turn, root)| begin(root, turn)).collect();
+    let mut ended = BTreeSet::new();
+    while let Some(end) = readers.next().await {
+        let (shard, children) = end?;
+        ended.insert(shard);
+        for (child, parents) in children {
+            if parents.iter().all(|parent| ended.contains(parent)) {
+                readers.push(begin(child, ended.len()));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Reads the whole stream from one node after the last put. The history gets the records once all are read.

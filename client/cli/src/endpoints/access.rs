@@ -56,9 +56,21 @@ impl Endpoints {
     /// The secrets directory of the cluster, which need not exist. With `--ca`, that of `up` is not implied.
     pub(crate) fn secrets_dir(&self) -> Option<PathBuf> {
         path(self.flags.secrets.clone()).or_else(|| {
-            let up = path(std::env::var_os("TRISTREAM_UP_DIR")).unwrap_or("tristream-data".into());
-            (!self.has_ca() && is_cluster_of(&up, &self.endpoints)).then(|| up.join("secrets"))
+            self.up_dir().filter(|_| !self.has_ca()).map(|up| up.join("secrets"))
         })
+    }
+
+    /// The directory of `tristream up`, if these are the addresses of its cluster.
+    fn up_dir(&self) -> Option<PathBuf> {
+        let up = path(std::env::var_os("TRISTREAM_UP_DIR")).unwrap_or("tristream-data".into());
+        is_cluster_of(&up, &self.endpoints).then_some(up)
+    }
+
+    /// The `--endpoint-port` that this cluster's `tristream up` has saved.
+    #[doc(hidden)]
+    pub fn saved_endpoint_port(&self) -> Option<u16> {
+        let saved = text_file::read(&self.up_dir()?.join("endpoint.toml")).ok()?;
+        saved.parse::<toml::Table>().ok()?.get("port")?.as_integer()?.try_into().ok()
     }
 
     /// The addresses and the secrets of the cluster of `tristream up` in `dir`, in place of those that the user has left

@@ -4,6 +4,7 @@
 #![allow(clippy::print_stdout)]
 
 mod command;
+mod verdicts;
 
 use std::time::Duration;
 
@@ -62,9 +63,16 @@ async fn no_promise_breaks_in_half_a_minute_of_chaos() -> anyhow::Result<()> {
     ensure!(faults as u64 == 2 * inflicted, "{faults} lines of {inflicted} faults");
     let text = std::fs::read_to_string(&history)?;
     let notes = |kind: &str| text.matches(&format!(r#""note":"{kind}""#)).count() as u64;
-    ensure!(notes("fault_begins") == inflicted && notes("leaders") > 1, "the page lacks lanes");
+    // A node of a busy machine may fall silent by itself.
+    let foreign =
+        text.lines().filter(|it| it.contains("fault_begins") && it.contains("foreign-")).count()
+            as u64;
+    ensure!(
+        notes("fault_begins") == inflicted + foreign && notes("leaders") > 1,
+        "the page lacks lanes"
+    );
     ensure!(notes("replicas") > 0, "the page does not show the replacement of the wiped node");
-    for reader in ["live", "live-native"] {
+    for reader in ["live", "live-native", "subscriber"] {
         ensure!(text.contains(&format!(r#""by":"{reader}","event":"observed""#)), "{reader}");
     }
     // The form in which users record says the same.

@@ -5,25 +5,20 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tristream_checker::history::tables::{Lease, Request, Response, Take};
-use tristream_raw_http::{Answer, dynamodb_over};
-use turmoil::net::TcpStream;
 
-use super::board::Board;
-use super::names::{AZS, kinesis_address, next_in};
+use super::{Attempt, Response as Answer, Service, Silence, Testbed, ZONES};
 
-const TABLE: &str = "leases";
 const INDEX: &str = "by-owner";
-const ATTEMPTS: u64 = 3;
-const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
 /// Longer than a node holds a call.
 const PATIENCE_MAX_MS: u64 = 9_000;
-const _: () = assert!(ATTEMPTS * (PATIENCE_MAX_MS + 2_000) < 60_000);
+/// No attempt begins later, because the tables remember a call for a minute.
+const REPEATS_FOR: Duration = Duration::from_secs(40);
 
 /// Why a call has no response.
 pub(super) enum Failure {
@@ -33,58 +28,52 @@ pub(super) enum Failure {
 }
 
 /// Makes a call, first at `node` and then at random ones. Returns the first response whose status is below 500.
-pub(super) async fn call(
+pub(super) async fn call<T: Testbed>(
     mut node: usize,
     (operation, mut body): (&str, Value),
     random: &mut SmallRng,
-    board: &Board,
+    testbed: &T,
 ) -> Result<Answer, Failure> {
     let (invocation, mut failure) = (format!("{:032x}", random.random::<u128>()), Failure::Refused);
     if operation == "TransactWriteItems" {
         body["ClientRequestToken"] = json!(invocation);
     }
-    for _ in 0..ATTEMPTS {
+    let begun = Instant::now();
+    for _ in (0..T::TABLE_ATTEMPTS).take_while(|_| begun.elapsed() < REPEATS_FOR) {
         // An impatient attempt loses its response, and may still be under way when the next one arrives.
         let patience = Duration::from_millis(match random.random_range(0..10) {
             0 => random.random_range(1..60),
             1 => PATIENCE_MAX_MS,
             _ => 1_000,
         });
-        let address = kinesis_address(next_in(node));
-        if let Ok(Ok(connection)) = timeout(CONNECT_PATIENCE, TcpStream::connect(&*address)).await {
-            let attempt = dynamodb_over(connection, &address, operation, &body, &invocation);
-            match timeout(patience, attempt).await {
-                Ok(Ok(answer)) if answer.status < 500 => {
-                    let is_repeat = matches!(failure, Failure::Unknown);
-                    board.count("table_calls_repeated", u64::from(is_repeat));
-                    return Ok(answer);
-                }
-                Ok(Ok(answer)) if answer.status == 503 => {}
-                _ => failure = Failure::Unknown,
+        let (service, body, invocation) = (Service::DynamoDb, &body, Some(&*invocation));
+        match testbed.send(node, Attempt { service, operation, body, invocation, patience }).await {
+            Ok(answer) if answer.status < 500 => {
+                let is_repeat = matches!(failure, Failure::Unknown);
+                testbed.count("table_calls_repeated", u64::from(is_repeat));
+                return Ok(answer);
             }
+            Ok(Answer { status: 503, .. }) | Err(Silence::NotConnected) => {}
+            _ => failure = Failure::Unknown,
         }
         sleep(Duration::from_millis(random.random_range(0..100))).await;
-        node = random.random_range(0..AZS.len());
+        node = random.random_range(0..ZONES);
     }
     Err(failure)
 }
 
 /// The body of a success, or of one of the `expected` exceptions. Any other response is an error.
-pub(super) fn body(answer: &Answer, expected: &[&str]) -> anyhow::Result<Value> {
-    let body = answer.json()?;
-    let name = body["__type"].as_str().and_then(|name| name.rsplit('#').next());
-    if answer.status != 200 && !name.is_some_and(|name| expected.contains(&name)) {
-        bail!("the tables returned {}: {body}", answer.status);
-    }
-    Ok(body)
+pub(super) fn body<'a>(answer: &'a Answer, expected: &[&str]) -> anyhow::Result<&'a Value> {
+    let is_expected = answer.status == 200 || expected.contains(&answer.exception());
+    if is_expected && answer.body.is_object() { Ok(&answer.body) } else { Err(answer.error()) }
 }
 
 /// A table with a sparse index, as the KCL has it.
-pub(super) fn create_table() -> (&'static str, Value) {
+pub(super) fn create_table(table: &str) -> (&'static str, Value) {
     let text = |name| json!({"AttributeName": name, "AttributeType": "S"});
     let key = |name, kind| json!({"AttributeName": name, "KeyType": kind});
     let body = json!({
-        "TableName": TABLE,
+        "TableName": table,
         "BillingMode": "PAY_PER_REQUEST",
         "AttributeDefinitions": [text("leaseKey"), text("leaseOwner")],
         "KeySchema": [key("leaseKey", "HASH")],
@@ -98,13 +87,13 @@ pub(super) fn create_table() -> (&'static str, Value) {
 }
 
 /// Replaces an item that no request reads.
-pub(super) fn pad(bytes: usize) -> (&'static str, Value) {
+pub(super) fn pad(table: &str, bytes: usize) -> (&'static str, Value) {
     let item = json!({"leaseKey": text("padding"), "padding": text("x".repeat(bytes))});
-    ("PutItem", json!({"TableName": TABLE, "Item": item}))
+    ("PutItem", json!({"TableName": table, "Item": item}))
 }
 
 /// The operation and the body of a request.
-pub(super) fn encode(request: Request) -> (&'static str, Value) {
+pub(super) fn encode(table: &str, request: Request) -> (&'static str, Value) {
     let (operation, mut body) = match request {
         Request::Get(at) => ("GetItem", json!({"Key": key(at), "ConsistentRead": true})),
         Request::Scan => {
@@ -129,26 +118,26 @@ pub(super) fn encode(request: Request) -> (&'static str, Value) {
         }
         Request::Delete(at) => ("DeleteItem", json!({"Key": key(at), "ReturnValues": "ALL_OLD"})),
         Request::Update(take) => {
-            let mut body = update(take);
+            let mut body = update(table, take);
             body["ReturnValues"] = json!("ALL_NEW");
             ("UpdateItem", body)
         }
         Request::Transact(takes) => {
-            let actions = takes.map(|take| json!({"Update": update(take)}));
+            let actions = takes.map(|take| json!({"Update": update(table, take)}));
             return ("TransactWriteItems", json!({"TransactItems": actions}));
         }
     };
-    body["TableName"] = json!(TABLE);
+    body["TableName"] = json!(table);
     (operation, body)
 }
 
-fn update(Take { key: at, seen, owner }: Take) -> Value {
+fn update(table: &str, Take { key: at, seen, owner }: Take) -> Value {
     let values =
         [(":one", Some(number(1))), (":seen", seen.map(number)), (":owner", owner.map(text))];
     let values: Value = values.into_iter().filter_map(|(name, it)| Some((name, it?))).collect();
     let change = owner.map_or("REMOVE leaseOwner", |_| "SET leaseOwner = :owner");
     json!({
-        "TableName": TABLE,
+        "TableName": table,
         "Key": key(at),
         "UpdateExpression": format!("{change} ADD leaseCounter :one"),
         "ConditionExpression":

@@ -4,7 +4,6 @@
 //! history before it is sent. Must not know faults.
 
 use std::cell::Cell;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -13,10 +12,10 @@ use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
 use tristream_checker::history::tables::{KEYS, Lease, Outcome, Request, Response, Take};
 
-use super::board::{Board, Phase};
 use super::dynamodb::{self, Failure};
-use super::names::AZS;
+use super::{Phase, Testbed, ZONES};
 
+const CLIENTS: [&str; ZONES] = ["the first zone", "the second zone", "the third zone"];
 const ROUND_MS: u64 = 500;
 const ROUND: Duration = Duration::from_millis(ROUND_MS);
 /// One client in every second round writes about this much, so that the group takes checkpoints and purges its log.
@@ -25,51 +24,67 @@ const PADDING_BYTES: usize = 40_000;
 const COUNTERS_APART: u64 = 10_000;
 
 /// Creates the table, and runs one client per zone. In the audit, each one writes and scans at its own node.
-pub(super) async fn run(seed: u64, board: Arc<Board>) -> turmoil::Result {
+pub async fn run(seed: u64, testbed: &impl Testbed) -> anyhow::Result<()> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x7ab1);
-    board.owe("table", "the creation of a table".to_owned());
-    board.reached(Phase::Storm).await;
+    testbed.owe("table", "the creation of a table".to_owned());
+    testbed.reached(Phase::Storm).await;
     let answer = loop {
-        let node = random.random_range(0..AZS.len());
-        match dynamodb::call(node, dynamodb::create_table(), &mut random, &board).await {
+        let node = random.random_range(0..ZONES);
+        match dynamodb::call(node, dynamodb::create_table(testbed.table()), &mut random, testbed)
+            .await
+        {
             Ok(answer) => break answer,
             Err(_) => sleep(2 * ROUND).await,
         }
     };
     dynamodb::body(&answer, &["ResourceInUseException"])?;
-    AZS.iter().for_each(|az| board.owe(az, format!("a write and a scan of the table at {az}")));
-    board.settle("table");
+    CLIENTS
+        .iter()
+        .for_each(|az| testbed.owe(az, format!("a write and a scan of the table in {az}")));
+    testbed.settle("table");
     let (seen, begun) = (Cell::default(), Instant::now());
     let client = |number| {
         let random = SmallRng::from_rng(&mut random);
-        Client { number, random, seen: &seen, board: &board }.run(begun)
+        Client { number, random, seen: &seen, testbed }.run(begun)
     };
-    try_join_all((0..AZS.len()).map(client)).await?;
+    try_join_all((0..ZONES).map(client)).await?;
     Ok(())
 }
 
-struct Client<'a> {
+/// Deletes the table, if it exists.
+pub(crate) async fn delete(testbed: &impl Testbed) -> anyhow::Result<()> {
+    let request = ("DeleteTable", serde_json::json!({"TableName": testbed.table()}));
+    match dynamodb::call(0, request, &mut SmallRng::from_os_rng(), testbed).await {
+        Ok(answer) => dynamodb::body(&answer, &["ResourceNotFoundException"]).map(drop),
+        Err(_) => anyhow::bail!("the lease tables do not respond"),
+    }
+}
+
+struct Client<'a, T> {
     number: usize,
     random: SmallRng,
     /// The counters that any client has seen last.
     seen: &'a Cell<[Option<u64>; KEYS]>,
-    board: &'a Board,
+    testbed: &'a T,
 }
 
-impl Client<'_> {
+impl<T: Testbed> Client<'_, T> {
     async fn run(mut self, begun: Instant) -> anyhow::Result<()> {
-        while self.board.phase() < Phase::Audit {
+        while self.testbed.phase() < Phase::Audit {
             let round = begun.elapsed().as_millis() as u64 / ROUND_MS;
             let is_hot = self.random.random_ratio(3, 4);
             let key =
                 if is_hot { round as usize % KEYS } else { self.random.random_range(0..KEYS) };
             for request in [self.draw_write(key), self.draw_read(key)] {
-                let node = self.random.random_range(0..AZS.len());
+                let node = self.random.random_range(0..ZONES);
                 self.call(node, request).await?;
             }
-            if round as usize % (2 * AZS.len()) == 2 * self.number {
-                let padding = dynamodb::pad(PADDING_BYTES + self.random.random_range(0..1_000));
-                let answer = dynamodb::call(self.number, padding, &mut self.random, self.board);
+            if T::PADS_TABLE && round as usize % (2 * ZONES) == 2 * self.number {
+                let padding = dynamodb::pad(
+                    self.testbed.table(),
+                    PADDING_BYTES + self.random.random_range(0..1_000),
+                );
+                let answer = dynamodb::call(self.number, padding, &mut self.random, self.testbed);
                 if let Ok(answer) = answer.await {
                     dynamodb::body(&answer, &[])?;
                 }
@@ -82,7 +97,7 @@ impl Client<'_> {
         {
             sleep(ROUND).await;
         }
-        self.board.settle(AZS[self.number]);
+        self.testbed.settle(CLIENTS[self.number]);
         Ok(())
     }
 
@@ -99,7 +114,7 @@ impl Client<'_> {
 
     /// A put of a counter that no item has had.
     fn put(&self, key: usize) -> Request {
-        let calls = self.board.with_history(|history| history.tables.calls.len() as u64);
+        let calls = self.testbed.history(|history| history.tables.calls.len() as u64);
         Request::Put(key, Lease { counter: (calls + 1) * COUNTERS_APART, owner: Some(self.number) })
     }
 
@@ -113,22 +128,28 @@ impl Client<'_> {
 
     /// Returns whether the call got a response.
     async fn call(&mut self, node: usize, request: Request) -> anyhow::Result<bool> {
-        let board = self.board;
-        let number = board.change_history(|history| history.tables.invoke(request));
+        let testbed = self.testbed;
+        let number = testbed.history(|history| history.tables.invoke(request));
         tracing::info!(number, node, ?request, "a call to the table begins");
-        let answer = dynamodb::call(node, dynamodb::encode(request), &mut self.random, board).await;
+        let answer = dynamodb::call(
+            node,
+            dynamodb::encode(testbed.table(), request),
+            &mut self.random,
+            testbed,
+        )
+        .await;
         let (outcome, counted) = match answer {
             Ok(answer) => (Outcome::Ok(dynamodb::decode(request, &answer)?), "table_calls"),
             Err(Failure::Refused) => (Outcome::Refused, "table_calls_refused"),
             Err(Failure::Unknown) => (Outcome::Unknown, "table_calls_unknown"),
         };
         tracing::info!(number, ?outcome, "a call to the table ends");
-        board.count(counted, 1);
+        testbed.count(counted, 1);
         if let Outcome::Ok(response) = &outcome {
             self.learn(request, response);
         }
         let is_ok = matches!(outcome, Outcome::Ok(_));
-        board.change_history(|history| history.tables.end(number, outcome));
+        testbed.history(|history| history.tables.end(number, outcome));
         Ok(is_ok)
     }
 
@@ -152,6 +173,6 @@ impl Client<'_> {
         }
         self.seen.set(seen);
         let is_failure = matches!(response, Response::Failed(_));
-        self.board.count("table_conditions_failed", u64::from(is_failure));
+        self.testbed.count("table_conditions_failed", u64::from(is_failure));
     }
 }

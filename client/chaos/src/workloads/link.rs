@@ -13,7 +13,7 @@ use tristream_client::Connection;
 
 /// Clones are the same link. While it is cut, it has the tasks that wait for it.
 #[derive(Clone, Default)]
-pub(super) struct Link(Arc<Mutex<Option<Vec<Waker>>>>);
+pub struct Link(Arc<Mutex<Option<Vec<Waker>>>>);
 
 impl Link {
     pub(super) fn cut(&self) {
@@ -26,7 +26,7 @@ impl Link {
     }
 
     /// Puts a connection on this link.
-    pub(super) fn carry(&self, connection: Connection) -> Connection {
+    pub fn carry(&self, connection: Connection) -> Connection {
         Box::new(Carried { link: self.clone(), connection })
     }
 }

@@ -3,7 +3,6 @@
 //!
 //! It reads part of the shard first, so it knows which record must come next. Must not know faults, and must not judge.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -16,14 +15,11 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use tristream_checker::history::{Asked, Begun, RecordId, SequenceNumber, Tip};
 use tristream_checker::promises::ranges_tile::tile;
+use tristream_client::wire::SubscribeRequest;
 use tristream_client::wire::subscribe_request::From as WireFrom;
-use tristream_raw_http::Answer;
 
-use super::board::{Board, Phase};
-use super::kinesis::{EXPIRED, STALE, Silence, answered, call, position};
-use super::names::next_in;
-use super::resharder::open_shard;
-use super::subscription::Subscription;
+use super::{Attempt, Phase, Response, Service, Silence, Testbed};
+use crate::load::reading::shard_seen;
 
 /// The name of this reader.
 const READER: &str = "iterator_client";
@@ -35,6 +31,8 @@ const PAGES_MAX: u32 = 5;
 const PAGE_MAX: u32 = 60;
 /// Time limit for the first record.
 const PATIENCE: Duration = Duration::from_secs(4);
+/// Time limit for a response.
+const CALL_PATIENCE: Duration = Duration::from_secs(7);
 
 /// A record that was read.
 struct Known {
@@ -63,59 +61,76 @@ struct Place {
 }
 
 /// Begins at places by chance until the audit.
-pub(super) async fn iterator_client(seed: u64, board: Arc<Board>) -> turmoil::Result {
+pub async fn run(seed: u64, testbed: &impl Testbed) -> anyhow::Result<()> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x5ee);
-    board.reached(Phase::Storm).await;
-    while board.phase() < Phase::Audit {
+    testbed.reached(Phase::Storm).await;
+    while testbed.phase() < Phase::Audit {
         sleep(Duration::from_millis(random.random_range(0..PAUSE_MAX_MS))).await;
-        let Some(shard) = a_shard(&mut random, &board).await? else { continue };
+        let Some(shard) = a_shard(&mut random, testbed).await? else { continue };
         let place = if random.random_ratio(1, 4) {
             Some(newest())
         } else {
-            let page = read_some(&mut random, &board, &shard).await?;
+            let page = read_some(&mut random, testbed, &shard).await?;
             page.and_then(|page| draw(&mut random, &page))
         };
         let Some(place) = place else { continue };
         if random.random_ratio(1, 3) {
-            subscribe(&mut random, &board, &shard, place).await?;
+            subscribe(&mut random, testbed, &shard, place).await?;
         } else {
-            iterate(&mut random, &board, &shard, place).await?;
+            iterate(&mut random, testbed, &shard, place).await?;
         }
     }
     Ok(())
 }
 
-/// The answer; none if the node could not be reached or could not serve, or if its refusal may be right: the shard has
-/// expired, or the iterator has because clocks were set.
-fn served(answer: Result<Answer, Silence>, board: &Board) -> anyhow::Result<Option<Value>> {
-    if let Ok(answer) = &answer
-        && answer.status == 400
-    {
-        let body = String::from_utf8_lossy(&answer.body);
-        let is_gone = board.expires() && body.contains("ResourceNotFoundException");
-        if is_gone || board.clocks_were_set() && body.contains(EXPIRED) {
-            return Ok(None);
+/// Calls a node of a random zone.
+async fn call(
+    random: &mut SmallRng,
+    testbed: &impl Testbed,
+    operation: &str,
+    body: &Value,
+) -> Result<Response, Silence> {
+    let (service, invocation, patience) = (Service::Kinesis, None, CALL_PATIENCE);
+    testbed
+        .send(random.random_range(0..3), Attempt { service, operation, body, invocation, patience })
+        .await
+}
+
+/// The body of a response; `None` if the node could not be reached or could not serve, or if its refusal may be right.
+fn served(
+    answer: Result<Response, Silence>,
+    testbed: &impl Testbed,
+) -> anyhow::Result<Option<Value>> {
+    match answer {
+        Ok(answer) if answer.status == 200 => Ok(Some(answer.body)),
+        Ok(answer) if answer.status < 500 && !testbed.explains(answer.exception()) => {
+            Err(answer.error())
         }
+        _ => Ok(None),
     }
-    answered(answer)
+}
+
+fn number_of(record: &Value) -> anyhow::Result<SequenceNumber> {
+    let number = record["SequenceNumber"].as_str().and_then(SequenceNumber::parse);
+    number.context("a record without a sequence number")
 }
 
 /// A shard by chance, either of all shards, closed ones included, or of those that were open at one moment. These must
 /// tile the key space: a KCL that starts with other ones reads too little (docs/reference/kinesis-api.md, "ListShards filters").
-async fn a_shard(random: &mut SmallRng, board: &Board) -> anyhow::Result<Option<String>> {
-    let mut body = json!({ "StreamName": board.stream.as_str() });
+async fn a_shard(random: &mut SmallRng, testbed: &impl Testbed) -> anyhow::Result<Option<String>> {
+    let mut body = json!({ "StreamName": testbed.stream().as_str() });
     let moment = [None, Some("AT_LATEST"), Some("AT_TRIM_HORIZON")][random.random_range(0..3)];
     if let Some(moment) = moment {
         body["ShardFilter"] = json!({ "Type": moment });
     }
-    let answer = call(random.random_range(0..3), "ListShards", &body, None).await;
-    let Some(listing) = served(answer, board)? else { return Ok(None) };
+    let answer = call(random, testbed, "ListShards", &body).await;
+    let Some(listing) = served(answer, testbed)? else { return Ok(None) };
     let shards = listing["Shards"].as_array().context("a listing without shards")?;
     if let Some(moment) = moment {
-        let open = shards.iter().map(open_shard).collect::<anyhow::Result<Vec<_>>>()?;
+        let open = shards.iter().map(shard_seen).collect::<anyhow::Result<Vec<_>>>()?;
         let is_whole = tile(open.iter().map(|shard| shard.range));
         anyhow::ensure!(is_whole, "the shards {moment} do not tile the key space: {open:?}");
-        board.count("moments_listed", 1);
+        testbed.count("moments_listed", 1);
     }
     let shard = shards.get(random.random_range(0..shards.len().max(1)));
     Ok(shard.and_then(|shard| shard["ShardId"].as_str()).map(str::to_owned))
@@ -123,38 +138,38 @@ async fn a_shard(random: &mut SmallRng, board: &Board) -> anyhow::Result<Option<
 
 async fn iterator(
     random: &mut SmallRng,
-    board: &Board,
+    testbed: &impl Testbed,
     shard: &str,
     from: &Value,
 ) -> anyhow::Result<Option<String>> {
     let mut body = from.clone();
-    body["StreamName"] = json!(board.stream.as_str());
+    body["StreamName"] = json!(testbed.stream().as_str());
     body["ShardId"] = json!(shard);
-    let answer = call(random.random_range(0..3), "GetShardIterator", &body, None).await;
-    let iterator = served(answer, board)?;
+    let answer = call(random, testbed, "GetShardIterator", &body).await;
+    let iterator = served(answer, testbed)?;
     Ok(iterator.and_then(|answer| answer["ShardIterator"].as_str().map(str::to_owned)))
 }
 
 /// Reads some pages from the oldest record on and gives the last; none if it is empty or could not be read.
 async fn read_some(
     random: &mut SmallRng,
-    board: &Board,
+    testbed: &impl Testbed,
     shard: &str,
 ) -> anyhow::Result<Option<Page>> {
     let oldest = json!({ "ShardIteratorType": "TRIM_HORIZON" });
-    let mut from = iterator(random, board, shard, &oldest).await?;
+    let mut from = iterator(random, testbed, shard, &oldest).await?;
     let limit = random.random_range(2..PAGE_MAX);
     let mut page = None;
     for number in 0..random.random_range(1..=PAGES_MAX) {
         let Some(iterator) = from.take() else { break };
         let body = json!({ "ShardIterator": iterator, "Limit": limit });
-        let answer = call(random.random_range(0..3), "GetRecords", &body, None).await;
-        let Some(answer) = served(answer, board)? else { return Ok(None) };
+        let answer = call(random, testbed, "GetRecords", &body).await;
+        let Some(answer) = served(answer, testbed)? else { return Ok(None) };
         let records = answer["Records"].as_array().context("an answer without records")?;
         if records.is_empty() {
             break;
         }
-        let records = records.iter().map(|record| known_record(record, shard, board));
+        let records = records.iter().map(|record| known_record(record, shard, testbed));
         let records = records.collect::<anyhow::Result<Vec<_>>>()?;
         page = Some(Page { records, is_first: number == 0 });
         from = answer["NextShardIterator"].as_str().map(str::to_owned);
@@ -162,10 +177,10 @@ async fn read_some(
     Ok(page)
 }
 
-fn known_record(record: &Value, shard: &str, board: &Board) -> anyhow::Result<Known> {
-    let number = position(Some(shard), record)?.number;
+fn known_record(record: &Value, shard: &str, testbed: &impl Testbed) -> anyhow::Result<Known> {
+    let number = number_of(record)?;
     let data = STANDARD.decode(record["Data"].as_str().context("a record without data")?)?;
-    let id = board.with_history(|history| history.find(&Bytes::from(data)));
+    let id = testbed.history(|history| history.find(&Bytes::from(data)));
     let id = id.with_context(|| format!("no client sent {number} of {shard}"))?;
     let seconds = record["ApproximateArrivalTimestamp"].as_f64();
     let stamp = (seconds.context("a record without a stamp")? * 1000.0).round() as u64;
@@ -219,57 +234,54 @@ impl Place {
     }
 }
 
-fn events(board: &Board) -> usize {
-    board.with_history(|history| history.events().len())
+fn events(testbed: &impl Testbed) -> usize {
+    testbed.history(|history| history.events().len())
 }
 
 /// `asked` and `told` count the events before the request for the place, and before its response.
 fn note(
-    board: &Board,
+    testbed: &impl Testbed,
     way: &str,
     shard: &str,
     place: &Place,
     (asked, told): (usize, usize),
     first: Option<SequenceNumber>,
 ) {
-    board.count(&format!("{way}_{}", place.kind), 1);
+    testbed.count(&format!("{way}_{}", place.kind), 1);
     if place.due.is_none() {
         let (shard, upto) = (shard.to_owned(), first.clone());
-        board.note_first_after_latest(Tip { reader: READER, shard, asked, upto });
+        testbed.history(|history| {
+            history.note_first_after_latest(Tip { reader: READER, shard, asked, upto })
+        });
     }
     let (reader, shard, asked) = (READER, shard.to_owned(), place.asked(told));
-    board.note_begun(Begun { reader, shard, asked, first });
+    testbed.history(|history| history.note_begun(Begun { reader, shard, asked, first }));
 }
 
 /// Begins with an iterator, and notes the first record behind it.
 async fn iterate(
     random: &mut SmallRng,
-    board: &Board,
+    testbed: &impl Testbed,
     shard: &str,
     place: Place,
 ) -> anyhow::Result<()> {
-    let asked = events(board);
-    let Some(mut from) = iterator(random, board, shard, &place.body).await? else { return Ok(()) };
-    let (told, until) = (events(board), Instant::now() + PATIENCE);
-    while Instant::now() < until && board.phase() < Phase::Audit {
+    let asked = events(testbed);
+    let Some(mut from) = iterator(random, testbed, shard, &place.body).await? else {
+        return Ok(());
+    };
+    let (told, until) = (events(testbed), Instant::now() + PATIENCE);
+    while Instant::now() < until && testbed.phase() < Phase::Audit {
         let body = json!({ "ShardIterator": from, "Limit": 1 });
-        let answer = call(random.random_range(0..3), "GetRecords", &body, None).await;
-        let stale = matches!(&answer, Ok(answer) if answer.header(STALE).is_some());
-        if let Some(answer) = served(answer, board)? {
+        let answer = call(random, testbed, "GetRecords", &body).await;
+        let stale = matches!(&answer, Ok(answer) if answer.is_stale);
+        if let Some(answer) = served(answer, testbed)? {
             let record = answer["Records"].get(0);
-            let first = record.map(|record| position(Some(shard), record)).transpose()?;
+            let first = record.map(number_of).transpose()?;
             let next = answer["NextShardIterator"].as_str();
             // At the end of the shard only newer records may follow.
             let at_tip = answer["MillisBehindLatest"] == 0 && !stale && place.due.is_some();
             if first.is_some() || next.is_none() || at_tip {
-                note(
-                    board,
-                    "iterators",
-                    shard,
-                    &place,
-                    (asked, told),
-                    first.map(|first| first.number),
-                );
+                note(testbed, "iterators", shard, &place, (asked, told), first);
                 return Ok(());
             }
             from = next.unwrap_or_default().to_owned();
@@ -282,26 +294,28 @@ async fn iterate(
 /// Begins with a subscription, and notes the first record that it pushes.
 async fn subscribe(
     random: &mut SmallRng,
-    board: &Board,
+    testbed: &impl Testbed,
     shard: &str,
     place: Place,
 ) -> anyhow::Result<()> {
     let index = shard.rsplit('-').next().and_then(|digits| digits.parse().ok());
     let index: u32 = index.with_context(|| format!("{shard} is no shard"))?;
-    let node = next_in(random.random_range(0..3));
-    let asked = events(board);
-    let begun = Subscription::begin(board, node, index, place.from.clone()).await;
+    let (stream, from) = (testbed.stream().to_string(), Some(place.from.clone()));
+    let asked = events(testbed);
+    let begun = testbed
+        .subscribe(random.random_range(0..3), SubscribeRequest { stream, shard_index: index, from })
+        .await;
     let Ok(mut subscription) = begun else { return Ok(()) };
     let (mut told, until) = (None, Instant::now() + PATIENCE);
-    while Instant::now() < until && board.phase() < Phase::Audit {
+    while Instant::now() < until && testbed.phase() < Phase::Audit {
         let mut records = Vec::new();
         // The node may be cut off, or may refuse.
         let Ok(event) = subscription.next(&mut records).await else { return Ok(()) };
-        let told = *told.get_or_insert_with(|| events(board));
+        let told = *told.get_or_insert_with(|| events(testbed));
         let first = records.into_iter().next().map(|record| record.position.number);
         // The end of a replica need not be the end of the shard.
         if first.is_some() || !event.children.is_empty() {
-            note(board, "subscriptions", shard, &place, (asked, told), first);
+            note(testbed, "subscriptions", shard, &place, (asked, told), first);
             return Ok(());
         }
     }

@@ -3,62 +3,63 @@
 //! While faults come, a member sometimes drops a batch, stalls, leaves, or is cut off until it is deposed and commits
 //! anyway. Invariant: a batch is in the history before anything is done with it. Must not know the faults of nodes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::Context;
 use futures::future::{join, try_join_all};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 use tristream_checker::history::SequenceNumber;
 use tristream_checker::promises::groups_deliver_in_order::undelivered;
 use tristream_client::domain::Retry;
 use tristream_client::{Batch, Commit, GroupOptions, Member, Start};
 
-use super::board::{Board, Phase};
-use super::clients::{linked_client, stored};
-use super::dynamodb;
-use super::link::Link;
-use super::names::AZS;
-use super::recoverer::Stage;
+use super::{Link, Phase, Testbed, ZONES, dynamodb};
+use crate::load::native::stored;
 
-const GROUP: &str = "group";
+/// The name under which the members owe their deliveries.
+pub(crate) const GROUP: &str = "group";
 const MEMBERS: usize = 2;
 /// Every batch costs a write to the tables, so records wait this long for theirs.
 const WINDOW: Duration = Duration::from_millis(600);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs the members until the audit has begun and they have been handed every record.
-pub(super) async fn run(seed: u64, board: Arc<Board>) -> turmoil::Result {
+pub async fn run(seed: u64, testbed: &impl Testbed) -> anyhow::Result<()> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x6e0b);
-    board.owe(GROUP, "the delivery of all records to a consumer group".to_owned());
-    board.reached(Phase::Storm).await;
+    testbed.owe(GROUP, "the delivery of all records to a consumer group".to_owned());
+    testbed.reached(Phase::Storm).await;
     let member = |_| {
         let random = SmallRng::from_rng(&mut random);
-        Box::pin(Worker { random, link: Link::default(), board: &board }.run())
+        Box::pin(Worker { random, link: Link::default(), testbed }.run())
     };
     let members = try_join_all((0..MEMBERS).map(member));
     tokio::select! {
         biased;
         failed = members => drop(failed?),
-        watched = watch(&mut random, &board) => watched?,
+        watched = watch(&mut random, testbed) => watched?,
     }
-    board.settle(GROUP);
+    testbed.settle(GROUP);
     Ok(())
 }
 
 /// Reads the items of the shards, until no record is left to deliver.
-async fn watch(random: &mut SmallRng, board: &Board) -> anyhow::Result<()> {
+async fn watch(random: &mut SmallRng, testbed: &impl Testbed) -> anyhow::Result<()> {
     loop {
         sleep(PAUSE).await;
         let scan = ("Scan", json!({"TableName": "tristream.groups", "ConsistentRead": true}));
         if let Ok(answer) =
-            dynamodb::call(random.random_range(0..AZS.len()), scan, random, board).await
+            dynamodb::call(random.random_range(0..ZONES), scan, random, testbed).await
         {
-            let body = dynamodb::body(&answer, &["ResourceNotFoundException"])?;
-            for item in body["Items"].as_array().into_iter().flatten() {
+            let body =
+                dynamodb::body(&answer, &["ResourceNotFoundException", "AccessDeniedException"])?;
+            let is_own = |item: &&Value| {
+                item["group"]["S"].as_str().and_then(|key| key.rsplit('/').next())
+                    == Some(testbed.group())
+            };
+            for item in body["Items"].as_array().into_iter().flatten().filter(is_own) {
                 let Some(position) = item["position"]["S"].as_str() else { continue };
                 let parts = || {
                     let epoch = item["epoch"]["N"].as_str()?.parse().ok()?;
@@ -66,12 +67,12 @@ async fn watch(random: &mut SmallRng, board: &Board) -> anyhow::Result<()> {
                 };
                 let (shard, epoch, position) =
                     parts().with_context(|| format!("bad item {item}"))?;
-                board.change_history(|history| history.group.note_item(shard, epoch, position));
+                testbed.history(|history| history.group.note_item(shard, epoch, position));
             }
         }
-        if board.phase() >= Phase::Audit {
-            match board.with_history(|history| undelivered(history).cloned()) {
-                Some(record) => board.owe(GROUP, format!("the delivery of {record} to a group")),
+        if testbed.phase() >= Phase::Audit {
+            match testbed.history(|history| undelivered(history).cloned()) {
+                Some(record) => testbed.owe(GROUP, format!("the delivery of {record} to a group")),
                 None => return Ok(()),
             }
         }
@@ -79,24 +80,26 @@ async fn watch(random: &mut SmallRng, board: &Board) -> anyhow::Result<()> {
 }
 
 /// A process that is one member after the other.
-struct Worker<'a> {
+struct Worker<'a, T> {
     random: SmallRng,
     link: Link,
-    board: &'a Board,
+    testbed: &'a T,
 }
 
-impl Worker<'_> {
+impl<T: Testbed> Worker<'_, T> {
     /// Ends only with an error.
     async fn run(mut self) -> anyhow::Result<()> {
-        let client = linked_client(self.link.clone())?;
+        let client = self.testbed.client(self.link.clone())?;
         loop {
             let mut options = GroupOptions::default();
             (options.start, options.batch_window) = (Start::TrimHorizon, WINDOW);
             // Members cut batches differently, so a repeat is the same only if its bounds were stored.
             options.batch_records_max = self.random.random_range(40..400);
-            match client.group_with(&self.board.stream, GROUP, options).await {
+            match client.group_with(self.testbed.stream(), self.testbed.group(), options).await {
                 Ok(member) => self.work(member).await?,
-                Err(error) if error.retry() == Retry::Never => bail!("cannot join: {error}"),
+                Err(error) if error.retry() == Retry::Never => {
+                    return Err(error).context("cannot join");
+                }
                 Err(error) => {
                     tracing::info!(%error, "not a member yet");
                     sleep(PAUSE).await;
@@ -113,16 +116,18 @@ impl Worker<'_> {
                 // The tables have fallen back to before the group was created.
                 Err(error)
                     if error.to_string().contains("was deleted")
-                        && self.board.recovery().stage >= Stage::Confirmed =>
+                        && self.testbed.may_have_lost_tables() =>
                 {
                     return Ok(());
                 }
-                Err(error) if error.retry() == Retry::Never => bail!("a member stopped: {error}"),
+                Err(error) if error.retry() == Retry::Never => {
+                    return Err(error).context("a member stopped");
+                }
                 Err(_) => continue,
             };
             let number = self.note(member.id(), &batch)?;
             let mischief =
-                (self.board.phase() == Phase::Storm).then(|| self.random.random_range(0..20));
+                (self.testbed.phase() == Phase::Storm).then(|| self.random.random_range(0..20));
             match mischief {
                 Some(0) => return Ok(()),
                 Some(1) => drop(batch),
@@ -140,8 +145,8 @@ impl Worker<'_> {
         let Batch { id, shard, epoch, records, .. } = batch;
         tracing::info!(member, %id, %shard, epoch, records = records.len(), "a batch is handed out");
         let records = records.iter().cloned().map(stored).collect::<Result<_, _>>();
-        let (records, lease) = (records.map_err(|why| anyhow!(why))?, (shard.to_string(), *epoch));
-        Ok(self.board.change_history(|it| it.note_batch(member, (*id).into(), lease, records)))
+        let (records, lease) = (records?, (shard.to_string(), *epoch));
+        Ok(self.testbed.history(|it| it.note_batch(member, (*id).into(), lease, records)))
     }
 
     /// Cuts the member off, mostly for long enough to lose its shards. It commits just before it can hear of that.
@@ -157,12 +162,12 @@ impl Worker<'_> {
     }
 
     async fn commit(&self, number: usize, batch: Batch) {
-        let is_deposed = self.board.change_history(|history| history.group.note_commit(number));
+        let is_deposed = self.testbed.history(|history| history.group.note_commit(number));
         let (id, outcome) = (batch.id, batch.commit().await);
         tracing::info!(%id, is_deposed, ?outcome, "a commit ends");
         let is_done = matches!(outcome, Ok(Commit::Done));
-        self.board.change_history(|history| history.group.batches[number].is_done = is_done);
-        self.board.count("group_commits", u64::from(is_done));
-        self.board.count("group_commits_when_deposed", u64::from(is_deposed));
+        self.testbed.history(|history| history.group.batches[number].is_done = is_done);
+        self.testbed.count("group_commits", u64::from(is_done));
+        self.testbed.count("group_commits_when_deposed", u64::from(is_deposed));
     }
 }

@@ -1,0 +1,115 @@
+//! The clients of `tristream chaos` as applications: where each one connects, and whether and when it was served.
+
+use std::collections::HashMap;
+
+use anyhow::ensure;
+use tristream_checker::history::{Event, History, Position, with};
+
+use crate::availability::{Experience, OPEN, Span};
+use crate::cluster::{Cluster, Node, within};
+use crate::load::live::Live;
+use crate::load::native::Native;
+use crate::load::producers::Producers;
+use crate::load::raw::Raw;
+use crate::load::{PutClient, subscriber};
+use crate::port::Port;
+use crate::run::Run;
+
+/// Each producer must succeed with so many calls after the last fault, and each reader must get their records.
+const CALLS_AFTER: usize = 5;
+/// Precedes the name of a node in that of a producer that stays on it.
+pub(crate) const AT: &str = "at-";
+
+impl Cluster {
+    /// Two native producers, three that use the endpoint, and one on a node of each zone. Without an endpoint, those three go
+    /// from node to node, so that retries still reach other nodes.
+    pub(crate) fn producers(&self) -> anyhow::Result<Vec<(String, Box<dyn PutClient>)>> {
+        let mut clients = Vec::<(String, Box<dyn PutClient>)>::new();
+        for number in 0..2 {
+            clients.push((format!("native-{number}"), Box::new(Native(self.new_client()?))));
+        }
+        for number in 0..3 {
+            let (name, client) = match &self.endpoint {
+                Some(endpoint) => ("endpoint", Raw::like_an_sdk(endpoint.clone())),
+                None => ("http", Raw::new(self.ports(), number * self.nodes.len() / 3, 5)),
+            };
+            clients.push((format!("{name}-{number}"), Box::new(client)));
+        }
+        for Node { name, port, .. } in self.first_of_each_zone(1) {
+            clients.push((format!("{AT}{name}"), Box::new(Raw::like_an_sdk(port.clone()))));
+        }
+        Ok(clients)
+    }
+
+    /// Where the subscriber connects, and the node on which it then stays.
+    pub(crate) fn subscribers_port(&self) -> (&Port, Option<&String>) {
+        let Node { port, name, .. } = &self.nodes[0];
+        self.endpoint.as_ref().map_or((port, Some(name)), |endpoint| (endpoint, None))
+    }
+}
+
+impl Run<'_> {
+    /// Waits until every single client has been served again.
+    pub(crate) async fn wait_served(&self, producers: &Producers) -> anyhow::Result<()> {
+        let begun = self.now_ms();
+        within(self.served_again_within(), async || {
+            let unserved = producers.unserved(begun, CALLS_AFTER);
+            ensure!(unserved.is_empty(), "these producers still fail: {}", unserved.join("; "));
+            Ok(())
+        })
+        .await?;
+        // After a loss, a reader may be ahead of its shard.
+        let readers = Live::READERS.into_iter().chain(self.subscriber());
+        let readers = Vec::from_iter(readers.filter(|_| self.cluster.durability.is_full()));
+        let calm = begun..self.now_ms();
+        within(self.served_again_within(), async || {
+            let is_due = |wait: &Span| wait.end == OPEN && calm.contains(&wait.start);
+            let lags =
+                |it: &&str| with(&self.history, |all| deliveries(all, it).iter().any(is_due));
+            let unserved = Vec::from_iter(readers.iter().copied().filter(lags));
+            ensure!(
+                unserved.is_empty(),
+                "these readers still lack records: {}",
+                unserved.join(", ")
+            );
+            Ok(())
+        })
+        .await
+    }
+
+    /// What the producers and the subscriber have gone through until now.
+    pub(crate) fn experiences(&self, producers: &Producers) -> Vec<Experience> {
+        let (mut all, now) = (producers.experiences(), self.now_ms());
+        all.iter_mut().for_each(|it| it.node = it.name.strip_prefix(AT).map(str::to_owned));
+        all.extend(self.subscriber().map(|name| {
+            let waits = with(&self.history, |history| deliveries(history, name)).into_iter();
+            // Nobody can be sent a record that a lower durability has lost.
+            let waits = waits.filter(|wait| wait.end < OPEN || self.cluster.durability.is_full());
+            let waits = waits.map(|wait| wait.start..wait.end.min(now)).collect();
+            let node = self.cluster.subscribers_port().1.cloned();
+            Experience { name: name.to_owned(), node, waits, failures: Vec::new() }
+        }));
+        all
+    }
+
+    /// The name of the subscriber, unless it was skipped.
+    fn subscriber(&self) -> Option<&'static str> {
+        Some(subscriber::NAME).filter(|name| !self.skipped.borrow().contains_key(name))
+    }
+}
+
+/// The time from each acknowledgment until a reader got the record, if that was later.
+fn deliveries(history: &History, reader: &str) -> Vec<Span> {
+    let mut spans = HashMap::<&Position, Span>::new();
+    for (at, event) in history.timed() {
+        let at = at.as_millis() as u64;
+        match event {
+            Event::Acked(_, position) => spans.entry(position).or_insert(OPEN..OPEN).start = at,
+            Event::Read(by, read) if *by == reader => {
+                spans.entry(&read.position).or_insert(OPEN..OPEN).end = at;
+            }
+            _ => {}
+        }
+    }
+    spans.into_values().filter(|span| !span.is_empty()).collect()
+}

@@ -1,0 +1,207 @@
+//! How long clients waited, and which part of that the cluster answers for. Pure; times are milliseconds of the run.
+//!
+//! Invariant: the cluster does not answer for time in which this process was stalled, in which the client's own node failed
+//! its health check, or in which no two zones were free of faults.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use tristream_checker::promises::Verdict;
+
+use crate::judgement::verdict;
+use crate::summary::seconds;
+
+pub(crate) const PROMISE: &str = "serves_during_faults";
+/// The end of a span that has not ended.
+pub(crate) const OPEN: u64 = u64::MAX;
+
+pub(crate) type Span = Range<u64>;
+
+pub(crate) fn overlap(one: &Span, other: &Span) -> u64 {
+    one.end.min(other.end).saturating_sub(one.start.max(other.start))
+}
+
+/// What one client went through.
+#[derive(Debug, Default)]
+pub(crate) struct Experience {
+    pub(crate) name: String,
+    /// The node on which it stays, if it does.
+    pub(crate) node: Option<String>,
+    /// From the beginning of a put until its keys were written, or from an acknowledgment until the record was pushed.
+    pub(crate) waits: Vec<Span>,
+    /// The calls that failed after all their attempts, with their errors.
+    pub(crate) failures: Vec<(Span, String)>,
+}
+
+/// A fault at one node, which leaves two zones in contact if any one of `zones` is given up.
+#[derive(Clone, Debug)]
+pub(crate) struct Trouble {
+    pub(crate) span: Span,
+    pub(crate) zones: Vec<String>,
+}
+
+/// The circumstances of a run.
+#[derive(Debug, Default)]
+pub(crate) struct Conditions {
+    pub(crate) stalls: Vec<Span>,
+    /// By node: when it was not known to pass its health check.
+    pub(crate) unhealthy: BTreeMap<String, Vec<Span>>,
+    pub(crate) troubles: Vec<Trouble>,
+}
+
+impl Conditions {
+    pub(crate) fn stalled(&self, span: &Span) -> u64 {
+        self.stalls.iter().map(|stall| overlap(stall, span)).sum()
+    }
+
+    /// The longest wait of any client within `window`.
+    pub(crate) fn longest_wait(&self, clients: &[Experience], window: &Span) -> u64 {
+        let of_client = |client: &Experience| {
+            let waits = client.waits.iter().filter(|wait| overlap(wait, window) > 0);
+            let waits = waits.map(|wait| wait.start.max(window.start)..wait.end.min(window.end));
+            waits.map(|wait| self.longest_part(&wait, self.unhealthy_for(client))).max()
+        };
+        clients.iter().filter_map(of_client).max().unwrap_or_default()
+    }
+
+    /// The calls that failed within `window`, except at a node that failed its health check or during a stall.
+    pub(crate) fn failed_calls(&self, clients: &[Experience], window: &Span) -> u64 {
+        let of_client = |client: &Experience| {
+            let excuses = || self.unhealthy_for(client).iter().chain(&self.stalls);
+            let calls = client.failures.iter().filter(|(call, _)| window.contains(&call.end));
+            calls.filter(|(call, _)| excuses().all(|it| overlap(it, call) == 0)).count() as u64
+        };
+        clients.iter().map(of_client).sum()
+    }
+
+    /// Checks each client that waited longer than `limit`, or that one of the `faults` could have kept waiting for so long.
+    pub(crate) fn check(&self, clients: &[Experience], faults: &[Span], limit: u64) -> Verdict {
+        let (outages, mut checked, mut told) = (self.outages(), 0, Vec::new());
+        for client in clients {
+            let excuses = [&outages, self.unhealthy_for(client)].concat();
+            let longest = |spans: &[Span]| {
+                let long = spans.iter().filter(|span| span.end - span.start > limit);
+                let parts = long.map(|span| (self.longest_part(span, &excuses), span.clone()));
+                parts.filter(|(ms, _)| *ms > limit).max_by_key(|(ms, _)| *ms)
+            };
+            let worst = longest(&client.waits);
+            checked += u64::from(worst.is_some() || longest(faults).is_some());
+            told.extend(worst.map(|(ms, wait)| {
+                let failed = client.failures.iter().rfind(|(call, _)| overlap(call, &wait) > 0);
+                let why = failed.map(|(_, why)| format!("; its last error: {why}"));
+                let ([ms, from, limit], why) =
+                    ([ms, wait.start, limit].map(seconds), why.unwrap_or_default());
+                format!(
+                    "{} was not served for {ms} after {from}, and the limit is {limit}{why}",
+                    client.name
+                )
+            }));
+        }
+        verdict(PROMISE, checked, told)
+    }
+
+    fn unhealthy_for(&self, client: &Experience) -> &[Span] {
+        client.node.as_ref().and_then(|node| self.unhealthy.get(node)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The times in which the faults are not confined to one zone.
+    fn outages(&self) -> Vec<Span> {
+        let changes = self.troubles.iter().flat_map(|it| [it.span.start, it.span.end]);
+        let changes = Vec::from_iter(BTreeSet::from_iter(changes));
+        let is_outage = |span: &Span| {
+            let active =
+                Vec::from_iter(self.troubles.iter().filter(|it| it.span.contains(&span.start)));
+            let has_all = |zone: &String| active.iter().all(|it| it.zones.contains(zone));
+            active.first().is_some_and(|first| !first.zones.iter().any(has_all))
+        };
+        changes.windows(2).map(|pair| pair[0]..pair[1]).filter(is_outage).collect()
+    }
+
+    /// The length of the longest part of `span` between the excuses, without its stalls.
+    fn longest_part(&self, span: &Span, excuses: &[Span]) -> u64 {
+        let mut excuses =
+            Vec::from_iter(excuses.iter().filter(|it| overlap(it, span) > 0).cloned());
+        excuses.sort_by_key(|excuse| excuse.start);
+        excuses.push(span.end..span.end);
+        let (mut from, mut longest) = (span.start, 0);
+        for excuse in excuses {
+            let part = from..excuse.start;
+            longest = longest.max(overlap(&part, span).saturating_sub(self.stalled(&part)));
+            from = from.max(excuse.end);
+        }
+        longest
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::single_range_in_vec_init)]
+mod tests {
+    use rand::rngs::SmallRng;
+    use rand::seq::IndexedRandom;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    fn client(node: Option<&str>, wait: Span) -> [Experience; 1] {
+        let (name, node, failures) =
+            ("c".into(), node.map(Into::into), vec![(wait.clone(), "500".into())]);
+        [Experience { name, node, waits: vec![wait], failures }]
+    }
+
+    #[test]
+    fn only_a_fault_that_outlasts_the_limit_tests_the_promise() {
+        let check = |wait, fault| Conditions::default().check(&client(None, wait), &[fault], 1_000);
+        assert!(check(0..900, 0..1_100).holds());
+        assert_eq!(check(0..900, 0..900).checked, 0);
+        let told =
+            "c was not served for 1.2 s after 0.3 s, and the limit is 1.0 s; its last error: 500";
+        assert_eq!(check(300..1_500, 0..900).told, [told]);
+    }
+
+    #[test]
+    fn the_table_leaves_out_the_client_of_an_unhealthy_node() {
+        let unhealthy = [("a".to_owned(), vec![10..80])].into();
+        let conditions = Conditions { unhealthy, ..Conditions::default() };
+        let row = |node| {
+            let clients = client(node, 0..100);
+            (
+                conditions.longest_wait(&clients, &(5..200)),
+                conditions.failed_calls(&clients, &(5..200)),
+            )
+        };
+        assert_eq!([None, Some("b"), Some("a")].map(row), [(95, 1), (95, 1), (20, 0)]);
+    }
+
+    /// Compares the verdict with a clock that is advanced, held or reset in each millisecond.
+    #[test]
+    fn generated_waits_count_only_while_the_cluster_answers_for_them() {
+        let (mut rng, mut broken) = (SmallRng::seed_from_u64(1), 0);
+        for _ in 0..2_000 {
+            let spans: [Span; 6] = std::array::from_fn(|_| {
+                let start = rng.random_range(0..40);
+                start..start + rng.random_range(0..40)
+            });
+            let [wait, stall, unhealthy, faults @ ..] = spans;
+            let troubles = faults.map(|span| {
+                let zones = ["a", "b", "c", "ab", "bc", "ac"].choose(&mut rng).unwrap();
+                Trouble { span, zones: zones.chars().map(String::from).collect() }
+            });
+            let (node, mut clock, mut longest) = (rng.random::<bool>().then_some("a"), 0, 0);
+            for ms in wait.clone() {
+                let has_two_zones = ["a", "b", "c"].map(String::from).iter().any(|lost| {
+                    troubles.iter().all(|it| !it.span.contains(&ms) || it.zones.contains(lost))
+                });
+                let counts = has_two_zones && !(node.is_some() && unhealthy.contains(&ms));
+                clock = if counts { clock + u64::from(!stall.contains(&ms)) } else { 0 };
+                longest = longest.max(clock);
+            }
+            let unhealthy = [("a".to_owned(), vec![unhealthy])].into();
+            let conditions =
+                Conditions { stalls: vec![stall], unhealthy, troubles: troubles.into() };
+            let verdict = conditions.check(&client(node, wait.clone()), &[], 8);
+            assert_eq!(verdict.broken > 0, longest > 8, "{wait:?} {node:?} {conditions:?}");
+            broken += verdict.broken;
+        }
+        assert!((200..1_800).contains(&broken), "{broken}");
+    }
+}

@@ -1,0 +1,159 @@
+//! What a scenario expects of its run or of one of its faults, and whether that came true. Pure.
+
+use anyhow::ensure;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::fault::Kind;
+use crate::inject::Injected;
+use crate::judgement::PROMISES;
+use crate::summary::seconds;
+use crate::verdict::Report;
+
+/// The field `expect` of a script or of an event. Times are in milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Expect {
+    new_leader_within: Option<u64>,
+    longest_wait: Option<u64>,
+    failed_calls: Option<u64>,
+    reshards: Option<usize>,
+    /// Promises that must have been tested.
+    holds: Vec<String>,
+}
+
+/// One expectation, and what happened.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Expectation {
+    pub(crate) expected: String,
+    pub(crate) observed: String,
+    pub(crate) met: bool,
+}
+
+impl Expect {
+    pub(crate) fn parse(value: Value, is_of_event: bool) -> anyhow::Result<Expect> {
+        ensure!(value.is_object(), "it must be an object");
+        let expect: Expect = serde_json::from_value(value)?;
+        ensure!(
+            !is_of_event || expect.reshards.is_none() && expect.holds.is_empty(),
+            "\"reshards\" and \"holds\" belong to the whole script, not to an event"
+        );
+        for name in &expect.holds {
+            let all = PROMISES.map(|(name, _)| name);
+            ensure!(all.contains(&&**name), "{name:?} is not one of {}", all.join(", "));
+        }
+        Ok(expect)
+    }
+
+    /// Checks these expectations of a script, and those of each of its events.
+    pub(crate) fn check(&self, report: &Report) -> Vec<Expectation> {
+        let mut all = Vec::new();
+        let mut note = |met, expected, observed| all.push(Expectation { expected, observed, met });
+        for event @ Injected { expect, what, at_ms, failover_ms, stalled_ms, .. } in &report.events
+        {
+            let during = format!(" during \"{what}\" at {}", seconds(*at_ms));
+            let of_script = self.new_leader_within.filter(|_| event.kind != Kind::Split);
+            if let Some(limit) = expect.new_leader_within.or(of_script) {
+                let (met, observed) = match failover_ms.map(|ms| ms.saturating_sub(*stalled_ms)) {
+                    Some(ms) => (ms <= limit, seconds(ms)),
+                    None if *stalled_ms > 0 => {
+                        (true, "unknown, because this command was stalled".into())
+                    }
+                    None => (false, "none".to_owned()),
+                };
+                note(met, format!("new leaders within {}{during}", seconds(limit)), observed);
+            }
+            expect.check_clients(event.wait_ms, event.failed_calls, &during, &mut note);
+        }
+        self.check_clients(report.wait_ms, report.failed_calls, "", &mut note);
+        if let Some(least) = self.reshards {
+            note(
+                report.reshards >= least,
+                format!("{least} or more reshards"),
+                report.reshards.to_string(),
+            );
+        }
+        for name in &self.holds {
+            let (met, observed) = match report.promises.iter().find(|it| it.promise == name) {
+                Some(promise) if promise.holds => (true, "it does"),
+                Some(promise) if promise.checked > 0 => (false, "it is broken"),
+                _ => (false, "it was not tested"),
+            };
+            note(met, format!("that {name} holds"), observed.to_owned());
+        }
+        all
+    }
+
+    fn check_clients(
+        &self,
+        wait_ms: Option<u64>,
+        failed_calls: Option<u64>,
+        during: &str,
+        note: &mut impl FnMut(bool, String, String),
+    ) {
+        if let Some((limit, ms)) = self.longest_wait.zip(wait_ms) {
+            note(ms <= limit, format!("no wait above {}{during}", seconds(limit)), seconds(ms));
+        }
+        if let Some((most, calls)) = self.failed_calls.zip(failed_calls) {
+            note(calls <= most, format!("at most {most} failed calls{during}"), calls.to_string());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::judgement::verdict;
+
+    fn met(of_script: &Value, of_event: &Value, failover_ms: Option<u64>) -> Vec<bool> {
+        let expect = Expect::parse(of_event.clone(), true).unwrap();
+        let (wait_ms, failed_calls) = (Some(700), Some(1));
+        let event = Injected {
+            expect,
+            failover_ms,
+            wait_ms,
+            failed_calls,
+            ..Injected::new(Kind::Kill, "", 0..1)
+        };
+        let mut report = Report::new(1, Default::default(), vec![event]);
+        (report.wait_ms, report.failed_calls, report.reshards) = (Some(900), Some(2), 3);
+        let verdicts =
+            [verdict("ranges_tile", 1, vec![]), verdict("order_per_key", 1, vec!["no".into()])];
+        report.promises = verdicts.map(Into::into).into();
+        Expect::parse(of_script.clone(), false)
+            .unwrap()
+            .check(&report)
+            .iter()
+            .map(|it| it.met)
+            .collect()
+    }
+
+    #[test]
+    fn each_expectation_fails_just_beyond_its_limit() {
+        let none = json!({});
+        for (name, meets, misses) in [
+            ("new_leader_within", 500, 499),
+            ("longest_wait", 900, 899),
+            ("failed_calls", 2, 1),
+            ("reshards", 3, 4),
+        ] {
+            assert_eq!(
+                [meets, misses].map(|it| met(&json!({name: it}), &none, Some(500))),
+                [[true], [false]]
+            );
+        }
+        for (name, meets) in
+            [("new_leader_within", 500), ("longest_wait", 700), ("failed_calls", 1)]
+        {
+            assert_eq!(
+                [meets, meets - 1].map(|it| met(&none, &json!({name: it}), Some(500))),
+                [[true], [false]]
+            );
+        }
+        assert_eq!(met(&json!({"new_leader_within": 9_000}), &none, None), [false]);
+        let holds = json!({"holds": ["ranges_tile", "order_per_key", "tips_are_fresh"]});
+        assert_eq!(met(&holds, &none, None), [true, false, false]);
+    }
+}

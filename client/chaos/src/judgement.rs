@@ -1,0 +1,176 @@
+//! Judges every promise that a run against real nodes can test, and says why the others were not tested.
+//!
+//! Invariant: the terminal and the HTML report get the same verdicts.
+
+use std::collections::BTreeSet;
+
+use tristream_checker::history::{Event, History, RecordId, with};
+use tristream_checker::losses::{self, Losses};
+use tristream_checker::promises::{self, About, Verdict};
+use tristream_client::recording::Note;
+
+use crate::availability::{self, Experience, OPEN, Span};
+use crate::fault::Kind;
+use crate::load::reshards;
+use crate::pauses::Pauses;
+use crate::run::Run;
+use crate::testbed::{GROUP, ITERATORS, TABLE};
+use crate::verdict::Report;
+
+pub(crate) const SURVIVE: &str = "acked_records_survive";
+pub(crate) const DURABLE: &str = "acks_are_durable";
+pub(crate) const HEALS: &str = "heals_when_calm";
+/// A power loss tests the acknowledgments of this time around it.
+const AT_RISK_MS: u64 = 1_000;
+
+/// What it takes to test a promise.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Needs {
+    /// Every run must test it.
+    Nothing,
+    /// A client that may be skipped.
+    Client(&'static str),
+    /// Something else, in words.
+    Other(&'static str),
+}
+
+/// All promises, in the order of the terminal.
+pub(crate) const PROMISES: [(&str, Needs); 17] = [
+    (SURVIVE, Needs::Nothing),
+    ("order_within_shard", Needs::Nothing),
+    ("order_per_key", Needs::Nothing),
+    ("no_phantom_records", Needs::Nothing),
+    ("nothing_stored_twice", Needs::Nothing),
+    ("ranges_tile", Needs::Nothing),
+    (DURABLE, Needs::Other("--scenario power-loss tests it")),
+    (
+        availability::PROMISE,
+        Needs::Other("it needs a fault in one zone that outlasts --recover-within"),
+    ),
+    ("tips_are_fresh", Needs::Other("it needs quorum-fsync, and a reader that reaches the end")),
+    ("iterators_begin_as_asked", Needs::Client(ITERATORS)),
+    ("tables_are_linearizable", Needs::Client(TABLE)),
+    ("groups_deliver_in_order", Needs::Client(GROUP)),
+    ("batches_repeat_whole", Needs::Client(GROUP)),
+    ("old_epochs_are_fenced", Needs::Client(GROUP)),
+    ("three_copies_again", Needs::Other("no node returned the cluster's status")),
+    (HEALS, Needs::Nothing),
+    ("told_never_falls", Needs::Other("only the simulation sees inside the nodes")),
+];
+
+/// A verdict whose violations are about no particular record.
+pub(crate) fn verdict(promise: &'static str, checked: u64, told: Vec<String>) -> Verdict {
+    let (broken, about) = (told.len() as u64, vec![About::default(); told.len()]);
+    let records = BTreeSet::new();
+    Verdict { promise, checked, vacuous: 0, broken, told, about, records, unjudged: 0 }
+}
+
+fn of_history(history: &History) -> Vec<Verdict> {
+    let further = [
+        promises::tips_are_fresh::check,
+        promises::iterators_begin_as_asked::check,
+        promises::tables_are_linearizable::check,
+        promises::groups_deliver_in_order::check,
+        promises::batches_repeat_whole::check,
+        promises::old_epochs_are_fenced::check,
+        promises::three_copies_again::check,
+    ];
+    promises::judge(history).into_iter().chain(further.map(|check| check(history))).collect()
+}
+
+/// The records that were acknowledged around a power loss in several zones survive only if they were on disks.
+fn durability(history: &History, survival: &Verdict, power_losses: &[u64]) -> Verdict {
+    let is_at_risk = |at: u64| power_losses.iter().any(|loss| loss.abs_diff(at) <= AT_RISK_MS);
+    // A call may return long after its first records were acknowledged, so the time of the call counts too.
+    let (mut sent, mut at_risk) = (BTreeSet::<&RecordId>::new(), Vec::new());
+    for (at, event) in history.timed() {
+        match (event, is_at_risk(at.as_millis() as u64)) {
+            (Event::Sent(id), true) => sent.extend([id]),
+            (Event::Acked(id, position), is_near) if is_near || sent.contains(id) => {
+                at_risk.push((id, position))
+            }
+            _ => {}
+        }
+    }
+    let lost = at_risk.iter().filter(|(id, _)| survival.records.contains(id));
+    let told = lost
+        .clone()
+        .take(3)
+        .map(|(_, at)| format!("{at} was acked before two disks had it, and a power loss took it"));
+    Verdict {
+        broken: lost.count() as u64,
+        ..verdict(DURABLE, at_risk.len() as u64, told.collect())
+    }
+}
+
+impl Report {
+    /// Adds what the history and the clients show. `is_read` says whether every zone was read to its end.
+    pub(crate) fn judge(&mut self, run: &Run<'_>, clients: &[Experience], is_read: bool) {
+        let (level, conditions) = (run.cluster.durability, run.conditions());
+        with(&run.history, |history| {
+            self.losses = Losses::of(history, level);
+            self.reshards = reshards::done(history);
+            (self.acked, self.unknown) = (history.acked(), history.unknown());
+            self.silence_ms = history.longest_silence(None).as_millis();
+            let pauses = Pauses::of(history);
+            for (window, event) in self.windows().iter().zip(&mut self.events) {
+                event.pause_ms = Some(pauses.longest(event.at_ms, event.until_ms, window.end));
+                event.wait_ms = Some(conditions.longest_wait(clients, window));
+                event.failed_calls = Some(conditions.failed_calls(clients, window));
+                let failover = event.failover_ms.map_or(event.until_ms, |ms| event.at_ms + ms);
+                event.stalled_ms = conditions.stalled(&(event.at_ms..failover));
+            }
+            self.wait_ms = Some(conditions.longest_wait(clients, &(0..OPEN)));
+            self.failed_calls = Some(conditions.failed_calls(clients, &(0..OPEN)));
+
+            let mut verdicts = losses::verdicts(history, level, of_history);
+            let hits = || self.events.iter().filter(|it| it.hit && it.kind != Kind::Split);
+            let outages = hits().filter(|it| it.kind == Kind::PowerLoss && it.zones > 1 && is_read);
+            verdicts.push(durability(
+                history,
+                &verdicts[0],
+                &Vec::from_iter(outages.map(|it| it.at_ms)),
+            ));
+            let faults: Vec<Span> = hits().map(|it| it.at_ms..it.until_ms).collect();
+            let limit = run.recover_within.map(|limit| limit.as_millis() as u64);
+            verdicts.extend(limit.map(|limit| conditions.check(clients, &faults, limit)));
+            verdicts.push(verdict(HEALS, 1, self.not_healed.iter().cloned().collect()));
+            for (name, needs) in PROMISES {
+                let is_tested = |it: &Verdict| it.checked > 0 || needs == Needs::Nothing;
+                let Some(verdict) =
+                    verdicts.extract_if(.., |it| it.promise == name).find(is_tested)
+                else {
+                    self.untested.insert(name, why_untested(needs, run));
+                    continue;
+                };
+                // Records that could not be read are not known to be lost, so the recording judges them instead.
+                if is_read || needs != Needs::Nothing || name == HEALS {
+                    history.note(Note::Judged(verdict.finding(|id| history.name(id))));
+                    self.promises.push(verdict.into());
+                }
+            }
+            // At a lower durability, the loss of records that were already read has a verdict of its own.
+            for verdict in verdicts.into_iter().filter(|_| is_read) {
+                history.note(Note::Judged(verdict.finding(|id| history.name(id))));
+                self.promises.push(verdict.into());
+            }
+        });
+    }
+
+    /// For each fault, the time from its beginning until the first one that begins after its end.
+    pub(crate) fn windows(&self) -> Vec<Span> {
+        let next = |end| self.events.get(self.events.partition_point(|it| it.at_ms <= end));
+        self.events
+            .iter()
+            .map(|it| it.at_ms..next(it.until_ms).map_or(OPEN, |it| it.at_ms))
+            .collect()
+    }
+}
+
+fn why_untested(needs: Needs, run: &Run<'_>) -> String {
+    match needs {
+        Needs::Other(why) => why.to_owned(),
+        Needs::Client(name) if let Some(why) = run.skipped.borrow().get(name) => why.clone(),
+        _ => "nothing happened that could break it".to_owned(),
+    }
+}

@@ -1,0 +1,184 @@
+//! Observes the circumstances of a run: stalls of this process, the health of each node, and the faults of other people.
+//!
+//! Invariant: a fault of this run is in [`Monitor::own`] before it is requested. Must not change the cluster.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde::Serialize;
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+use tristream_checker::history::with;
+use tristream_cli::screen;
+use tristream_client::recording::{FaultKind, Note};
+
+use crate::availability::{Conditions, OPEN, Span, Trouble};
+use crate::cluster::Node;
+use crate::port::Health;
+use crate::run::Run;
+use crate::summary::seconds;
+
+const PAUSE: Duration = Duration::from_millis(200);
+/// A pause that ends later than this is a stall.
+const STALL_MS: u64 = 700;
+const PATIENCE: Duration = Duration::from_secs(2);
+/// Stands for the ID of a fault that a node cannot list, because it is down or paused.
+const HALTED: u64 = u64::MAX;
+/// Messages or disks that are no slower than this excuse nothing.
+const HARMLESS_DELAY_MS: u64 = 100;
+
+/// What has been observed so far.
+#[derive(Default)]
+pub(crate) struct Monitor {
+    stalls: Vec<Span>,
+    unhealthy: BTreeMap<String, Vec<Span>>,
+    pub(crate) own: Vec<Own>,
+    pub(crate) foreign: Vec<Foreign>,
+}
+
+/// The part of one of this run's faults at one node.
+pub(crate) struct Own {
+    pub(crate) node: String,
+    /// `None` until the node has responded, and for a fault that halts it.
+    pub(crate) id: Option<u64>,
+    pub(crate) trouble: Trouble,
+    /// Whether the node lacks data until the cluster is whole again.
+    pub(crate) is_wipe: bool,
+}
+
+/// A fault that this run did not inject.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Foreign {
+    pub(crate) at_ms: u64,
+    pub(crate) until_ms: u64,
+    pub(crate) what: String,
+    #[serde(skip)]
+    zones: Vec<String>,
+}
+
+/// The [`Trouble::zones`] of a request to the fault API, or of a fault that a node lists. Empty if it is no trouble.
+pub(crate) fn troubled_zones(node: &Node, fault: &Value) -> Vec<String> {
+    let delay_ms: u64 = ["delay_ms", "random_ms"].iter().filter_map(|it| fault[it].as_u64()).sum();
+    match fault["fault"].as_str().unwrap_or_default() {
+        "throttle" | "lost_response" | "archive_outage" | "flip_bit" => Vec::new(),
+        "delay" | "slow_disk" if delay_ms <= HARMLESS_DELAY_MS => Vec::new(),
+        _ => {
+            let other_end = fault["az"][0].as_str().filter(|_| fault["az"][1].is_null());
+            other_end.into_iter().chain([&*node.zone]).map(str::to_owned).collect()
+        }
+    }
+}
+
+impl Monitor {
+    /// `whole_at` has the times at which every replica had caught up.
+    pub(crate) fn conditions(&self, whole_at: &[u64]) -> Conditions {
+        let own = self.own.iter().map(|Own { trouble, is_wipe, .. }| {
+            let Span { start, end } = trouble.span;
+            let whole = whole_at.iter().copied().find(|at| *at >= end).unwrap_or(OPEN);
+            Trouble { span: start..if *is_wipe { whole } else { end }, ..trouble.clone() }
+        });
+        let foreign = self.foreign.iter();
+        let foreign =
+            foreign.map(|it| Trouble { span: it.at_ms..it.until_ms, zones: it.zones.clone() });
+        let troubles = own.chain(foreign).filter(|it| !it.zones.is_empty()).collect();
+        Conditions { stalls: self.stalls.clone(), unhealthy: self.unhealthy.clone(), troubles }
+    }
+
+    fn is_own(&self, node: &Node, id: u64, since_ms: u64) -> bool {
+        let mut active = self.own.iter().rev().filter(|it| it.trouble.span.end >= since_ms);
+        active.any(|it| it.node == node.name && it.id.is_none_or(|own| own == id))
+    }
+
+    /// Notes a health check that began at `asked_ms`.
+    fn note_health(&mut self, node: &Node, passes: bool, asked_ms: u64, now_ms: u64) {
+        let spans = self.unhealthy.entry(node.name.clone()).or_default();
+        match spans.last_mut().filter(|last| last.end == OPEN) {
+            Some(last) if passes => last.end = now_ms,
+            None if !passes => spans.push(asked_ms.saturating_sub(PAUSE.as_millis() as u64)..OPEN),
+            _ => {}
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Observes until it is dropped.
+    pub(crate) async fn monitor(&self) -> Infallible {
+        let nodes = join_all(self.cluster.nodes.iter().map(|node| self.monitor_node(node)));
+        tokio::join!(self.monitor_stalls(), nodes).0
+    }
+
+    async fn monitor_stalls(&self) -> Infallible {
+        let mut from = self.now_ms();
+        loop {
+            sleep(PAUSE).await;
+            let now = self.now_ms();
+            if now - from > STALL_MS {
+                self.monitor.borrow_mut().stalls.push(from..now);
+                let time = seconds(now - from);
+                self.say(&format!("this command was stalled for {time}, which counts as no wait"));
+            }
+            from = now;
+        }
+    }
+
+    async fn monitor_node(&self, node: &Node) {
+        // The node's faults by ID, each with its place among the foreign ones.
+        let mut known = BTreeMap::<u64, Option<usize>>::new();
+        loop {
+            let asked_ms = self.now_ms();
+            let listing = timeout(PATIENCE, self.cluster.faults(node));
+            let (health, listed) =
+                tokio::join!(node.port.health("/readyz?node", PATIENCE), listing);
+            let passes = health == Health::Serving;
+            self.monitor.borrow_mut().note_health(node, passes, asked_ms, self.now_ms());
+            // After this pause, a stall that explains a timeout has been noted.
+            sleep(PAUSE).await;
+            let was_stalled =
+                self.monitor.borrow().stalls.last().is_some_and(|it| it.end > asked_ms);
+            let faults: BTreeMap<u64, Value> = match (listed, health) {
+                (Ok(Ok(all)), _) => {
+                    all.into_iter().filter_map(|it| Some((it["id"].as_u64()?, it))).collect()
+                }
+                (_, Health::Gone | Health::Silent) if !was_stalled => {
+                    let kept = known.keys().filter(|_| health == Health::Silent);
+                    kept.chain([&HALTED]).map(|id| (*id, Value::Null)).collect()
+                }
+                _ => continue,
+            };
+            for (_, place) in known.extract_if(.., |id, _| !faults.contains_key(id)) {
+                place.inspect(|place| self.foreign_fault_ends(*place, asked_ms));
+            }
+            for (id, fault) in faults {
+                known.entry(id).or_insert_with(|| {
+                    let is_own = self.monitor.borrow().is_own(node, id, asked_ms);
+                    (!is_own).then(|| self.foreign_fault_begins(node, &fault, asked_ms))
+                });
+            }
+        }
+    }
+
+    fn foreign_fault_begins(&self, node: &Node, fault: &Value, at_ms: u64) -> usize {
+        let words = fault["words"].as_str().unwrap_or("the node does not respond");
+        let what = screen::harmless(&format!("{}: {words}", node.name));
+        self.say(&format!("warning: this run did not cause this fault: {what}"));
+        let foreign = &mut self.monitor.borrow_mut().foreign;
+        let kind = match fault["fault"].as_str() {
+            None => FaultKind::Silent,
+            Some("partition") => FaultKind::Cut,
+            Some(_) => FaultKind::Other,
+        };
+        let (id, zones) = (format!("foreign-{}", foreign.len()), vec![node.name.clone()]);
+        with(&self.history, |it| {
+            it.note(Note::FaultBegins { id, kind, zones, what: what.clone() })
+        });
+        foreign.push(Foreign { at_ms, until_ms: OPEN, what, zones: troubled_zones(node, fault) });
+        foreign.len() - 1
+    }
+
+    fn foreign_fault_ends(&self, place: usize, at_ms: u64) {
+        self.monitor.borrow_mut().foreign[place].until_ms = at_ms;
+        with(&self.history, |it| it.note(Note::FaultEnds { id: format!("foreign-{place}") }));
+    }
+}

@@ -1,0 +1,144 @@
+//! The result of a run as a terminal shows it. Pure.
+//!
+//! Invariant: the last line claims no more than was tested.
+
+use std::fmt;
+
+use crate::availability::overlap;
+use crate::expect::Expectation;
+use crate::judgement::{HEALS, PROMISES};
+use crate::verdict::Report;
+use crate::verify;
+
+pub(crate) fn seconds(ms: u64) -> String {
+    format!("{:.1} s", ms as f64 / 1e3)
+}
+
+impl Report {
+    fn table(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = |ms: Option<u64>| ms.map_or("-".to_owned(), seconds);
+        let row = |[at, hit, leaders, pause, wait, failed, what]: [&str; 7]| match self.watch {
+            Some(_) => format!("{at:>8}  {hit:<3}  {leaders:>11}  {pause:>15}  {what}"),
+            None => format!(
+                "{at:>8}  {hit:<3}  {leaders:>11}  {pause:>13}  {wait:>12}  {failed:>12}  {what}"
+            ),
+        };
+        let mut rows = Vec::new();
+        for (it, window) in self.events.iter().zip(self.windows()) {
+            let times = [Some(it.at_ms), it.failover_ms, it.gap_ms.or(it.pause_ms), it.wait_ms];
+            let ([at, leaders, pause, wait], hit) =
+                (times.map(time), if it.hit { "yes" } else { "NO" });
+            let failed = it.failed_calls.map_or("-".to_owned(), |calls| calls.to_string());
+            let mut foreign = self.foreign_faults.iter();
+            let is_shared =
+                foreign.any(|other| overlap(&(other.at_ms..other.until_ms), &window) > 0);
+            let what = format!("{}{}", it.what, if is_shared { " *" } else { "" });
+            rows.push((it.at_ms, row([&at, hit, &leaders, &pause, &wait, &failed, &what])));
+        }
+        for it in &self.foreign_faults {
+            let what = format!("FOREIGN, until {}: {}", seconds(it.until_ms), it.what);
+            rows.push((it.at_ms, row([&seconds(it.at_ms), "", "", "", "", "", &what])));
+        }
+        rows.sort_by_key(|(at_ms, _)| *at_ms);
+        let pause = if self.watch.is_some() { "GAP IN ARRIVALS" } else { "LONGEST PAUSE" };
+        writeln!(
+            f,
+            "\n{}",
+            row(["AT", "HIT", "NEW LEADERS", pause, "LONGEST WAIT", "FAILED CALLS", "FAULT"])
+        )?;
+        rows.iter().try_for_each(|(_, row)| writeln!(f, "{row}"))?;
+        if !self.foreign_faults.is_empty() {
+            writeln!(
+                f,
+                "warning: this run did not cause the FOREIGN faults, and the rows with * include \
+                 their effects. Is another run active?"
+            )?;
+        }
+        writeln!(f)
+    }
+
+    fn verdicts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for promise in self.promises.iter().filter(|it| it.promise != HEALS) {
+            writeln!(f, "{promise}")?;
+            let lines: Vec<String> = match self.stories.get(promise.promise) {
+                _ if self.losses.explain(promise.promise) => continue,
+                Some(stories) => stories.iter().flat_map(verify::story_in_words).collect(),
+                None => promise.told.iter().map(|told| format!("    {told}")).collect(),
+            };
+            lines.iter().try_for_each(|line| writeln!(f, "{line}"))?;
+        }
+        match &self.not_healed {
+            None => writeln!(f, "{HEALS:<24} holds")?,
+            Some(why) => writeln!(f, "{HEALS:<24} BROKEN: {why}")?,
+        }
+        self.untested
+            .iter()
+            .try_for_each(|(name, why)| writeln!(f, "{name:<24} not tested: {why}"))?;
+        writeln!(f)?;
+        for Expectation { expected, observed, met } in &self.expectations {
+            writeln!(
+                f,
+                "expected {expected}: {} ({observed})",
+                if *met { "met" } else { "NOT MET" }
+            )?;
+        }
+        if self.expectations.is_empty() { Ok(()) } else { writeln!(f) }
+    }
+
+    fn conclusion(&self) -> String {
+        let (lost, durability) = (self.losses.lost, self.losses.durability);
+        let tested = self.promises.iter().filter(|it| it.checked > 0);
+        let tested =
+            tested.filter(|it| PROMISES.iter().any(|(name, _)| *name == it.promise)).count();
+        let tested = format!("{tested} of {} promises were tested", PROMISES.len());
+        let checked = match &self.watch {
+            Some(watch) => watch.conclusion(),
+            None if self.promises.is_empty() => "No records were checked (see --watch).".to_owned(),
+            None => format!("{tested}."),
+        };
+        let (hit, all) = (self.events.iter().filter(|it| it.hit).count(), self.events.len());
+        let cause = match self.is_clean() {
+            true if all == 0 => return "No fault was injected.".into(),
+            true if self.interrupted => {
+                format!("INTERRUPTED: {hit} of {all} faults had hit, and nothing was found wrong")
+            }
+            true if self.promises.is_empty() => {
+                "DONE: every fault hit, and the cluster recovered".into()
+            }
+            true => return format!("PASSED: every fault hit, and {tested} and held."),
+            false if self.losses.lost > 0 && !durability.is_full() && !self.has_failed() => {
+                let others =
+                    if self.has_only_lost() { "" } else { ", and further promises were broken" };
+                format!("FAILED: {durability} lost {lost} of the acknowledged records{others}")
+            }
+            false if self.has_unexplained_violation() => "FAILED: a promise was broken".into(),
+            false if self.has_failed() => "FAILED: the test could not be completed".into(),
+            false if self.has_unmet_expectation() => "FAILED: an expectation was not met".into(),
+            false => "FAILED: the run could not show a promise".into(),
+        };
+        format!("{cause}. {checked}")
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Report { seed, acked, unknown, errors, reshards, .. } = self;
+        self.table(f)?;
+        self.verdicts(f)?;
+        self.watch.iter().try_for_each(|watch| writeln!(f, "{watch}"))?;
+        if let Some(failed) = self.failed_calls {
+            let excused = (*errors as u64).saturating_sub(failed);
+            writeln!(
+                f,
+                "{acked} records acked, {unknown} outcomes unknown, {errors} calls failed ({excused} \
+                 at unhealthy nodes), {reshards} reshards, seed {seed}\n{}",
+                self.losses
+            )?;
+        }
+        self.failures.iter().try_for_each(|failure| writeln!(f, "FAILED: {failure}"))?;
+        for (name, path) in [("history", &self.history), ("report", &self.report)] {
+            path.iter().try_for_each(|path| writeln!(f, "{name}: {}", path.display()))?;
+        }
+        f.write_str(&self.conclusion())
+    }
+}
