@@ -103,6 +103,10 @@ enum What {
     /// Kill the processes of these nodes (SIGKILL).
     #[command(after_help = "Example:\n  tristream fault kill --az az-b")]
     Kill(Nodes),
+    /// Kill these nodes and discard the writes that they have not synced. Their disks complete no
+    /// sync in the last half second.
+    #[command(after_help = "Example:\n  tristream fault power-loss --az az-a,az-b,az-c --for 5s")]
+    PowerLoss(Timed),
     /// Stop these nodes gracefully, and keep them down.
     #[command(after_help = "Example:\n  tristream fault stop --az az-b --for 30s")]
     Stop(Timed),
@@ -231,6 +235,9 @@ impl What {
             What::Pause(it) => timed("pause", &it.az, it.last.unwrap_or(60_000)),
             What::Kill(it) => timed("kill", &it.az, it.last.unwrap_or(60_000)),
             What::Wipe { node, .. } => timed("wipe", one(node), 1),
+            What::PowerLoss(it) => {
+                (&it.az, json!({ "fault": "power_loss", "after_ms": 500, "for_ms": it.last }))
+            }
             What::Stop(it) => timed("stop", &it.az, it.last),
             What::StalledDisk(it) => timed("stalled_disk", &it.az, it.last),
             What::FullDisk(it) => timed("full_disk", &it.az, it.last),

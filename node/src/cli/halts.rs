@@ -87,6 +87,8 @@ impl Host for Halts {
             let process = self.process();
             match kind {
                 LocalKind::Kill => process.kill(last),
+                // Its disk is off, so the node must end even if it cannot be kept down.
+                LocalKind::PowerLoss => process.kill(last).or_else(|_| std::process::exit(137)),
                 LocalKind::Pause => process.pause(last).await,
                 LocalKind::Wipe => process.wipe(last).await,
                 _ => {

@@ -61,6 +61,7 @@ async fn inject_into(admin: &Admin<'_>, node: &Node, order: &Value) -> anyhow::R
     let words = status["words"].as_str().unwrap_or_default();
     let (done, words) = match order["fault"].as_str().unwrap_or_default() {
         "kill" => ("killed", format!("killed{lasting}")),
+        "power_loss" => ("killed", format!("lost power{lasting}")),
         "stop" => ("stopped", format!("stopped{lasting}")),
         "pause" => ("paused", format!("paused{lasting}")),
         "wipe" => ("wiped", super::wipe::WIPED.to_owned()),

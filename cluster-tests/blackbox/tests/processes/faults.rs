@@ -1,6 +1,7 @@
 //! The command `tristream fault` on a real cluster: it cuts off, pauses and kills nodes, and heals them.
 
 mod calls;
+mod power;
 mod remote;
 
 use std::time::Duration;

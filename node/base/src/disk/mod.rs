@@ -12,6 +12,7 @@ mod free_space;
 mod real;
 mod rows;
 mod simulated;
+mod unsynced;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,6 +28,7 @@ pub use free_space::{FreeSpace, Reserve, Storage};
 pub use real::RealDisk;
 pub use rows::RowStore;
 pub use simulated::{Call, Damage, Flip, Lasting, SimulatedDisk};
+pub(crate) use unsynced::Unsynced;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

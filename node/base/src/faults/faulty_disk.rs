@@ -1,6 +1,6 @@
-//! A `Disk` that is slow, stalled or full while such a fault is active.
+//! A `Disk` that is slow, stalled or full while such a fault is active, and that can lose power.
 //!
-//! Invariant: it only delays calls and understates the free space; it never fails or changes a write.
+//! Invariant: until it loses power, it only delays calls and understates the free space. Afterwards it writes nothing.
 
 use std::io;
 use std::ops::Range;
@@ -10,14 +10,33 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use tokio::sync::RwLock;
 
 use super::{Faults, LocalKind};
-use crate::disk::{Disk, File, Note, Open, RowStore, Space};
+use crate::disk::{Disk, File, Note, Open, RowStore, Space, Unsynced};
 
 type Done<'a> = BoxFuture<'a, io::Result<()>>;
 
 /// A disk, or one of its files.
 struct Faulty<T: ?Sized>(Arc<T>, Faults);
+
+/// What a power loss needs to know of the disk.
+#[derive(Default)]
+pub(super) struct Power {
+    /// Every write and sync holds it for reading.
+    on: RwLock<()>,
+    unsynced: Unsynced,
+}
+
+impl Power {
+    /// Waits for the calls that have reached the disk, blocks all others for good, and discards the unsynced writes.
+    pub(super) async fn cut(&self) {
+        std::mem::forget(self.on.write().await);
+        if let Err(error) = self.unsynced.discard() {
+            tracing::error!(%error, "FAULT failed in part: some unsynced writes remain");
+        }
+    }
+}
 
 impl Faults {
     /// `disk` with these faults.
@@ -31,15 +50,25 @@ impl<T: ?Sized + Send + Sync> Faulty<T> {
         Arc::new(Faulty(file, self.1.clone()))
     }
 
+    fn unsynced(&self) -> &Unsynced {
+        &self.1.inner.power.unsynced
+    }
+
+    /// Waits until no fault of this kind is active.
+    async fn wait_out(&self, kind: LocalKind) {
+        while let Some(stall) = self.1.meet(kind, |_| true) {
+            // Nothing heals a fault once the node's tasks are ending.
+            let stopping = self.1.inner.tasks.stopping();
+            if stopping.run_until_cancelled(stall.healed.cancelled()).await.is_none() {
+                break;
+            }
+        }
+    }
+
     fn writing<'a>(&'a self, call: impl FnOnce() -> Done<'a> + Send + 'a) -> Done<'a> {
         Box::pin(async move {
-            while let Some(stall) = self.1.meet(LocalKind::StalledDisk, |_| true) {
-                // Nothing heals a fault once the node's tasks are ending.
-                let stopping = self.1.inner.tasks.stopping();
-                if stopping.run_until_cancelled(stall.healed.cancelled()).await.is_none() {
-                    break;
-                }
-            }
+            self.wait_out(LocalKind::StalledDisk).await;
+            let _on = self.1.inner.power.on.read().await;
             call().await
         })
     }
@@ -50,8 +79,16 @@ impl<T: ?Sized + Send + Sync> Faulty<T> {
                 let delay = Duration::from_millis(slow.order.delay_ms.unwrap_or_default());
                 slow.healed.run_until_cancelled(tokio::time::sleep(delay)).await;
             }
+            self.wait_out(LocalKind::PowerLoss).await;
             self.writing(call).await
         })
+    }
+}
+
+impl Faulty<dyn File> {
+    /// Once `call` has succeeded, the file's content survives a power loss.
+    fn keeping<'a>(&'a self, call: Done<'a>) -> Done<'a> {
+        Box::pin(async move { call.await.and_then(|()| self.unsynced().keep(&*self.0)) })
     }
 }
 
@@ -72,10 +109,10 @@ impl Disk for Faulty<dyn Disk> {
         Ok(self.file(self.0.create_private(path)?))
     }
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)
+        self.0.remove(path).inspect(|()| self.unsynced().close_deleted())
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
+        self.0.rename(from, to).inspect(|()| self.unsynced().close_deleted())
     }
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> Done<'a> {
         self.syncing(|| self.0.sync_dir(dir))
@@ -104,16 +141,19 @@ impl File for Faulty<dyn File> {
         self.0.read_ranges(ranges)
     }
     fn write_at(&self, offset: u64, parts: Vec<Bytes>) -> Done<'_> {
-        self.writing(move || self.0.write_at(offset, parts))
+        self.writing(move || {
+            self.unsynced().before_write(&*self.0, offset, parts.iter().map(Bytes::len).sum());
+            self.0.write_at(offset, parts)
+        })
     }
     fn sync(&self) -> Done<'_> {
-        self.syncing(|| self.0.sync())
+        self.syncing(|| self.keeping(self.0.sync()))
     }
     fn write_synced(&self, offset: u64, parts: Vec<Bytes>) -> Done<'_> {
-        self.syncing(move || self.0.write_synced(offset, parts))
+        self.syncing(move || self.keeping(self.0.write_synced(offset, parts)))
     }
     fn write_direct(&self, offset: u64, parts: Vec<Bytes>) -> Done<'_> {
-        self.syncing(move || self.0.write_direct(offset, parts))
+        self.syncing(move || self.keeping(self.0.write_direct(offset, parts)))
     }
     fn write_noted(
         &self,
@@ -122,13 +162,18 @@ impl File for Faulty<dyn File> {
         is_direct: bool,
         note: Option<Note>,
     ) -> Done<'_> {
-        self.syncing(move || self.0.write_noted(offset, parts, is_direct, note))
+        self.syncing(move || {
+            if let Some(note) = &note {
+                self.unsynced().before_note(note);
+            }
+            self.keeping(self.0.write_noted(offset, parts, is_direct, note))
+        })
     }
     fn as_std(&self) -> Option<&std::fs::File> {
         self.0.as_std()
     }
     fn set_len(&self, len: u64) -> Done<'_> {
-        self.writing(move || self.0.set_len(len))
+        self.writing(move || self.keeping(self.0.set_len(len)))
     }
     fn allocate(&self, len: u64) -> Done<'_> {
         self.writing(move || self.0.allocate(len))

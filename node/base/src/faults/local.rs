@@ -182,6 +182,9 @@ impl Faults {
         };
         if healed.run_until_cancelled(sleep(order.after())).await.is_some() {
             self.hit_local(active);
+            if order.fault == LocalKind::PowerLoss {
+                self.inner.power.cut().await;
+            }
             if let Err(error) = host.halt(order.fault, order.last()).await {
                 tracing::error!(id = active.id, "FAULT failed: {error:#}");
             }

@@ -44,6 +44,8 @@ pub enum LocalKind {
     LostResponse,
     /// Every call to the archive fails.
     ArchiveOutage,
+    /// A kill with the loss of all unsynced writes. No sync completes between the order and the kill.
+    PowerLoss,
 }
 
 impl LocalKind {
@@ -65,12 +67,13 @@ impl LocalKind {
             Self::PartialPut => "partial_put",
             Self::LostResponse => "lost_response",
             Self::ArchiveOutage => "archive_outage",
+            Self::PowerLoss => "power_loss",
         }
     }
 
     /// Whether it keeps the process from running.
     pub fn halts(self) -> bool {
-        matches!(self, Self::Kill | Self::Stop | Self::Pause | Self::Wipe)
+        matches!(self, Self::Kill | Self::Stop | Self::Pause | Self::Wipe | Self::PowerLoss)
     }
 
     /// Whether it destroys data.
@@ -177,6 +180,7 @@ impl LocalOrder {
             LocalKind::PartialPut => calls("PutRecords calls", "fail in part"),
             LocalKind::LostResponse => calls("puts", "are stored, but get no response"),
             LocalKind::ArchiveOutage => "the archive is unreachable".to_owned(),
+            LocalKind::PowerLoss => "the node loses power, and its unsynced writes".to_owned(),
         }
     }
 }

@@ -53,6 +53,7 @@ struct Inner {
     others: Vec<String>,
     on: watch::Sender<Arc<Vec<On>>>,
     local: local::Local,
+    power: faulty_disk::Power,
     made: AtomicU64,
     entropy: Arc<dyn Entropy>,
     metrics: Arc<Metrics>,
@@ -122,10 +123,9 @@ impl Faults {
         others.dedup();
         let peers = Mutex::new(peers);
         let on = watch::Sender::new(Arc::default());
-        let (local, made) = Default::default();
-        Faults {
-            inner: Arc::new(Inner { peers, others, on, local, made, entropy, metrics, tasks }),
-        }
+        let (local, power, made) = Default::default();
+        let inner = Inner { peers, others, on, local, power, made, entropy, metrics, tasks };
+        Faults { inner: Arc::new(inner) }
     }
 
     /// Imposes a fault at once. It ends by itself when its time is over.

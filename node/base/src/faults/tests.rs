@@ -2,11 +2,13 @@
 
 use std::io;
 
+use futures::future::BoxFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use super::*;
+use crate::disk::{Note, Open, RealDisk, SimulatedDisk};
 use crate::entropy::OsEntropy;
 use crate::net::{Net, Stream, TcpNet};
 
@@ -205,7 +207,7 @@ async fn faults_have_a_bound_and_are_counted() {
 #[tokio::test]
 async fn an_embedded_node_refuses_to_halt_its_process() {
     let (faults, _) = faults_of("127.0.0.1:2");
-    for fault in ["kill", "stop", "pause", "wipe"] {
+    for fault in ["kill", "stop", "pause", "wipe", "power_loss"] {
         let refused = faults.inject(&serde_json::json!({ "fault": fault })).await.expect_err(fault);
         assert!(refused.to_string().contains("embedded"), "{refused}");
     }
@@ -213,7 +215,6 @@ async fn an_embedded_node_refuses_to_halt_its_process() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sync_waits_for_a_slow_disk_and_for_the_end_of_a_stall() {
-    use crate::disk::{Open, SimulatedDisk};
     let (faults, _) = faults_of("127.0.0.1:2");
     let disk = faults.on_disk(Arc::new(SimulatedDisk::new()));
     disk.create_dir_all("/d".as_ref()).expect("created");
@@ -228,4 +229,68 @@ async fn a_sync_waits_for_a_slow_disk_and_for_the_end_of_a_stall() {
         assert_eq!(began.elapsed().as_secs(), simulated_seconds);
     }
     assert_eq!(faults.heal_any(None).len(), 1, "the stall has expired");
+}
+
+/// A process that only reports its end.
+struct Doomed(CancellationToken);
+
+impl Host for Doomed {
+    fn check(&self, _: LocalKind) -> Result<(), Declined> {
+        Ok(())
+    }
+    fn halt(&self, _: LocalKind, _: Duration) -> BoxFuture<'_, anyhow::Result<()>> {
+        self.0.cancel();
+        Box::pin(async { Ok(()) })
+    }
+    fn halted<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<Halt>> {
+        unreachable!()
+    }
+    fn end_halt<'a>(&'a self, _: &'a str, _: bool) -> BoxFuture<'a, bool> {
+        unreachable!()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_power_loss_discards_exactly_the_unsynced_writes_and_a_kill_none() -> anyhow::Result<()> {
+    for (fault, expected) in [
+        ("power_loss", ["synced", "renamed", "block", ""]),
+        ("kill", ["sy111222", "renamed", "block, late, dead", "note"]),
+    ] {
+        let ((faults, _), dir) = (faults_of("127.0.0.1:2"), tempfile::tempdir()?);
+        let (disk, ended) = (faults.on_disk(Arc::new(RealDisk)), CancellationToken::new());
+        faults.lend_host(Doomed(ended.clone()));
+        let path = |name| dir.path().join(name);
+        let [reused, draft, log, mark] = ["reused", "draft", "log", "mark"]
+            .map(|name| disk.open(&path(name), Open::New).expect("created"));
+        reused.write_at(0, vec!["syn".into()]).await?;
+        reused.write_synced(3, vec!["ced".into()]).await?;
+        reused.write_at(2, vec!["11".into(), "11".into()]).await?;
+        reused.write_at(5, vec!["222".into()]).await?;
+        draft.write_at(0, vec!["renamed".into()]).await?;
+        disk.rename(&path("draft"), &path("final"))?;
+        disk.open(&path("final"), Open::Existing)?.sync().await?;
+        log.write_at(0, vec!["b".into()]).await?;
+        let note = Note::new(mark, 0, "note".into());
+        log.write_noted(1, vec!["lock".into()], true, Some(note)).await?;
+
+        faults.inject(&serde_json::json!({ "fault": fault, "after_ms": 500 })).await?;
+        let _ = timeout(LIMIT, log.write_direct(5, vec![", late".into()])).await;
+        ended.cancelled().await;
+        let _ = timeout(LIMIT, log.write_at(11, vec![", dead".into()])).await;
+        let read = |name| std::fs::read_to_string(path(name)).expect("read");
+        assert_eq!(["reused", "final", "log", "mark"].map(read), expected, "{fault}");
+    }
+    Ok(())
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_deleted_file_is_not_kept_open_for_its_unsynced_writes() -> io::Result<()> {
+    let ((faults, _), dir) = (faults_of("127.0.0.1:2"), tempfile::tempdir()?);
+    let (disk, path) = (faults.on_disk(Arc::new(RealDisk)), dir.path().join("file"));
+    disk.open(&path, Open::New)?.write_at(0, vec!["x".into()]).await?;
+    disk.remove(&path)?;
+    let mut open = std::fs::read_dir("/proc/self/fd")?.flat_map(|it| it?.path().read_link());
+    assert!(!open.any(|file| file.starts_with(&dir)));
+    Ok(())
 }
