@@ -14,6 +14,7 @@ use anyhow::{Context, ensure};
 use serde_json::json;
 use tristream_blackbox::clients::leases;
 use tristream_blackbox::clients::queues;
+use tristream_blackbox::clusters::admin;
 use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
 use tristream_blackbox::command;
 
@@ -182,6 +183,26 @@ async fn the_fault_buttons_work_without_up() -> anyhow::Result<()> {
     page.click("#heal button").await?;
     page.sees("#imposed-title", "No active faults").await?;
     ensure!(!cluster.is_paused("az-b") && page.errors.is_empty(), "{:?}", page.errors);
+    page.click("[value=power_loss]").await?;
+    page.sees("#impose", "tristream fault power-loss --az az-b --for 600s").await?;
+    page.click("#impose button").await?;
+    admin::wait("az-b to die", LIMIT, async || Ok((!cluster.is_running("az-b")).then_some(())))
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium: .ci/run console"]
+async fn a_file_that_fails_to_load_is_reported_and_retried() -> anyhow::Result<()> {
+    let (cluster, mut page) = tokio::try_join!(start(&[]), Browser::start())?;
+    for file in ["*.js", "*/words.js", "*/views.css"] {
+        page.open("about:blank").await?;
+        page.block(&[file]).await?;
+        page.open(&format!("http://{}/console/#queues", cluster.kinesis("az-a")?)).await?;
+        page.sees("#unloaded", "Retrying").await?;
+        page.block(&[]).await?;
+        page.wait("header", "it.querySelector('#unloaded').hidden").await?;
+        page.sees("#queue-words", "no queues yet").await?;
+    }
     Ok(())
 }
 

@@ -84,6 +84,12 @@ impl Browser {
         self.call("Page.navigate", json!({ "url": url })).await.map(drop)
     }
 
+    /// Fails the requests whose URLs match these patterns, and no others.
+    pub(super) async fn block(&mut self, patterns: &[&str]) -> anyhow::Result<()> {
+        self.call("Network.enable", json!({})).await?;
+        self.call("Network.setBlockedURLs", json!({ "urls": patterns })).await.map(drop)
+    }
+
     /// The value of an expression in JavaScript.
     pub(super) async fn value(&mut self, expression: &str) -> anyhow::Result<Value> {
         let input = json!({ "expression": expression, "returnByValue": true });

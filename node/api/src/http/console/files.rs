@@ -1,9 +1,14 @@
 //! The files of the page, which are part of the program.
 //!
-//! Invariant: they are served as they are written, and load nothing from elsewhere. Must not know what they contain.
+//! Invariant: they are served as they are written, and load nothing from elsewhere. Must not know what they do.
 
+use std::sync::LazyLock;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use http::StatusCode;
 
+use crate::http::faults::hash;
 use crate::http::reply::{Answer, answer};
 
 macro_rules! files {
@@ -41,6 +46,20 @@ const FILES: &[(&str, &str)] = files![
     "links.js",
     "faults.js",
 ];
+
+/// The content security policy, which allows these files and the page's one inline script.
+pub(super) fn policy() -> &'static str {
+    static POLICY: LazyLock<String> = LazyLock::new(|| {
+        let (_, rest) = include_str!("page/index.html").split_once("<script>").unwrap_or_default();
+        let (script, _) = rest.split_once("</script>").unwrap_or_default();
+        format!(
+            "default-src 'self'; script-src 'self' 'sha256-{}'; base-uri 'none'; form-action 'none'; \
+             frame-ancestors 'none'; require-trusted-types-for 'script'",
+            BASE64_STANDARD.encode(hash(script))
+        )
+    });
+    &POLICY
+}
 
 /// The file at a path below `/console/`.
 pub(super) fn get(path: &str) -> Option<Answer> {

@@ -38,12 +38,7 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 const BODY_WAIT: Duration = Duration::from_secs(5);
 const SESSION_LIFE: Duration = Duration::from_secs(12 * 60 * 60);
 
-const HEADERS: [(&str, &str); 4] = [
-    (
-        "content-security-policy",
-        "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
-         require-trusted-types-for 'script'",
-    ),
+const HEADERS: [(&str, &str); 3] = [
     ("cross-origin-resource-policy", "same-origin"),
     ("x-content-type-options", "nosniff"),
     ("cache-control", "no-store"),
@@ -116,7 +111,9 @@ impl Site {
             }
             _ => error(StatusCode::METHOD_NOT_ALLOWED, "the console does not support this request"),
         };
-        for (name, value) in HEADERS {
+        for (name, value) in
+            HEADERS.into_iter().chain([("content-security-policy", files::policy())])
+        {
             answer.headers_mut().insert(name, HeaderValue::from_static(value));
         }
         answer

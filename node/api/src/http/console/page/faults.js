@@ -12,7 +12,7 @@ import { SECOND, lasting } from './words.js';
 const { kind, disk, calls, stream, delay, loss, seconds, go } = $('impose').elements;
 const healed = $('heal').elements.zone;
 
-const isOfProcess = (fault) => ['pause', 'kill', 'stop', 'wipe'].includes(fault);
+const isOfProcess = (fault) => ['pause', 'kill', 'power_loss', 'stop', 'wipe'].includes(fault);
 const isOfLink = (fault) => ['partition', 'delay', 'loss'].includes(fault);
 const chosen = () => ({ disk, calls }[kind.value] ?? kind).value;
 
@@ -39,6 +39,7 @@ function plan() {
   const command = [`tristream fault ${fault.replace('_', '-')}`, ...where, ...needed.map(({ words }) => words)];
   if (cluster.folder && fault === 'wipe') return { body: { do: 'wipe', az }, command: [...command, ...endpoint(), ...folder()] };
   if (cluster.folder && HALTS[fault]) return { body: { do: 'halt', az, how: fault, for_ms: wanted.for_ms }, command: [...command, ...folder()] };
+  if (fault === 'power_loss') wanted.after_ms = SECOND / 2;
   if (isOfLink(fault)) wanted.az = (other ? [other] : cluster.firsts).map((zone) => zone.az).filter((name) => name !== ownZone);
   return { body: { do: isOfLink(fault) ? 'impose' : 'inject', az: isOfCalls ? null : az, order: wanted }, command: [...command, ...endpoint()] };
 }
@@ -63,7 +64,7 @@ function drawForm() {
   else if (go.disabled) fill('caution', 'This fault needs a stream. Create one first.');
   else if (chosen() === 'flip_bit') fill('caution', `This corrupts a record on the disk of ${target()[0].name}, which repairs it from another zone.`);
   else if (kind.value === 'calls') fill('caution', 'This affects the Kinesis API, but not native clients.');
-  else fill('caution', !cluster.folder && ['kill', 'stop'].includes(kind.value) ? 'The node returns only if a supervisor, such as Docker or systemd, restarts its process.' : '');
+  else fill('caution', !cluster.folder && ['kill', 'power_loss', 'stop'].includes(kind.value) ? 'The node returns only if a supervisor, such as Docker or systemd, restarts its process.' : '');
 }
 
 function imposedOn({ name, halted, faults }) {
