@@ -119,8 +119,8 @@ def test_a_second_query_fences_the_first_and_a_seek_repeats_the_records(c):
 def test_the_guide_runs(c):
     page = (HERE.parents[1] / "docs/guides/pipeline.md").read_text()
     script = "".join(re.findall(r"^```sh\n(.*?)^```", page, re.MULTILINE | re.DOTALL))
-    assert script.count("4567") == script.count("http://localhost:4567") > 0
-    script = script.replace("http://localhost:4567", c.urls[0])
+    assert script.count(":456") == script.count("http://localhost:4560") > 0
+    script = script.replace("http://localhost:4560", c.urls[0])
     words = ["bash", "-euo", "pipefail", "-c", script]
     with Process(words, c.root / "guide.log", cwd=c.root, env=c.env) as shell:
         # What the shell leaves in the background ends with its process group.
