@@ -75,6 +75,7 @@ x-tool: &tool
     TRISTREAM_SECRETS: /var/lib/tristream-secrets
     TRISTREAM_FAULT_TOKEN_FILE: /var/lib/tristream-secrets/fault-token
     TRISTREAM_PUBLIC_URL: "http://127.0.0.1:${TRISTREAM_ENDPOINT_PORT:-4560}"
+    TRISTREAM_URL: http://endpoint:4560
     TRISTREAM_REPORT_DIR: reports
     AWS_ENDPOINT_URL_KINESIS: http://endpoint:4560
   volumes:
@@ -84,6 +85,8 @@ x-tool: &tool
 services:
   az-a:
     <<: *node
+    # `docker network disconnect` and `connect` lose the service's name, but Docker registers the host name again.
+    hostname: az-a
     # The other services run the image that this one builds.
     build: .
     environment:
@@ -101,6 +104,7 @@ services:
       - archive:/var/lib/tristream-archive
   az-b:
     <<: *node
+    hostname: az-b
     environment:
       <<: *environment
       TRISTREAM_AZ: az-b
@@ -114,6 +118,7 @@ services:
       - archive:/var/lib/tristream-archive
   az-c:
     <<: *node
+    hostname: az-c
     environment:
       <<: *environment
       TRISTREAM_AZ: az-c
@@ -127,6 +132,7 @@ services:
       - archive:/var/lib/tristream-archive
   endpoint:
     <<: *node
+    hostname: endpoint
     entrypoint: [haproxy, -db, -f, /etc/tristream/haproxy.cfg]
     healthcheck:
       test: [CMD, curl, --fail, --silent, --noproxy, "*", "http://127.0.0.1:4560/readyz?node"]
