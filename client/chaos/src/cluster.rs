@@ -187,6 +187,14 @@ impl Cluster {
         faults.iter().any(|fault| fault["id"] == id && fault["hits"].as_u64() > Some(0))
     }
 
+    /// Whether a fault may still be active. A paused node keeps its faults, and a killed one does not.
+    pub(crate) async fn still_has(&self, node: &Node, id: u64) -> bool {
+        match self.faults(node).await {
+            Ok(faults) => faults.iter().any(|fault| fault["id"] == id),
+            Err(_) => node.port.health("/healthz", STATUS_PAUSE).await != Health::Gone,
+        }
+    }
+
     /// Has the node write a restore point, for which every acknowledged record must be archived.
     pub(crate) async fn write_point(&self, node: &Node) -> anyhow::Result<()> {
         let written = Box::pin(request_point(&node.peer, self.client.access().cloned())).await;

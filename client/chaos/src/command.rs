@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use tristream_cli::endpoints::{Endpoints, explain};
 use tristream_cli::stop_signals::StopSignals;
 use tristream_cli::{FaultToken, screen, text_file, when};
+use tristream_client::StreamStatus;
 use tristream_client::domain::StreamName;
 
 use crate::cluster::{Cluster, RECOVERY_LIMIT, within};
@@ -133,6 +134,15 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let load = load.transpose().context(UNCHANGED)?;
     let (nodes, durability) = (cluster.nodes.len(), cluster.durability);
     screen::say(format!("{nodes} nodes, durability {durability}, seed {seed}"));
+    let streams = cluster.client.list_streams().await.unwrap_or_default();
+    for stream in streams.iter().filter(|it| it.status != StreamStatus::Deleting).map(|it| &it.name)
+    {
+        if stream.as_str().starts_with("chaos-") {
+            screen::say(format!(
+                "if {stream} is left from an earlier run, see `tristream stream delete {stream}`"
+            ));
+        }
+    }
     let mut watch = None;
     if let Some(stream) = &arguments.watch {
         let begun = Watch::begin(&cluster, stream).await;

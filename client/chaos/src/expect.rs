@@ -55,13 +55,13 @@ impl Expect {
             let of_script = self.new_leader_within.filter(|_| event.kind != Kind::Split);
             if let Some(limit) = expect.new_leader_within.or(of_script) {
                 let (met, observed) = match failover_ms.map(|ms| ms.saturating_sub(*stalled_ms)) {
-                    Some(ms) => (ms <= limit, seconds(ms)),
+                    Some(ms) => (ms <= limit, format!("{ms} ms")),
                     None if *stalled_ms > 0 => {
                         (true, "unknown, because this command was stalled".into())
                     }
                     None => (false, "none".to_owned()),
                 };
-                note(met, format!("new leaders within {}{during}", seconds(limit)), observed);
+                note(met, format!("new leaders within {limit} ms{during}"), observed);
             }
             expect.check_clients(event.wait_ms, event.failed_calls, &during, &mut note);
         }
@@ -92,7 +92,7 @@ impl Expect {
         note: &mut impl FnMut(bool, String, String),
     ) {
         if let Some((limit, ms)) = self.longest_wait.zip(wait_ms) {
-            note(ms <= limit, format!("no wait above {}{during}", seconds(limit)), seconds(ms));
+            note(ms <= limit, format!("no wait above {limit} ms{during}"), format!("{ms} ms"));
         }
         if let Some((most, calls)) = self.failed_calls.zip(failed_calls) {
             note(calls <= most, format!("at most {most} failed calls{during}"), calls.to_string());

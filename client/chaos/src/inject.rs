@@ -3,7 +3,6 @@
 //! Invariants: every fault expires at its node, even if this process dies. Only faults of this run are healed. A hit is
 //! observed: the port closed, the node was silent or was replaced, or it counted something that met the fault.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -30,6 +29,8 @@ const GRACE: Duration = Duration::from_secs(15);
 const HALT_AFTER: Duration = Duration::from_millis(300);
 /// A disk completes no sync between the request of a power loss and the loss.
 const POWER_LOSS_AFTER: Duration = Duration::from_millis(500);
+/// A fault that ends by more than this before its time gets a warning.
+const EARLY: Duration = Duration::from_secs(1);
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
@@ -61,14 +62,20 @@ pub struct Injected {
     /// For how long this process was stalled while it waited for new leaders.
     #[serde(skip)]
     pub(crate) stalled_ms: u64,
-    /// How many zones it hit.
+    /// Whether it hit every node.
     #[serde(skip)]
-    pub(crate) zones: usize,
+    pub(crate) is_everywhere: bool,
     #[serde(skip)]
     pub(crate) expect: Expect,
 }
 
 impl Injected {
+    /// When clients could first notice it.
+    pub(crate) fn onset_ms(&self) -> u64 {
+        let stall = if self.kind == Kind::PowerLoss { POWER_LOSS_AFTER } else { Duration::ZERO };
+        self.at_ms.saturating_sub(stall.as_millis() as u64)
+    }
+
     /// A fault that hit, and whose effects have yet to be measured.
     pub(crate) fn new(kind: Kind, what: &str, span: Span) -> Injected {
         Injected {
@@ -84,7 +91,7 @@ impl Injected {
             gap_ms: None,
             interrupted: false,
             stalled_ms: 0,
-            zones: 0,
+            is_everywhere: false,
             expect: Expect::default(),
         }
     }
@@ -161,13 +168,13 @@ impl Run<'_> {
         self.note(format!("over: {what}"), Note::FaultEnds { id });
         let hit = hits.iter().all(|hit| !matches!(hit, Ok(false)));
         let (interrupted, expect) = (self.stop.is_cancelled(), fault.expect.clone());
-        let zones = BTreeSet::from_iter(accepted.iter().map(|(part, _)| &part.node.zone)).len();
+        let is_everywhere = accepted.len() == self.cluster.nodes.len();
         let event = Injected::new(kind, &what, at_ms..self.now_ms());
         self.events.borrow_mut().push(Injected {
             hit,
             failover_ms,
             interrupted,
-            zones,
+            is_everywhere,
             expect,
             ..event
         });
@@ -207,7 +214,16 @@ impl Run<'_> {
         part: &Part<'_>,
         (id, place): (u64, usize),
     ) -> anyhow::Result<bool> {
+        let due = Instant::now() + part.lasts;
         let hit = self.observe(kind, part, id).await?;
+        if Instant::now() + EARLY < due && !self.stop.is_cancelled() {
+            self.say(&format!(
+                "  warning: a heal or a restart ended the fault at {} early",
+                part.node.name
+            ));
+        } else if kind == Kind::PowerLoss {
+            self.say(&format!("  {} has power again", part.node.name));
+        }
         self.monitor.borrow_mut().own[place].trouble.span.end = self.now_ms();
         Ok(hit)
     }
@@ -254,9 +270,9 @@ impl Run<'_> {
                         }
                         hit = self.cluster.has_hit(node, id).await;
                     }
-                    // The fault also ends with the node's process.
+                    // The fault also ends with the node's process, or when somebody else heals it.
                     let gone = async {
-                        while node.port.health("/healthz", GRACE).await != Health::Gone {
+                        while self.cluster.still_has(node, id).await {
                             sleep(POLL_PAUSE).await;
                         }
                     };
@@ -273,7 +289,16 @@ impl Run<'_> {
             hit = node.port.health("/healthz", patience).await == symptom;
             sleep(PROBE_PAUSE).await;
         }
-        if self.stop.run_until_cancelled(sleep_until(end)).await.is_none() {
+        // Somebody else may heal the node before its time.
+        let returned = async {
+            while node.port.health("/healthz", GRACE).await != Health::Serving {
+                sleep(POLL_PAUSE).await;
+            }
+        };
+        if self.stop.run_until_cancelled(timeout_at(end, returned)).await.is_none() {
+            let (name, left) =
+                (&node.name, end.saturating_duration_since(Instant::now()).as_secs());
+            self.say(&format!("  unless {name} accepts the fault token, it returns in {left} s"));
             // A killed node accepts this only once its supervisor has restarted it.
             while Instant::now() < end && !self.cluster.end_halt(node).await {
                 sleep(POLL_PAUSE).await;

@@ -78,7 +78,7 @@ fn of_history(history: &History) -> Vec<Verdict> {
     promises::judge(history).into_iter().chain(further.map(|check| check(history))).collect()
 }
 
-/// The records that were acknowledged around a power loss in several zones survive only if they were on disks.
+/// The records that were acknowledged around a power loss survive only if they were on disks.
 fn durability(history: &History, survival: &Verdict, power_losses: &[u64]) -> Verdict {
     let is_at_risk = |at: u64| power_losses.iter().any(|loss| loss.abs_diff(at) <= AT_RISK_MS);
     // A call may return long after its first records were acknowledged, so the time of the call counts too.
@@ -114,7 +114,7 @@ impl Report {
             self.silence_ms = history.longest_silence(None).as_millis();
             let pauses = Pauses::of(history);
             for (window, event) in self.windows().iter().zip(&mut self.events) {
-                event.pause_ms = Some(pauses.longest(event.at_ms, event.until_ms, window.end));
+                event.pause_ms = Some(pauses.longest(window.start, event.until_ms, window.end));
                 event.wait_ms = Some(conditions.longest_wait(clients, window));
                 event.failed_calls = Some(conditions.failed_calls(clients, window));
                 let failover = event.failover_ms.map_or(event.until_ms, |ms| event.at_ms + ms);
@@ -125,12 +125,13 @@ impl Report {
 
             let mut verdicts = losses::verdicts(history, level, of_history);
             let hits = || self.events.iter().filter(|it| it.hit && it.kind != Kind::Split);
-            let outages = hits().filter(|it| it.kind == Kind::PowerLoss && it.zones > 1 && is_read);
-            verdicts.push(durability(
-                history,
-                &verdicts[0],
-                &Vec::from_iter(outages.map(|it| it.at_ms)),
-            ));
+            // A node that keeps its power may hide an early acknowledgment, so such a fault can only show a violation.
+            let [everywhere, anywhere] = [false, true].map(|takes_any| {
+                let losses = hits().filter(|it| it.kind == Kind::PowerLoss && is_read);
+                let times = losses.filter(|it| it.is_everywhere || takes_any).map(|it| it.at_ms);
+                durability(history, &verdicts[0], &Vec::from_iter(times))
+            });
+            verdicts.push(if anywhere.broken > 0 { anywhere } else { everywhere });
             let faults: Vec<Span> = hits().map(|it| it.at_ms..it.until_ms).collect();
             let limit = run.recover_within.map(|limit| limit.as_millis() as u64);
             verdicts.extend(limit.map(|limit| conditions.check(clients, &faults, limit)));
@@ -162,7 +163,10 @@ impl Report {
         let next = |end| self.events.get(self.events.partition_point(|it| it.at_ms <= end));
         self.events
             .iter()
-            .map(|it| it.at_ms..next(it.until_ms).map_or(OPEN, |it| it.at_ms))
+            .map(|it| {
+                it.onset_ms()
+                    ..next(it.until_ms).map_or(OPEN, |next| next.onset_ms().max(it.until_ms))
+            })
             .collect()
     }
 }

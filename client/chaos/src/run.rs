@@ -183,6 +183,9 @@ impl<'a> Run<'a> {
         let Run { cluster, history, seed, .. } = self;
         let (name, count) = (load.stream.to_string(), clients.len());
         self.wait_active(&name).await?;
+        // Without the permission to read, the run could judge nothing.
+        reading::read_all(&cluster.nodes[0].port, &name, "this command", &Shared::default())
+            .await?;
         let mut live = Live::start(cluster.ports(), &name, history).await?;
         live.add_native(&cluster.new_client()?, &load.stream, history).await?;
         let mut producers = Producers::start(clients, &name, *seed, load.pace, history);

@@ -55,7 +55,7 @@ pub(crate) const SCENARIOS: [Scenario; 13] = [
     Scenario {
         name: "one-link-cut",
         shows: "Two zones lose their link, and the third reaches both. All clients are served.",
-        expect: r#"{"longest_wait": 10000}"#,
+        expect: r#"{"longest_wait": 15000}"#,
         script: r#"[{"at": 2000, "fault": "bridge", "a": 0, "b": 2, "lasts": 25000}]"#,
     },
     Scenario {

@@ -56,7 +56,8 @@ impl<'a> Real<'a> {
         let table = async {
             leases::delete(self).await?;
             self.has_table.set(true);
-            leases::run(seed, self).await
+            // The tables would take the calls of an earlier run with this seed for first attempts of the same calls.
+            leases::run(rand::random(), self).await
         };
         tokio::join!(
             self.try_out(

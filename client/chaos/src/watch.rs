@@ -1,6 +1,6 @@
 //! `--watch`: follows a stream of the user's from every zone while the faults come.
 //!
-//! Invariant: it only calls ListShards, GetShardIterator and GetRecords, and reads the lag of groups. Must not judge.
+//! Invariant: it only calls ListShards, GetShardIterator and GetRecords, and reads the lag of groups.
 
 mod tally;
 
@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -17,7 +17,7 @@ use tristream_client::domain::StreamName;
 
 pub(crate) use self::tally::Findings;
 use self::tally::Tally;
-use crate::cluster::{Cluster, Node, RECOVERY_LIMIT};
+use crate::cluster::{Cluster, Node, RECOVERY_LIMIT, within};
 use crate::load::reading::{Children, Page, call, follow_all, shards};
 use crate::port::{Port, operation};
 use crate::run::Run;
@@ -28,6 +28,8 @@ const PAUSE: Duration = Duration::from_secs(2);
 const BEHIND_PAUSE: Duration = Duration::from_millis(200);
 /// The application gets this long after the recovery to write and to catch up.
 const AFTERMATH: Duration = Duration::from_secs(5);
+/// A producer that has written nothing since the last fault gets this much longer.
+const ARRIVAL_LIMIT: Duration = Duration::from_secs(25);
 /// The readers begin this much earlier than the watch, in case the clocks of the nodes are behind.
 const HEAD_START_MS: u64 = 2_000;
 
@@ -67,17 +69,30 @@ impl Watch {
         };
         let readers = try_join_all(nodes.into_iter().enumerate().map(reader));
         let mut readers = Box::pin(futures::future::maybe_done(readers));
+        let begun_ms = when::now().0 - run.now_ms();
         let faults = async {
-            let report = faults.await;
+            let mut report = faults.await;
             run.say(&format!("reading the rest of {}", self.stream));
             sleep(AFTERMATH).await;
+            let calm_ms = report.events.iter().map(|it| it.until_ms).max().unwrap_or_default();
+            let arrived = within(ARRIVAL_LIMIT, async || {
+                ensure!(
+                    run.stop.is_cancelled()
+                        || self.tally.borrow().has_arrival_after(begun_ms + calm_ms)
+                );
+                Ok(())
+            });
+            if arrived.await.is_err() {
+                let stream = &self.stream;
+                report.failures.push(format!("no record arrived in {stream} after the last fault: is its producer still running?"));
+            }
             report
         };
         let mut report = tokio::select! {
             report = faults => report,
             (never, ()) = futures::future::join(self.follow_lags(run.cluster), &mut readers) => match never {},
         };
-        let (begun_ms, end_ms) = (when::now().0 - run.now_ms(), run.now_ms());
+        let end_ms = run.now_ms();
         self.is_ending.set(true);
         let _ = timeout(RECOVERY_LIMIT, &mut readers).await;
         let read =
@@ -90,8 +105,7 @@ impl Watch {
             event.gap_ms =
                 tally.longest_gap(begun_ms + window.start..begun_ms + window.end.min(end_ms));
         }
-        let calm_ms = report.events.iter().map(|it| it.until_ms).max().unwrap_or_default();
-        report.watch = Some(tally.findings(&self.stream, begun_ms, calm_ms));
+        report.watch = Some(tally.findings(&self.stream, begun_ms));
         report
     }
 

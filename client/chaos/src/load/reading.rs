@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryFutureExt};
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tristream_checker::history::{Event, ShardSeen, Shared, Stored, with};
 use tristream_client::domain::HashKeyRange;
 
@@ -21,6 +21,8 @@ use crate::port::{Port, Response, operation};
 
 /// How many empty responses in a row a node may give while it says that there is more, or that it may be stale.
 const EMPTY_PAGES_MAX: u32 = 500;
+/// Each of them takes an isolated node half a second, so their time is limited too.
+const EMPTY_TIME_MAX: Duration = Duration::from_secs(30);
 const EMPTY_PAUSE: Duration = Duration::from_millis(20);
 const FAILURES_MAX: u32 = 3;
 /// Enough to outlast the 5 s for which a full page blocks its shard, after each of several readers.
@@ -177,7 +179,7 @@ async fn read_shard(
     children: BTreeSet<&String>,
 ) -> anyhow::Result<Vec<Stored>> {
     let mut iterator = oldest(port, stream, &shard.shard).await?;
-    let (mut records, mut empty) = (Vec::new(), 0);
+    let (mut records, mut empty, mut since) = (Vec::new(), 0, Instant::now());
     loop {
         let response = call(port, "GetRecords", json!({"ShardIterator": iterator})).await?;
         let page = Page::parse(&shard.shard, &response.body)?;
@@ -195,7 +197,9 @@ async fn read_shard(
             if shard.open && behind == 0 && !response.is_stale {
                 return Ok(records);
             }
-            ensure!(empty <= EMPTY_PAGES_MAX, "{empty} empty responses, {behind} ms behind");
+            since = if empty == 1 { Instant::now() } else { since };
+            let is_patient = empty <= EMPTY_PAGES_MAX && since.elapsed() < EMPTY_TIME_MAX;
+            ensure!(is_patient, "{empty} empty responses, {behind} ms behind");
             sleep(EMPTY_PAUSE).await;
         }
     }

@@ -54,7 +54,6 @@ pub(crate) struct Findings {
     equal_records: usize,
     equal_examples: Vec<String>,
     longest_gap_in_a_shard: Option<Gap>,
-    arrived_after_faults: bool,
     consumers: BTreeMap<String, Lag>,
 }
 
@@ -153,15 +152,18 @@ impl Tally {
         self.arrivals.first().and(ends.map(|to| to - std::mem::replace(&mut from, *to)).max())
     }
 
-    /// The run began at `begun_ms` on the clock of the arrivals, and its last fault ended `calm_ms` later.
-    pub(super) fn findings(self, stream: &str, begun_ms: u64, calm_ms: u64) -> Findings {
+    pub(super) fn has_arrival_after(&self, ms: u64) -> bool {
+        self.arrivals.last() > Some(&ms)
+    }
+
+    /// The run began at `begun_ms` on the clock of the arrivals.
+    pub(super) fn findings(self, stream: &str, begun_ms: u64) -> Findings {
         let gap = self.findings.longest_gap_in_a_shard.clone();
         Findings {
             stream: stream.to_owned(),
             compared: self.shards.values().map(Shard::read_by_all).sum(),
             longest_gap_in_a_shard: gap
                 .map(|it| Gap { at_ms: it.at_ms.saturating_sub(begun_ms), ..it }),
-            arrived_after_faults: self.arrivals.last() > Some(&(begun_ms + calm_ms)),
             ..self.findings
         }
     }
@@ -198,15 +200,9 @@ impl fmt::Display for Findings {
         if let Some(Gap { ms, at_ms, shard }) = &self.longest_gap_in_a_shard {
             writeln!(
                 f,
-                "longest gap in one shard: {} after {}, in {shard}",
+                "longest gap between two records of a shard: {} after {}, in {shard}",
                 seconds(*ms),
                 seconds(*at_ms)
-            )?;
-        }
-        if !self.arrived_after_faults {
-            writeln!(
-                f,
-                "warning: no record arrived after the last fault. Is the producer running?"
             )?;
         }
         for (name, Lag { highest_lag_ms, last_lag_ms }) in &self.consumers {
@@ -261,7 +257,7 @@ mod tests {
             }
             (0..3).for_each(|zone| tally.note_tip((zone, "n"), "s", tally.length("s")));
             assert!(tally.shards["s"].digests.len() <= 1);
-            let findings = tally.findings("s", 0, 0);
+            let findings = tally.findings("s", 0);
             assert_eq!(findings.disagreements.is_empty(), round % 4 == 0, "{findings}");
             let equal = 9 - BTreeSet::from_iter(records.iter().map(|it| &it.data)).len();
             assert!(
@@ -282,10 +278,8 @@ mod tests {
             [900..3_500, 2_000..9_000].map(|it| tally.longest_gap(it)),
             [Some(1_800), Some(6_000)]
         );
-        let words = tally.findings("s", 1_000, 2_500).to_string();
-        assert!(
-            words.contains("1.8 s after 0.2 s") && words.contains("no record arrived after"),
-            "{words}"
-        );
+        assert!(tally.has_arrival_after(2_500) && !tally.has_arrival_after(3_500));
+        let words = tally.findings("s", 1_000).to_string();
+        assert!(words.contains("1.8 s after 0.2 s"), "{words}");
     }
 }

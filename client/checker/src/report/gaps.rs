@@ -32,6 +32,11 @@ pub(super) fn of_shards(calls: &[Call], names: &[String]) -> Vec<Gap> {
     for call in calls.iter().filter(|call| call.outcome.is_acked()) {
         by_shard.entry(call.detail).or_default().push(*call);
     }
+    // A call that waited for its own node may be older than its shard, so a shard is awaited from its first served call on.
+    for calls in by_shard.values_mut() {
+        let first = calls.iter().min_by_key(|call| call.span.to).map_or(0, |call| call.span.from);
+        calls.iter_mut().for_each(|call| call.span.from = call.span.from.max(first));
+    }
     let all = by_shard
         .iter()
         .flat_map(|(shard, calls)| silences(calls).into_iter().map(|span| (span, *shard)));

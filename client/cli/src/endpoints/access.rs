@@ -55,9 +55,8 @@ impl Endpoints {
 
     /// The secrets directory of the cluster, which need not exist. With `--ca`, that of `up` is not implied.
     pub(crate) fn secrets_dir(&self) -> Option<PathBuf> {
-        path(self.flags.secrets.clone()).or_else(|| {
-            self.up_dir().filter(|_| !self.has_ca()).map(|up| up.join("secrets"))
-        })
+        path(self.flags.secrets.clone())
+            .or_else(|| self.up_dir().filter(|_| !self.has_ca()).map(|up| up.join("secrets")))
     }
 
     /// The directory of `tristream up`, if these are the addresses of its cluster.

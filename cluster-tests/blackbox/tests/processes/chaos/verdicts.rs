@@ -60,7 +60,7 @@ async fn a_lasting_cut_tests_all_promises_but_two_and_leaves_nothing_behind() ->
 #[ignore = "slow: .ci/run processes"]
 async fn a_false_expectation_fails_and_a_repeated_seed_keeps_its_report() -> anyhow::Result<()> {
     let cluster =
-        start_with_endpoint("", json!({"expect": {"reshards": 1}, "events": mild(500)})).await?;
+        start_with_endpoint("", json!({"expect": {"reshards": 1}, "events": mild(4_000)})).await?;
     for page in ["chaos-1.html", "chaos-1-2.html"] {
         let [out, _] = run(&cluster, "chaos --scenario script.json --seed 1", 1).await?;
         has_all(
@@ -137,16 +137,27 @@ async fn what_the_key_may_not_do_is_skipped() -> anyhow::Result<()> {
         cluster.data_dir().join("key"),
         &run(&cluster, "key create tester", 0).await?[0],
     )?;
-    let mut chaos = tristream(&cluster, "chaos --scenario script.json --ca secrets/ca.pem");
-    chaos
-        .envs([("AWS_SHARED_CREDENTIALS_FILE", "key"), ("AWS_PROFILE", "tester")])
-        .env_remove("AWS_ACCESS_KEY_ID");
-    let mut chaos = Running::start(chaos)?;
+    let limited = || {
+        let mut chaos = tristream(&cluster, "chaos --scenario script.json --ca secrets/ca.pem");
+        chaos
+            .envs([("AWS_SHARED_CREDENTIALS_FILE", "key"), ("AWS_PROFILE", "tester")])
+            .env_remove("AWS_ACCESS_KEY_ID");
+        Running::start(chaos)
+    };
+    let mut chaos = limited()?;
     chaos.until("the subscriber was skipped").await?;
     has_all(
         &chaos.finish(0).await?,
         &["the lease table was skipped", "the consumer group was skipped"],
-    )
+    )?;
+
+    let policy =
+        json!({"Version": "2012-10-17", "Statement": [statement("Deny", &["kinesis:GetRecords"])]});
+    std::fs::write(cluster.data_dir().join("policy.json"), policy.to_string())?;
+    run(&cluster, "policy create blind policy.json --attach tester", 0).await?;
+    let mut chaos = limited()?;
+    chaos.until("no fault was injected").await?;
+    chaos.finish(2).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -180,4 +191,33 @@ async fn a_watch_reports_equal_records_and_lag_across_a_split() -> anyhow::Resul
         "INTERRUPTED",
     ];
     has_all(&chaos.finish(130).await?, &parts)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn a_watch_fails_if_the_producer_is_gone() -> anyhow::Result<()> {
+    let cluster = start_with_endpoint("", mild(500)).await?;
+    let [out, _] =
+        run(&cluster, "chaos --scenario script.json --faults-only --watch chaos", 1).await?;
+    has_all(&out, &["no record arrived in chaos after the last fault"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn a_fault_that_is_healed_early_or_spares_a_node_proves_nothing() -> anyhow::Result<()> {
+    let script = json!([
+        {"at": 0, "fault": "isolate", "node": "leader", "lasts": 60_000},
+        {"at": 1, "fault": "wait", "until": "whole"},
+        {"at": 3_000, "fault": "power_loss", "nodes": [0, 1], "drop_unsynced": true, "back_after": 2_000},
+    ]);
+    let cluster = start_with_endpoint("", script).await?;
+    let mut chaos =
+        Running::start(tristream(&cluster, "chaos --scenario script.json --recover-within 40s"))?;
+    chaos.until("had a new leader").await?;
+    run(&cluster, "fault heal", 0).await?;
+    chaos.until("a heal or a restart ended the fault").await?;
+    has_all(
+        &chaos.finish(0).await?,
+        &["serves_during_faults     not tested", "acks_are_durable         not tested"],
+    )
 }
