@@ -41,7 +41,7 @@ pub(crate) const SCENARIOS: [Scenario; 13] = [
             {"at": 12000, "fault": "wait", "until": "whole"},
             {"at": 13000, "fault": "one_way", "from": "leader", "lasts": 5000},
             {"at": 112000, "fault": "wait", "until": "whole"},
-            {"at": 113000, "fault": "one_way", "from": "leader", "lasts": 5000}]"#,
+            {"at": 19000, "fault": "one_way", "from": "leader", "lasts": 5000}]"#,
     },
     Scenario {
         name: "one-way-partition",

@@ -297,7 +297,8 @@ mod tests {
         let values = json!([null, -1, 0, 4, 1.5, u64::MAX, "", "wait", "stop", [], [0, 1, 2], {}]);
         let (mut rng, mut accepted) = (SmallRng::seed_from_u64(1), 0);
         for scenario in SCENARIOS.iter().cycle().take(2_000) {
-            assert!(Script::parse(&scenario.text()).unwrap().has_expectations());
+            let script = Script::parse(&scenario.text()).unwrap();
+            assert!(script.has_expectations() && script.length().as_secs() < 60);
             described(scenario.script).unwrap();
             let mut events: Vec<Map<_, _>> = serde_json::from_str(scenario.script).unwrap();
             let mut expect: Map<_, _> = serde_json::from_str(scenario.expect).unwrap();

@@ -15,7 +15,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tristream_checker::history::History;
 use tristream_client::domain::StreamName;
-use tristream_client::{Client, wire};
+use tristream_client::{Client, Error, wire};
 
 pub use self::link::Link;
 pub use self::subscription::Subscription;
@@ -93,8 +93,8 @@ pub trait Testbed {
     /// Whether the circumstances of the run explain this refusal of a read.
     fn explains(&self, exception: &str) -> bool;
 
-    /// Whether the tables may have returned to an earlier state.
-    fn may_have_lost_tables(&self) -> bool {
+    /// Whether a member's error means that a recovery has set the tables back to before its group existed.
+    fn has_lost_group(&self, _error: &Error) -> bool {
         false
     }
 

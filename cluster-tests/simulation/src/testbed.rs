@@ -9,11 +9,11 @@ use tristream_chaos::workloads::{
     Attempt, Link, Phase, Response, Service, Silence, Subscription, Testbed,
 };
 use tristream_checker::history::History;
-use tristream_client::Client;
 use tristream_client::domain::StreamName;
 use tristream_client::wire::SubscribeRequest;
 use tristream_client::wire::subscribe_request::From as WireFrom;
 use tristream_client::wire::tristream_client::TristreamClient;
+use tristream_client::{Client, Error};
 use tristream_raw_http::{dynamodb_over, kinesis_over};
 use turmoil::net::TcpStream;
 
@@ -104,8 +104,8 @@ impl Testbed for Board {
             || self.clocks_were_set() && exception == EXPIRED
     }
 
-    fn may_have_lost_tables(&self) -> bool {
-        self.recovery().stage >= Stage::Confirmed
+    fn has_lost_group(&self, error: &Error) -> bool {
+        error.to_string().contains("was deleted") && self.recovery().stage >= Stage::Confirmed
     }
 
     fn owe(&self, client: &'static str, what: String) {

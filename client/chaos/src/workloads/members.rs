@@ -113,13 +113,7 @@ impl<T: Testbed> Worker<'_, T> {
         loop {
             let batch = match member.next().await {
                 Ok(batch) => batch,
-                // The tables have fallen back to before the group was created.
-                Err(error)
-                    if error.to_string().contains("was deleted")
-                        && self.testbed.may_have_lost_tables() =>
-                {
-                    return Ok(());
-                }
+                Err(error) if self.testbed.has_lost_group(&error) => return Ok(()),
                 Err(error) if error.retry() == Retry::Never => {
                     return Err(error).context("a member stopped");
                 }
