@@ -24,7 +24,8 @@ impl Handle {
 
     /// The read barrier of a retired shard, which needs no quorum: no record follows.
     pub fn last_barrier(&self) -> Option<u64> {
-        self.is_retired().then(|| *self.inner.applied.borrow())?
+        // The machine has the seal, whereas the published index lags while a snapshot is being made durable.
+        self.is_retired().then(|| self.inner.group.inspect(ShardMachine::applied_index))?
     }
 
     /// Has a retired shard elect a leader, or keep it for a moment longer. A dormant one gets another handle for that.

@@ -196,6 +196,19 @@ async fn a_merge_hands_everything_over_and_a_restart_changes_nothing() {
     assert_eq!(put(&handles[2], sent(7, &[0])).await[0].shard.index(), 3, "it is open: no effect");
 }
 
+/// A replica is in this state from when it takes the leader's snapshot until that is durable.
+#[tokio::test]
+async fn the_barrier_of_a_retired_shard_covers_a_seal_that_is_not_published_yet() {
+    let bench = bench(SimulatedDisk::new()).await;
+    let handle = bench.open(3, &shard()).await;
+    let index = put(&handle, sent(1, &[0])).await[0].position().index + 1;
+    let at = log::EntryId { term: 1, node: NodeId(1), index };
+    let seal = crate::shard::command::seal(Timestamp(NOW));
+    handle.inner.group.amend(|it| tristream_raft::Machine::apply(it, at, &seal)).unwrap();
+    assert!(handle.retire() && *handle.watch_applied().borrow() < Some(index));
+    assert_eq!(handle.last_barrier(), Some(index));
+}
+
 #[tokio::test]
 async fn what_cannot_be_read_is_not_inherited() {
     let bench = bench(SimulatedDisk::new()).await;
