@@ -241,6 +241,7 @@ pub struct History {
     pub(crate) firsts_after_latest: Vec<Tip>,
     begun: Vec<(Begun, u64)>,
     copies: copies::Copies,
+    copy_seconds: copies::Seconds,
     hopes: Vec<Hope>,
     /// What the simulation has seen inside the nodes.
     pub replicas: Replicas,
@@ -274,6 +275,7 @@ impl History {
             firsts_after_latest: Vec::new(),
             begun: Vec::new(),
             copies: copies::Copies::default(),
+            copy_seconds: copies::Seconds::default(),
             hopes: Vec::new(),
             replicas: Replicas::default(),
             tables: tables::Calls::default(),

@@ -82,6 +82,8 @@ pub(super) struct Copy {
     /// Of the entry, and its place there.
     pub(super) at: RecordPosition,
     pub(super) data: Bytes,
+    /// The second of its arrival; 0 until it is decrypted.
+    pub(super) second: u64,
     /// The entry's group, if it is encrypted.
     pub(super) encrypted_in: Option<u64>,
 }
@@ -97,13 +99,24 @@ impl Entry {
         let batch = bytes.slice(self.payload.start + 1..self.payload.end);
         let at = |position| RecordPosition { index: self.index, position };
         if matches!(Batch::envelope(&batch), Ok(Some(_))) {
-            return vec![Copy { at: at(0), data: batch, encrypted_in: Some(self.group) }];
+            return vec![Copy {
+                at: at(0),
+                data: batch,
+                second: 0,
+                encrypted_in: Some(self.group),
+            }];
         }
         // The metadata group has other commands.
-        let records = Batch::decode(batch).map(|batch| batch.records).unwrap_or_default();
+        let Ok(Batch { arrival, records }) = Batch::decode(batch) else { return Vec::new() };
+        let second = arrival.seconds();
         (0..)
             .zip(records)
-            .map(|(place, record)| Copy { at: at(place), data: record.data, encrypted_in: None })
+            .map(|(place, record)| Copy {
+                at: at(place),
+                data: record.data,
+                second,
+                encrypted_in: None,
+            })
             .collect()
     }
 }
@@ -162,6 +175,7 @@ mod tests {
         let copy = |position, data: &'static str| Copy {
             at: RecordPosition { index: 30, position },
             data: Bytes::from_static(data.as_bytes()),
+            second: 0,
             encrypted_in: None,
         };
         let of = |bytes: &[u8]| found.entries[0].copies(&Bytes::copy_from_slice(bytes));

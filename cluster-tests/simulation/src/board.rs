@@ -351,6 +351,7 @@ impl Board {
         let mut state = self.state.lock();
         if let Some(id) = state.history.find(&copy.data) {
             state.history.note_copy(zone, id, copy.at);
+            state.history.note_copy_second(zone, id, copy.at, copy.second);
             self.secrecy().note(zone, id, copy);
         }
     }

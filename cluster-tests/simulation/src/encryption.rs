@@ -186,9 +186,10 @@ impl Decryptor {
             let (key, shard) = known.1.get(&(group, epoch))?;
             key.decrypt(&copy.data, *shard)
         };
-        let records = (0..).zip(decrypt().map(|batch| batch.records).unwrap_or_default());
+        let Some(batch) = decrypt() else { return Vec::new() };
+        let (records, second) = ((0..).zip(batch.records), batch.arrival.seconds());
         let at = |position| RecordPosition { position, ..copy.at };
-        records.map(|(place, it)| Copy { at: at(place), data: it.data, ..*copy }).collect()
+        records.map(|(place, it)| Copy { at: at(place), data: it.data, second, ..*copy }).collect()
     }
 }
 

@@ -201,6 +201,11 @@ impl Cluster {
         let standing = self.growth.standings[node];
         match standing {
             Standing::Absent | Standing::Removed => {}
+            // A recovery that did not reach the empty node has removed the lost one, and the empty one joins as a new node.
+            Standing::Joining
+                if self.recovery.is_planned
+                    && view.layout.removed.contains(&id)
+                    && self.places[node].id() != Some(id) => {}
             _ if view.layout.removed.contains(&id) => {
                 if !was_asked {
                     self.violate(format!("{} was removed, and nobody had asked", name(node)));

@@ -2,7 +2,7 @@
 //!
 //! Invariant: for each node and place only the first copy counts. Must not judge.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use tristream_client::domain::{self, NodeId, RecordPosition};
@@ -26,6 +26,9 @@ pub struct Copy {
 
 /// By record.
 pub(super) type Copies = HashMap<RecordId, Vec<Copy>>;
+/// The seconds of arrival with which a node has stored a record at a place.
+pub(super) type Seconds =
+    BTreeMap<(RecordId, &'static str, Option<NodeId>, RecordPosition), BTreeSet<u64>>;
 
 impl History {
     /// A zone's disk has synced a record.
@@ -37,6 +40,28 @@ impl History {
         {
             copies.push(Copy { zone, successor, at, after, since });
         }
+    }
+
+    /// Notes when a copy arrived. Two leaders may store a retried put at the same place, but under different numbers.
+    #[doc(hidden)]
+    pub fn note_copy_second(
+        &mut self,
+        zone: &'static str,
+        id: RecordId,
+        at: RecordPosition,
+        second: u64,
+    ) {
+        let successor = self.replicas.successors.get(zone).copied();
+        self.copy_seconds.entry((id, zone, successor, at)).or_default().insert(second);
+    }
+
+    /// Whether a copy has this number, as far as that is known.
+    pub(super) fn has_number(&self, id: RecordId, copy: &Copy, number: &SequenceNumber) -> bool {
+        let seconds = self.copy_seconds.get(&(id, copy.zone, copy.successor, copy.at));
+        number.0.parse::<domain::SequenceNumber>().is_ok_and(|number| {
+            number.position() == copy.at
+                && seconds.is_none_or(|it| it.contains(&number.record_second))
+        })
     }
 
     /// Whether disks were watched.

@@ -34,8 +34,7 @@ impl History {
     }
 
     fn copies_at(&self, id: RecordId, at: &Position) -> impl Iterator<Item = &Copy> {
-        let place = at.number.place();
-        self.copies(id).iter().filter(move |copy| Some(copy.at) == place)
+        self.copies(id).iter().filter(move |copy| self.has_number(id, copy, &at.number))
     }
 
     /// Whether the loss of this record was announced, and no surviving replica had synced it.

@@ -50,7 +50,7 @@ mod tests {
     use crate::history::{Position, Recovery, SequenceNumber};
     use crate::promises::acked_records_survive;
 
-    /// Whether an acknowledged record that `az-a` and `az-b` had may be missing.
+    /// Whether an acknowledged record that `az-a` and `az-b` had may be missing. `az-d` had another attempt of its put.
     fn may_be_missing(survivor: &'static str, is_announced: bool) -> bool {
         let shard = ShardId::from(0);
         let number =
@@ -59,7 +59,8 @@ mod tests {
             (shard.to_string(), SequenceNumber::parse(&number.to_string()).unwrap());
         let mut history = History::new();
         let id = history.intend(None, "a");
-        for zone in ["az-a", "az-b"] {
+        for (zone, second) in [("az-a", 1), ("az-b", 1), ("az-d", 2)] {
+            history.note_copy_second(zone, id, RecordPosition::from_counter(1), second);
             history.note_copy(zone, id, RecordPosition::from_counter(1));
         }
         history.push(Event::Acked(id, Position { shard: shard.clone(), number }));
@@ -74,7 +75,7 @@ mod tests {
 
     #[test]
     fn only_an_announced_loss_of_what_no_survivor_had_is_excused() {
-        assert!(may_be_missing("az-c", true));
+        assert!(may_be_missing("az-c", true) && may_be_missing("az-d", true));
         assert!(!may_be_missing("az-b", true));
         assert!(!may_be_missing("az-c", false));
     }
