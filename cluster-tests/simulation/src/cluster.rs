@@ -301,6 +301,10 @@ impl Cluster {
         self.now = self.sim.elapsed().as_millis() as u64;
         let is_news = self.follow_view(board);
         self.observe(board, is_news);
+        // A node that is about to lose power may be the only one to know the key of what it has just written.
+        if self.places[0].secrets.get().is_some() {
+            self.decryptor.learn();
+        }
         self.spring_traps();
         (0..self.places.len()).for_each(|node| self.heed_end(node));
         while let Some(entry) = self.undo.first_entry().filter(|entry| entry.key().0 <= self.now) {
