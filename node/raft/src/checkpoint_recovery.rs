@@ -25,6 +25,8 @@
 //!   point, and the state covers that point and includes the members. The saved committed index may be lower than
 //!   what the state covers; openraft then uses the state's.
 
+mod replay;
+
 use std::io;
 
 use bytes::Bytes;
@@ -34,6 +36,8 @@ use tristream_proto::wire;
 
 use super::types::RaftVote;
 use super::{convert, discard, snapshot};
+
+pub(super) use replay::Replay;
 
 /// Restarts the log from a peer's checkpoint. `at` is the last entry that `state` covers, and becomes the purge point.
 /// Durable when it returns, except for a checkpoint at the log's present purge point: if a crash loses that one, it is

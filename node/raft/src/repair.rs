@@ -24,6 +24,7 @@ use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
+use super::checkpoint_recovery::Replay;
 use super::groups::Groups;
 use super::network::{Connection, Transport};
 use super::{Status, checkpoint_recovery, convert};
@@ -174,6 +175,30 @@ impl Repair {
                     tracing::warn!(%group, ?at, %peer, %error, "cannot restart the log from a peer's checkpoint");
                 }
                 Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Rebuilds the checkpoint at the group's purge point from a peer's log. Returns whether a peer had the entries.
+    ///
+    /// Only for a group that is not open: consensus must not be using the log.
+    #[boxed]
+    pub(super) async fn rebuild_checkpoint(
+        &self,
+        group: GroupId,
+        purged: EntryId,
+        replay: &Replay<'_>,
+    ) -> io::Result<bool> {
+        for peer in self.others() {
+            let connection = Connection::new(self.transport.clone(), group, peer);
+            match replay.checkpoint(&connection, purged).await {
+                Ok(state) => {
+                    checkpoint_recovery::restart_at(&self.log.group(group), purged, state).await?;
+                    tracing::warn!(%group, at = ?purged, from = %peer, "rebuilt a damaged checkpoint from a peer's log");
+                    return Ok(true);
+                }
+                Err(error) => tracing::debug!(%group, %peer, %error, "cannot replay a peer's log"),
             }
         }
         Ok(false)

@@ -20,6 +20,7 @@ use tristream_log::{Entry, Faulty, GroupLog};
 use tristream_proto::domain::GroupId;
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 
+use super::checkpoint_recovery::Replay;
 use super::repair::{ENTRIES_MAX, Repair};
 
 /// The pause between two attempts of one read.
@@ -137,13 +138,23 @@ impl RepairingLog {
         }
     }
 
-    /// Restarts the log from a peer's checkpoint, because this log is purged and none of its checkpoints can be read.
-    /// Waits until a peer sends one, and returns `lost` if none does in time. Must be called before consensus starts.
-    pub(super) async fn replace_checkpoint(&self, lost: io::Error) -> io::Result<()> {
+    /// Restarts the log from a peer's checkpoint, or from one that is rebuilt from a peer's log, because this log is
+    /// purged and none of its checkpoints can be read. Returns `lost` if no peer can help in time. Must be called before
+    /// consensus starts.
+    pub(super) async fn replace_checkpoint(
+        &self,
+        lost: io::Error,
+        replay: &Replay<'_>,
+    ) -> io::Result<()> {
         let until = Instant::now() + self.consensus_timeout();
         let Some(purged) = self.log.state().purged else { return Err(lost) };
         loop {
-            let restart = self.repair.restart_from_checkpoint(self.group, purged.index);
+            let restart = async {
+                Ok::<_, io::Error>(
+                    self.repair.restart_from_checkpoint(self.group, purged.index).await?
+                        || self.repair.rebuild_checkpoint(self.group, purged, replay).await?,
+                )
+            };
             let is_replaced = tokio::select! {
                 is_replaced = restart => is_replaced?,
                 () = self.closing.cancelled() => return Err(lost),

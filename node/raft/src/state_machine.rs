@@ -20,6 +20,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tristream_base::planted;
 use tristream_log::{EntryId, GroupLog};
 
+use super::checkpoint_recovery::Replay;
 use super::repairing_log::RepairingLog;
 use super::snapshot::{self, Builder, SnapshotMetaOf, SnapshotOf};
 use super::types::{RaftLogId, RaftMembership, Reply, Types};
@@ -130,10 +131,14 @@ impl StateMachine {
         repairing_log: &RepairingLog,
     ) -> io::Result<StateMachine> {
         let log = repairing_log.log().clone();
+        let initial = shared.machine.lock().checkpoint().map_err(machine_error)?;
+        let replay = Replay { machine: &shared.machine, initial };
         let (applied, membership) = loop {
             match restore_here(&shared.machine, &log).await {
                 Ok(restored) => break restored,
-                Err(error) if is_lost(&error) => repairing_log.replace_checkpoint(error).await?,
+                Err(error) if is_lost(&error) => {
+                    repairing_log.replace_checkpoint(error, &replay).await?;
+                }
                 Err(error) => return Err(error),
             }
         };

@@ -67,6 +67,42 @@ async fn peers_that_are_not_purged_as_far_take_one_if_nothing_is_retained() {
     in_time(comes_back(GroupId(7), PurgedBy::Itself, "collected:")).await;
 }
 
+/// The replicas of a shard take their checkpoints at different entries, so no peer may have one between this replica's
+/// purge point and the trim point. One peer must be enough, because the other one may have lost its disk.
+#[tokio::test(start_paused = true)]
+async fn a_lost_checkpoint_is_rebuilt_from_the_log_of_one_peer() {
+    // The peer's checkpoint, by the words that it covers, and whether the peer has purged its log up to there.
+    let peers = [(None, false), (Some(3), false), (Some(3), true), (Some(69), true)];
+    for (checkpoint, is_purged) in peers {
+        in_time(async {
+            let mut trio = Trio::open(GroupId(7)).await;
+            trio.collect(0..checkpoint.unwrap_or(0)).await;
+            match (checkpoint, is_purged) {
+                (None, _) => {}
+                (Some(_), false) => trio.groups[0].checkpoint().await.expect("taken"),
+                (Some(_), true) => purge(&trio.groups[0]).await,
+            }
+            // More than one request fetches.
+            trio.collect(checkpoint.unwrap_or(0)..70).await;
+            purge(&trio.groups[2]).await;
+            let purged = trio.groups[2].purged();
+            trio.collect(70..75).await;
+            trio.groups[0].amend(|words| words.retained_from = purged.map(|index| index + 2));
+            trio.groups[0].checkpoint().await.expect("taken");
+            trio.stop().await;
+            trio.stop().await;
+
+            rot(&trio.seats[2].disk, "collected:").await;
+            trio.running.push(trio.seats[2].run().await);
+            let opened = trio.open_at(1).await;
+            trio.groups.push(opened.unwrap_or_else(|error| panic!("{checkpoint:?}: {error:#}")));
+            trio.collect(75..77).await;
+            assert_eq!(trio.groups[1].purged(), purged, "it keeps every retained entry");
+        })
+        .await;
+    }
+}
+
 /// A new leader tries to send entries that it cannot read, to find out where its followers' logs end. The followers
 /// need none of them.
 #[tokio::test(start_paused = true)]

@@ -5,13 +5,15 @@ use super::*;
 use crate::Inbound;
 use crate::testing::serve;
 
-/// Collects words. Whatever it has applied may be purged.
+/// Collects words. Whatever it has applied may be purged, unless it is retained.
 #[derive(Default)]
 pub(super) struct Words {
     words: Vec<String>,
     applied: Option<u64>,
     /// Bytes by which a checkpoint is longer than it needs to be.
     pub(super) padding: usize,
+    /// The first entry that must not be purged.
+    pub(super) retained_from: Option<u64>,
 }
 
 impl Machine for Words {
@@ -42,12 +44,12 @@ impl Machine for Words {
         let (applied, words) = parts.ok_or_else(|| MachineError("no words".to_owned()))?;
         let (words, padding) = words.split_once('|').unwrap_or((words, ""));
         (self.applied, self.padding) = (applied.parse().ok(), padding.len());
-        self.words = words.split(',').map(str::to_owned).collect();
+        self.words = words.split_terminator(',').map(str::to_owned).collect();
         Ok(())
     }
 
     fn purgeable(&self) -> Option<u64> {
-        self.applied
+        self.retained_from.map_or(self.applied, |first| self.applied.min(first.checked_sub(1)))
     }
 }
 
@@ -96,7 +98,7 @@ async fn seats() -> Vec<Seat> {
 }
 
 impl Seat {
-    async fn run(&self) -> Running {
+    pub(super) async fn run(&self) -> Running {
         let tasks = Tasks::new();
         let groups = groups_of(&self.disk, self.net.clone(), &self.members, &tasks).await;
         self.inbound.send_replace(Some(Inbound::new(groups.clone(), "c".to_owned())));
