@@ -213,7 +213,7 @@ def cut(
             one.drop_to(other, is_cut)
 
     def elections() -> int:
-        return sum(node.metric("elections_total") - node.metric("renewals_total") for node in nodes)
+        return sum(node.metric("elections_total") for node in nodes)
 
     began, failed, elected = time.monotonic(), len(clients.failed), elections()
     change(True)

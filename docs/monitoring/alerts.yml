@@ -47,7 +47,7 @@ groups:
           summary: "Puts are failing"
           description: "A node finds no leader or no quorum in time, or a disk is full. See `tristream status`."
       - alert: TristreamLeadersKeepChanging
-        # The renewal of a quiet shard moves its leader away and back.
+        # Nodes of release 0.8.0 or older renew quiet shards, which moves their leaders away and back.
         expr: sum by (job) (increase(tristream_elections_total[10m]) - increase(tristream_renewals_total[10m])) > max by (job) (tristream_groups)
         for: 15m
         labels: { severity: warning }

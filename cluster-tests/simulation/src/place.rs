@@ -37,9 +37,8 @@ pub(super) const LOG_DIR: &str = "/data/log";
 pub(super) const WATERMARK: &str = "/data/watermark";
 
 /// Metrics of the nodes that count as coverage.
-const COUNTED: [(&str, &str); 8] = [
+const COUNTED: [(&str, &str); 7] = [
     ("elections", "tristream_elections_total"),
-    ("renewals", "tristream_renewals_total"),
     ("torn_tails", "tristream_torn_tails_total"),
     ("entries_faulty", "tristream_log_faulty_entries_total"),
     ("entries_repaired", "tristream_log_repaired_entries_total"),
@@ -72,8 +71,6 @@ pub(super) struct Place {
     begins_older: OnceLock<()>,
     /// The default, unless it is set before the first start.
     pub(super) durability: OnceLock<Durability>,
-    /// Set if the node renews its replicas after a few entries.
-    pub(super) renews_often: OnceLock<()>,
     /// The disk with the secret file, if the node has that setting.
     pub(super) secrets: OnceLock<SimulatedDisk>,
     /// The archive, and whether the node's first process lacks that setting.
@@ -139,7 +136,6 @@ impl Place {
             durability: OnceLock::new(),
             secrets: OnceLock::new(),
             archive: OnceLock::new(),
-            renews_often: OnceLock::new(),
             clock,
             stop,
             traps: Arc::default(),
@@ -329,10 +325,7 @@ impl Place {
             allow_origins: vec![],
             account: "000000000000".to_owned(),
             region: "us-east-1".to_owned(),
-            raft: match self.renews_often.get() {
-                Some(()) => Raft { renew_after_entries: 8, renew_quiet_ms: 100, ..Raft::default() },
-                None => Raft::default(),
-            },
+            raft: Raft::default(),
             placement: Placement { repair_after_seconds: REPAIR_AFTER_SECONDS, balance: true },
             log: self.log.clone(),
             iterator_seconds: 300,

@@ -145,7 +145,7 @@ pub fn older_nodes(seed: u64) -> Vec<usize> {
 }
 
 /// The clients of a seed besides those of streams: a table and the check of availability in every seed, a consumer group and a queue each in one of two,
-/// encryption in one of three, and frequent renewals in one of four.
+/// and encryption in one of three.
 pub fn workloads(seed: u64) -> Vec<Workload> {
     let has_group = SmallRng::seed_from_u64(seed ^ 0x6209).random();
     let all = [
@@ -154,7 +154,6 @@ pub fn workloads(seed: u64) -> Vec<Workload> {
         (Workload::Group, has_group),
         (Workload::Queue, SmallRng::seed_from_u64(seed ^ 0x90e1).random()),
         (Workload::Encryption, seed.is_multiple_of(3)),
-        (Workload::Renewal, seed % 4 == 1),
     ];
     all.into_iter().filter_map(|(workload, runs)| runs.then_some(workload)).collect()
 }
@@ -202,9 +201,6 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if settings.workloads.contains(&Workload::Encryption) {
         let mount = SimulatedDisk::new();
         cluster.places.iter().for_each(|place| drop(place.secrets.set(mount.clone())));
-    }
-    if settings.workloads.contains(&Workload::Renewal) {
-        cluster.places.iter().for_each(|place| *place.renews_often.get_or_init(|| ()));
     }
     let is_watched = settings.history.is_some() || settings.durability.is_some();
     cluster.onlooker = is_watched.then(Onlooker::default);

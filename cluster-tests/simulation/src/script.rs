@@ -65,7 +65,7 @@ pub enum Workload {
     Queue,
     /// An operator who gives the nodes a secret, and starts, rotates and stops encryption.
     Encryption,
-    /// No client: the nodes reopen their replicas after a few entries and a short quiet.
+    /// Has no effect. Saved scripts may name it.
     Renewal,
     /// The nodes have an archive, and a client reads old records.
     Archive,

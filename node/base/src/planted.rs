@@ -73,7 +73,7 @@ mod table {
         VoteNotFsynced "vote-not-fsynced"
             "A replica sends its vote before it has synced it.",
         ResumedLeadership "resumed-leadership"
-            "A restarted leader leads on in its old term, without an election.",
+            "A restarted leader leads on in its old term.",
         StaleLeaderRead "stale-leader-read"
             "A leader confirms the tip of a shard without asking a quorum.",
         SkippedApply "skipped-apply"

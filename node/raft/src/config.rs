@@ -10,8 +10,6 @@ use openraft::SnapshotPolicy;
 use tristream_base::planted;
 use tristream_proto::domain::GroupId;
 
-use super::Renewal;
-
 /// openraft's lease in a group without heartbeats: a leader takes no proposals after it, so it must never end. `leader_status`
 /// keeps the lease that counts.
 const ENDLESS_MS: u64 = 20 * 365 * 24 * 3_600_000;
@@ -30,8 +28,17 @@ pub struct Config {
     pub election_timeout_max: Duration,
     /// Off where tests make a node pass for one of an older program: then every group has timers of its own.
     pub knows_pulses: bool,
-    /// When quiet replicas are reopened to free their memory; `None`: never.
+    /// Has no effect.
     pub renewal: Option<Renewal>,
+}
+
+/// Has no effect: a quiet replica holds little memory without being reopened.
+#[derive(Clone, Copy, Debug)]
+pub struct Renewal {
+    /// Ignored.
+    pub entries: u64,
+    /// Ignored.
+    pub quiet: Duration,
 }
 
 impl Config {
@@ -69,12 +76,7 @@ impl Config {
             // The appenders keep these queues short.
             api_channel_size: Some(1024),
             state_machine_channel_size: Some(256),
-            // openraft's timer puts 25 notifications a second into this queue, also while openraft waits for the disk.
-            // openraft before 0.10.2 then adds one itself, and waits for ever if the queue is full. So the queue is as
-            // long as openraft's default and takes 40 minutes to fill. Free places cost no memory.
-            notification_channel_size: Some(65_536),
-            // Resuming leadership in the same term after a restart loses acked writes: an entry that was
-            // sent but not synced is lost here, and its log id is given to another entry.
+            // A restarted leader would start an election without a pre-vote, and could depose its successor.
             enable_leader_restore: Some(planted!(ResumedLeadership)),
             enable_pre_vote: Some(true),
             ..Default::default()
@@ -83,6 +85,8 @@ impl Config {
             true => config,
             false => openraft::Config {
                 enable_tick: false,
+                // `takeover` starts the elections of these groups.
+                enable_elect: false,
                 // Without ticks, this is only the time that the answer to a heartbeat may take.
                 heartbeat_interval: config.election_timeout_max,
                 election_timeout_min: ENDLESS_MS,

@@ -8,7 +8,7 @@ use std::io;
 
 use bytes::Bytes;
 use openraft::entry::{RaftEntry as _, RaftPayload as _};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use openraft::{EntryPayload, LogId, Membership};
 use serde::{Deserialize, Serialize};
 use tristream_log::{Entry, EntryId, EntryKind};
@@ -191,9 +191,8 @@ pub(super) fn to_wire_log_entry(entry: Entry) -> wire::LogEntry {
 
 /// Leaves out a committed id that is newer than the sender's leadership.
 ///
-/// A node that leads again may still send requests of its earlier leadership, and openraft before 0.10.2 puts into them
-/// what is committed by now. A follower would take its own entries up to there for committed, although other leaders
-/// may have replaced them.
+/// A node of release 0.8.0 or older that leads again may still send requests of its earlier term, with what is committed
+/// by now. A follower would take its own entries up to there for committed, although other leaders may have replaced them.
 pub(super) fn from_wire_append(
     request: wire::AppendRequest,
 ) -> io::Result<AppendEntriesRequest<Types>> {
@@ -224,15 +223,15 @@ pub(super) fn from_wire_log_entry(entry: wire::LogEntry) -> io::Result<Entry> {
 }
 
 /// Outcome of one request of an append stream.
-pub(super) type Appended = Result<Option<RaftLogId>, StreamAppendError<Types>>;
+pub(super) type Appended = AppendResult<Types>;
 
 pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
     let (result, id, vote) = match appended {
         Ok(id) => (wire::append_answer::Result::Success, id.as_ref(), None),
-        Err(StreamAppendError::Conflict(id)) => {
+        Err(AppendError::Conflict { log_id: id, hint: _ }) => {
             (wire::append_answer::Result::Conflict, Some(id), None)
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             (wire::append_answer::Result::HigherVote, None, Some(to_wire_vote(vote)))
         }
     };
@@ -259,11 +258,11 @@ pub(super) fn from_wire_appended(answer: &wire::AppendAnswer) -> Result<Appended
         Outcome::Success | Outcome::PartialSuccess => Ok(Ok(id)),
         Outcome::Conflict => {
             let id = id.ok_or("a conflict without an id")?;
-            Ok(Err(StreamAppendError::Conflict(id)))
+            Ok(Err(AppendError::Conflict { log_id: id, hint: None }))
         }
         Outcome::HigherVote => {
             let vote = answer.vote.as_ref().ok_or("a higher vote without the vote")?;
-            Ok(Err(StreamAppendError::HigherVote(from_wire_vote(vote))))
+            Ok(Err(AppendError::HigherVote(from_wire_vote(vote))))
         }
         Outcome::Unreachable | Outcome::Unspecified => Err(answer.message.clone()),
     }
@@ -271,9 +270,7 @@ pub(super) fn from_wire_appended(answer: &wire::AppendAnswer) -> Result<Appended
 
 pub(super) fn from_wire_vote_request(request: &wire::GroupVote) -> io::Result<VoteRequest<Types>> {
     let vote = required_vote(request.vote.as_ref())?;
-    let mut out = VoteRequest::new(vote, request.last.as_ref().map(from_wire_id));
-    out.leadership_transfer = request.leadership_transfer;
-    Ok(out)
+    Ok(VoteRequest::new(vote, request.last.as_ref().map(from_wire_id)))
 }
 
 pub(super) fn to_wire_vote_answer(answer: &VoteResponse<Types>) -> wire::VoteAnswer {

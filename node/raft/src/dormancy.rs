@@ -53,8 +53,6 @@ impl Retired {
 #[derive(Default)]
 pub(super) struct Dormancy {
     stage: Stage,
-    /// A replica that is being renewed is woken, too, but its state is not final.
-    is_retired: bool,
     /// When consensus was last needed.
     needed: Option<Instant>,
     /// Its clones keep the replica awake.
@@ -89,7 +87,7 @@ impl<M: Machine> Group<M> {
         if dormancy.stage != Stage::Active || inner.config.ticks(inner.id) {
             return;
         }
-        (dormancy.stage, dormancy.is_retired) = (Stage::Retired, true);
+        dormancy.stage = Stage::Retired;
         // The followers may retire a little later.
         dormancy.needed = inner.leadership.borrow().ready_here.then(Instant::now);
         drop(dormancy);
@@ -122,7 +120,7 @@ impl<M: Machine> Group<M> {
 
 impl Inner {
     pub(super) fn is_retired(&self) -> bool {
-        self.dormancy.lock().is_retired
+        self.dormancy.lock().stage != Stage::Active
     }
 
     pub(super) fn is_dormant(&self) -> bool {
@@ -152,25 +150,6 @@ impl Inner {
             }
             Stage::Woken(_) => false,
         }
-    }
-
-    /// How many entries this replica has got since it was opened. `None` if it cannot be renewed.
-    pub(super) fn wear(&self) -> Option<u64> {
-        let is_active = self.dormancy.lock().stage == Stage::Active;
-        let may_renew = is_active && self.id.is_shard() && !self.config.ticks(self.id);
-        let last = self.log.state().last.filter(|_| may_renew)?;
-        Some(last.index.saturating_sub(self.opened_at))
-    }
-
-    /// Has this replica opened again at once, as if it were dormant and needed. Returns whether it will be.
-    pub(super) fn renew(&self) -> bool {
-        let mut dormancy = self.dormancy.lock();
-        let is_free = dormancy.stage == Stage::Active && Arc::strong_count(&dormancy.keepers) == 1;
-        if is_free {
-            dormancy.stage = Stage::Dormant;
-        }
-        drop(dormancy);
-        is_free && !self.rouse(By::Group)
     }
 
     /// The same for work on the log.

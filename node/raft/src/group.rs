@@ -11,11 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use openraft::LinearizerOption;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
+use openraft::errors::{
+    ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
+};
 use openraft::impls::ProgressResponder;
 use openraft::metrics::RaftDataMetrics;
+use openraft::raft::linearizable_read::ReadLogId;
+use openraft::{LinearizerOption, ReadPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -70,8 +73,6 @@ pub(super) struct Inner {
     pub(super) moving: tokio::sync::Mutex<()>,
     /// The term in which the group was opened here.
     pub(super) opened_in: u64,
-    /// The last entry of its log at that time.
-    pub(super) opened_at: u64,
     /// The last term whose leadership this replica began to transfer. openraft takes no more proposals in it.
     pub(super) handed_over_in: AtomicU64,
     pub(super) heard: Heard,
@@ -180,18 +181,8 @@ impl<M: Machine> Group<M> {
     /// Consensus: Bridging Theory and Practice, 2014, section 6.4). Without the wait, the next leader's log could end
     /// before that index, and a reader that began behind it would miss the entries that the next leader puts there.
     async fn confirmed_index(&self) -> Result<u64, String> {
-        // openraft could ask the quorum itself (`ReadPolicy::ReadIndex`). But before 0.10.2 it takes a late answer to an
-        // old request for one to a new request, and confirms a leader that was replaced. So it only gives the index,
-        // and the followers are asked here.
-        let in_touch =
-            LinearizerOption::new(None, true).with_wait_timeout(self.inner.config.lease());
-        let barrier = self.inner.raft.get_read_linearizer(in_touch).await;
-        let barrier = barrier.map_err(|error| error.to_string())?;
-        let (index, leader) =
-            (barrier.read_log_id().index(), *barrier.read_log_id().committed_leader_id());
-        if !self.inner.is_followed(leader).await {
-            return Err(OUT_OF_TOUCH.to_owned());
-        }
+        let read = self.inner.confirm_leadership().await?;
+        let (index, leader) = (read.index(), *read.committed_leader_id());
         let is_committed = |now: &RaftDataMetrics<Types>| {
             now.local_committed.as_ref().is_some_and(|id| id.index() >= index)
         };
@@ -370,6 +361,21 @@ fn forward_error(forward: &ForwardToLeader<Types>) -> ProposeError {
 }
 
 impl Inner {
+    /// Confirms by a round of heartbeats that this node still leads after the call (ReadIndex). Returns the entry that a
+    /// read must wait for.
+    pub(super) async fn confirm_leadership(&self) -> Result<ReadLogId<Types>, String> {
+        let option = LinearizerOption::from(ReadPolicy::ReadIndex);
+        let confirmed =
+            self.raft.get_read_linearizer(option.with_wait_timeout(self.config.lease()));
+        match confirmed.await {
+            Ok(linearizer) => Ok(linearizer.read_log_id()),
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+                Err(OUT_OF_TOUCH.to_owned())
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
     /// Waits, without a deadline, until `is_so` holds for the group's log on this node.
     ///
     /// # Errors

@@ -48,9 +48,9 @@ use super::repair::{self, Repair};
 use super::repairing_log::RepairingLog;
 use super::state_machine::{Shared, StateMachine};
 use super::takeover::{self, News};
+use super::types::RaftVote;
 use super::{
-    Config, Leadership, Machine, Status, convert, discard, founding, heartbeats, pulse, renewal,
-    routes,
+    Config, Leadership, Machine, Status, convert, discard, founding, heartbeats, pulse, routes,
 };
 
 /// How long a node that stops tries to transfer its leaderships ...
@@ -170,12 +170,6 @@ impl Groups {
         );
         tasks.spawn(Kind::Failover, heartbeats::run(config.clone(), tasks.clone(), here.clone()));
         tasks.spawn(Kind::Helper, drain::run(self.inner.drained_until.subscribe(), here.clone()));
-        if let Some(renewal) = config.renewal {
-            tasks.spawn(
-                Kind::Helper,
-                renewal::run(renewal, self.inner.metrics.clone(), here.clone()),
-            );
-        }
         tasks.spawn(Kind::Failover, takeover::run(here));
         if config.knows_pulses {
             let Registry { peers, metrics, .. } = &**self.inner;
@@ -252,6 +246,14 @@ impl Groups {
         let store = LogStore::new(id, repairing_log.clone(), copies, stamp_ms, covered);
         let vote = log.state().vote.map(|vote| convert::decode_vote(&vote)).transpose()?;
         let floor = discard::floor(&log)?;
+        if planted!(ResumedLeadership)
+            && let Some(vote) = vote
+            && vote == RaftVote::new_committed(vote.leader_id().term, registry.me.0)
+        {
+            // openraft then campaigns for the term that it had, and `Inbound::vote` grants that.
+            let earlier = RaftVote::new_committed(vote.leader_id().term - 1, registry.me.0);
+            log.save_vote(convert::encode_vote_above(&earlier, floor)).await?;
+        }
         let config = registry.config.openraft(id)?;
         let raft = openraft::Raft::new(registry.me.0, config, factory, store, driver).await;
         let raft = raft.with_context(|| format!("starting group {id}"))?;
@@ -263,13 +265,11 @@ impl Groups {
             anyhow::bail!("the opening of group {id} was abandoned");
         }
         repairing_log.set_open();
-        raft.runtime_config().elect(!log.is_damaged());
         let inner = Arc::new(Inner {
             id,
             me: registry.me,
             raft,
             readers: Readers::new(registry.config.lease() * READER_LEASES),
-            opened_at: log.state().last.map_or(0, |last| last.index),
             log,
             repairing_log,
             transport: registry.transport.clone(),
@@ -294,6 +294,7 @@ impl Groups {
             is_resigning: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
         });
+        inner.allow_candidacy(!inner.log.is_damaged());
         registry.open.write().insert(id, inner.clone());
         self.spawn_leadership(&inner);
         tracing::debug!(group = %id, "group is open");

@@ -264,11 +264,16 @@ impl Inbound {
         self.check_cluster(&message.cluster)?;
         self.check_addressee(message.to)?;
         self.groups.neighbours().called(NodeId(message.node));
-        let mut request = convert::from_wire_vote_request(&message).map_err(bad)?;
+        let request = convert::from_wire_vote_request(&message).map_err(bad)?;
         let group = self.group(message.group)?;
         // An older program, or a leader that has restarted, stands in the ordinary way, which does not pass a lease that never ends.
-        request.leadership_transfer |= takeover::misses_leader(&self.groups, &*group);
-        let answer = group.vote(request).await.map_err(Status::unavailable)?;
+        let ignores_lease =
+            message.leadership_transfer || takeover::misses_leader(&self.groups, &*group);
+        let asked = request.vote;
+        let mut answer = group.vote(request, ignores_lease).await.map_err(Status::unavailable)?;
+        if planted!(ResumedLeadership) && answer.vote.leader_id() == asked.leader_id() {
+            (answer.vote, answer.vote_granted) = (asked, true);
+        }
         Ok(convert::to_wire_vote_answer(&answer))
     }
 

@@ -14,7 +14,7 @@
 //!
 //! | topic | file |
 //! |---|---|
-//! | proposals, read barrier (ReadIndex) | `group`, `confirmation` |
+//! | proposals, read barrier (ReadIndex) | `group` |
 //! | open and close groups, leader transfer | `groups` |
 //! | who counts toward a quorum | `quorum` |
 //! | moving a replica to another node, its rate, and what stays of it | `membership`, `intake`, `discard` |
@@ -23,7 +23,6 @@
 //! | relays around a cut link; slow links and nodes | `routes`; `slowness` |
 //! | elections, failover | `takeover` |
 //! | closed shards, which need no consensus | `dormancy` |
-//! | quiet shards, whose memory is freed | `renewal` |
 //! | followers that need not learn of commits at once | `readers` |
 //! | openraft's channels | `runtime` |
 //! | replication: sending, receiving | `network`, `peer_stream`; `inbound`, `peer` |
@@ -39,7 +38,6 @@ mod ack_tracker;
 mod alone;
 mod checkpoint_recovery;
 mod config;
-mod confirmation;
 mod convert;
 mod discard;
 mod divergence;
@@ -65,7 +63,6 @@ mod pulse;
 mod quorum;
 mod readers;
 mod rebuild;
-mod renewal;
 mod repair;
 mod repairing_log;
 mod routes;
@@ -86,7 +83,7 @@ use tristream_proto::domain::NodeId;
 pub use ack_tracker::{Copies, Levels, RECEIPTS_MAX};
 #[doc(hidden)]
 pub use alone::Alone;
-pub use config::Config;
+pub use config::{Config, Renewal};
 pub use group::{Group, Proposal};
 pub use groups::{Groups, Seed};
 pub use inbound::Inbound;
@@ -95,7 +92,6 @@ pub use peer_liveness::Neighbours;
 pub use quorum::Voters;
 pub use readers::Reader;
 pub use rebuild::{Piece, Pieces, Rebuild};
-pub use renewal::Renewal;
 
 /// The target under which `openraft` logs. It reports an absent peer several times a second for each group.
 pub const LOG_TARGET: &str = "openraft";

@@ -1,6 +1,6 @@
 //! openraft's log storage, on the node's shared log.
 //!
-//! Invariant: what openraft is told is durable is durable. Each read is bounded in bytes, however long the range is
+//! Invariant: what openraft is told is durable is durable. Each read for a follower is bounded in bytes, however long the range is
 //! that openraft asks for. The ids of entries come from memory, not from the entries: so a group opens even if
 //! entries are damaged that its state covers. The peers may have purged these, and then no replica could repair them.
 //! Must not know what a command means.
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use futures::{FutureExt, Stream};
+use futures::FutureExt;
 use openraft::OptionalSend;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -96,29 +96,11 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl RaftLogReader<Types> for LogStore {
-    /// Used for replay. Reads the range in pieces as it is consumed; openraft's default would collect all of it.
-    async fn entries_stream<RB>(
-        &mut self,
-        range: RB,
-    ) -> impl Stream<Item = io::Result<RaftEntry>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        let (from, to) = bounds(&range);
-        let pieces = futures::stream::try_unfold((&*self, from), move |(store, at)| async move {
-            let entries = store.read(at, to, REPLICATION_BYTES_TARGET).await?;
-            let next = at + entries.len() as u64;
-            let piece = futures::stream::iter(entries.into_iter().map(Ok));
-            Ok::<_, io::Error>((next > at).then_some((piece, (store, next))))
-        });
-        futures::TryStreamExt::try_flatten(pieces)
-    }
-
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<RaftEntry>>
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // openraft asks here only for single entries and short runs (replay, membership, the first id).
+        // openraft asks for the entries of a few commits at a time, or for up to 64 when it starts.
         let (from, to) = bounds(&range);
         if let Some(entry) = self.id_only(from, to) {
             return Ok(vec![entry]);

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 use parking_lot::Mutex;
 use tristream_base::warnings::Warnings;
 use tristream_proto::domain::{GroupId, NodeId};
@@ -75,7 +75,7 @@ impl Acks {
     pub(super) fn hear(&self, before: Before, answer: Appended) -> Result<Appended, &'static str> {
         match &answer {
             Ok(Some(id)) => self.acked(before, id.index()),
-            Err(StreamAppendError::Conflict(id)) if before.index >= Some(id.index()) => {
+            Err(AppendError::Conflict { log_id: id, .. }) if before.index >= Some(id.index()) => {
                 self.lost(before, id.index());
                 return Err("the peer has lost acknowledged entries");
             }
@@ -140,7 +140,7 @@ mod tests {
     }
 
     fn lacks(index: u64) -> Appended {
-        Err(StreamAppendError::Conflict(id(index)))
+        Err(AppendError::Conflict { log_id: id(index), hint: None })
     }
 
     fn leads_in(term: u64) -> RaftVote {
@@ -183,7 +183,7 @@ mod tests {
         let acks = acked();
         let asked = acks.before(GROUP, &leads_in(4));
         assert!(acks.hear(asked, lacks(6)).is_ok(), "it had acked less");
-        assert!(acks.hear(asked, Err(StreamAppendError::HigherVote(leads_in(5)))).is_ok());
+        assert!(acks.hear(asked, Err(AppendError::HigherVote(leads_in(5)))).is_ok());
         has(&acks, asked, 8);
         assert!(
             acks.hear(asked, lacks(8)).is_ok(),

@@ -25,7 +25,7 @@ use tristream_proto::wire::step_move_response::Stage as WireStage;
 use super::dormancy::By;
 use super::group::{Group, Inner};
 use super::quorum::Voters;
-use super::types::{LeaderId, Types};
+use super::types::Types;
 use super::{Groups, Machine, ProposeError, discard};
 
 /// A learner has caught up if it reaches within this time the entry that was committed when the time began. Under load
@@ -177,12 +177,10 @@ impl Inner {
         let learners: Vec<u64> = all.map(|member| member.node.0).collect();
         let Some((membership, stage)) = next(now.membership(), to.0, gives_way, &learners) else {
             // A deposed leader may have an outdated membership.
-            return match self
-                .is_followed(LeaderId { term: leadership.term, node_id: self.me.0 })
-                .await
-            {
+            let read = self.confirm_leadership().await.map_err(unavailable)?;
+            return match read.committed_leader_id().term == leadership.term {
                 true => Ok(Some(MoveStep { stage: Stage::Done, bytes_left: 0 })),
-                false => Err(unavailable("no quorum responded in time")),
+                false => Err(ProposeError::NotLeader { leader: None }),
             };
         };
         let matched =
@@ -282,7 +280,7 @@ mod tests {
         let mut now = Membership::new_with_defaults(sets, learners.iter().copied());
         let mut steps = vec![];
         while let Some((after, stage)) = next(&now, to, |node| lost.contains(&node), &[]) {
-            let learners: Vec<u64> = after.learner_ids().collect();
+            let learners: Vec<u64> = after.non_write_voter_ids().collect();
             steps.push(format!("{stage:?} {:?} {learners:?}", after.get_joint_config()));
             assert!(steps.len() < 5, "{steps:?}");
             now = after;
@@ -326,7 +324,7 @@ mod tests {
         let joint = Membership::new_with_defaults(sets, [5]);
         let (done, _) = step(&joint).unwrap();
         assert_eq!(done.voter_ids().collect::<Vec<_>>(), [1, 2, 4]);
-        assert_eq!(done.learner_ids().collect::<Vec<_>>(), [3, 5]);
+        assert_eq!(done.non_write_voter_ids().collect::<Vec<_>>(), [3, 5]);
         assert_eq!(step(&done), None);
     }
 }

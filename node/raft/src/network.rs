@@ -21,8 +21,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
 use tonic::transport::Channel;
@@ -164,7 +164,7 @@ impl Connection {
         &self,
         request: AppendEntriesRequest<Types>,
         deadline: Duration,
-    ) -> Result<StreamAppendResult<Types>, RpcError> {
+    ) -> Result<AppendResult<Types>, RpcError> {
         let link = self.link()?;
         let before = link.acks.before(self.group, &request.vote);
         let append = convert::to_wire_append(request);
@@ -207,7 +207,7 @@ impl Connection {
             group: self.group.0,
             vote: Some(convert::to_wire_vote(&request.vote)),
             last: request.last_log_id.as_ref().map(convert::to_wire_id),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
             cluster: self.transport.cluster.clone(),
             node: self.transport.me.0,
             to: self.to.0,
@@ -238,19 +238,15 @@ impl RaftNetworkV2<Types> for Connection {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RpcError> {
-        match self.probe(request, option.hard_ttl()).await? {
-            Ok(_) => Ok(AppendEntriesResponse::Success),
-            Err(StreamAppendError::Conflict(_)) => Ok(AppendEntriesResponse::Conflict),
-            Err(StreamAppendError::HigherVote(vote)) => Ok(AppendEntriesResponse::HigherVote(vote)),
-        }
+    ) -> Result<AppendResult<Types>, RpcError> {
+        self.probe(request, option.hard_ttl()).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {

@@ -11,8 +11,7 @@ use futures::{FutureExt, StreamExt};
 use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError as Refusal, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -43,9 +42,11 @@ pub(super) trait Peer: Send + Sync {
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
     ) -> BoxStream<'static, Result<Appended, String>>;
+    /// With `ignores_lease`, the lease of the present leader is no reason to refuse the vote.
     fn vote(
         &self,
         request: VoteRequest<Types>,
+        ignores_lease: bool,
     ) -> BoxFuture<'_, Result<VoteResponse<Types>, String>>;
     fn pre_vote(
         &self,
@@ -76,10 +77,6 @@ pub(super) trait Peer: Send + Sync {
     /// Takes the next step towards dormancy, if one is due.
     fn doze(&self) -> BoxFuture<'_, ()>;
     fn is_retired(&self) -> bool;
-    /// How many entries this replica has got since it was opened. `None` if it cannot be renewed.
-    fn wear(&self) -> Option<u64>;
-    /// Has this replica opened again. Returns whether it will be.
-    fn renew(&self) -> bool;
     fn readers(&self) -> &Readers;
     /// Whether the leader may delay telling this replica what is committed.
     fn commit_can_wait(&self) -> bool;
@@ -118,27 +115,17 @@ impl Peer for Inner {
         &self,
         request: AppendEntriesRequest<Types>,
     ) -> BoxFuture<'_, Result<Appended, String>> {
-        use openraft::raft::AppendEntriesResponse as Answer;
         Box::pin(async move {
             if !self.transport.diverged.admits(&self.log, &request) {
                 return Err(REFUSAL.to_owned());
             }
-            let previous = request.prev_log_id;
             let committed = request.leader_commit.map_or(0, |id| id.index());
             self.leader_committed.fetch_max(committed, atomic::Ordering::Relaxed);
-            let last = request.entries.last().map(|entry| entry.log_id).or(previous);
             let answer = self.raft.append_entries(request).await.map_err(|e| e.to_string())?;
-            if !matches!(answer, Answer::HigherVote(_)) {
+            if !matches!(answer, Err(AppendError::HigherVote(_))) {
                 self.heard.now();
             }
-            Ok(match answer {
-                Answer::Success => Ok(last),
-                Answer::PartialSuccess(id) => Ok(id),
-                Answer::HigherVote(vote) => Err(Refusal::HigherVote(vote)),
-                Answer::Conflict => {
-                    Err(Refusal::Conflict(previous.ok_or("a conflict before the first entry")?))
-                }
-            })
+            Ok(answer)
         })
     }
 
@@ -167,7 +154,7 @@ impl Peer for Inner {
         let requests = requests.take_until(self.ending.clone().cancelled_owned()).boxed();
         let (answers, heard) = (self.raft.stream_append(requests), self.heard.clone());
         Box::pin(answers.map(move |answer| {
-            if !matches!(answer, Err(_) | Ok(Err(Refusal::HigherVote(_)))) {
+            if !matches!(answer, Err(_) | Ok(Err(AppendError::HigherVote(_)))) {
                 heard.now();
             }
             answer.map_err(|fatal| fatal.to_string())
@@ -176,11 +163,15 @@ impl Peer for Inner {
 
     fn vote(
         &self,
-        request: VoteRequest<Types>,
+        mut request: VoteRequest<Types>,
+        ignores_lease: bool,
     ) -> BoxFuture<'_, Result<VoteResponse<Types>, String>> {
         if request.last_log_id < self.floor.map(convert::log_id) {
             return self.pre_vote(request);
         }
+        // openraft ignores the lease for a leadership transfer from the leader that this replica follows.
+        request.leadership_transfer_from =
+            ignores_lease.then(|| self.raft.server_metrics().borrow_watched().vote);
         Box::pin(async move { self.raft.vote(request).await.map_err(|e| e.to_string()) })
     }
 
@@ -198,7 +189,7 @@ impl Peer for Inner {
     }
 
     fn allow_candidacy(&self, may: bool) {
-        self.raft.runtime_config().elect(may);
+        self.raft.runtime_config().elect(may && self.config.ticks(self.id));
     }
 
     /// openraft has no call by which a leader resigns without naming a successor. So the leader stops its heartbeats
@@ -253,15 +244,8 @@ impl Peer for Inner {
             ) {
                 return Err(REFUSAL.to_owned());
             }
-            let last = snapshot.meta.last_log_id.as_ref().map(|id| id.index());
             let answer = self.raft.install_full_snapshot(vote, snapshot).await;
-            let answer = answer.map_err(|e| e.to_string())?;
-            // If the snapshot has nothing new, openraft before 0.10.2 answers without waiting for the sync of the
-            // entries that it covers.
-            if let Some(last) = last {
-                self.log.wait_durable(last).await.map_err(|e| e.to_string())?;
-            }
-            Ok(answer.vote)
+            Ok(answer.map_err(|e| e.to_string())?.vote)
         })
     }
 
@@ -316,14 +300,6 @@ impl Peer for Inner {
 
     fn is_retired(&self) -> bool {
         Inner::is_retired(self)
-    }
-
-    fn wear(&self) -> Option<u64> {
-        Inner::wear(self)
-    }
-
-    fn renew(&self) -> bool {
-        Inner::renew(self)
     }
 
     fn readers(&self) -> &Readers {

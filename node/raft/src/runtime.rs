@@ -12,7 +12,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use openraft::async_runtime::{AsyncRuntime, Select4};
-use openraft::impls::TokioRuntime;
+use openraft_rt_tokio::TokioRuntime;
 
 /// See the module.
 #[derive(Debug)]

@@ -205,9 +205,9 @@ pub struct Raft {
     pub election_timeout_ms_max: u64,
     /// How long the preferred leader of a shard must be back and caught up before leadership returns to it.
     pub rebalance_after_ms: u64,
-    /// A replica that has got this many entries is reopened once it is quiet, which frees its memory. 0: never.
+    /// Has no effect.
     pub renew_after_entries: u64,
-    /// For how long it must have been quiet.
+    /// Has no effect.
     pub renew_quiet_ms: u64,
 }
 

@@ -110,7 +110,11 @@ impl Metrics {
         );
         r.register("term", "Current term of a Raft group", self.terms.clone());
         r.register("elections", "Elections that this node won", self.elections.clone());
-        r.register("renewals", "Quiet replicas reopened to free memory", self.renewals.clone());
+        r.register(
+            "renewals",
+            "Always 0: replicas are not reopened to free memory",
+            self.renewals.clone(),
+        );
         r.register(
             "trims",
             "Times that this node, as shard leader, trimmed expired records",

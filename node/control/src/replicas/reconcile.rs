@@ -171,7 +171,7 @@ enum Job {
     Open(Shard, bool),
     /// Opens a group again that has stopped.
     Reopen(GroupId),
-    /// The same for one that is dormant or renewed. It comes often, so it costs no look at all groups.
+    /// The same for one that is dormant. It comes often, so it costs no look at all groups.
     Wake(GroupId),
     Destroy(GroupId),
     Discard(GroupId),

@@ -4,13 +4,16 @@
 
 use std::sync::{Arc, atomic};
 
+use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::metrics::RaftServerMetrics;
 use tristream_base::tasks::Kind;
 
 use super::Groups;
 use crate::Leadership;
 use crate::dormancy::By;
 use crate::group::Inner;
+use crate::types::{RaftLogId, RaftVote, Types};
 
 impl Groups {
     /// Keeps `Inner::leadership` up to date, whenever openraft's vote or the newest applied term changes.
@@ -23,6 +26,7 @@ impl Groups {
             let mut was_ready = false;
             loop {
                 let Some(inner) = group.upgrade() else { return };
+                let seen = role(&server.borrow_and_update());
                 inner.transport.copies.set_voters(inner.id, &inner.voters());
                 let now = inner.refresh_leadership();
                 inner.news.changed(inner.id);
@@ -35,7 +39,7 @@ impl Groups {
                 was_ready = now.ready_here;
                 drop(inner);
                 let changed = tokio::select! {
-                    changed = server.changed() => changed.is_ok(),
+                    changed = role_change(&mut server, &seen) => changed,
                     changed = applied.changed() => changed.is_ok(),
                 };
                 if !changed {
@@ -55,4 +59,24 @@ impl Groups {
             ends.send_modify(|count| *count += 1);
         });
     }
+}
+
+/// What matters of openraft's server metrics. The rest of them changes with every message of the leader.
+type Role = (RaftVote, Option<u64>, Option<RaftLogId>);
+
+fn role(now: &RaftServerMetrics<Types>) -> Role {
+    (now.vote, now.current_leader, *now.membership_config.log_id())
+}
+
+/// Waits until the role differs from `seen`. Returns `false` if consensus has ended.
+async fn role_change(
+    server: &mut WatchReceiverOf<Types, RaftServerMetrics<Types>>,
+    seen: &Role,
+) -> bool {
+    while server.changed().await.is_ok() {
+        if role(&server.borrow_watched()) != *seen {
+            return true;
+        }
+    }
+    false
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use parking_lot::Mutex;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
@@ -133,7 +133,7 @@ async fn has_successor_acked(to: &Connection, request: &AppendEntriesRequest<Typ
 
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Feed<'_, S> {
     /// The next answer; `None` once the input has ended and every request is answered.
-    pub(super) async fn next(&mut self) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
+    pub(super) async fn next(&mut self) -> Option<Result<AppendResult<Types>, RpcError>> {
         if self.state == State::New {
             if skips_full_peer(self.to).await {
                 return Some(Err(unreachable("the peer's disk is nearly full")));
@@ -173,7 +173,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Feed<'_, S> {
         self.input.next().await
     }
 
-    async fn exchange(&mut self) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
+    async fn exchange(&mut self) -> Option<Result<AppendResult<Types>, RpcError>> {
         let (acks, arrears) = match self.to.link() {
             Ok(link) => (&link.acks, &link.arrears),
             Err(error) => {

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::{Instant, Sleep, sleep};
 use tristream_base::planted;
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
@@ -72,7 +72,7 @@ impl Pump {
     pub(super) async fn next(
         &mut self,
         input: &mut (impl Stream<Item = Request> + Unpin),
-    ) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
+    ) -> Option<Result<AppendResult<Types>, RpcError>> {
         let broke = || Some(Err(unreachable("the replication stream broke")));
         let connection = self.session.connection.clone();
         loop {
@@ -123,10 +123,7 @@ impl Pump {
         (self.waiting, self.is_held) = (Some(request), holds);
     }
 
-    fn answered(
-        &mut self,
-        answer: &wire::AppendAnswer,
-    ) -> Result<StreamAppendResult<Types>, RpcError> {
+    fn answered(&mut self, answer: &wire::AppendAnswer) -> Result<AppendResult<Types>, RpcError> {
         self.commit_can_wait = answer.commit_can_wait;
         let answer = convert::from_wire_appended(answer).map_err(unreachable);
         if let Ok(Ok(_)) = answer {

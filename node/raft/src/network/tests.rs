@@ -34,7 +34,7 @@ impl Seen {
         let last = append.entries.last().map(|entry| entry.log_id);
         convert::to_wire_appended(&match append.prev_log_id {
             Some(id) if self.has_forgotten.load(Ordering::Relaxed) => {
-                Err(StreamAppendError::Conflict(id))
+                Err(openraft::raft::AppendError::Conflict { log_id: id, hint: None })
             }
             _ => Ok(last),
         })

@@ -98,7 +98,7 @@ pub(crate) async fn answer_pre_vote(
         let (is_complete, term) = (theirs >= answer.last_log_id, answer.vote.leader_id().term);
         answer.vote_granted =
             is_complete && group.pledge().lock().give(candidate, term, Instant::now());
-        // A leader that only asks whether it is followed names no entry (`confirmation`). In a retired group the one that
+        // A leader of release 0.8.0 or older that only confirms a read names no entry. In a retired group the one that
         // names none is empty, and this replica may fall dormant again before its turn comes.
         if !is_complete && (theirs.is_some() || group.is_retired()) {
             groups.news().urge(id);

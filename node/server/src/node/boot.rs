@@ -129,10 +129,7 @@ impl Boot {
                 election_timeout_max: Duration::from_millis(
                     self.config.raft.election_timeout_ms_max,
                 ),
-                renewal: (self.config.raft.renew_after_entries > 0).then(|| raft::Renewal {
-                    entries: self.config.raft.renew_after_entries,
-                    quiet: Duration::from_millis(self.config.raft.renew_quiet_ms),
-                }),
+                renewal: None,
             },
             log.clone(),
             &peers,

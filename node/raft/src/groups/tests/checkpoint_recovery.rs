@@ -103,10 +103,9 @@ async fn a_lost_checkpoint_is_rebuilt_from_the_log_of_one_peer() {
     }
 }
 
-/// A new leader tries to send entries that it cannot read, to find out where its followers' logs end. The followers
-/// need none of them.
+/// A new leader finds the end of its followers' logs without sending them entries that they have purged.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_cannot_read_what_its_followers_have_purged_lets_one_of_them_lead() {
+async fn a_leader_that_cannot_read_what_its_followers_have_purged_still_commits() {
     in_time(async {
         let mut trio = Trio::open(GroupId(7)).await;
         trio.third_restarts().await;
@@ -116,14 +115,14 @@ async fn a_leader_that_cannot_read_what_its_followers_have_purged_lets_one_of_th
         trio.words_rot_on_the_third().await;
         trio.led_by(NodeId(3)).await;
         trio.collect(18..20).await;
-        assert_ne!(trio.leader(), Some(NodeId(3)));
+        assert_eq!(trio.leader(), Some(NodeId(3)));
     })
     .await;
 }
 
 /// One follower has purged what the leader cannot read; the other one never had it, and needs it.
 #[tokio::test(start_paused = true)]
-async fn so_does_one_that_cannot_read_what_one_follower_has_purged_and_the_other_one_lacks() {
+async fn a_leader_steps_down_if_it_cannot_read_what_one_follower_has_purged_and_the_other_lacks() {
     in_time(async {
         let mut trio = Trio::open(GroupId(7)).await;
         trio.collect(0..8).await;

@@ -58,16 +58,3 @@ async fn a_leader_stays_awake_for_a_replica_that_lags() {
     })
     .await;
 }
-
-/// Reads of a retired replica ask no quorum, and it drops its dedupe window.
-#[tokio::test(start_paused = true)]
-async fn a_replica_that_is_being_renewed_is_not_retired() {
-    in_time(async {
-        let trio = led_by_the_first().await;
-        let follower = &trio.groups[1];
-        assert!(follower.inner.wear() >= Some(2) && follower.inner.renew());
-        assert!(follower.is_woken() && !follower.is_retired() && !follower.status().is_dormant());
-        assert_eq!(follower.inner.wear(), None);
-    })
-    .await;
-}
