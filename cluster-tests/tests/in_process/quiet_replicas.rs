@@ -1,14 +1,16 @@
-//! Clients notice neither that a follower without readers learns of commits late, nor that quiet replicas are reopened.
+//! Clients do not notice that a follower without readers learns of commits late, and a quiet shard keeps its leader.
+
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tristream_client::domain::ShardId;
 use tristream_client::{Options, Start};
 use tristream_cluster_tests::clusters::admin;
 use tristream_cluster_tests::clusters::in_process::load::put;
 use tristream_cluster_tests::clusters::in_process::reading::{kinesis, read_whole};
-use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
+use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage};
 
 const STREAM: &str = "quiet";
 
@@ -37,9 +39,10 @@ async fn the_first_read_at_each_node_has_the_last_record() -> anyhow::Result<()>
     Ok(())
 }
 
+/// Release 0.8.0 reopened every replica after each burst with these settings, which are still accepted.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_replica_is_renewed_after_each_burst_and_a_subscriber_misses_nothing()
--> anyhow::Result<()> {
+async fn no_replica_is_reopened_after_a_burst_and_a_subscriber_misses_nothing() -> anyhow::Result<()>
+{
     let cluster = Cluster::start_with(Storage::Simulated, |config| {
         config.raft.renew_after_entries = 20;
         config.raft.renew_quiet_ms = 500;
@@ -52,7 +55,7 @@ async fn every_replica_is_renewed_after_each_burst_and_a_subscriber_misses_nothi
     let renewals =
         async |seat| admin::metric(cluster.kinesis(seat), "tristream_renewals_total").await;
     let (mut stored, mut pushed) = (Vec::new(), Vec::new());
-    for burst in 1..=2 {
+    for _ in 0..2 {
         for _ in 0..30 {
             stored.push(put(&client, STREAM, "k", stored.len().to_string().into()).await?);
         }
@@ -62,12 +65,10 @@ async fn every_replica_is_renewed_after_each_burst_and_a_subscriber_misses_nothi
             pushed.extend(event.records.iter().map(|record| record.sequence_number));
         }
         ensure!(pushed == stored, "pushed {pushed:?}, stored {stored:?}");
-        for seat in 0..3 {
-            let is_renewed = async || renewals(seat).await.is_ok_and(|it| it >= f64::from(burst));
-            wait_until("a replica is renewed", is_renewed).await?;
-        }
+        sleep(Duration::from_millis(1_500)).await;
     }
     for seat in 0..3 {
+        ensure!(renewals(seat).await? == 0.0);
         let read = read_whole(cluster.kinesis(seat), STREAM).await?;
         ensure!(read.records.iter().map(|record| record.number).eq(stored.iter().copied()));
     }

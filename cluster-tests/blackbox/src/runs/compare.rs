@@ -39,6 +39,8 @@ pub struct Load {
     backlog: Option<u32>,
     http: bool,
     secured: bool,
+    /// Whether the cluster has just taken [`BULK`] on another stream, which was then deleted.
+    used: bool,
     #[serde(skip)]
     on_nats: bool,
 }
@@ -52,14 +54,17 @@ const PUT_RECORD: Load = Load {
     backlog: None,
     http: true,
     secured: false,
+    used: false,
     on_nats: false,
 };
 const NATIVE: Load =
     Load { name: "native", calls: 1_024, http: false, on_nats: true, ..PUT_RECORD };
 const PUT_RECORDS: Load = Load { name: "put-records", calls: 8, batch: 500, ..PUT_RECORD };
+/// The load that a used cluster has taken, and for how many seconds.
+const BULK: (Load, u32) = (Load { calls: 16, shards: 128, ..PUT_RECORDS }, 10);
 
 /// The loads of the table. Batches come last, because the disk may stay busy after them.
-pub const TABLE: [Load; 8] = [
+pub const TABLE: [Load; 9] = [
     Load { name: "put-record-alone", calls: 1, on_nats: true, ..PUT_RECORD },
     Load { name: "put-record-steady", calls: 64, rate: Some(1_000), ..PUT_RECORD },
     Load { on_nats: true, ..PUT_RECORD },
@@ -68,6 +73,7 @@ pub const TABLE: [Load; 8] = [
     NATIVE,
     PUT_RECORDS,
     Load { name: "put-records-128", shards: 128, ..PUT_RECORDS },
+    Load { name: "put-record-used", shards: 128, used: true, ..PUT_RECORD },
 ];
 
 const QUEUE: Load =
@@ -194,11 +200,17 @@ async fn measure(
         return load.generate(&mut generator, seconds).await;
     }
     cluster.use_binary(std::path::absolute(generator)?);
-    let mut bench = cluster.tristream(&format!("bench put --json --batch {}", load.batch));
-    bench.args(load.http.then_some("--http"));
-    bench.args(load.rate.map(|rate| format!("--rate={rate}")));
-    bench.envs(secured::secrets_dir(&cluster).map(|dir| ("TRISTREAM_SECRETS", dir)));
-    load.generate(&mut bench, seconds).await
+    let bench = async |load: &Load, seconds| {
+        let mut bench = cluster.tristream(&format!("bench put --json --batch {}", load.batch));
+        bench.args(load.http.then_some("--http"));
+        bench.args(load.rate.map(|rate| format!("--rate={rate}")));
+        bench.envs(secured::secrets_dir(&cluster).map(|dir| ("TRISTREAM_SECRETS", dir)));
+        load.generate(&mut bench, seconds).await
+    };
+    if load.used {
+        bench(&BULK.0, BULK.1).await.context("the bulk load before the measurement")?;
+    }
+    bench(load, seconds).await
 }
 
 impl Load {

@@ -22,7 +22,6 @@ use crate::runs::churn;
 /// The most that a replica may keep.
 pub const REPLICA_BYTES_MAX: u64 = 300 << 10;
 const CACHE_BYTES: i64 = 4 << 20;
-const QUIET_MS: i64 = 2_000;
 /// The entries that fill the caches, for each of four shards.
 const WARM_UP_ENTRIES: u64 = 2_000;
 const RECORD_BYTES: usize = 1_024;
@@ -47,7 +46,7 @@ pub struct Report {
     pub new: u64,
     /// Right after the load.
     pub used: u64,
-    /// After every replica was renewed.
+    /// A few seconds later.
     pub at_rest: u64,
 }
 
@@ -56,15 +55,14 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     let change = |table: &mut toml::Table| {
         let log = toml::toml! { segment_bytes = CACHE_BYTES tail_bytes = CACHE_BYTES };
         table.insert("log".to_owned(), log.into());
-        table.insert("raft".to_owned(), toml::toml! { renew_quiet_ms = QUIET_MS }.into());
     };
     let up_arguments = vec!["--no-worker".to_owned()];
     let options = Options { binary: settings.binary.clone(), up_arguments, ..Options::default() };
     let cluster = Cluster::start_with(options, change).await?;
     progress("filling the caches");
     load(&cluster, &create(&cluster, "warm-up", 4).await?, WARM_UP_ENTRIES).await?;
-    rest(&cluster, [0.0; 3], 4).await?;
-    let (base, renewed) = (resident(&cluster)?, renewals(&cluster).await?);
+    sleep(PURGE_TIME).await;
+    let base = resident(&cluster)?;
     let each = || {
         let grown =
             resident(&cluster)?.into_iter().zip(base).map(|(now, base)| now.saturating_sub(base));
@@ -78,8 +76,8 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     ));
     load(&cluster, &stream, settings.entries).await?;
     let used = each()?;
-    progress("waiting until every replica is renewed");
-    rest(&cluster, renewed, settings.shards).await?;
+    progress("waiting for the nodes to return free memory");
+    sleep(PURGE_TIME).await;
     Ok(Report { new, used, at_rest: each()? })
 }
 
@@ -132,26 +130,6 @@ fn request(stream: &StreamDescription, shard: &Shard) -> wire::PutRequest {
         records: vec![(&record).into()],
         ..Default::default()
     }
-}
-
-/// Waits until every node has renewed so many replicas more than `before`, and has returned their memory.
-async fn rest(cluster: &Cluster, before: [f64; 3], replicas: u32) -> anyhow::Result<()> {
-    let is_renewed = async || {
-        let mut pairs = renewals(cluster).await?.into_iter().zip(before);
-        Ok(pairs.all(|(now, before)| now - before >= f64::from(replicas)).then_some(()))
-    };
-    let renewed = admin::wait("the renewal of every replica", REST_LIMIT, is_renewed).await;
-    renewed.with_context(|| cluster.last_words())?;
-    sleep(PURGE_TIME).await;
-    Ok(())
-}
-
-async fn renewals(cluster: &Cluster) -> anyhow::Result<[f64; 3]> {
-    let mut counts = [0.0; 3];
-    for (count, node) in counts.iter_mut().zip(cluster.addresses()) {
-        *count = admin::metric(&node, "tristream_renewals_total").await?;
-    }
-    Ok(counts)
 }
 
 fn resident(cluster: &Cluster) -> anyhow::Result<[u64; 3]> {

@@ -12,6 +12,7 @@ use super::simulate::complain;
 const NOTES: &str = "
 Records have 1 KiB, and are acknowledged once two of three servers have synced them to disk.
 CPU is the time of all three servers per record. A put-records call carries 500 records.
+put-record-used follows twelve seconds of such calls to another stream, which is then deleted.
 NATS has one stream for each shard. It multiplexes all calls on one connection, so its equal is
 the native client: in the other rows, Tristream serves HTTP with one connection for each call.
 The queue rows receive and acknowledge ten records at a time; on NATS, from one work queue.";
