@@ -1,16 +1,16 @@
-//! `Copies`: which nodes have the newest entries that this node made as a shard's leader, and since when. Receipts
-//! are read from it, and puts wait on it when durability is turned down (docs/guides/durability.md).
+//! `Copies`: which nodes have the newest entries that this node created as a shard's leader, and since when. Receipts
+//! are read from it, and puts wait on it at reduced durability (docs/guides/durability.md).
 //!
 //! ```text
-//!  LogStore::append ----> appended --.                      .--> early: a put is answered before its commit
-//!  the log's fsync, Feed -> synced ---+--> a group's Trail --+
-//!  a follower's report ----> held ---'                      '--> ack: the receipt
+//!  LogStore::append -------> appended --.                     .--> early: a put is acknowledged before its commit
+//!  fsync, AppendStream ----> synced -----+--> RecentEntries --+
+//!  a follower's report ----> held ------'                     '--> ack: the receipt
 //! ```
 //!
-//! Invariants: it only listens, so Raft commits what two disks have at every level; a group without recent entries
-//! has no state here. Must not know what a command means.
+//! Invariants: it only observes, so at every durability level Raft commits only what two disks have; a group without
+//! recent entries has no state here. Must not know what a command means.
 
-mod trail;
+mod recent_entries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,37 +27,37 @@ use tristream_log::{Entry, EntryId, EntryKind};
 use tristream_proto::domain::{Durability, GroupId, NodeId};
 use tristream_proto::wire;
 
-use self::trail::{Seat, Trail, ZONES};
+use self::recent_entries::{RecentEntries, Slot, ZONES};
 use super::quorum::Voters;
 
-pub use trail::RECEIPTS_MAX;
+pub use recent_entries::RECEIPTS_MAX;
 
-/// How often the node drops the trails of idle groups.
+/// How often the node drops the state of idle groups.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
 
 /// Tells a leader that this node has its entries of a group in memory, up to this one. Never waits.
 type Reporter = Box<dyn Fn(GroupId, EntryId) + Send + Sync>;
 
-/// The copies of the entries of all shards that this node leads, or led.
+/// Tracks the copies of the entries of all shards that this node leads or used to lead.
 pub struct Copies {
     me: NodeId,
-    /// The zone of each seat. This node has the first.
+    /// The zone of each slot. This node's zone is the first.
     zones: Vec<String>,
-    /// The seat of each peer in another zone.
-    seats: PerPeer<Seat>,
-    /// For each group, the peers that make a quorum with this node.
-    partners: RwLock<BTreeMap<GroupId, Vec<NodeId>>>,
+    /// The slot of each peer in another zone.
+    slots: PerPeer<Slot>,
+    /// For each group, the peers that each form a quorum together with this node.
+    quorum_peers: RwLock<BTreeMap<GroupId, Vec<NodeId>>>,
     levels: RwLock<Levels>,
-    trails: Mutex<BTreeMap<GroupId, Trail>>,
+    recent: Mutex<BTreeMap<GroupId, RecentEntries>>,
     reporters: Mutex<BTreeMap<NodeId, Reporter>>,
 }
 
 /// The durability of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Levels {
-    /// What its settings ask for.
+    /// The level that its settings specify.
     pub set: Durability,
-    /// At which it acknowledges puts.
+    /// The level at which it acknowledges puts.
     pub in_force: Durability,
 }
 
@@ -69,21 +69,21 @@ impl Copies {
         let others = members.zones().into_iter().filter(|zone| *zone != own);
         let zones: Vec<String> =
             [own].into_iter().chain(others).take(ZONES).map(Into::into).collect();
-        let seated = zones.clone();
-        let seats = PerPeer::new(roster, move |peer| {
-            seated
+        let slot_zones = zones.clone();
+        let slots = PerPeer::new(roster, move |peer| {
+            slot_zones
                 .iter()
                 .position(|zone| *zone == peer.az)
-                .map(Seat)
-                .filter(|it| *it != Seat::LEADER)
+                .map(Slot)
+                .filter(|it| *it != Slot::LEADER)
         });
         let copies = Arc::new(Copies {
             me: members.me,
             zones,
-            seats,
-            partners: RwLock::default(),
+            slots,
+            quorum_peers: RwLock::default(),
             levels: RwLock::default(),
-            trails: Mutex::default(),
+            recent: Mutex::default(),
             reporters: Mutex::default(),
         });
         let swept = Arc::downgrade(&copies);
@@ -91,7 +91,7 @@ impl Copies {
             loop {
                 sleep(SWEEP_EVERY).await;
                 let (Some(copies), now) = (swept.upgrade(), Instant::now()) else { return };
-                copies.trails.lock().retain(|_, trail| trail.sweep(now));
+                copies.recent.lock().retain(|_, recent| recent.sweep(now));
             }
         });
         copies
@@ -107,26 +107,27 @@ impl Copies {
         *self.levels.write() = levels;
     }
 
-    /// Gives the entry of `command` once it has the copies that the level in force asks for. It may never be
-    /// committed. `None` at full durability. The caller proposes these very bytes afterwards, not a copy of them.
+    /// Yields the id of the entry of `command` once it has the copies that the level in force requires. The entry may
+    /// never be committed. `None` at full durability. The caller must then propose this same buffer, not a copy of it.
     pub fn early(&self, group: GroupId, command: &Bytes) -> Option<oneshot::Receiver<EntryId>> {
         let level = self.levels().in_force;
         (!level.is_full())
-            .then(|| self.trails.lock().entry(group).or_default().wait_for(command.clone(), level))
+            .then(|| self.recent.lock().entry(group).or_default().wait_for(command.clone(), level))
     }
 
-    /// The puts of an entry are answered because it is committed, unless they were answered early.
+    /// Records that the puts of an entry are acknowledged at its commit, unless they were acknowledged earlier.
     pub fn committed(&self, group: GroupId, id: EntryId) {
-        self.with_trail(group, id, |trail| trail.committed(id, Instant::now()));
+        self.with_recent(group, id, |recent| recent.committed(id, Instant::now()));
     }
 
-    /// How an entry that this node made was acknowledged, if it still knows.
+    /// How an entry that this node created was acknowledged, if that is still known.
     pub fn ack(&self, group: GroupId, id: EntryId) -> Option<wire::Ack> {
         let zones = self.zones.iter().map(String::as_str);
-        self.with_trail(group, id, |trail| trail.ack(id, zones))?
+        self.with_recent(group, id, |recent| recent.ack(id, zones))?
     }
 
-    /// Raft has accepted `entries` on this node. Returns the last one if this node made it: its sync is of interest.
+    /// Records that Raft has accepted `entries` on this node. Returns the last one if this node created it, in which
+    /// case the caller must report its sync.
     pub(super) fn appended(&self, group: GroupId, entries: &[Entry]) -> Option<EntryId> {
         let commands = entries.iter().filter(|entry| entry.kind == EntryKind::Command);
         let last = commands.clone().next_back().filter(|_| group.is_shard())?.id;
@@ -138,73 +139,74 @@ impl Copies {
             }
             return None;
         }
-        let (now, mut trails) = (Instant::now(), self.trails.lock());
-        let trail = trails.entry(group).or_default();
+        let (now, mut recent) = (Instant::now(), self.recent.lock());
+        let recent_entries = recent.entry(group).or_default();
         for entry in commands.filter(|entry| self.is_own(entry.id)) {
-            trail.appended(entry.id, &entry.payload, now);
+            recent_entries.appended(entry.id, &entry.payload, now);
         }
         Some(last)
     }
 
     /// The disk of `node` has the entries up to `upto`.
     pub(super) fn synced(&self, group: GroupId, node: NodeId, upto: EntryId) {
-        if let Some(seat) = self.seat(group, node) {
-            self.with_trail(group, upto, |trail| trail.synced(seat, upto, Instant::now()));
+        if let Some(slot) = self.slot(group, node) {
+            self.with_recent(group, upto, |recent| recent.synced(slot, upto, Instant::now()));
         }
     }
 
     /// A follower has the entries up to `upto` in memory.
     pub(super) fn held(&self, group: GroupId, node: NodeId, upto: EntryId) {
-        if self.seat(group, node).is_some() {
-            self.with_trail(group, upto, |trail| trail.held(upto, Instant::now()));
+        if self.slot(group, node).is_some() {
+            self.with_recent(group, upto, |recent| recent.held(upto, Instant::now()));
         }
     }
 
-    /// Notes who votes in a group.
+    /// Records who votes in a group.
     pub(super) fn set_voters(&self, group: GroupId, voters: &Voters) {
-        let mut partners = voters.ids();
-        partners.retain(|peer| voters.is_quorum(|node| node == self.me || node == *peer));
-        self.partners.write().insert(group, partners);
+        let mut quorum_peers = voters.ids();
+        quorum_peers.retain(|peer| voters.is_quorum(|node| node == self.me || node == *peer));
+        self.quorum_peers.write().insert(group, quorum_peers);
     }
 
-    /// Whether a peer that `counts` accepts makes a quorum of the group together with this node.
-    pub(super) fn has_partner(&self, group: GroupId, counts: impl Fn(NodeId) -> bool) -> bool {
-        self.partners.read().get(&group).is_some_and(|peers| peers.iter().copied().any(counts))
+    /// Whether any peer for which `counts` is true forms a quorum of the group together with this node.
+    pub(super) fn has_quorum_peer(&self, group: GroupId, counts: impl Fn(NodeId) -> bool) -> bool {
+        self.quorum_peers.read().get(&group).is_some_and(|peers| peers.iter().copied().any(counts))
     }
 
     /// Forgets the voters of closed groups.
     pub(super) fn retain(&self, is_open: impl Fn(GroupId) -> bool) {
-        self.partners.write().retain(|group, _| is_open(*group));
+        self.quorum_peers.write().retain(|group, _| is_open(*group));
     }
 
     /// Sets how `leader` is told of entries in this node's memory.
     pub(super) fn report_to(&self, leader: NodeId, reporter: Reporter) {
-        if self.seats.get(leader).is_some() {
+        if self.slots.get(leader).is_some() {
             self.reporters.lock().insert(leader, reporter);
         }
     }
 
-    /// The seat of a node whose copies count in `group`. Those of a learner do not.
-    fn seat(&self, group: GroupId, node: NodeId) -> Option<Seat> {
+    /// The slot of a node whose copies count in `group`. Those of a learner do not.
+    fn slot(&self, group: GroupId, node: NodeId) -> Option<Slot> {
         if node == self.me {
-            return Some(Seat::LEADER);
+            return Some(Slot::LEADER);
         }
-        let &seat = self.seats.get(node)?;
-        let is_partner = || self.partners.read().get(&group).is_some_and(|all| all.contains(&node));
-        (is_partner() || planted!(LearnerCounts)).then_some(seat)
+        let &slot = self.slots.get(node)?;
+        let is_quorum_peer =
+            || self.quorum_peers.read().get(&group).is_some_and(|all| all.contains(&node));
+        (is_quorum_peer() || planted!(LearnerCounts)).then_some(slot)
     }
 
     fn is_own(&self, id: EntryId) -> bool {
         id.node == self.me
     }
 
-    /// Two nodes may lead in terms of the same number, so a trail is shown only entries of this one.
-    fn with_trail<T>(
+    /// Two nodes may lead in terms of the same number, so `act` runs only for entries that this node created.
+    fn with_recent<T>(
         &self,
         group: GroupId,
         id: EntryId,
-        act: impl FnOnce(&mut Trail) -> T,
+        act: impl FnOnce(&mut RecentEntries) -> T,
     ) -> Option<T> {
-        self.is_own(id).then(|| self.trails.lock().get_mut(&group).map(act))?
+        self.is_own(id).then(|| self.recent.lock().get_mut(&group).map(act))?
     }
 }

@@ -4,26 +4,26 @@
 //! Owns how the checkpoint replaces entries of the log, before consensus starts. Must not know why that is needed, nor
 //! how peers are asked.
 //!
-//! Why it breaks no promise (`at` is the last entry that the checkpoint covers):
+//! Why this is safe (`at` is the last entry that the checkpoint covers):
 //!
 //! - The peer sends what a leader would send to a replica that lags (`snapshot::choose`). It was made from an applied
 //!   state, or installed as one. So everything up to `at` is committed, and the checkpoint has the exact state there.
 //!   `at` lies at or below the trim point, or is the peer's purge point, so no retained entry is removed. A checkpoint
 //!   that covers too little, from a peer that lags, is not taken.
-//! - An entry up to `at` that this replica acked is either committed, and then part of the state, or was replaced by
-//!   another one and never committed. The entries after `at` stay in this log, with one exception: if this log has
-//!   another entry at `at`'s index, that entry was never committed, nor were those after it (before a committed entry
-//!   all logs are equal). They are removed, as if a leader had sent the entries. If this node knows that entry to be
-//!   committed, something is broken, and nothing is changed.
-//! - The vote only rises, to the leader that made `at`. That leader was elected, because `at` is committed. Otherwise
-//!   this log could hold an entry of a later term than the vote says.
-//! - A crash after any step leaves a log that opens, or that recovers again. After the vote: as if that leader had
-//!   sent a message. After the removal of entries: they were never committed. After the checkpoint, before the purge:
-//!   the log does not report a checkpoint whose entry it does not hold, and any other is one that it could have made
+//! - An entry up to `at` that this replica acknowledged is either committed, and then part of the state, or was
+//!   replaced by another one and never committed. The entries after `at` stay in this log, with one exception: if this
+//!   log has another entry at `at`'s index, that entry was never committed, nor were those after it (before a committed
+//!   entry all logs are equal). They are removed, as if a leader had sent the entries. If this node knows that entry to
+//!   be committed, something is broken, and nothing is changed.
+//! - The vote only advances, to the leader that created `at`. That leader was elected, because `at` is committed.
+//!   Otherwise this log could hold an entry of a later term than the vote says.
+//! - A crash after any step leaves a log that opens, or that recovers again. After the vote: as if that leader had sent
+//!   a message. After the removal of entries: they were never committed. After the checkpoint, before the purge: the
+//!   log does not report a checkpoint whose entry it does not hold, and any other is one that it could have made
 //!   itself. The checkpoint is queued before the purge, so no crash leaves a purge without it.
 //! - openraft finds the same log as after the installation of a leader's snapshot: it begins at or after its purge
-//!   point, and the state covers that point and includes the members. The saved committed index may be lower than
-//!   what the state covers; openraft then uses the state's.
+//!   point, and the state covers that point and includes the members. The saved committed index may be lower than what
+//!   the state covers; openraft then uses the state's.
 
 mod replay;
 
@@ -81,8 +81,8 @@ async fn raise_vote(log: &GroupLog, at: EntryId) -> io::Result<()> {
     }
 }
 
-/// Answers a peer that needs a checkpoint which covers `index`; empty if there is none. `purgeable`: see
-/// `Machine::purgeable`.
+/// Responds to a peer that needs a checkpoint which covers `index`. The response is empty if there is none.
+/// `purgeable`: see `Machine::purgeable`.
 #[boxed]
 pub(super) async fn serve(
     log: &GroupLog,

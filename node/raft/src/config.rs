@@ -10,8 +10,8 @@ use openraft::SnapshotPolicy;
 use tristream_base::planted;
 use tristream_proto::domain::GroupId;
 
-/// openraft's lease in a group without heartbeats: a leader takes no proposals after it, so it must never end. `leader_status`
-/// keeps the lease that counts.
+/// openraft's lease in a group without heartbeats. A leader accepts no proposals after its lease, so this one must
+/// never expire. `leader_status` tracks the effective lease.
 const ENDLESS_MS: u64 = 20 * 365 * 24 * 3_600_000;
 
 /// How long a replica may take to receive and install a checkpoint.
@@ -20,13 +20,13 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeouts of every group.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Between two heartbeats of a leader that sends any, and twice the time between two pulses.
+    /// The interval between the heartbeats of a leader that sends any. Pulses are sent twice as often.
     pub heartbeat: Duration,
-    /// A follower misses its leader after such a silence.
+    /// A follower considers its leader lost after hearing nothing from it for this long.
     pub election_timeout_min: Duration,
-    /// A leader misses its majority after such a silence: its lease.
+    /// The lease: a leader considers its quorum lost after hearing nothing from it for this long.
     pub election_timeout_max: Duration,
-    /// Off where tests make a node pass for one of an older program: then every group has timers of its own.
+    /// Tests turn this off to imitate an older release, in which every group has its own timers.
     pub knows_pulses: bool,
     /// Has no effect.
     pub renewal: Option<Renewal>,
@@ -50,7 +50,7 @@ impl Config {
         self.election_timeout_max
     }
 
-    /// A node whose disk has been at one write for this long lets others lead.
+    /// A node gives up its leaderships once a single disk write has taken this long.
     pub(super) fn stall_max(&self) -> Duration {
         2 * self.election_timeout_max
     }
@@ -87,7 +87,7 @@ impl Config {
                 enable_tick: false,
                 // `takeover` starts the elections of these groups.
                 enable_elect: false,
-                // Without ticks, this is only the time that the answer to a heartbeat may take.
+                // Without ticks, this is only the time that the response to a heartbeat may take.
                 heartbeat_interval: config.election_timeout_max,
                 election_timeout_min: ENDLESS_MS,
                 election_timeout_max: ENDLESS_MS + 1,

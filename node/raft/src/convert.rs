@@ -55,7 +55,7 @@ fn decode_config(bytes: &[u8]) -> io::Result<Config> {
     Config::new(stored.configs, nodes).map_err(bad)
 }
 
-/// The result has no stamp: only the group's machine can read it from the command.
+/// The result has no timestamp, because only the group's machine can read that from the command.
 pub(super) fn to_log(entry: RaftEntry) -> Entry {
     let id = entry_id(&entry.log_id());
     let (kind, payload) = match entry.payload {
@@ -189,10 +189,11 @@ pub(super) fn to_wire_log_entry(entry: Entry) -> wire::LogEntry {
     }
 }
 
-/// Leaves out a committed id that is newer than the sender's leadership.
+/// Omits a commit id that is from a later leader than the request's vote.
 ///
-/// A node of release 0.8.0 or older that leads again may still send requests of its earlier term, with what is committed
-/// by now. A follower would take its own entries up to there for committed, although other leaders may have replaced them.
+/// A node of release 0.8.0 or older that is elected again may still send requests of its earlier term, with its current
+/// commit index. A follower would consider its own entries up to that index committed, although other leaders may have
+/// replaced them.
 pub(super) fn from_wire_append(
     request: wire::AppendRequest,
 ) -> io::Result<AppendEntriesRequest<Types>> {
@@ -250,21 +251,21 @@ pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
     }
 }
 
-/// `Err` with a reason when the peer cannot reach the group, or the answer is invalid.
-pub(super) fn from_wire_appended(answer: &wire::AppendAnswer) -> Result<Appended, String> {
+/// `Err` with a reason when the peer cannot reach the group, or the response is invalid.
+pub(super) fn from_wire_appended(response: &wire::AppendAnswer) -> Result<Appended, String> {
     use wire::append_answer::Result as Outcome;
-    let id = answer.id.as_ref().map(from_wire_id);
-    match answer.result() {
+    let id = response.id.as_ref().map(from_wire_id);
+    match response.result() {
         Outcome::Success | Outcome::PartialSuccess => Ok(Ok(id)),
         Outcome::Conflict => {
             let id = id.ok_or("a conflict without an id")?;
             Ok(Err(AppendError::Conflict { log_id: id, hint: None }))
         }
         Outcome::HigherVote => {
-            let vote = answer.vote.as_ref().ok_or("a higher vote without the vote")?;
+            let vote = response.vote.as_ref().ok_or("a higher vote without the vote")?;
             Ok(Err(AppendError::HigherVote(from_wire_vote(vote))))
         }
-        Outcome::Unreachable | Outcome::Unspecified => Err(answer.message.clone()),
+        Outcome::Unreachable | Outcome::Unspecified => Err(response.message.clone()),
     }
 }
 
@@ -273,17 +274,19 @@ pub(super) fn from_wire_vote_request(request: &wire::GroupVote) -> io::Result<Vo
     Ok(VoteRequest::new(vote, request.last.as_ref().map(from_wire_id)))
 }
 
-pub(super) fn to_wire_vote_answer(answer: &VoteResponse<Types>) -> wire::VoteAnswer {
+pub(super) fn to_wire_vote_response(response: &VoteResponse<Types>) -> wire::VoteAnswer {
     wire::VoteAnswer {
-        vote: Some(to_wire_vote(&answer.vote)),
-        granted: answer.vote_granted,
-        last: answer.last_log_id.as_ref().map(to_wire_id),
+        vote: Some(to_wire_vote(&response.vote)),
+        granted: response.vote_granted,
+        last: response.last_log_id.as_ref().map(to_wire_id),
     }
 }
 
-pub(super) fn from_wire_vote_answer(answer: &wire::VoteAnswer) -> io::Result<VoteResponse<Types>> {
-    let vote = required_vote(answer.vote.as_ref())?;
-    Ok(VoteResponse::new(vote, answer.last.as_ref().map(from_wire_id), answer.granted))
+pub(super) fn from_wire_vote_response(
+    response: &wire::VoteAnswer,
+) -> io::Result<VoteResponse<Types>> {
+    let vote = required_vote(response.vote.as_ref())?;
+    Ok(VoteResponse::new(vote, response.last.as_ref().map(from_wire_id), response.granted))
 }
 
 #[cfg(test)]

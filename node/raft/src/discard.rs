@@ -1,8 +1,9 @@
 //! Discards a replica that has moved to another node, so that it can return later under the same node id.
 //!
-//! A voter that has forgotten entries could elect a peer that missed them. So the vote stays, and with it the *floor*:
-//! the id of the last entry that the replica had. Invariant: a replica grants no vote to a candidate whose log is below
-//! its floor, and does not stand while its own is. Must not know whether the group's membership still names this node.
+//! A voter that has forgotten entries could elect a peer that lacks them. The replica therefore keeps its vote, and
+//! with it the *floor*: the id of the last entry that it had. Invariant: a replica grants no vote to a candidate whose
+//! log ends before its floor, and starts no election while its own log does. Must not know whether the group's
+//! membership still names this node.
 
 use std::io;
 

@@ -1,8 +1,8 @@
-//! Notices a leader whose log contradicts entries that this replica knows to be committed.
+//! Detects a leader whose log contradicts entries that this replica knows to be committed.
 //!
-//! Raft excludes that, unless a node has voted after losing data. This replica may then hold the only copy of acknowledged
-//! records. Invariant: from then on it takes no entries or snapshots, and is not discarded. Must not know what the entries
-//! hold.
+//! Raft rules that out, unless a node has voted after losing data. This replica may then hold the only copy of
+//! acknowledged records. Invariant: from then on it accepts no entries or snapshots, and is not discarded. Must not
+//! know what the entries hold.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use tristream_proto::domain::GroupId;
 use super::types::{RaftLogId, RaftVote, Types};
 use super::{Groups, convert};
 
-/// What a leader is told.
+/// The error that such a leader receives.
 pub(super) const REFUSAL: &str = "the histories differ";
 const ADVICE: &str = "the leader lacks entries that were committed, so another node has voted after losing data. This \
     node keeps them: copy its data directory, and see \"Histories that differ\" in docs/operating/replace.md";
@@ -23,7 +23,7 @@ const ADVICE: &str = "the leader lacks entries that were committed, so another n
 /// The groups whose history on this node differs from their leader's.
 #[derive(Default)]
 pub(super) struct Diverged {
-    /// Spares every append the lock.
+    /// Lets AppendEntries requests skip the lock while `groups` is empty.
     has_any: AtomicBool,
     groups: Mutex<BTreeSet<GroupId>>,
 }
@@ -37,18 +37,18 @@ impl Diverged {
         self.groups.lock().len()
     }
 
-    /// The group was deleted.
+    /// Forgets a group that was deleted.
     pub(super) fn forget(&self, group: GroupId) {
         self.groups.lock().remove(&group);
     }
 
-    /// Whether consensus may see this request.
+    /// Whether this request may be passed to openraft.
     pub(super) fn admits(&self, log: &GroupLog, request: &AppendEntriesRequest<Types>) -> bool {
         let ids = request.prev_log_id.iter().chain(request.entries.iter().map(|it| &it.log_id));
         self.admits_ids(log, &request.vote, ids)
     }
 
-    /// The same for any message in which the leader with `vote` shows that it has the entries `ids`.
+    /// Like `admits`, for any message in which the leader with `vote` shows that it has the entries `ids`.
     pub(super) fn admits_ids<'a>(
         &self,
         log: &GroupLog,
@@ -56,7 +56,7 @@ impl Diverged {
         ids: impl Iterator<Item = &'a RaftLogId>,
     ) -> bool {
         let (group, state) = (log.group(), log.state());
-        // A deposed leader may well have other entries, and consensus refuses it.
+        // A deposed leader may legitimately have other entries, and openraft rejects its requests.
         let is_current = |own: &[u8]| {
             convert::decode_vote(own).is_ok_and(|own| own.leader_id() <= vote.leader_id())
         };

@@ -1,9 +1,10 @@
-//! Dormancy: the replica of a *retired* group (a closed shard) ends its consensus, and stays a state and a range of the
-//! log that can be read. It wakes when this node or a peer needs consensus, as for a trim.
+//! Dormancy: a replica of a closed shard stops its Raft instance, and keeps only its state and a readable range of the
+//! log. A replica that is allowed to do so is *retired*. It wakes when this node or a peer needs consensus, as for a
+//! trim.
 //!
-//! Invariant: to Raft, falling dormant is a crash and waking is a restart, so a mistake here costs time, never a record.
-//! Each replica decides alone (docs/internals/decisions/008-closed-shards-fall-dormant.md). Must not know why a group is retired,
-//! nor who opens it again.
+//! Invariant: to Raft, becoming dormant is a crash and waking is a restart, so a mistake here costs time but never a
+//! record. Each replica decides alone (docs/internals/decisions/008-closed-shards-fall-dormant.md). Must not know why a
+//! group is retired, nor who reopens it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,17 +20,17 @@ use tristream_proto::domain::GroupId;
 
 use super::group::{Group, Inner};
 use super::groups::Groups;
-use super::leader_status::Standing;
+use super::leader_status::ReplicaState;
 use super::peer_liveness::is_within;
 use super::{Machine, snapshot};
 
 const TICK: Duration = Duration::from_millis(500);
-/// With many replicas that wait to fall dormant, the pause is this for each.
+/// What each retired replica that is still awake adds to the interval, once the sum exceeds `TICK`.
 const TICK_PER_GROUP: Duration = Duration::from_micros(1_500);
 /// How many replicas are examined at a time.
 const AT_ONCE: usize = 32;
-/// For how many leases after it was needed a replica stays awake. It stands for election only in the first one, so a
-/// leader that falls dormant finds no follower that would replace it.
+/// For how many leases a replica stays awake after it was needed. It starts elections only during the first one, so no
+/// follower replaces a leader that becomes dormant.
 const AWAKE_LEASES: u32 = 2;
 
 /// What the retired replicas of a node share.
@@ -49,7 +50,7 @@ impl Retired {
     }
 }
 
-/// Where one replica is on its way into dormancy and out of it.
+/// One replica's progress into and out of dormancy.
 #[derive(Default)]
 pub(super) struct Dormancy {
     stage: Stage,
@@ -65,22 +66,22 @@ enum Stage {
     Active,
     Retired,
     Dormant,
-    /// It waits to be opened again.
-    Woken(By),
+    /// The replica is waiting to be reopened.
+    Woken(WakeReason),
 }
 
 /// Who needs consensus.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum By {
-    /// A request that needs a leader: this replica stands for election at once.
+pub(super) enum WakeReason {
+    /// A request that needs a leader. This replica starts an election at once.
     Request,
     /// A peer, or the group's own work: this replica leaves the election to others for a while.
     Group,
 }
 
 impl<M: Machine> Group<M> {
-    /// Lets this replica fall dormant. Its state must be final as far as readers care: it will not look for a leader
-    /// unless somebody asks.
+    /// Allows this replica to become dormant. Its state must be final as far as readers are concerned, because it then
+    /// starts an election only on demand.
     pub fn retire(&self) {
         let inner = &self.inner;
         let mut dormancy = inner.dormancy.lock();
@@ -104,15 +105,15 @@ impl<M: Machine> Group<M> {
         matches!(self.inner.dormancy.lock().stage, Stage::Woken(_))
     }
 
-    /// Takes over what the replica was woken for in whose place this one was opened.
+    /// Passes the reason for which `former` was woken on to this replica, which was opened to replace it.
     pub fn succeed(&self, former: &Group<M>) {
         let stage = former.inner.dormancy.lock().stage;
-        if let Stage::Woken(by) = stage {
-            self.inner.rouse(by);
+        if let Stage::Woken(reason) = stage {
+            self.inner.wake(reason);
         }
     }
 
-    /// This replica does not fall dormant while the result lives.
+    /// This replica does not become dormant while the result lives.
     pub fn keep_awake(&self) -> impl Send + use<M> {
         self.inner.dormancy.lock().keepers.clone()
     }
@@ -127,23 +128,24 @@ impl Inner {
         matches!(self.dormancy.lock().stage, Stage::Dormant | Stage::Woken(_))
     }
 
-    /// Notes that consensus is needed. Returns whether it runs; if not, it soon will.
-    pub(super) fn rouse(&self, by: By) -> bool {
+    /// Records that consensus is needed, and wakes a dormant replica. Returns whether Raft is running; if not, it soon
+    /// will be.
+    pub(super) fn wake(&self, reason: WakeReason) -> bool {
         let mut dormancy = self.dormancy.lock();
         match dormancy.stage {
             Stage::Active => true,
             Stage::Retired => {
                 let before = dormancy.needed.replace(Instant::now());
                 drop(dormancy);
-                match by {
+                match reason {
                     _ if is_within(before, self.config.lease()) => {}
-                    By::Request => self.news.urge(self.id),
-                    By::Group => self.news.changed(self.id),
+                    WakeReason::Request => self.events.expedite(self.id),
+                    WakeReason::Group => self.events.changed(self.id),
                 }
                 true
             }
             Stage::Dormant => {
-                dormancy.stage = Stage::Woken(by);
+                dormancy.stage = Stage::Woken(reason);
                 self.retired.woken.lock().insert(self.id);
                 self.retired.arrived.notify_one();
                 false
@@ -152,9 +154,9 @@ impl Inner {
         }
     }
 
-    /// The same for work on the log.
+    /// For work on the log: if the replica is dormant, wakes it and fails.
     pub(super) fn check_awake(&self) -> io::Result<()> {
-        match self.is_dormant() && !self.rouse(By::Group) {
+        match self.is_dormant() && !self.wake(WakeReason::Group) {
             true => Err(io::Error::other("the group is dormant and is waking up: try again")),
             false => Ok(()),
         }
@@ -167,28 +169,29 @@ impl Inner {
         let applied = || *self.shared.applied.borrow();
         is_unneeded
             && applied() >= last()
-            && !self.transport.neighbours.iter().any(|(_, peer)| peer.needs_every_leader())
+            && !self.transport.liveness.iter().any(|(_, peer)| peer.needs_every_leader())
     }
 
     /// Takes the next step towards dormancy, if one is due.
-    pub(super) async fn doze(&self) {
-        let (standing, status) = (self.standing(), self.status());
+    pub(super) async fn advance_dormancy(&self) {
+        let (replica_state, status) = (self.replica_state(), self.status());
         let lags = status.matched.iter().any(|(_, matched)| *matched < status.last_index);
-        match standing {
-            Standing::Stopped | Standing::Follows { .. } => return,
-            Standing::Idle if self.is_learner() => return,
-            // An entry may have come since `takeover` found that it needs no leader.
-            Standing::Unled { .. } => return self.news.changed(self.id),
-            Standing::Leads { .. } if lags => {
-                self.rouse(By::Group);
+        match replica_state {
+            ReplicaState::Stopped | ReplicaState::Follower { .. } => return,
+            ReplicaState::Idle if self.is_learner() => return,
+            // An entry may have arrived since `takeover` found that the replica needs no leader.
+            ReplicaState::Leaderless { .. } => return self.events.changed(self.id),
+            ReplicaState::Leader { .. } if lags => {
+                self.wake(WakeReason::Group);
                 return;
             }
-            Standing::Leads { .. } | Standing::Yields | Standing::Idle => {}
+            ReplicaState::Leader { .. } | ReplicaState::SteppingDown | ReplicaState::Idle => {}
         }
         if !self.needs_no_leader() {
             return;
         }
-        // So that it wakes without reading entries. Whoever retired the group purges up to there in time.
+        // A checkpoint lets the replica wake without reading entries. The caller of `retire` eventually purges up to
+        // it.
         let state = self.log.state();
         if state.checkpoint.map(|id| id.index) < status.applied {
             return drop(timeout(self.config.lease(), self.checkpoint()).await);
@@ -222,7 +225,7 @@ impl Dormancy {
     }
 }
 
-/// Lets retired replicas fall dormant, until `groups` returns `None`: the node has closed its groups.
+/// Lets retired replicas become dormant, until `groups` returns `None`: the node has closed its groups.
 pub(super) async fn run(retired: Arc<Retired>, tasks: Tasks, groups: impl Fn() -> Option<Groups>) {
     loop {
         let count = retired.awake.lock().len();
@@ -231,7 +234,7 @@ pub(super) async fn run(retired: Arc<Retired>, tasks: Tasks, groups: impl Fn() -
         let mut steps = Vec::new();
         retired.awake.lock().retain(|id| {
             let Some(group) = groups.peer(*id) else { return false };
-            steps.push(async move { group.doze().await });
+            steps.push(async move { group.advance_dormancy().await });
             true
         });
         futures::stream::iter(steps).for_each_concurrent(AT_ONCE, |step| step).await;

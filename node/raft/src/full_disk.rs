@@ -1,8 +1,9 @@
 //! What a shard does while the disks of some of its voters are nearly full.
 //!
-//! Such a voter is *excused* while the others that respond and have room are a quorum. It then declines record entries
-//! and gives up its leadership, and puts go on without it. Without that quorum the leader refuses puts, and the voter
-//! stores the remaining records in its reserve, because the trims that free its space follow them in the log.
+//! Such a voter is *exempt* from storing records while the other voters that respond and have free space form a quorum.
+//! It then declines entries with records and gives up its leadership, and puts continue without it. Without that quorum
+//! the leader refuses puts, and the voter stores the remaining records in its reserve, because the trims that free its
+//! space follow them in the log.
 //!
 //! Invariant: to Raft, a declined entry is a lost message, so a mistake here costs time, never a record. Must not know
 //! what a record is.
@@ -23,10 +24,10 @@ use super::quorum::Voters;
 use super::types::{RaftEntry, Types};
 use super::{Groups, Machine, convert};
 
-/// Records leave one part in so many of the reserve free, for the copies that compaction makes.
-const KEPT_PART: u64 = 2;
-/// The same for records that are not committed yet. They are few, and the whole group waits for them.
-const KEPT_PART_UNCOMMITTED: u64 = 16;
+/// Records must leave the reserve divided by this number free, for the copies that compaction makes.
+const RESERVE_DIVISOR: u64 = 2;
+/// The divisor for records that are not committed yet. They are few, and the whole group waits for them.
+const RESERVE_DIVISOR_UNCOMMITTED: u64 = 16;
 
 type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
 
@@ -42,10 +43,10 @@ impl Groups {
         self.transport().may_decline()
     }
 
-    /// Whether this node should not lead a group because of its disk.
-    pub(super) fn is_excused(&self, id: GroupId) -> bool {
+    /// Whether this node is exempt from storing a group's records, so that it should not lead the group.
+    pub(super) fn is_exempt(&self, id: GroupId) -> bool {
         let open = self.peer(id).filter(|group| id.is_shard() && !group.is_retired());
-        open.is_some_and(|group| self.transport().is_excused(&group.voters()))
+        open.is_some_and(|group| self.transport().is_exempt(&group.voters()))
     }
 }
 
@@ -57,27 +58,27 @@ impl Transport {
     fn has_room(&self, node: NodeId) -> bool {
         match node == self.me {
             true => !self.room.is_low(),
-            false => self.neighbours.responds(node) && !self.room.is_low_at(node),
+            false => self.liveness.responds(node) && !self.room.is_low_at(node),
         }
     }
 
-    fn is_excused(&self, voters: &Voters) -> bool {
+    fn is_exempt(&self, voters: &Voters) -> bool {
         self.room.is_low() && self.may_decline() && voters.is_quorum(|node| self.has_room(node))
     }
 
     /// Whether a group that this node leads commits without its nearly full replicas.
-    pub(super) fn does_without_full(&self, group: GroupId) -> bool {
-        self.has_room(self.me) && self.copies.has_partner(group, |node| self.has_room(node))
+    pub(super) fn commits_without_full(&self, group: GroupId) -> bool {
+        self.has_room(self.me) && self.copies.has_quorum_peer(group, |node| self.has_room(node))
     }
 
-    /// Whether one `part` of this node's reserve is free.
-    fn keeps(&self, part: u64) -> bool {
-        self.room.storage().is_none_or(|disk| disk.free_bytes >= disk.reserve_bytes / part)
+    /// Whether this node's free space is at least its reserve divided by `divisor`.
+    fn has_free_reserve(&self, divisor: u64) -> bool {
+        self.room.storage().is_none_or(|disk| disk.free_bytes >= disk.reserve_bytes / divisor)
     }
 }
 
 impl<M: Machine> Group<M> {
-    /// Why the group takes no more records, if too few of its voters have room for them.
+    /// Why the group accepts no more records, if too few of its voters have space for them.
     pub fn no_room(&self) -> Option<String> {
         let Inner { room, raft, transport, .. } = &*self.inner;
         let why = room.refusal(|node| is_voter(raft, node))?;
@@ -89,8 +90,9 @@ impl<M: Machine> Group<M> {
                 "{why}, and a second replica is nearly full or does not respond; free disk space and retry"
             ));
         }
-        // A nearly full leader goes on for the moment that the transfer takes.
-        (!transport.keeps(KEPT_PART)).then(|| format!("{why}; retry when another node leads"))
+        // A nearly full leader keeps accepting records during the short time that its leadership transfer takes.
+        (!transport.has_free_reserve(RESERVE_DIVISOR))
+            .then(|| format!("{why}; retry when another node leads"))
     }
 
     /// Whether readers should ask another replica, because this one declines records or has not caught up since.
@@ -101,8 +103,8 @@ impl<M: Machine> Group<M> {
             return false;
         }
         let (voters, leader) = (self.inner.voters(), self.inner.leadership.borrow().leader);
-        let has_source = || voters.ids().into_iter().any(|it| transport.neighbours.responds(it));
-        leader != Some(*me) && (transport.is_excused(&voters) || has_declined && has_source())
+        let has_source = || voters.ids().into_iter().any(|it| transport.liveness.responds(it));
+        leader != Some(*me) && (transport.is_exempt(&voters) || has_declined && has_source())
     }
 
     /// Resolves soon after this replica has begun to decline records.
@@ -135,8 +137,9 @@ impl Inner {
             if is_low && request.entries.iter().any(&has_new_records) {
                 let voters = Voters::of(server.borrow_watched().membership_config.membership());
                 let is_committed = last <= request.leader_commit;
-                let part = if is_committed { KEPT_PART } else { KEPT_PART_UNCOMMITTED };
-                if transport.is_excused(&voters) || !transport.keeps(part) {
+                let divisor =
+                    if is_committed { RESERVE_DIVISOR } else { RESERVE_DIVISOR_UNCOMMITTED };
+                if transport.is_exempt(&voters) || !transport.has_free_reserve(divisor) {
                     shared.has_declined.store(true, Ordering::Relaxed);
                     return false;
                 }

@@ -29,20 +29,20 @@ use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire::GroupCheckpoint;
 
 use super::ack_tracker::Copies;
-use super::dormancy::{By, Dormancy, Retired};
-use super::leader_status::Heard;
+use super::dormancy::{Dormancy, Retired, WakeReason};
+use super::leader_status::LeaderContact;
 use super::network::Transport;
 use super::readers::{Reader, Readers};
 use super::repairing_log::{READER_TIMEOUT, RepairingLog};
 use super::state_machine::{Shared, StateMachine};
-use super::takeover::News;
-use super::takeover::Pledge;
+use super::takeover::Events;
+use super::takeover::PreVoteLock;
 use super::types::{Command, LeaderId, Types};
 use super::{Config, Leadership, Machine, ProposeError, Status, checkpoint_recovery, discard};
 
 pub(super) type Raft = openraft::Raft<Types, StateMachine>;
 
-const OUT_OF_TOUCH: &str = "the leader has lost contact with the majority";
+const NO_QUORUM_CONTACT: &str = "the leader has lost contact with the majority";
 
 /// A handle on one open group. Clones are cheap.
 pub struct Group<M: Machine> {
@@ -64,7 +64,7 @@ pub(super) struct Inner {
     pub(super) is_for_readers: fn(&Bytes) -> bool,
     pub(super) leadership: watch::Sender<Leadership>,
     pub(super) config: Config,
-    pub(super) news: Arc<News>,
+    pub(super) events: Arc<Events>,
     /// Whether the group was opened to be moved here, so that this replica began as a learner.
     pub(super) is_incoming: bool,
     /// See [`super::discard`].
@@ -73,18 +73,20 @@ pub(super) struct Inner {
     pub(super) moving: tokio::sync::Mutex<()>,
     /// The term in which the group was opened here.
     pub(super) opened_in: u64,
-    /// The last term whose leadership this replica began to transfer. openraft takes no more proposals in it.
-    pub(super) handed_over_in: AtomicU64,
-    pub(super) heard: Heard,
-    /// The newest entry that a leader's heartbeat has called committed.
+    /// The last term in which this replica began a leadership transfer. openraft accepts no more proposals in that
+    /// term.
+    pub(super) transfer_started_in: AtomicU64,
+    pub(super) leader_contact: LeaderContact,
+    /// The highest commit index that a leader's heartbeat has carried.
     pub(super) leader_committed: AtomicU64,
-    pub(super) pledge: Mutex<Pledge>,
+    pub(super) pre_vote_lock: Mutex<PreVoteLock>,
     pub(super) room: FreeSpace,
-    /// This replica must not stay leader: it sends no heartbeats and claims nothing, so that the others elect another one.
+    /// This replica must not stay leader. It sends no heartbeats and drops its leadership claim, so that the others
+    /// elect a new leader.
     pub(super) is_resigning: AtomicBool,
-    /// Cancelled when the group closes; ends all waits for repairs.
+    /// Canceled when the group closes; ends all waits for repairs.
     pub(super) closing: CancellationToken,
-    /// Cancelled when the group closes or falls dormant: consensus ends on purpose.
+    /// Canceled when the group closes or becomes dormant: consensus ends on purpose.
     pub(super) ending: CancellationToken,
     pub(super) dormancy: Mutex<Dormancy>,
     pub(super) retired: Arc<Retired>,
@@ -118,9 +120,9 @@ impl<M: Machine> Group<M> {
         command: Bytes,
         term: Option<u64>,
     ) -> Result<Proposal<M::Reply>, ProposeError> {
-        self.inner.rouse(By::Group);
+        self.inner.wake(WakeReason::Group);
         if !self.in_touch() {
-            let refused = ProposeError::Unavailable(OUT_OF_TOUCH.to_owned());
+            let refused = ProposeError::Unavailable(NO_QUORUM_CONTACT.to_owned());
             return Ok(Box::pin(std::future::ready(Err(refused))));
         }
         let (responder, done) = ProgressResponder::complete_only();
@@ -146,7 +148,7 @@ impl<M: Machine> Group<M> {
         Ok(Box::pin(outcome))
     }
 
-    /// The read barrier: the index that a replica must have applied to show everything that was acked
+    /// The read barrier: the index that a replica must have applied to show everything that was acknowledged
     /// before this call. The leader confirms with a quorum that it still leads. Leader only.
     pub async fn read_barrier(&self, deadline: Duration) -> Result<u64, ProposeError> {
         if planted!(StaleLeaderRead) && self.status().leader == Some(self.inner.me) {
@@ -174,12 +176,12 @@ impl<M: Machine> Group<M> {
         }
     }
 
-    /// An index that is committed, and not below any that was committed when this was called: a quorum confirms that
-    /// this node still led after the call.
+    /// Returns a committed index that is at least the commit index at the time of the call. A quorum confirms that this
+    /// node was still the leader after the call began.
     ///
     /// A new leader gets the index of its own first entry, and waits until an entry at that index is committed (Ongaro,
     /// Consensus: Bridging Theory and Practice, 2014, section 6.4). Without the wait, the next leader's log could end
-    /// before that index, and a reader that began behind it would miss the entries that the next leader puts there.
+    /// before that index, and a reader that started after it would miss the entries that the next leader puts there.
     async fn confirmed_index(&self) -> Result<u64, String> {
         let read = self.inner.confirm_leadership().await?;
         let (index, leader) = (read.index(), *read.committed_leader_id());
@@ -206,11 +208,11 @@ impl<M: Machine> Group<M> {
         self.inner.repairing_log.read(from..end, bytes_max, READER_TIMEOUT).await
     }
 
-    /// Index of the first entry whose stamp is at least `stamp_ms`, or of an entry without a stamp directly
+    /// Index of the first entry whose timestamp is at least `stamp_ms`, or of an entry without a timestamp directly
     /// before it; `None` when there is none. The entry may not be applied yet.
     ///
     /// # Errors
-    /// The disk's. Trying again is safe.
+    /// Those of the disk. Trying again is safe.
     pub async fn find_stamp(&self, stamp_ms: u64) -> io::Result<Option<u64>> {
         self.inner.log.find_stamp(stamp_ms).await
     }
@@ -220,12 +222,12 @@ impl<M: Machine> Group<M> {
         self.inner.shared.applied.subscribe()
     }
 
-    /// Has this replica learn of commits at once, while the result lives and for a while after.
+    /// Registers a reader, so that this replica learns of commits at once while the result lives and for a while after.
     pub fn reader(&self) -> Reader {
         self.inner.readers.join()
     }
 
-    /// The newest entry that a leader's heartbeat has called committed. This replica may lack it.
+    /// The highest commit index that a leader's heartbeat has carried. This replica may lack that entry.
     pub fn leader_committed(&self) -> u64 {
         self.inner.leader_committed.load(Ordering::Relaxed)
     }
@@ -240,31 +242,31 @@ impl<M: Machine> Group<M> {
         self.inner.stopped()
     }
 
-    /// Who leads the group; the receiver wakes when that changes.
+    /// The leader of the group; the receiver wakes when that changes.
     pub fn watch_leader(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.subscribe()
     }
 
-    /// Who leads the group with a majority behind it: see [`Status::led_by`].
+    /// The group's leader, if its lease is valid: see [`Status::led_by`].
     pub fn led_by(&self) -> Option<NodeId> {
         self.inner.led_by()
     }
 
-    /// Whether a majority answered this leader within its lease. Always true on a follower.
+    /// Whether a quorum has responded to this leader within its lease. Always true on a follower.
     pub fn in_touch(&self) -> bool {
         self.inner.in_touch()
     }
 
-    /// A request has found no leader here. If the group has none, its election goes before those that nobody waits for.
-    /// Wakes a dormant replica.
+    /// Reports that a request has found no leader here. If the group has none, its election takes priority over those
+    /// that no request is waiting for. Wakes a dormant replica.
     pub fn want_leader(&self) {
-        self.inner.rouse(By::Request);
-        self.inner.news.want(self.inner.id);
+        self.inner.wake(WakeReason::Request);
+        self.inner.events.want(self.inner.id);
     }
 
-    /// Runs `look` on the machine's current state. `look` must be quick: it blocks the group.
-    pub fn inspect<T>(&self, look: impl FnOnce(&M) -> T) -> T {
-        look(&self.shared.machine.lock())
+    /// Runs `read` on the machine's current state. `read` must be quick: it blocks the group.
+    pub fn inspect<T>(&self, read: impl FnOnce(&M) -> T) -> T {
+        read(&self.shared.machine.lock())
     }
 
     /// Changes the machine on this node only. The change must not influence how the machine applies later
@@ -290,7 +292,7 @@ impl<M: Machine> Group<M> {
         self.inner.log.is_in_memory(index)
     }
 
-    /// Which nodes have the entries that this one made.
+    /// Which nodes have the entries that this one created.
     pub fn copies(&self) -> &Copies {
         &self.inner.transport.copies
     }
@@ -314,7 +316,7 @@ impl<M: Machine> Group<M> {
     /// of these entries to a replica purges them later.
     ///
     /// # Errors
-    /// The group has stopped, or gave no answer within `deadline`. Trying again is safe.
+    /// The group has stopped, or did not respond within `deadline`. Trying again is safe.
     pub async fn purge_trimmed(&self, deadline: Duration) -> io::Result<Option<u64>> {
         let Inner { raft, log, shared, .. } = &*self.inner;
         let purgeable = shared.purgeable();
@@ -336,10 +338,11 @@ impl<M: Machine> Group<M> {
         raft.trigger().purge_log(upto).await.map_err(io::Error::other)?;
         // openraft purges nothing that it is sending, so a slow learner would fill this disk with expired records.
         let Status { members, matched, .. } = self.status();
-        let is_overtaken = |(node, at): &(NodeId, _)| !members.contains(node) && *at < Some(upto);
-        let overtaken = matched.into_iter().filter(is_overtaken);
-        for arrears in overtaken.filter_map(|(node, _)| self.inner.transport.arrears(node)) {
-            arrears.overtake(self.inner.id);
+        let is_behind_purge =
+            |(node, at): &(NodeId, _)| !members.contains(node) && *at < Some(upto);
+        let expired = matched.into_iter().filter(is_behind_purge);
+        for backlog in expired.filter_map(|(node, _)| self.inner.transport.backlog(node)) {
+            backlog.mark_expired(self.inner.id);
         }
         Ok(Some(upto))
     }
@@ -355,7 +358,7 @@ fn write_error(error: ClientWriteError<Types>) -> ProposeError {
 
 fn forward_error(forward: &ForwardToLeader<Types>) -> ProposeError {
     match forward.reason {
-        ForwardReason::LeaseExpired => ProposeError::Unavailable(OUT_OF_TOUCH.to_owned()),
+        ForwardReason::LeaseExpired => ProposeError::Unavailable(NO_QUORUM_CONTACT.to_owned()),
         _ => ProposeError::NotLeader { leader: forward.leader_id.map(NodeId) },
     }
 }
@@ -370,22 +373,22 @@ impl Inner {
         match confirmed.await {
             Ok(linearizer) => Ok(linearizer.read_log_id()),
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                Err(OUT_OF_TOUCH.to_owned())
+                Err(NO_QUORUM_CONTACT.to_owned())
             }
             Err(error) => Err(error.to_string()),
         }
     }
 
-    /// Waits, without a deadline, until `is_so` holds for the group's log on this node.
+    /// Waits, without a deadline, until `condition` holds for the group's log on this node.
     ///
     /// # Errors
     /// The group has stopped.
     pub(super) async fn wait_until(
         &self,
-        is_so: impl Fn(&RaftDataMetrics<Types>) -> bool,
+        condition: impl Fn(&RaftDataMetrics<Types>) -> bool,
     ) -> io::Result<()> {
         let mut metrics = self.raft.data_metrics();
-        while !is_so(&metrics.borrow_watched()) {
+        while !condition(&metrics.borrow_watched()) {
             metrics.changed().await.map_err(io::Error::other)?;
         }
         Ok(())
@@ -438,7 +441,7 @@ impl Inner {
             |at: Option<tokio::time::Instant>| at.map(|at| at.elapsed().as_millis() as u64);
         Status {
             leader: metrics.current_leader.filter(|_| runs).map(NodeId),
-            proof_age_ms: age_ms(self.proof(&metrics)),
+            proof_age_ms: age_ms(self.last_evidence(&metrics)),
             lease_ms: self.config.lease().as_millis() as u64,
             term: metrics.current_term,
             members,
@@ -449,14 +452,14 @@ impl Inner {
             matched: matched
                 .map(|(node, id)| (NodeId(*node), id.as_ref().map(|id| id.index())))
                 .collect(),
-            quorum_ack_age_ms: age_ms(self.quorum_answer(&metrics)),
-            silent_ms: self.answers(&metrics).map(|(node, at)| (node, age_ms(at))).collect(),
+            quorum_ack_age_ms: age_ms(self.last_quorum_response(&metrics)),
+            silent_ms: self.last_responses(&metrics).map(|(node, at)| (node, age_ms(at))).collect(),
             stopped,
             is_retired,
         }
     }
 
-    /// Publishes who leads, according to openraft and to the entries that are applied here.
+    /// Publishes the current leader, according to openraft and to the entries that are applied here.
     pub(super) fn refresh_leadership(&self) -> Leadership {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();
@@ -470,19 +473,20 @@ impl Inner {
             term: vote.term,
             ready_here: here && vote.node_id == self.me.0 && own_entry_applied,
         };
-        // Only a message of a new leader makes a follower name it, though the answer may still wait for the disk.
+        // A follower learns of a new leader only through a message from it. That counts as contact, although the
+        // response may still be waiting for the disk.
         let before = *self.leadership.borrow();
         if leader.is_some()
             && now.term != self.opened_in
             && (before.leader, before.term) != (leader, now.term)
         {
-            self.heard.now();
+            self.leader_contact.record();
         }
         self.leadership.send_if_modified(|old| std::mem::replace(old, now) != now);
         now
     }
 
-    /// Whether this replica may stand for election.
+    /// Whether this replica may start an election.
     ///
     /// # Errors
     /// Its log has damaged entries, which it could not send to the others, or lacks entries that it once had.

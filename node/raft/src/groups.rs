@@ -38,7 +38,7 @@ use tristream_proto::wire;
 use super::ack_tracker::Copies;
 use super::dormancy::{self, Retired};
 use super::group::{Group, Inner};
-use super::leader_status::{Heard, Standing};
+use super::leader_status::{LeaderContact, ReplicaState};
 use super::log_store::LogStore;
 use super::network::{Factory, Transport};
 use super::peer::Peer;
@@ -47,23 +47,23 @@ use super::readers::Readers;
 use super::repair::{self, Repair};
 use super::repairing_log::RepairingLog;
 use super::state_machine::{Shared, StateMachine};
-use super::takeover::{self, News};
+use super::takeover::{self, Events};
 use super::types::RaftVote;
 use super::{
     Config, Leadership, Machine, Status, convert, discard, founding, heartbeats, pulse, routes,
 };
 
-/// How long a node that stops tries to transfer its leaderships ...
-const YIELD_ALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// ... and how many at a time.
-const YIELDS_AT_ONCE: usize = 64;
-/// How long it takes checkpoints, which shorten its next start.
+/// How long a stopping node tries to transfer its leaderships.
+const TRANSFER_ALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many leaderships a node transfers concurrently.
+const TRANSFERS_AT_ONCE: usize = 64;
+/// How long a stopping node spends on checkpoints, which shorten its next start.
 const CHECKPOINT_ALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// For how many leases after a read the next one is expected.
+/// For how many leases after a read a replica expects another one.
 const READER_LEASES: u32 = 10;
 
-/// What becomes of a group whose log is empty on this node.
+/// How a group starts if its log is empty on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seed<'a> {
     /// It is founded with these voters, in the same order on every replica. They are empty for a group that is not new
@@ -89,7 +89,7 @@ struct Registry {
     tasks: Tasks,
     metrics: Arc<Metrics>,
     room: FreeSpace,
-    news: Arc<News>,
+    events: Arc<Events>,
     open: RwLock<BTreeMap<GroupId, Arc<dyn Peer>>>,
     /// Groups that are being opened. The token of each ends its waits for repairs.
     opening: Mutex<BTreeMap<GroupId, CancellationToken>>,
@@ -97,7 +97,7 @@ struct Registry {
     ends: watch::Sender<u64>,
     retired: Arc<Retired>,
     drained_until: watch::Sender<Option<Instant>>,
-    /// Whether the voters of a group may be others than the current nodes: it waits for a move, or the cluster has grown.
+    /// Whether a group's voters may differ from the current nodes, because it awaits a move or the cluster has grown.
     voters_differ: AtomicBool,
 }
 
@@ -114,7 +114,7 @@ impl Drop for Opening<'_> {
 }
 
 impl Groups {
-    /// Opens no group yet.
+    /// Starts the shared tasks. No group is open yet.
     pub fn new(
         config: &Config,
         log: Log,
@@ -145,7 +145,7 @@ impl Groups {
                 tasks,
                 metrics,
                 room,
-                news: Arc::new(News::new(config.pulse())),
+                events: Arc::new(Events::new(config.pulse())),
                 open: RwLock::default(),
                 opening: Mutex::default(),
                 ends: watch::channel(0).0,
@@ -229,8 +229,8 @@ impl Groups {
         let opening = Opening { registry, id };
         let repairing_log = RepairingLog::new(id, registry.repair.clone(), closing.clone());
         let log = repairing_log.log().clone();
-        // Consensus takes all that it reads in the log as durable. If the group was open before, the log may still be
-        // writing what that one gave it.
+        // openraft assumes that everything it reads from the log is durable. If the group was open before, the log may
+        // still be writing the entries of that instance.
         log.settle().await.with_context(|| format!("the log of group {id}"))?;
         founding::found(&log, &founders).await.with_context(|| format!("founding group {id}"))?;
         repairing_log
@@ -281,15 +281,15 @@ impl Groups {
             is_for_readers,
             leadership: watch::channel(Leadership::default()).0,
             config: registry.config.clone(),
-            news: registry.news.clone(),
+            events: registry.events.clone(),
             is_incoming: seed == Seed::Incoming,
             floor,
             moving: tokio::sync::Mutex::default(),
             opened_in: vote.map_or(0, |vote| vote.leader_id().term),
-            handed_over_in: AtomicU64::new(0),
-            heard: Heard::default(),
+            transfer_started_in: AtomicU64::new(0),
+            leader_contact: LeaderContact::default(),
             leader_committed: AtomicU64::new(0),
-            pledge: Mutex::default(),
+            pre_vote_lock: Mutex::default(),
             room: registry.room.clone(),
             is_resigning: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
@@ -301,9 +301,9 @@ impl Groups {
         Ok(inner)
     }
 
-    /// Stands for election without waiting for this replica's turn, if the group has no leader: for new groups.
+    /// Starts an election without waiting for this replica's turn, if the group has no leader. For new groups.
     pub fn campaign(&self, id: GroupId) {
-        self.inner.news.urge(id);
+        self.inner.events.expedite(id);
     }
 
     /// Whether the disks of this node and of its peers have room for records.
@@ -311,12 +311,12 @@ impl Groups {
         &self.inner.room
     }
 
-    /// Which nodes have the entries that this one made, and its durability.
+    /// Which nodes have the entries that this one created, and its durability.
     pub fn copies(&self) -> &Copies {
         &self.inner.transport.copies
     }
 
-    /// What the node warns its operator of.
+    /// The node's warnings for its operator.
     pub fn warnings(&self) -> &Warnings {
         self.inner.metrics.warnings()
     }
@@ -326,15 +326,16 @@ impl Groups {
         self.peer(id).map(|group| group.status())
     }
 
-    /// Who leads a group with a majority behind it: see [`Status::led_by`]. Without a voting replica here, who says so.
+    /// A group's leader, if its lease is valid: see [`Status::led_by`]. Without a voting replica here, this is the peer
+    /// that claims to lead the group.
     pub fn led_by(&self, id: GroupId) -> Option<NodeId> {
         match self.peer(id) {
             Some(group) if id.is_meta() || !group.is_learner() => group.led_by(),
-            _ => self.neighbours().claimant(id),
+            _ => self.neighbours().claimed_leader(id),
         }
     }
 
-    /// Who leads an open group.
+    /// The leader of an open group.
     pub fn leadership(&self, id: GroupId) -> Option<watch::Receiver<Leadership>> {
         self.peer(id).map(|group| group.leadership())
     }
@@ -349,7 +350,7 @@ impl Groups {
         self.inner.open.read().keys().copied().collect()
     }
 
-    /// Sets for each open group whether its replica here may stand for election.
+    /// Sets for each open group whether its replica here may start an election.
     pub(super) fn allow_candidacy(&self, may: impl Fn(GroupId) -> bool) {
         for (&id, group) in &*self.inner.open.read() {
             group.allow_candidacy(may(id));
@@ -372,7 +373,7 @@ impl Groups {
     #[boxed]
     pub async fn close(&self, id: GroupId) {
         let group = self.inner.open.write().remove(&id);
-        self.inner.news.changed(id);
+        self.inner.events.changed(id);
         if let Some(group) = group {
             group.shutdown().await;
         }
@@ -382,7 +383,7 @@ impl Groups {
     #[boxed]
     pub async fn close_stopped(&self, id: GroupId) {
         let group = self.inner.open.write().remove(&id);
-        self.inner.news.changed(id);
+        self.inner.events.changed(id);
         if let Some(group) = group {
             group.shutdown().await;
             group.end().await;
@@ -406,15 +407,15 @@ impl Groups {
     pub async fn close_all(&self) {
         let ids = self.ids();
         let me = self.inner.me;
-        let yielding = futures::stream::iter(&ids);
-        let yielding =
-            yielding.for_each_concurrent(YIELDS_AT_ONCE, |&id| self.yield_leadership(id, None));
+        let transfers = futures::stream::iter(&ids);
+        let transfers = transfers
+            .for_each_concurrent(TRANSFERS_AT_ONCE, |&id| self.transfer_to_best_peer(id, None));
         // Groups whose leadership is not transferred in time are taken over like those of a node that died.
-        let _ = tokio::time::timeout(YIELD_ALL_TIMEOUT, yielding).await;
-        let led_here = |id: &GroupId| self.status(*id).is_some_and(|s| s.leader == Some(me));
+        let _ = tokio::time::timeout(TRANSFER_ALL_TIMEOUT, transfers).await;
+        let leads_here = |id: &GroupId| self.status(*id).is_some_and(|s| s.leader == Some(me));
         tracing::debug!("asked the peers to take over");
         for _ in 0..20 {
-            if !ids.iter().any(led_here) {
+            if !ids.iter().any(leads_here) {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(25)).await;
@@ -465,23 +466,23 @@ impl Groups {
         self.log(id).bytes_from(0)
     }
 
-    /// The same for all groups together, including those that are not open.
+    /// About how many bytes of entries this node has in all groups, including those that are not open.
     pub fn stored_bytes(&self) -> u64 {
         self.inner.log.groups().into_iter().map(|id| self.log_bytes(id)).sum()
     }
 
-    /// Notes whether the groups differ in their voters, and limits the rate at which this node receives moved replicas.
+    /// Records whether the groups differ in their voters, and limits the rate at which this node receives moved replicas.
     pub fn set_moves(&self, voters_differ: bool, bytes_per_second: Option<u64>) {
         self.inner.voters_differ.store(voters_differ, Ordering::Relaxed);
         self.inner.transport.intake.set_rate(bytes_per_second);
     }
 
-    /// The time for which a leader counts without proof.
+    /// How long a leader is considered valid after the last evidence of its leadership.
     pub fn lease(&self) -> Duration {
         self.inner.config.lease()
     }
 
-    /// How much this process has written, for peers to remember.
+    /// How much this process has written. Peers remember it, so that a stale data directory can be detected.
     pub(super) fn mark(&self) -> Option<wire::Mark> {
         let start = Some(self.inner.transport.witness.start()).filter(|start| *start != 0)?;
         Some(wire::Mark { start, block: self.inner.log.durable_block() })
@@ -495,8 +496,8 @@ impl Groups {
         &self.inner.transport
     }
 
-    pub(super) fn news(&self) -> &News {
-        &self.inner.news
+    pub(super) fn events(&self) -> &Events {
+        &self.inner.events
     }
 
     /// Whether this node's disk hangs, so that it could not save a vote.
@@ -509,30 +510,33 @@ impl Groups {
         self.inner.log.faulty()
     }
 
-    /// What this node knows of the lives of its peers.
+    /// The liveness and the leadership claims of this node's peers.
     pub fn neighbours(&self) -> &Neighbours {
-        &self.inner.transport.neighbours
+        &self.inner.transport.liveness
     }
 
-    /// The running groups that nobody leads with a majority, as far as this node knows.
+    /// The running groups that have no leader with a valid lease, as far as this node knows.
     pub fn unled(&self) -> Vec<GroupId> {
-        let mut doubted = self.inner.news.unclaimed();
+        let mut to_check = self.inner.events.unclaimed();
         let has_quorums = match self.inner.voters_differ.load(Ordering::Relaxed) {
-            true => self.neighbours().iter().all(|(_, peer)| peer.signs().answers),
-            false => self.neighbours().are_majority(|peer| peer.signs().answers),
+            true => self.neighbours().iter().all(|(_, peer)| peer.health().responds),
+            false => self.neighbours().are_majority(|peer| peer.health().responds),
         };
         match has_quorums {
-            true => doubted.extend(self.inner.transport.failing()),
-            false => doubted.extend(self.ids()),
+            true => to_check.extend(self.inner.transport.failing()),
+            false => to_check.extend(self.ids()),
         }
-        let is_unled = |group: &Arc<dyn Peer>| {
+        let is_leaderless = |group: &Arc<dyn Peer>| {
             // The other nodes serve a group that has stopped here, and `replicas` opens it again.
             group.led_by().is_none()
-                && group.standing() != Standing::Stopped
+                && group.replica_state() != ReplicaState::Stopped
                 && !group.is_retired()
                 && !group.is_learner()
         };
-        doubted.into_iter().filter(|id| self.peer(*id).as_ref().is_some_and(is_unled)).collect()
+        to_check
+            .into_iter()
+            .filter(|id| self.peer(*id).as_ref().is_some_and(is_leaderless))
+            .collect()
     }
 
     pub(super) fn peers(&self) -> &Peers {

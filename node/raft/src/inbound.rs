@@ -2,7 +2,7 @@
 //! transfers, snapshots, and entries for the repair of a peer's log.
 //!
 //! Invariants: a request of another cluster, or entries and votes that are
-//! meant for another node, never reach a group; for a group that is not open here the answer is "unreachable",
+//! meant for another node, never reach a group; for a group that is not open here the response is "unreachable",
 //! and nothing changes. Must not know tonic's services:
 //! `rpc` calls this module.
 
@@ -26,10 +26,10 @@ use super::snapshot::{SnapshotMetaOf, SnapshotOf};
 use super::{checkpoint_recovery, convert, peer, pieces, pulse, repair, routes, takeover};
 use sessions::Sessions;
 
-/// How many answers of one stream, of all its sessions, may wait to be sent.
-const ANSWERS_WAITING_MAX: usize = 256;
+/// How many responses of one stream, of all its sessions, may wait to be sent.
+const RESPONSES_WAITING_MAX: usize = 256;
 
-/// How many heartbeats of one stream are answered at a time. Further ones wait on the wire.
+/// How many heartbeats of one stream are processed concurrently. Further ones wait in the connection.
 const HEARTBEATS_AT_ONCE_MAX: usize = 1_024;
 
 /// The frames of a peer's stream.
@@ -42,7 +42,7 @@ impl<T> Frames for T where
 {
 }
 
-type Answers = mpsc::Sender<Result<wire::ReplicateAnswer, Status>>;
+type Responses = mpsc::Sender<Result<wire::ReplicateAnswer, Status>>;
 
 /// Serves peers from the groups of this node. Clones are handles.
 #[derive(Clone)]
@@ -68,12 +68,12 @@ impl Inbound {
         &self,
         mut frames: impl Frames,
     ) -> Result<ReceiverStream<Result<wire::ReplicateAnswer, Status>>, Status> {
-        let (answers, out) = mpsc::channel(ANSWERS_WAITING_MAX);
+        let (responses, out) = mpsc::channel(RESPONSES_WAITING_MAX);
         let inbound = self.clone();
         self.groups.tasks().spawn(Kind::Connection, async move {
-            let Some(hello) = inbound.welcome(&mut frames, &answers).await else { return };
-            inbound.report_held(NodeId(hello.node), &answers);
-            let mut sessions = Sessions::new(inbound, answers);
+            let Some(hello) = inbound.accept_hello(&mut frames, &responses).await else { return };
+            inbound.report_held(NodeId(hello.node), &responses);
+            let mut sessions = Sessions::new(inbound, responses);
             while let Some(Ok(frame)) = frames.next().await {
                 sessions.take(frame).await;
             }
@@ -81,53 +81,57 @@ impl Inbound {
         Ok(ReceiverStream::new(out))
     }
 
-    /// Serves one peer's stream of heartbeats (appends without entries), of pulses or of votes until it ends.
+    /// Serves one peer's stream of heartbeats (AppendEntries requests without entries), of pulses or of votes until it
+    /// ends.
     pub async fn beat(
         &self,
         mut frames: impl Frames,
     ) -> Result<ReceiverStream<Result<wire::ReplicateAnswer, Status>>, Status> {
-        let (answers, out) = mpsc::channel(ANSWERS_WAITING_MAX);
+        let (responses, out) = mpsc::channel(RESPONSES_WAITING_MAX);
         let inbound = self.clone();
         self.groups.tasks().spawn(Kind::Connection, async move {
-            let Some(hello) = inbound.welcome(&mut frames, &answers).await else { return };
-            // A group that waits for its disk must not delay the answers of the others.
+            let Some(hello) = inbound.accept_hello(&mut frames, &responses).await else { return };
+            // A group that waits for its disk must not delay the responses of the others.
             let mut asked = FuturesUnordered::new();
             loop {
                 tokio::select! {
                     biased;
-                    Some(answer) = asked.next() => {
+                    Some(response) = asked.next() => {
                         // Fails when the peer has closed the stream.
-                        let _ = answers.send(Ok(answer)).await;
+                        let _ = responses.send(Ok(response)).await;
                     }
                     frame = frames.next(), if asked.len() < HEARTBEATS_AT_ONCE_MAX => match frame {
                         Some(Ok(frame)) => {
                             inbound.groups.neighbours().called(NodeId(hello.node));
-                            asked.push(inbound.answer_beat(NodeId(hello.node), frame));
+                            asked.push(inbound.handle_beat(NodeId(hello.node), frame));
                         }
                         _ => break,
                     },
                 }
             }
-            drop((asked, frames, answers));
-            pulse::suspect(&inbound.groups, NodeId(hello.node)).await;
+            drop((asked, frames, responses));
+            pulse::check_for_death(&inbound.groups, NodeId(hello.node)).await;
         });
         Ok(ReceiverStream::new(out))
     }
 
-    async fn answer_beat(
+    async fn handle_beat(
         &self,
         from: NodeId,
         frame: wire::ReplicateFrame,
     ) -> wire::ReplicateAnswer {
         let (group, session) = (frame.group, frame.session);
-        let voted = |answer| wire::AppendAnswer { voted: Some(answer), ..Default::default() };
-        let answer = match frame {
+        let voted = |response| wire::AppendAnswer { voted: Some(response), ..Default::default() };
+        let response = match frame {
             wire::ReplicateFrame { pulse: Some(pulse), .. }
                 if self.groups.config().knows_pulses =>
             {
-                let changed = |id| self.groups.news().changed(id);
-                let claims_version =
-                    self.groups.neighbours().get(from).map(|peer| peer.pulsed(pulse, changed));
+                let changed = |id| self.groups.events().changed(id);
+                let claims_version = self
+                    .groups
+                    .neighbours()
+                    .get(from)
+                    .map(|peer| peer.record_pulse(pulse, changed));
                 Ok(wire::AppendAnswer {
                     claims_version,
                     knows_dormancy: true,
@@ -145,10 +149,10 @@ impl Inbound {
                 self.append(group, append.unwrap_or_default()).await
             }
         };
-        self.answer(
+        self.response(
             group,
             session,
-            answer.unwrap_or_else(|status| unreachable_answer(status.message())),
+            response.unwrap_or_else(|status| unreachable_response(status.message())),
         )
     }
 
@@ -162,8 +166,8 @@ impl Inbound {
         Ok(convert::to_wire_appended(&appended))
     }
 
-    /// An answer of this node. Each also tells the peer whether this node's disk is nearly full.
-    fn answer(
+    /// Builds a response. Each one also tells the peer whether this node's disk is nearly full.
+    fn response(
         &self,
         group: u64,
         session: u64,
@@ -179,27 +183,32 @@ impl Inbound {
         }
     }
 
-    /// Has `leader` told over this stream which of its entries are in memory here, if durability asks for that.
-    fn report_held(&self, leader: NodeId, answers: &Answers) {
-        let (answers, room) = (answers.downgrade(), self.groups.room().clone());
+    /// Arranges to tell `leader` over this stream which of its entries are in memory here, if the durability level
+    /// needs that.
+    fn report_held(&self, leader: NodeId, responses: &Responses) {
+        let (responses, room) = (responses.downgrade(), self.groups.room().clone());
         let report = move |group: GroupId, id| {
-            let answer = wire::ReplicateAnswer {
+            let response = wire::ReplicateAnswer {
                 group: group.0,
                 session: NO_SESSION,
                 storage_full: room.is_low(),
                 held: Some(convert::to_wire_id(&convert::log_id(id))),
                 ..Default::default()
             };
-            // Without room on the stream, the answer that follows the sync tells the leader.
-            if let Some(answers) = answers.upgrade() {
-                let _ = answers.try_send(Ok(answer));
+            // Without room on the stream, the response that follows the sync tells the leader.
+            if let Some(responses) = responses.upgrade() {
+                let _ = responses.try_send(Ok(response));
             }
         };
         self.groups.copies().report_to(leader, Box::new(report));
     }
 
     /// Reads the Hello with which a stream begins. `None`: the peer was refused.
-    async fn welcome(&self, frames: &mut impl Frames, answers: &Answers) -> Option<wire::Hello> {
+    async fn accept_hello(
+        &self,
+        frames: &mut impl Frames,
+        responses: &Responses,
+    ) -> Option<wire::Hello> {
         let refused = match frames.next().await {
             Some(Ok(wire::ReplicateFrame { hello: Some(hello), .. })) => {
                 match self.check_hello(&hello) {
@@ -214,7 +223,7 @@ impl Inbound {
         };
         tracing::warn!(status = %refused, "refused a stream");
         // Fails when the peer has closed the stream.
-        let _ = answers.send(Err(refused)).await;
+        let _ = responses.send(Err(refused)).await;
         None
     }
 
@@ -240,7 +249,7 @@ impl Inbound {
         Ok(())
     }
 
-    /// A node that answered for another one would count twice in a majority. Older programs name no addressee.
+    /// A node that responded in place of another would count twice in a quorum. Older releases name no addressee.
     fn check_addressee(&self, to: u64) -> Result<(), Status> {
         let me = self.groups.me();
         if to != 0 && to != me.0 && !planted!(AddresseeUnchecked) {
@@ -254,11 +263,11 @@ impl Inbound {
 
     fn group(&self, id: u64) -> Result<std::sync::Arc<dyn peer::Peer>, Status> {
         let group = self.groups.peer(GroupId(id));
-        let awake = group.filter(|group| group.rouse());
+        let awake = group.filter(|group| group.wake());
         awake.ok_or_else(|| Status::not_found(format!("group {id} is not open here")))
     }
 
-    /// Answers a candidate of an election that asks for this node's vote.
+    /// Handles a candidate's RequestVote.
     #[boxed]
     pub async fn vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
         self.check_cluster(&message.cluster)?;
@@ -266,18 +275,19 @@ impl Inbound {
         self.groups.neighbours().called(NodeId(message.node));
         let request = convert::from_wire_vote_request(&message).map_err(bad)?;
         let group = self.group(message.group)?;
-        // An older program, or a leader that has restarted, stands in the ordinary way, which does not pass a lease that never ends.
+        // An older release, or a leader that has restarted, sends an ordinary RequestVote. openraft would always reject
+        // that, because its lease never expires in a group without timers.
         let ignores_lease =
-            message.leadership_transfer || takeover::misses_leader(&self.groups, &*group);
+            message.leadership_transfer || takeover::has_lost_leader(&self.groups, &*group);
         let asked = request.vote;
-        let mut answer = group.vote(request, ignores_lease).await.map_err(Status::unavailable)?;
-        if planted!(ResumedLeadership) && answer.vote.leader_id() == asked.leader_id() {
-            (answer.vote, answer.vote_granted) = (asked, true);
+        let mut response = group.vote(request, ignores_lease).await.map_err(Status::unavailable)?;
+        if planted!(ResumedLeadership) && response.vote.leader_id() == asked.leader_id() {
+            (response.vote, response.vote_granted) = (asked, true);
         }
-        Ok(convert::to_wire_vote_answer(&answer))
+        Ok(convert::to_wire_vote_response(&response))
     }
 
-    /// Answers whether a node would get this node's vote. Changes no vote and no log.
+    /// Handles a pre-vote request: whether the sender would get this node's vote. Changes no vote and no log.
     #[boxed]
     pub async fn pre_vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
         self.check_cluster(&message.cluster)?;
@@ -285,14 +295,14 @@ impl Inbound {
         self.groups.neighbours().called(NodeId(message.node));
         let request = convert::from_wire_vote_request(&message).map_err(bad)?;
         let group = self.group(message.group)?;
-        let answer =
-            takeover::answer_pre_vote(&self.groups, GroupId(message.group), group, request)
+        let response =
+            takeover::handle_pre_vote(&self.groups, GroupId(message.group), group, request)
                 .await
                 .map_err(Status::unavailable)?;
-        Ok(convert::to_wire_vote_answer(&answer))
+        Ok(convert::to_wire_vote_response(&response))
     }
 
-    /// Leader transfer: a leader asks this node to take over its group, or (`only_asks`) whether it would.
+    /// Leadership transfer: a leader asks this node to take over its group, or (`only_asks`) whether it would.
     #[boxed]
     pub async fn transfer_leader(
         &self,
@@ -303,9 +313,9 @@ impl Inbound {
         if message.only_asks {
             let needed = message.last.as_ref().map(convert::from_wire_id);
             let needed = needed.as_ref().map(convert::entry_id);
-            let is_drained =
-                self.groups.avoids_leading() || self.groups.is_excused(GroupId(message.group));
-            let accepted = self.group(message.group)?.may_take_over(needed) && !is_drained;
+            let avoids_leading =
+                self.groups.avoids_leading() || self.groups.is_exempt(GroupId(message.group));
+            let accepted = self.group(message.group)?.may_take_over(needed) && !avoids_leading;
             return Ok(wire::TransferAnswer { accepted });
         }
         let from = convert::required_vote(message.from.as_ref()).map_err(bad)?;
@@ -394,7 +404,7 @@ fn bad(error: std::io::Error) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-fn unreachable_answer(why: &str) -> wire::AppendAnswer {
+fn unreachable_response(why: &str) -> wire::AppendAnswer {
     wire::AppendAnswer {
         result: wire::append_answer::Result::Unreachable.into(),
         message: why.to_owned(),

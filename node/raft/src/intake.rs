@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// The pace of all learners on this node.
+/// The rate limit that all learners on this node share.
 #[derive(Default)]
 pub(super) struct Intake {
     bytes_per_second: watch::Sender<Option<u64>>,
-    /// When the bytes that were admitted so far have been paid for.
+    /// When the bytes admitted so far will have passed at the current rate.
     free_at: Mutex<Option<Instant>>,
 }
 
@@ -26,7 +26,7 @@ impl Intake {
         }
     }
 
-    /// Waits for the turn of a request with so many bytes.
+    /// Waits until the rate limit admits a request of this size.
     pub(super) async fn admit(&self, bytes: usize) {
         let mut rates = self.bytes_per_second.subscribe();
         loop {

@@ -1,9 +1,10 @@
-//! Whether a group is led, as far as this node can know without asking.
+//! Whether a group has a leader, as far as this node can know without sending a message.
 //!
-//! Owns the one rule for it: a leader counts while this node has young proof of it. The leader's proof is the answer of
-//! a majority, to its entries or to the node's pulses. A follower's is a message of its leader, or a pulse that claims
-//! the group. Without proof the node that openraft names may be dead, replaced or cut off. No ack and no read rests on
-//! this. Must not know who asks.
+//! Owns the one rule for it: a leader is valid while this node has recent evidence of its leadership. On the leader,
+//! the evidence is a quorum's responses to its AppendEntries requests or to the node's pulses. On a follower, it is a
+//! message from the leader, or a pulse that renews the leader's claim on the group. Without evidence, the leader that
+//! openraft names may be dead, deposed or partitioned away. No acknowledgment and no read depends on this. Must not
+//! know who asks.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,36 +24,36 @@ use super::peer_liveness::is_within;
 use super::quorum::Voters;
 use super::types::Types;
 
-/// Where a replica stands in its group.
+/// A replica's state in its group, as far as elections are concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum ReplicaState {
     Stopped,
-    Leads {
+    Leader {
         term: u64,
     },
-    /// It is the leader, and waits to be replaced.
-    Yields,
-    /// It has young proof of a leader. `claimed_by`: that leader, if its pulses renew the proof.
-    Follows {
+    /// It is the leader, but is waiting to be replaced.
+    SteppingDown,
+    /// It has recent evidence of a leader. `claimed_by` is that leader, if its pulses renew the evidence.
+    Follower {
         claimed_by: Option<NodeId>,
     },
-    /// It has none, and does not look for a leader: it needs none (`dormancy`), or it is a learner.
+    /// It has no leader, and starts no election, because it needs no leader (`dormancy`) or is a learner.
     Idle,
-    /// It has none, and needs one.
-    Unled {
+    /// It has no leader, and needs one.
+    Leaderless {
         term: u64,
-        /// Who led in this term.
+        /// The former leader, if this term had one.
         former: Option<NodeId>,
-        /// Somebody has stood for election since the group was opened, or the group awaits its first one, or a peer may
-        /// have woken it in order to stand.
+        /// Whether an election may be in progress: a candidate has started one since the group was opened, or the group
+        /// awaits its first one, or a peer may have woken this replica in order to start one.
         is_electing: bool,
-        heard: Option<Instant>,
+        last_contact: Option<Instant>,
     },
 }
 
-/// When a follower last had a message of its leader. Clones share it.
+/// When a follower last received a message from its leader. Clones share it.
 #[derive(Clone, Default)]
-pub(super) struct Heard(Arc<Mutex<Messages>>);
+pub(super) struct LeaderContact(Arc<Mutex<Messages>>);
 
 #[derive(Default)]
 struct Messages {
@@ -61,16 +62,16 @@ struct Messages {
     transfer_in: Option<u64>,
 }
 
-impl Heard {
-    /// The leader has just sent something.
-    pub(super) fn now(&self) {
+impl LeaderContact {
+    /// Records that a message from the leader has just arrived.
+    pub(super) fn record(&self) {
         self.0.lock().last = Some(Instant::now());
     }
 
-    /// The leader of `term` transfers its leadership, and its successor needs a moment. Only the first request of a term
-    /// counts: a leader that repeats a failing transfer must not keep the others from holding an election. Nor does it
-    /// count as the first message, because it does not say what is committed.
-    pub(super) fn transfer(&self, term: u64) {
+    /// Records that the leader of `term` is transferring its leadership, which gives the target time to be elected.
+    /// Only the first request of a term counts, so that a leader that repeats a failing transfer cannot prevent an
+    /// election. The request never counts as the first contact, because it carries no commit index.
+    pub(super) fn record_transfer(&self, term: u64) {
         let mut messages = self.0.lock();
         if messages.transfer_in < Some(term) {
             messages.transfer_in = Some(term);
@@ -84,12 +85,13 @@ impl Heard {
 }
 
 impl Status {
-    /// Who leads the group with a majority behind it. `None` if nobody does, as far as this node can know.
+    /// The group's leader, if this node has had evidence within the lease that a quorum follows it. Otherwise `None`.
     pub fn led_by(&self) -> Option<NodeId> {
         self.leader.filter(|_| self.proof_age_ms.is_some_and(|age| age <= self.lease_ms))
     }
 
-    /// Whether the group is shown as dormant: it is retired and has no leader. Also while it falls dormant or wakes.
+    /// Whether the group is reported as dormant: it is retired and has no leader. That includes the transitions into
+    /// and out of dormancy.
     pub fn is_dormant(&self) -> bool {
         self.is_retired && self.led_by().is_none()
     }
@@ -105,7 +107,7 @@ impl Inner {
         metrics
             .current_leader
             .map(NodeId)
-            .filter(|_| is_within(self.proof(&metrics), self.config.lease()))
+            .filter(|_| is_within(self.last_evidence(&metrics), self.config.lease()))
     }
 
     /// See [`Group::in_touch`](super::Group::in_touch).
@@ -113,92 +115,102 @@ impl Inner {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let lease = self.config.lease();
-        // The first answer is the usual one while a shard is written.
+        // The first condition is the usual case while a shard receives writes.
         metrics.last_quorum_acked.as_ref().is_none_or(|at| age(at) <= lease)
-            || is_within(self.proof(&metrics), lease)
+            || is_within(self.last_evidence(&metrics), lease)
     }
 
-    /// By the leadership that was published last: `takeover` is told of each change of it.
-    pub(super) fn standing(&self) -> Standing {
+    /// Uses the leadership that was published last, because `takeover` is notified of each change of that.
+    pub(super) fn replica_state(&self) -> ReplicaState {
         if self.has_ended.load(Ordering::Relaxed) {
-            return Standing::Stopped;
+            return ReplicaState::Stopped;
         }
         let now = *self.leadership.borrow();
         let (term, timeout) = (now.term, self.config.election_timeout_min);
         match now.leader {
-            Some(leader) if leader == self.me && self.yields(term) => Standing::Yields,
-            Some(leader) if leader == self.me => Standing::Leads { term },
-            Some(leader) if is_within(self.claim(leader, term), timeout) => {
-                Standing::Follows { claimed_by: Some(leader) }
+            Some(leader) if leader == self.me && self.is_stepping_down(term) => {
+                ReplicaState::SteppingDown
             }
-            Some(leader) if is_within(self.message(leader), timeout) => {
-                Standing::Follows { claimed_by: None }
+            Some(leader) if leader == self.me => ReplicaState::Leader { term },
+            Some(leader) if is_within(self.last_claim_renewal(leader, term), timeout) => {
+                ReplicaState::Follower { claimed_by: Some(leader) }
+            }
+            Some(leader) if is_within(self.last_message(leader), timeout) => {
+                ReplicaState::Follower { claimed_by: None }
             }
             _ if (self.is_learner() || self.needs_no_leader()) && !self.awaits_log() => {
-                Standing::Idle
+                ReplicaState::Idle
             }
             former => {
                 let is_electing =
                     self.is_retired() || former.is_none() && (term == 0 || term != self.opened_in);
-                Standing::Unled { term, former, is_electing, heard: self.heard.at() }
+                ReplicaState::Leaderless {
+                    term,
+                    former,
+                    is_electing,
+                    last_contact: self.leader_contact.at(),
+                }
             }
         }
     }
 
-    pub(super) fn yields(&self, term: u64) -> bool {
+    pub(super) fn is_stepping_down(&self, term: u64) -> bool {
         self.is_resigning.load(Ordering::Relaxed)
-            || self.handed_over_in.load(Ordering::Relaxed) == term
+            || self.transfer_started_in.load(Ordering::Relaxed) == term
     }
 
-    /// When this replica last had proof that the leader leads.
-    pub(super) fn proof(&self, metrics: &RaftMetrics<Types>) -> Option<Instant> {
+    /// When this replica last had evidence that the leader is valid.
+    pub(super) fn last_evidence(&self, metrics: &RaftMetrics<Types>) -> Option<Instant> {
         let leader = NodeId(metrics.current_leader?);
         if leader != self.me {
-            return self.message(leader).max(self.claim(leader, metrics.current_term));
+            return self
+                .last_message(leader)
+                .max(self.last_claim_renewal(leader, metrics.current_term));
         }
         let is_alone = metrics.membership_config.voter_ids().count() == 1;
         if is_alone && metrics.state == ServerState::Leader {
             return Some(Instant::now());
         }
-        self.quorum_answer(metrics)
+        self.last_quorum_response(metrics)
     }
 
-    /// When the leader last sent something, if its process lives.
-    fn message(&self, leader: NodeId) -> Option<Instant> {
-        let peer = self.transport.neighbours.get(leader)?;
-        self.heard.at().filter(|at| !peer.has_died_since(*at))
+    /// When the last message from the leader arrived, unless its process has died since.
+    fn last_message(&self, leader: NodeId) -> Option<Instant> {
+        let peer = self.transport.liveness.get(leader)?;
+        self.leader_contact.at().filter(|at| !peer.has_died_since(*at))
     }
 
-    /// When the leader last vouched for its claim. It counts only once this replica has had a message, too: one that
-    /// has just opened may not know what is committed.
-    fn claim(&self, leader: NodeId, term: u64) -> Option<Instant> {
-        self.heard.at()?;
-        self.transport.neighbours.get(leader)?.vouched_for(self.id, term)
+    /// When the leader last renewed its claim. A claim counts only once this replica has also received a message,
+    /// because a replica that has just opened may not know the commit index.
+    fn last_claim_renewal(&self, leader: NodeId, term: u64) -> Option<Instant> {
+        self.leader_contact.at()?;
+        self.transport.liveness.get(leader)?.claim_renewed_at(self.id, term)
     }
 
-    /// On the leader: when a majority last answered.
-    pub(super) fn quorum_answer(&self, metrics: &RaftMetrics<Types>) -> Option<Instant> {
-        let acked = instant(metrics.last_quorum_acked.as_ref()?);
-        let answers: Vec<_> = self.answers(metrics).collect();
-        let answer =
-            |node| answers.iter().find(|(other, _)| *other == node).and_then(|(_, at)| *at);
-        acked.max(Voters::of(metrics.membership_config.membership()).reached(answer).flatten())
+    /// On the leader: when a quorum last responded.
+    pub(super) fn last_quorum_response(&self, metrics: &RaftMetrics<Types>) -> Option<Instant> {
+        let acknowledged = instant(metrics.last_quorum_acked.as_ref()?);
+        let last_responses: Vec<_> = self.last_responses(metrics).collect();
+        let response =
+            |node| last_responses.iter().find(|(other, _)| *other == node).and_then(|(_, at)| *at);
+        acknowledged
+            .max(Voters::of(metrics.membership_config.membership()).reached(response).flatten())
     }
 
-    /// On the leader: when each replica last answered. Once it has answered in this term, its node's answers to pulses
-    /// count for it, up to the time when a request of the group failed.
-    pub(super) fn answers<'a>(
+    /// On the leader: when each replica last responded. Once a replica has responded in this term, its node's responses
+    /// to pulses count for it, up to the time when a request of the group failed.
+    pub(super) fn last_responses<'a>(
         &'a self,
         metrics: &'a RaftMetrics<Types>,
     ) -> impl Iterator<Item = (NodeId, Option<Instant>)> + 'a {
-        let (neighbours, term) = (&self.transport.neighbours, metrics.current_term);
+        let (liveness, term) = (&self.transport.liveness, metrics.current_term);
         let pulses_count = metrics.heartbeat.is_some()
-            && !self.yields(term)
-            && !neighbours.has_replaced(self.id, term, self.me);
+            && !self.is_stepping_down(term)
+            && !liveness.has_replaced(self.id, term, self.me);
         let pulse = move |node| {
-            let answered = neighbours.get(node)?.last_answer().filter(|_| pulses_count)?;
-            let failing = self.transport.arrears(node)?.failing_since(self.id);
-            Some(failing.map_or(answered, |since| since.min(answered)))
+            let responded = liveness.get(node)?.last_response().filter(|_| pulses_count)?;
+            let failing = self.transport.backlog(node)?.failing_since(self.id);
+            Some(failing.map_or(responded, |since| since.min(responded)))
         };
         metrics.heartbeat.iter().flatten().map(move |(node, at)| {
             let node = NodeId(*node);
@@ -221,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_led_only_while_there_is_young_proof_of_it() {
+    fn a_leader_is_valid_only_while_there_is_recent_evidence_of_it() {
         let status = |leader: Option<u64>, proof_age_ms| Status {
             leader: leader.map(NodeId),
             proof_age_ms,

@@ -1,12 +1,12 @@
 //! Consensus: one Raft group per shard, one for the metadata and one for the lease tables, all on the node's shared log.
 //!
-//! Owns the types by which the floors above use a group: `Machine`, `Group`, `Groups`. No other floor uses
-//! `openraft`. Invariant: a proposal that is answered with `Ok` is synced on a majority and applied here. Must
-//! not know what a command means.
+//! Owns the types through which the layers above use a group: `Machine`, `Group`, `Groups`. No other layer uses
+//! `openraft`. Invariant: a proposal that resolves to `Ok` is synced on a majority and applied here. Must not know what
+//! a command means.
 //!
 //! ```text
 //!  Group::propose --> openraft core --> LogStore ----------> log (fsync) --.
-//!                         |                                                | both peers' acks
+//!                         |                                                | both peers' acknowledgments
 //!                         '--> Connection --> PeerStream ==gRPC==> Inbound-' and the local one commit
 //!                                                                          v
 //!  Proposal resolves <---------------- StateMachine::apply <---------- committed
@@ -15,11 +15,11 @@
 //! | topic | file |
 //! |---|---|
 //! | proposals, read barrier (ReadIndex) | `group` |
-//! | open and close groups, leader transfer | `groups` |
+//! | open and close groups, leadership transfer | `groups` |
 //! | who counts toward a quorum | `quorum` |
 //! | moving a replica to another node, its rate, and what stays of it | `membership`, `intake`, `discard` |
 //! | timeouts, settings of openraft | `config` |
-//! | signs of life between nodes: sending, receiving | `pulse`, `heartbeats`; `peer_liveness` |
+//! | liveness messages between nodes: sending, receiving | `pulse`, `heartbeats`; `peer_liveness` |
 //! | relays around a cut link; slow links and nodes | `routes`; `slowness` |
 //! | elections, failover | `takeover` |
 //! | closed shards, which need no consensus | `dormancy` |
@@ -27,10 +27,10 @@
 //! | openraft's channels | `runtime` |
 //! | replication: sending, receiving | `network`, `peer_stream`; `inbound`, `peer` |
 //! | snapshots, purges | `snapshot`, `state_machine`; on the wire: `network/checkpoints`, `pieces` |
-//! | a peer that lacks what it had acked | `lost_memory` |
+//! | a peer that has lost acknowledged entries | `lost_memory` |
 //! | a leader that lacks what was committed | `divergence` |
 //! | whether a group has a leader, as far as this node knows | `leader_status` |
-//! | who has an entry since when: receipts, lower durability | `ack_tracker` |
+//! | which nodes have an entry, and since when: receipts, lower durability | `ack_tracker` |
 //! | backup, restore, recovery | `export`, `rebuild`, `salvage` |
 //! | damaged entries | `repair`, `repairing_log`, `checkpoint_recovery` |
 
@@ -105,8 +105,8 @@ pub trait Machine: Send + 'static {
     /// node: it is never skipped.
     fn apply(&mut self, at: EntryId, command: &Bytes) -> Result<Self::Reply, MachineError>;
 
-    /// The time in milliseconds at which the leader proposed the command, for commands whose times never
-    /// fall along the log; 0 for others. The log stores it beside the entry and can search by it.
+    /// The time in milliseconds at which the leader proposed the command, for commands whose timestamps never decrease
+    /// along the log; 0 for others. The log stores it beside the entry and can search by it.
     fn stamp_ms(_command: &Bytes) -> u64 {
         0
     }
@@ -116,7 +116,7 @@ pub trait Machine: Send + 'static {
         false
     }
 
-    /// Notes that an entry without a command (blank, membership) was applied.
+    /// Records that an entry without a command (blank, membership) was applied.
     fn advance(&mut self, _at: EntryId) {}
 
     /// The whole state as of the last applied entry. An error stops the group on this node.
@@ -148,10 +148,10 @@ pub enum ProposeError {
     /// Another node leads, or none. The command had no effect.
     #[error("not the leader")]
     NotLeader {
-        /// Who leads, as far as is known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// No quorum answers, or the group is closing. The command had no effect.
+    /// No quorum responds, or the group is closing. The command had no effect.
     #[error("unavailable: {0}")]
     Unavailable(String),
     /// The command may be committed, now or later: leadership was lost, or the deadline passed.
@@ -164,13 +164,13 @@ pub enum ProposeError {
 pub struct Status {
     /// The newest leader that is known. It may be dead, or have lost its majority: see [`Status::led_by`].
     pub leader: Option<NodeId>,
-    /// Milliseconds since this node last had proof that `leader` leads; `None` if it never had any.
+    /// Milliseconds since this node last had evidence that `leader` is valid; `None` if it never had any.
     pub proof_age_ms: Option<u64>,
-    /// Older proof counts for nothing: the leader's lease has ended.
+    /// The length of the leader's lease. Evidence that is older has expired.
     pub lease_ms: u64,
     /// Current term.
     pub term: u64,
-    /// The voters; empty until the group is initialised.
+    /// The voters; empty until the group is initialized.
     pub members: Vec<NodeId>,
     /// Last entry of the local log.
     pub last_index: Option<u64>,
@@ -180,11 +180,11 @@ pub struct Status {
     pub applied: Option<u64>,
     /// Everything up to here was purged from the local log.
     pub purged: Option<u64>,
-    /// On the leader: how far each replica is known to have the log. Empty elsewhere.
+    /// On the leader: the match index of each replica. Empty elsewhere.
     pub matched: Vec<(NodeId, Option<u64>)>,
-    /// Milliseconds since a quorum last answered; on the leader only.
+    /// Milliseconds since a quorum last responded; on the leader only.
     pub quorum_ack_age_ms: Option<u64>,
-    /// On the leader: milliseconds since each other replica last answered, `None` when it never did.
+    /// On the leader: milliseconds since each other replica last responded, `None` when it never did.
     /// Empty elsewhere.
     pub silent_ms: Vec<(NodeId, Option<u64>)>,
     /// Why the group has stopped on this node. `None` while it runs, and once it was closed.
@@ -193,7 +193,7 @@ pub struct Status {
     pub is_retired: bool,
 }
 
-/// Who leads a group.
+/// The leader of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader, if known.

@@ -1,8 +1,8 @@
 //! openraft's log storage, on the node's shared log.
 //!
-//! Invariant: what openraft is told is durable is durable. Each read for a follower is bounded in bytes, however long the range is
-//! that openraft asks for. The ids of entries come from memory, not from the entries: so a group opens even if
-//! entries are damaged that its state covers. The peers may have purged these, and then no replica could repair them.
+//! Invariant: whatever is reported to openraft as durable is durable. Each read for a follower is bounded in bytes,
+//! however long the requested range is. Entry ids come from memory, not from the entries, so a group opens even if
+//! entries that its state covers are damaged. The peers may have purged those, and then no replica could repair them.
 //! Must not know what a command means.
 
 use std::fmt::Debug;
@@ -64,7 +64,7 @@ impl LogStore {
         Some(RaftEntry::new_blank(convert::log_id(id)))
     }
 
-    fn stamped(&self, entry: RaftEntry) -> Entry {
+    fn with_timestamp(&self, entry: RaftEntry) -> Entry {
         let entry = convert::to_log(entry);
         match entry.kind {
             EntryKind::Command => Entry { stamp_ms: (self.stamp_ms)(&entry.payload), ..entry },
@@ -177,7 +177,7 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<_> = entries.into_iter().map(|entry| self.stamped(entry)).collect();
+        let entries: Vec<_> = entries.into_iter().map(|entry| self.with_timestamp(entry)).collect();
         if planted!(AckBeforeFsync) {
             self.log.append(entries, Box::new(|_| {})).await?;
             callback.io_completed(Ok(()));

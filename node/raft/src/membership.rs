@@ -22,19 +22,19 @@ use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 use tristream_proto::wire::step_move_response::Stage as WireStage;
 
-use super::dormancy::By;
+use super::dormancy::WakeReason;
 use super::group::{Group, Inner};
 use super::quorum::Voters;
 use super::types::Types;
 use super::{Groups, Machine, ProposeError, discard};
 
-/// A learner has caught up if it reaches within this time the entry that was committed when the time began. Under load
+/// A learner has caught up if it reaches, within this time, the commit index as of the start of the wait. Under load,
 /// no replica ever has the newest entry.
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 /// How long the commit of a membership may take.
 const COMMIT_TIME: Duration = Duration::from_secs(2);
 
-/// Where a move stands after a step.
+/// The progress of a move after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// The destination was added as a learner.
@@ -50,39 +50,39 @@ pub enum Stage {
 /// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MoveStep {
-    /// Where the move stands.
+    /// The progress of the move.
     pub stage: Stage,
     /// About how many bytes of the leader's log the destination lacks.
     pub bytes_left: u64,
 }
 
-/// The membership that follows `now` on the way to one in which `to` votes in place of the nodes that `gives_way`
-/// accepts, and the stage that it reaches. Those that are among `learners` remain members. `None`: there is nothing left
-/// to do.
+/// The membership that follows `now` on the way to one in which `to` votes in place of the nodes for which
+/// `is_replaced` is true, and the stage that it reaches. Replaced nodes that are among `learners` remain members.
+/// `None`: there is nothing left to do.
 fn next(
     now: &Membership<u64, ()>,
     to: u64,
-    gives_way: impl Fn(u64) -> bool,
+    is_replaced: impl Fn(u64) -> bool,
     learners: &[u64],
 ) -> Option<(Membership<u64, ()>, Stage)> {
     let sets = now.get_joint_config();
-    // A joint membership ends in either of its sets, so a move can be taken back.
+    // A joint membership may be followed by either of its sets, so a move can be reversed.
     let voters = sets.iter().rfind(|set| set.contains(&to)).or(sets.first())?;
-    let leaves = |node: u64| gives_way(node) && !learners.contains(&node);
+    let leaves = |node: u64| is_replaced(node) && !learners.contains(&node);
     let staying = now.nodes().map(|(node, ())| *node).filter(|node| !leaves(*node));
     let with = |sets| Membership::new_with_defaults(sets, staying.chain([to]));
     if voters.contains(&to) {
         let is_open = sets.len() > 1 || now.nodes().any(|(node, ())| leaves(*node));
         return is_open.then(|| (with(vec![voters.clone()]), Stage::Done));
     }
-    if !voters.iter().any(|node| gives_way(*node)) {
+    if !voters.iter().any(|node| is_replaced(*node)) {
         return None;
     }
     if sets.len() > 1 || now.get_node(&to).is_none() {
         return Some((with(vec![voters.clone()]), Stage::Added));
     }
     let wanted: BTreeSet<u64> =
-        voters.iter().map(|&node| if gives_way(node) { to } else { node }).collect();
+        voters.iter().map(|&node| if is_replaced(node) { to } else { node }).collect();
     Some((with(vec![voters.clone(), wanted]), Stage::Joint))
 }
 
@@ -102,19 +102,19 @@ impl Groups {
         to: NodeId,
         is_due: impl Future<Output = Result<(), ProposeError>> + Send,
     ) -> Result<MoveStep, ProposeError> {
-        let elsewhere = || ProposeError::NotLeader { leader: self.neighbours().claimant(id) };
+        let elsewhere = || ProposeError::NotLeader { leader: self.neighbours().claimed_leader(id) };
         let group = self.peer(id).ok_or_else(elsewhere)?;
         if let Some(step) = group.step_move(to, Box::pin(is_due)).await? {
             return Ok(step);
         }
-        self.yield_leadership(id, self.log(id).state().committed).await;
+        self.transfer_to_best_peer(id, self.log(id).state().committed).await;
         Err(ProposeError::NotLeader { leader: None })
     }
 
-    /// Makes every current node that does not vote in a group a learner of it, and no other node. Leader only.
+    /// Makes the group's learners exactly the current nodes that do not vote in it. Leader only.
     #[boxed]
     pub async fn teach_all(&self, id: GroupId) -> Result<(), ProposeError> {
-        self.peer(id).ok_or_else(|| unavailable("the group is closed"))?.teach_all().await
+        self.peer(id).ok_or_else(|| unavailable("the group is closed"))?.sync_learners().await
     }
 }
 
@@ -146,7 +146,8 @@ impl<M: Machine> Group<M> {
         self.inner.is_learner()
     }
 
-    /// Whether this replica lacks the group's history although it may vote: a recovery has named it, or its own differs.
+    /// Whether this replica lacks the group's history although it may vote: a recovery has made it a voter, or its log
+    /// has diverged.
     pub fn lacks_history(&self) -> bool {
         self.inner.awaits_log() || self.inner.transport.diverged.contains(self.inner.id)
     }
@@ -161,21 +162,21 @@ impl Inner {
         let _turn = self.moving.lock().await;
         let leadership = *self.leadership.borrow();
         if !leadership.ready_here {
-            self.rouse(By::Request);
-            self.news.want(self.id);
+            self.wake(WakeReason::Request);
+            self.events.want(self.id);
             return Err(ProposeError::NotLeader { leader: leadership.leader });
         }
-        self.rouse(By::Group);
+        self.wake(WakeReason::Group);
         is_due.await?;
         let (now, members) = (self.committed_membership()?, self.transport.roster.now());
         let nodes = now.membership().nodes().map(|(node, ())| NodeId(*node));
         if let Some(node) = nodes.chain([to]).find(|node| members.get(*node).is_none()) {
             return Err(unavailable(format!("the leader has not learned of node {node} yet")));
         }
-        let gives_way = |node: u64| node != to.0 && members.share_zone(NodeId(node), to);
+        let is_replaced = |node: u64| node != to.0 && members.share_zone(NodeId(node), to);
         let all = members.members.iter().filter(|_| self.id.is_meta());
         let learners: Vec<u64> = all.map(|member| member.node.0).collect();
-        let Some((membership, stage)) = next(now.membership(), to.0, gives_way, &learners) else {
+        let Some((membership, stage)) = next(now.membership(), to.0, is_replaced, &learners) else {
             // A deposed leader may have an outdated membership.
             let read = self.confirm_leadership().await.map_err(unavailable)?;
             return match read.committed_leader_id().term == leadership.term {
@@ -190,8 +191,8 @@ impl Inner {
                 matched(&self.raft.data_metrics().borrow_watched()).map_or(0, |id| id.index() + 1);
             Some(MoveStep { stage, bytes_left: self.log.bytes_from(next) })
         };
-        // Also before the last step: a node without the joint membership would not know that it votes, and in a
-        // dormant group nobody would tell it.
+        // This wait also precedes the last step. A node without the joint membership would not know that it votes, and
+        // in a dormant group no leader would tell it.
         if stage != Stage::Added && !planted!(PromotedEarly) {
             let committed = self.raft.data_metrics().borrow_watched().local_committed;
             let caught_up = self.wait_until(|metrics| matched(metrics) >= committed);
@@ -210,12 +211,12 @@ impl Inner {
         }
         if now.membership().get_node(&to.0).is_none() {
             // A node that returns has discarded what it had acknowledged.
-            self.transport.forget_acks(to, self.id);
+            self.transport.forget_acknowledgments(to, self.id);
         }
         self.change_membership(&now, membership).await.map(|()| at(stage))
     }
 
-    pub(super) async fn teach_all(&self) -> Result<(), ProposeError> {
+    pub(super) async fn sync_learners(&self) -> Result<(), ProposeError> {
         let Ok(_turn) = self.moving.try_lock() else { return Ok(()) };
         let (now, nodes) = (self.committed_membership()?, self.transport.roster.now().ids());
         let sets = now.membership().get_joint_config().clone();
@@ -252,8 +253,9 @@ impl Inner {
         Voters::of(self.raft.server_metrics().borrow_watched().membership_config.membership())
     }
 
-    /// A replica that has been promoted may not know it yet. It grants votes all the same. One that returns finds itself
-    /// as a voter in old memberships. One whose history differs counts too, so that it serves no reads.
+    /// A replica that has been promoted may not know it yet, but it still grants votes. A replica that returns after it
+    /// was discarded finds itself as a voter in old memberships, so it is a learner until it reaches its floor. A
+    /// replica whose log has diverged also counts as a learner, so that it serves no reads.
     pub(super) fn is_learner(&self) -> bool {
         (self.is_incoming || self.id.is_meta()) && !is_voter(&self.raft, self.me)
             || discard::is_below(&self.log, self.floor)
@@ -318,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_gives_up_its_vote_in_the_metadata_group_goes_on_learning() {
+    fn a_node_that_gives_up_its_vote_in_the_metadata_group_stays_a_learner() {
         let sets = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 4])];
         let step = |now| next(now, 4, |node| [3, 5].contains(&node), &[1, 2, 3, 4, 5]);
         let joint = Membership::new_with_defaults(sets, [5]);

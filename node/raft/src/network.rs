@@ -1,14 +1,14 @@
-//! openraft's network: sends entries over one stream to each peer and heartbeats and votes over others
-//! (`peer_stream`), and asks for leader transfers and snapshots (`checkpoints`) by calls of their own.
+//! openraft's network: sends entries over one stream to each peer, and heartbeats and votes over other streams
+//! (`peer_stream`). Leadership transfers and snapshots (`checkpoints`) use separate calls.
 //!
-//! Invariants: an append without entries never waits behind large messages; a group has at most one session to a
-//! peer, so that its entries arrive in the order in which they were sent. (openraft sends heartbeats through
-//! `stream_append` too. A session for each would end the session that carries the entries.) Must not know what is in
-//! an entry.
+//! Invariants: an AppendEntries request without entries never waits behind large messages; a group has at most one
+//! session to a peer, so that its entries arrive in the order in which they were sent. (openraft sends heartbeats
+//! through `stream_append` too. A session for each would end the session that carries the entries.) Must not know what
+//! is in an entry.
 
+mod append_stream;
 mod checkpoints;
-mod feed;
-mod pump;
+mod pipeline;
 mod retry_backlog;
 mod transport;
 
@@ -36,16 +36,17 @@ use super::peer_stream::Session;
 use super::repair::Fetched;
 use super::snapshot::SnapshotOf;
 use super::types::{RaftVote, Types};
-use feed::{Feed, Retry};
+use append_stream::{AppendStream, Retry};
 use transport::Link;
 
 pub(super) use transport::Transport;
 
 type RpcError = RPCError<Types>;
 
-/// The least timeout of an append without entries: the first one of a term waits until the peer has synced its vote.
+/// The minimum timeout of an AppendEntries request without entries. The first one of a term waits until the peer has
+/// synced its vote.
 const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// The longest timeout of a vote or a leader transfer. openraft asks for its election timeout, which may be endless.
+/// The longest timeout of a vote or a leadership transfer. openraft asks for its election timeout, which may be endless.
 const VOTE_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 fn unreachable(why: impl std::fmt::Display) -> RpcError {
@@ -63,7 +64,7 @@ pub(super) struct Connection {
     transport: Arc<Transport>,
     group: GroupId,
     to: NodeId,
-    /// For the entries of a shard's group, whose retries `retry_backlog` paces in the place of openraft.
+    /// Set for the entries of a shard's group, whose retries are paced by `retry_backlog` instead of openraft.
     retry: Option<Retry>,
 }
 
@@ -98,8 +99,8 @@ impl Connection {
         self.ask_vote(request, true, deadline).await
     }
 
-    /// Over a stream, where the peer's program knows that: a call costs more, and HTTP/2 closes a connection on which many
-    /// calls are given up, as they are once a majority has answered.
+    /// Uses a stream if the peer's release supports that. A separate call costs more, and HTTP/2 closes a connection on
+    /// which many calls are canceled, as they are once a quorum has responded.
     async fn ask_vote(
         &self,
         request: &VoteRequest<Types>,
@@ -107,9 +108,9 @@ impl Connection {
         deadline: Duration,
     ) -> Result<VoteResponse<Types>, RpcError> {
         let message = self.vote_message(request);
-        let answer = if self
+        let response = if self
             .transport
-            .neighbours
+            .liveness
             .get(self.to)
             .is_some_and(|peer| peer.knows_pulses())
         {
@@ -117,15 +118,15 @@ impl Connection {
                 if is_pre_vote { (None, Some(message)) } else { (Some(message), None) };
             let frame =
                 wire::ReplicateFrame { group: self.group.0, vote, pre_vote, ..Default::default() };
-            let answer = tokio::time::timeout(deadline, self.link()?.votes.ask(frame)).await;
-            let answer = answer.map_err(unreachable)?.map_err(unreachable)?;
-            answer.voted.ok_or_else(|| unreachable(&answer.message))?
+            let response = tokio::time::timeout(deadline, self.link()?.votes.ask(frame)).await;
+            let response = response.map_err(unreachable)?.map_err(unreachable)?;
+            response.voted.ok_or_else(|| unreachable(&response.message))?
         } else if is_pre_vote {
             call(deadline, self.client()?.pre_vote(message)).await?
         } else {
             call(deadline, self.client()?.vote(message)).await?
         };
-        convert::from_wire_vote_answer(&answer).map_err(unreachable)
+        convert::from_wire_vote_response(&response).map_err(unreachable)
     }
 
     /// Asks whether `to` would take over leadership, and has the log as far as `needed`. Changes no vote and no log there.
@@ -159,26 +160,26 @@ impl Connection {
         Ok(RaftClient::new(self.link()?.control.clone()))
     }
 
-    /// Sends an append without entries over the stream for heartbeats.
+    /// Sends an AppendEntries request without entries over the stream for heartbeats.
     async fn probe(
         &self,
         request: AppendEntriesRequest<Types>,
         deadline: Duration,
     ) -> Result<AppendResult<Types>, RpcError> {
         let link = self.link()?;
-        let before = link.acks.before(self.group, &request.vote);
+        let before = link.acknowledgments.before(self.group, &request.vote);
         let append = convert::to_wire_append(request);
         let asked = link.heartbeats.ask(wire::ReplicateFrame {
             group: self.group.0,
             append: Some(append),
             ..Default::default()
         });
-        let answer = match tokio::time::timeout(deadline, asked).await {
-            Ok(answer) => answer.map_err(unreachable)?,
+        let response = match tokio::time::timeout(deadline, asked).await {
+            Ok(response) => response.map_err(unreachable)?,
             Err(_) => return Err(unreachable("the request timed out")),
         };
-        let answer = convert::from_wire_appended(&answer).map_err(unreachable)?;
-        link.acks.hear(before, answer).map_err(unreachable)
+        let response = convert::from_wire_appended(&response).map_err(unreachable)?;
+        link.acknowledgments.check_response(before, response).map_err(unreachable)
     }
 
     /// Fetches these entries, as far as `to` has them. Uses the `bulk` connection.
@@ -193,11 +194,11 @@ impl Connection {
             indexes: indexes.to_vec(),
         };
         let mut client = self.bulk_client()?;
-        let answer = call(deadline, client.fetch_entries(message)).await?;
+        let response = call(deadline, client.fetch_entries(message)).await?;
         let id = |id: &wire::LogId| convert::entry_id(&convert::from_wire_id(id));
         let (committed, ids) =
-            (answer.committed.as_ref().map(id), answer.ids.iter().map(id).collect());
-        let entries = answer.entries.into_iter().map(convert::from_wire_log_entry);
+            (response.committed.as_ref().map(id), response.ids.iter().map(id).collect());
+        let entries = response.entries.into_iter().map(convert::from_wire_log_entry);
         let entries = entries.collect::<std::io::Result<_>>().map_err(unreachable)?;
         Ok(Fetched { entries, ids, committed })
     }
@@ -252,15 +253,15 @@ impl RaftNetworkV2<Types> for Connection {
     {
         Box::pin(async move {
             let deadline = option.hard_ttl().max(PROBE_TIMEOUT_MIN);
-            let feed = Feed::new(self, input, deadline);
-            let answers = futures::stream::unfold(Some(feed), |feed| async move {
-                let mut feed = feed?;
-                let next = feed.next().await?;
+            let stream = AppendStream::new(self, input, deadline);
+            let responses = futures::stream::unfold(Some(stream), |stream| async move {
+                let mut stream = stream?;
+                let next = stream.next().await?;
                 // The stream ends with its first error.
                 let goes_on = matches!(next, Ok(Ok(_)));
-                Some((next, goes_on.then_some(feed)))
+                Some((next, goes_on.then_some(stream)))
             });
-            Ok(Box::pin(answers) as BoxStream<'s, _>)
+            Ok(Box::pin(responses) as BoxStream<'s, _>)
         })
     }
 
@@ -310,9 +311,9 @@ impl RaftNetworkV2<Types> for Connection {
             only_asks: false,
         };
         let mut client = self.client()?;
-        let answer =
+        let response =
             call(option.hard_ttl().min(VOTE_TIMEOUT_MAX), client.transfer_leader(message)).await?;
-        match answer.accepted {
+        match response.accepted {
             true => Ok(Ok(())),
             false => Err(unreachable("the peer refused leadership")),
         }

@@ -21,18 +21,18 @@ use tristream_proto::wire::GroupCheckpoint;
 
 use super::convert::{self, Appended};
 use super::divergence::REFUSAL;
-use super::dormancy::By;
+use super::dormancy::WakeReason;
 use super::group::Inner;
-use super::leader_status::Standing;
+use super::leader_status::ReplicaState;
 use super::membership::is_voter;
 use super::quorum::Voters;
 use super::readers::Readers;
 use super::snapshot::SnapshotOf;
-use super::takeover::Pledge;
+use super::takeover::PreVoteLock;
 use super::types::{RaftEntry, RaftVote, Types};
 use super::{Leadership, MoveStep, ProposeError, Status, discard};
 
-/// An open group without the type of its machine.
+/// An open group without the type of its machine. This is the local replica, not a remote node.
 pub(super) trait Peer: Send + Sync {
     fn append(
         &self,
@@ -54,7 +54,7 @@ pub(super) trait Peer: Send + Sync {
     ) -> BoxFuture<'_, Result<VoteResponse<Types>, String>>;
     /// Whether this replica would accept leadership, and has the log as far as `needed`.
     fn may_take_over(&self, needed: Option<EntryId>) -> bool;
-    /// Leader transfer, on the side of the new leader. `false`: refused.
+    /// Leadership transfer, on the side of the new leader. `false`: refused.
     fn take_over(
         &self,
         request: TransferLeaderRequest<Types>,
@@ -64,26 +64,26 @@ pub(super) trait Peer: Send + Sync {
         vote: RaftVote,
         snapshot: SnapshotOf,
     ) -> BoxFuture<'_, Result<RaftVote, String>>;
-    /// Leader transfer, on the side of the old leader.
+    /// Leadership transfer, on the side of the old leader.
     fn transfer_leadership(&self, to: u64) -> BoxFuture<'_, Result<(), String>>;
-    /// Stands for election as the target of a leader transfer: voters grant their votes although the old leader's lease
-    /// has not ended.
+    /// Starts an election as if it were the target of a leadership transfer, so that voters grant their votes although
+    /// the old leader's lease has not expired.
     fn campaign(&self) -> BoxFuture<'_, Result<(), String>>;
     /// Sends a heartbeat, if this replica leads and is to stay leader. Returns whether it does. Never waits.
     fn heartbeat(&self) -> bool;
-    fn standing(&self) -> Standing;
-    /// A peer needs this replica. Returns whether it is awake; if not, it soon will be.
-    fn rouse(&self) -> bool;
+    fn replica_state(&self) -> ReplicaState;
+    /// Records that a peer needs this replica. Returns whether it is awake; if not, it soon will be.
+    fn wake(&self) -> bool;
     /// Takes the next step towards dormancy, if one is due.
-    fn doze(&self) -> BoxFuture<'_, ()>;
+    fn advance_dormancy(&self) -> BoxFuture<'_, ()>;
     fn is_retired(&self) -> bool;
     fn readers(&self) -> &Readers;
     /// Whether the leader may delay telling this replica what is committed.
     fn commit_can_wait(&self) -> bool;
-    /// The request with which this node would ask for votes now.
+    /// The RequestVote that this node would send if it started an election now.
     fn pre_vote_request(&self) -> VoteRequest<Types>;
-    fn pledge(&self) -> &Mutex<Pledge>;
-    /// Sets whether this replica may stand for election.
+    fn pre_vote_lock(&self) -> &Mutex<PreVoteLock>;
+    /// Sets whether this replica may start an election.
     fn allow_candidacy(&self, may: bool);
     /// Sets whether this replica may stay leader.
     fn allow_leading(&self, may: bool);
@@ -99,8 +99,8 @@ pub(super) trait Peer: Send + Sync {
         is_due: BoxFuture<'a, Result<(), ProposeError>>,
     ) -> BoxFuture<'a, Result<Option<MoveStep>, ProposeError>>;
     /// See [`Groups::teach_all`](super::Groups::teach_all).
-    fn teach_all(&self) -> BoxFuture<'_, Result<(), ProposeError>>;
-    /// Who leads with a majority behind it. Cheaper than `status`.
+    fn sync_learners(&self) -> BoxFuture<'_, Result<(), ProposeError>>;
+    /// The leader, if its lease is valid. Cheaper than `status`.
     fn led_by(&self) -> Option<NodeId>;
     fn leadership(&self) -> watch::Receiver<Leadership>;
     /// Shortens the next opening by a checkpoint, if it can.
@@ -121,11 +121,11 @@ impl Peer for Inner {
             }
             let committed = request.leader_commit.map_or(0, |id| id.index());
             self.leader_committed.fetch_max(committed, atomic::Ordering::Relaxed);
-            let answer = self.raft.append_entries(request).await.map_err(|e| e.to_string())?;
-            if !matches!(answer, Err(AppendError::HigherVote(_))) {
-                self.heard.now();
+            let response = self.raft.append_entries(request).await.map_err(|e| e.to_string())?;
+            if !matches!(response, Err(AppendError::HigherVote(_))) {
+                self.leader_contact.record();
             }
-            Ok(answer)
+            Ok(response)
         })
     }
 
@@ -144,7 +144,7 @@ impl Peer for Inner {
                 !matches!(&entry.payload, EntryPayload::Normal(it) if is_for_readers(&it.0))
             };
             if let Some(entry) = request.entries.iter().rfind(is_urgent) {
-                readers.urge(entry.log_id.index());
+                readers.mark_urgent(entry.log_id.index());
             }
         });
         let (transport, log) = (self.transport.clone(), self.log.clone());
@@ -152,12 +152,13 @@ impl Peer for Inner {
             std::future::ready(transport.diverged.admits(&log, request))
         });
         let requests = requests.take_until(self.ending.clone().cancelled_owned()).boxed();
-        let (answers, heard) = (self.raft.stream_append(requests), self.heard.clone());
-        Box::pin(answers.map(move |answer| {
-            if !matches!(answer, Err(_) | Ok(Err(AppendError::HigherVote(_)))) {
-                heard.now();
+        let (responses, leader_contact) =
+            (self.raft.stream_append(requests), self.leader_contact.clone());
+        Box::pin(responses.map(move |response| {
+            if !matches!(response, Err(_) | Ok(Err(AppendError::HigherVote(_)))) {
+                leader_contact.record();
             }
-            answer.map_err(|fatal| fatal.to_string())
+            response.map_err(|fatal| fatal.to_string())
         }))
     }
 
@@ -181,10 +182,10 @@ impl Peer for Inner {
     ) -> BoxFuture<'_, Result<VoteResponse<Types>, String>> {
         Box::pin(async move {
             let (theirs, floor) = (request.last_log_id, self.floor.map(convert::log_id));
-            let mut answer = self.raft.pre_vote(request).await.map_err(|e| e.to_string())?;
-            answer.vote_granted &= theirs >= floor;
-            answer.last_log_id = answer.last_log_id.max(floor);
-            Ok(answer)
+            let mut response = self.raft.pre_vote(request).await.map_err(|e| e.to_string())?;
+            response.vote_granted &= theirs >= floor;
+            response.last_log_id = response.last_log_id.max(floor);
+            Ok(response)
         })
     }
 
@@ -192,13 +193,13 @@ impl Peer for Inner {
         self.raft.runtime_config().elect(may && self.config.ticks(self.id));
     }
 
-    /// openraft has no call by which a leader resigns without naming a successor. So the leader stops its heartbeats
-    /// and gives up its claim, and the others elect another one.
+    /// openraft has no call by which a leader steps down without naming a successor. The leader therefore stops its
+    /// heartbeats and drops its leadership claim, and the others elect a new leader.
     fn allow_leading(&self, may: bool) {
         self.raft.runtime_config().heartbeat(may);
         let resigned = self.is_resigning.swap(!may, atomic::Ordering::Relaxed);
         if resigned == may {
-            self.news.changed(self.id);
+            self.events.changed(self.id);
         }
         if !may && !resigned {
             tracing::info!(group = %self.id, "this replica must not stay leader: it cannot read entries that it may have to send");
@@ -221,13 +222,13 @@ impl Peer for Inner {
             if !self.may_take_over(None) {
                 return Ok(false);
             }
-            self.heard.transfer(request.from_leader().leader_id().term);
+            self.leader_contact.record_transfer(request.from_leader().leader_id().term);
             // openraft waits for the leader's last entry as long as its election timeout, which may be endless.
-            let answer = self.raft.handle_transfer_leader(request);
-            let Ok(answer) = tokio::time::timeout(self.config.lease(), answer).await else {
+            let response = self.raft.handle_transfer_leader(request);
+            let Ok(response) = tokio::time::timeout(self.config.lease(), response).await else {
                 return Ok(false);
             };
-            answer.map(|answer| answer.is_ok()).map_err(|e| e.to_string())
+            response.map(|response| response.is_ok()).map_err(|e| e.to_string())
         })
     }
 
@@ -244,8 +245,8 @@ impl Peer for Inner {
             ) {
                 return Err(REFUSAL.to_owned());
             }
-            let answer = self.raft.install_full_snapshot(vote, snapshot).await;
-            Ok(answer.map_err(|e| e.to_string())?.vote)
+            let response = self.raft.install_full_snapshot(vote, snapshot).await;
+            Ok(response.map_err(|e| e.to_string())?.vote)
         })
     }
 
@@ -256,8 +257,8 @@ impl Peer for Inner {
                 return Ok(());
             }
             // Without the claim, the others elect a leader even if the transfer fails.
-            self.handed_over_in.store(now.term, atomic::Ordering::Relaxed);
-            self.news.changed(self.id);
+            self.transfer_started_in.store(now.term, atomic::Ordering::Relaxed);
+            self.events.changed(self.id);
             self.raft.trigger().transfer_leader(to).await.map_err(|e| e.to_string())
         })
     }
@@ -270,32 +271,33 @@ impl Peer for Inner {
                 && vote.leader_id().node_id == self.me.0
                 && vote.leader_id().term == self.opened_in
             {
-                // A leader that has restarted: openraft took back its vote in memory only, and refuses a transfer while that
-                // differs from the saved one. Voters that miss the leader take an ordinary request, too.
+                // This is a leader that has restarted. openraft has demoted its vote in memory only, and refuses a
+                // transfer while that differs from the saved vote. Voters that have lost the leader also accept an
+                // ordinary RequestVote.
                 return self.raft.trigger().elect(false).await.map_err(|e| e.to_string());
             }
             let request = TransferLeaderRequest::new(vote, self.me.0, None);
-            let answer = self.raft.handle_transfer_leader(request).await;
-            answer.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
+            let response = self.raft.handle_transfer_leader(request).await;
+            response.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
         })
     }
 
     fn heartbeat(&self) -> bool {
         // Unconstrained: the call is pending only if the group's queue is full.
         let send = || tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
-        matches!(self.standing(), Standing::Leads { .. }) && send().is_some()
+        matches!(self.replica_state(), ReplicaState::Leader { .. }) && send().is_some()
     }
 
-    fn standing(&self) -> Standing {
-        Inner::standing(self)
+    fn replica_state(&self) -> ReplicaState {
+        Inner::replica_state(self)
     }
 
-    fn rouse(&self) -> bool {
-        Inner::rouse(self, By::Group)
+    fn wake(&self) -> bool {
+        Inner::wake(self, WakeReason::Group)
     }
 
-    fn doze(&self) -> BoxFuture<'_, ()> {
-        Box::pin(Inner::doze(self))
+    fn advance_dormancy(&self) -> BoxFuture<'_, ()> {
+        Box::pin(Inner::advance_dormancy(self))
     }
 
     fn is_retired(&self) -> bool {
@@ -317,8 +319,8 @@ impl Peer for Inner {
         VoteRequest::new(RaftVote::new(term + 1, self.me.0), last)
     }
 
-    fn pledge(&self) -> &Mutex<Pledge> {
-        &self.pledge
+    fn pre_vote_lock(&self) -> &Mutex<PreVoteLock> {
+        &self.pre_vote_lock
     }
 
     fn status(&self) -> Status {
@@ -341,8 +343,8 @@ impl Peer for Inner {
         Box::pin(Inner::step_move(self, to, is_due))
     }
 
-    fn teach_all(&self) -> BoxFuture<'_, Result<(), ProposeError>> {
-        Box::pin(Inner::teach_all(self))
+    fn sync_learners(&self) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(Inner::sync_learners(self))
     }
 
     fn led_by(&self) -> Option<NodeId> {

@@ -1,8 +1,8 @@
 //! One pipelined gRPC stream to one peer, shared by all groups: one such stream carries the entries; three more, on a
 //! connection of their own, the heartbeats, the pulses and the votes.
 //!
-//! Owns the connection and the sessions on it. Invariants: the answers of a session arrive in order; a session has at
-//! most `IN_FLIGHT_MAX` unanswered requests, so a slow group never blocks the others; when the connection breaks,
+//! Owns the connection and the sessions on it. Invariants: the responses of a session arrive in order; a session has at
+//! most `IN_FLIGHT_MAX` requests in flight, so a slow group never blocks the others; when the connection breaks,
 //! every session on it ends with an error. An absent peer costs one connection attempt per `RETRY_AFTER`, however
 //! many groups ask. Must not know openraft.
 
@@ -27,7 +27,7 @@ use super::ack_tracker::Copies;
 use super::convert;
 use super::runtime::queue;
 
-/// How many requests of one session may be unanswered.
+/// How many requests of one session may be in flight.
 pub(super) const IN_FLIGHT_MAX: usize = 16;
 /// How many frames, of all sessions, may wait for the connection.
 const FRAMES_WAITING_MAX: usize = 64;
@@ -37,15 +37,15 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Version of the stream's format, sent in its Hello.
 pub(super) const FORMAT: u32 = 1;
-/// No session has this id, so an older program ignores an answer with it.
+/// No session has this id, so an older release ignores a response with it.
 pub(super) const NO_SESSION: u64 = u64::MAX;
 
 /// What a stream carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
-    /// Appends with entries: one session per group, answered in order.
+    /// AppendEntries requests with entries: one session per group, with responses in order.
     Entries,
-    /// Appends without entries, pulses or votes: one session per request.
+    /// AppendEntries requests without entries, pulses or votes: one session per request.
     Heartbeats,
 }
 
@@ -71,15 +71,15 @@ struct State {
 /// An open stream.
 pub(super) struct Connection {
     frames: mpsc::Sender<wire::ReplicateFrame>,
-    /// `None` once the stream broke, so that no new session waits for answers that cannot come.
+    /// `None` once the stream broke, so that no new session waits for responses that cannot come.
     sessions: Mutex<Option<HashMap<u64, queue::Sender<Reply>>>>,
 }
 
 /// What a session receives.
-#[allow(clippy::large_enum_variant, reason = "nearly every reply is an answer")]
+#[allow(clippy::large_enum_variant, reason = "nearly every reply is a response")]
 pub(super) enum Reply {
-    Answer(wire::AppendAnswer),
-    /// The follower has got a reader since its last answer. At most one of these follows each answer.
+    Response(wire::AppendAnswer),
+    /// The follower has gained a reader since its last response. At most one of these follows each response.
     AwaitsCommit,
 }
 
@@ -89,7 +89,7 @@ pub(super) struct Session {
     group: u64,
     pub(super) connection: Arc<Connection>,
     /// Ends when the stream breaks.
-    pub(super) answers: queue::Receiver<Reply>,
+    pub(super) responses: queue::Receiver<Reply>,
 }
 
 impl PeerStream {
@@ -119,15 +119,15 @@ impl PeerStream {
     pub(super) async fn session(&self, group: u64) -> Result<Session, String> {
         let connection = self.connection().await?;
         let id = self.sessions_made.fetch_add(1, Ordering::Relaxed);
-        let (tx, answers) = queue::channel(2 * IN_FLIGHT_MAX + 1);
+        let (tx, responses) = queue::channel(2 * IN_FLIGHT_MAX + 1);
         match &mut *connection.sessions.lock() {
             Some(sessions) => sessions.insert(id, tx),
             None => return Err(format!("the stream to node {} just broke", self.peer)),
         };
-        Ok(Session { id, group, connection, answers })
+        Ok(Session { id, group, connection, responses })
     }
 
-    /// Sends one request in a session of its own, and waits for the answer. Dropping the future ends the session.
+    /// Sends one request in a session of its own, and waits for the response. Dropping the future ends the session.
     pub(super) async fn ask(
         &self,
         frame: wire::ReplicateFrame,
@@ -136,8 +136,8 @@ impl PeerStream {
         let broke = || format!("the stream to node {} broke", self.peer);
         let frame = wire::ReplicateFrame { session: session.id, ..frame };
         session.connection.permit().await.ok_or_else(broke)?.send(frame);
-        match session.answers.next().await {
-            Some(Reply::Answer(answer)) => Ok(answer),
+        match session.responses.next().await {
+            Some(Reply::Response(response)) => Ok(response),
             _ => Err(broke()),
         }
     }
@@ -191,19 +191,19 @@ impl PeerStream {
         let (reader, peer) = (Arc::downgrade(&connection), self.peer);
         let (room, copies) = (self.room.clone(), self.copies.clone());
         self.tasks.spawn(Kind::PeerStream, async move {
-            while let Some(answer) = incoming.next().await {
+            while let Some(response) = incoming.next().await {
                 let Some(connection) = reader.upgrade() else { return };
-                match answer {
-                    Ok(answer) => {
-                        room.heard(peer, answer.storage_full);
-                        if answer.storage_short {
+                match response {
+                    Ok(response) => {
+                        room.heard(peer, response.storage_full);
+                        if response.storage_short {
                             room.heard_short(peer);
                         }
-                        match answer.held.as_ref().map(convert::from_wire_id) {
+                        match response.held.as_ref().map(convert::from_wire_id) {
                             Some(id) => {
-                                copies.held(GroupId(answer.group), peer, convert::entry_id(&id))
+                                copies.held(GroupId(response.group), peer, convert::entry_id(&id))
                             }
-                            None => connection.deliver(answer),
+                            None => connection.deliver(response),
                         }
                     }
                     Err(status) => {
@@ -227,14 +227,14 @@ impl Connection {
         self.frames.reserve().await.ok()
     }
 
-    /// Gives an answer to its session. A session has room for all answers that it may wait for; one without room is
+    /// Gives a response to its session. A session has room for all responses that it may wait for; one without room is
     /// broken or dropped, and is removed.
-    fn deliver(&self, answer: wire::ReplicateAnswer) {
+    fn deliver(&self, response: wire::ReplicateAnswer) {
         let mut sessions = self.sessions.lock();
         let Some(sessions) = &mut *sessions else { return };
-        let (id, reply) = match answer.awaits_commit_in {
+        let (id, reply) = match response.awaits_commit_in {
             Some(id) => (id, Reply::AwaitsCommit),
-            None => (answer.session, Reply::Answer(answer.append.unwrap_or_default())),
+            None => (response.session, Reply::Response(response.append.unwrap_or_default())),
         };
         if sessions.get(&id).is_some_and(|session| !session.try_send(reply)) {
             sessions.remove(&id);

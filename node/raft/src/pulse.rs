@@ -1,8 +1,9 @@
-//! Pulses: the one sign of life that a node sends to each peer, in the place of heartbeats for every shard's group.
+//! Pulses: the liveness messages that a node sends to each peer, instead of heartbeats for every shard's group.
 //!
-//! Owns this node's claims: the groups that it leads, with their terms. A pulse carries them until the peer has them,
-//! and then only their version. Invariant: a node vouches for its claims only while a majority answers its pulses and
-//! its disk completes writes. Must not know openraft, nor what a peer concludes (`peer_liveness`).
+//! Owns this node's *leadership claims*: the groups that it leads, with their terms. A pulse carries them until the
+//! peer has them, and then only their version. A pulse that *renews* the claims (`vouches` on the wire) acts as a
+//! heartbeat of each claimed group. Invariant: a node renews its claims only while a majority responds to its pulses
+//! and its disk completes writes. Must not know openraft, nor what a peer concludes (`peer_liveness`).
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -22,13 +23,15 @@ use super::Config;
 use super::groups::Groups;
 use super::network::Transport;
 
-/// How often a peer's port must refuse before its process counts as dead, and the pause between two attempts.
+/// How many consecutive connections a peer's port must refuse before its process counts as dead, and the pause between
+/// two attempts.
 const REFUSALS: usize = 3;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(15);
-/// How often its port may take a connection before that: the kernel closes the sockets of a dead process one by one.
+/// How many connections the port may accept before that, because the kernel closes the sockets of a dead process one by
+/// one.
 const ACCEPTS: usize = 3;
 
-/// The groups that this node leads and means to go on leading.
+/// The groups that this node leads and intends to keep leading.
 pub(super) struct Claims(Mutex<Versioned>);
 
 struct Versioned {
@@ -37,7 +40,7 @@ struct Versioned {
 }
 
 impl Claims {
-    /// Versions count on from a random `incarnation`, so that a peer takes none for that of an earlier process.
+    /// Versions start at a random `incarnation`, so that a peer does not confuse them with those of an earlier process.
     pub(super) fn new(incarnation: u64) -> Claims {
         Claims(Mutex::new(Versioned { version: incarnation, terms: BTreeMap::new() }))
     }
@@ -59,13 +62,13 @@ impl Claims {
     }
 
     /// A pulse for a peer that has the claims of the version `known`.
-    fn pulse(&self, known: Option<u64>, vouches: bool) -> wire::Pulse {
+    fn pulse(&self, known: Option<u64>, renews_claims: bool) -> wire::Pulse {
         let Versioned { version, terms } = &*self.0.lock();
         let claims = (known != Some(*version)).then(|| wire::Claims {
             groups: terms.keys().map(|group| group.0).collect(),
             terms: terms.values().copied().collect(),
         });
-        wire::Pulse { claims_version: *version, claims, vouches }
+        wire::Pulse { claims_version: *version, claims, vouches: renews_claims }
     }
 }
 
@@ -82,27 +85,28 @@ pub(super) async fn send_to_all(transport: Arc<Transport>, log: Log, config: Con
     }
 }
 
-/// Sends pulses to one peer. None waits for the answer to the one before: the way may be long.
+/// Sends pulses to one peer. A pulse does not wait for the response to the previous one, because the round trip may be
+/// long.
 async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tasks: &Tasks) {
-    let neighbours = &transport.neighbours;
-    let Some(peer) = neighbours.get(to) else { return };
+    let liveness = &transport.liveness;
+    let Some(peer) = liveness.get(to) else { return };
     let mut due = pin!(sleep_until(Instant::now()));
     let (mut asked, mut known) = (FuturesUnordered::new(), None);
     loop {
         tokio::select! {
             () = &mut due => {
                 due.as_mut().reset(tasks.next_tick(config.pulse()));
-                let is_in_touch = neighbours.are_majority(|peer| peer.has_answered(config.lease()));
-                let vouches = config.knows_pulses && is_in_touch && log.stalled_for() < config.stall_max();
-                let pulse = transport.claims.pulse(known, vouches);
-                let (sent, answer) = (Instant::now(), timeout(config.lease(), transport.pulse(to, pulse)));
-                asked.push(async move { (sent, answer.await.ok().and_then(Result::ok)) });
+                let has_quorum_contact = liveness.are_majority(|peer| peer.has_responded(config.lease()));
+                let renews_claims = config.knows_pulses && has_quorum_contact && log.stalled_for() < config.stall_max();
+                let pulse = transport.claims.pulse(known, renews_claims);
+                let (sent, response) = (Instant::now(), timeout(config.lease(), transport.pulse(to, pulse)));
+                asked.push(async move { (sent, response.await.ok().and_then(Result::ok)) });
             }
-            Some((sent, answer)) = asked.next() => {
-                transport.witness.pulsed(to, sent, answer.as_ref().and_then(|answer| answer.mark));
-                if let Some(answer) = answer {
-                    known = answer.claims_version;
-                    peer.answered(&answer);
+            Some((sent, response)) = asked.next() => {
+                transport.witness.pulsed(to, sent, response.as_ref().and_then(|response| response.mark));
+                if let Some(response) = response {
+                    known = response.claims_version;
+                    peer.record_response(&response);
                     peer.note_round_trip(sent.elapsed(), config.heartbeat);
                 }
             }
@@ -110,18 +114,18 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
     }
 }
 
-/// Finds out whether the process of `node` died, after a stream of it broke: then its port refuses connections, and
-/// nobody needs to wait for its pulses.
-pub(super) async fn suspect(groups: &Groups, node: NodeId) {
+/// Checks whether the process of `node` has died, after one of its streams broke. If so, its port refuses connections,
+/// and failover need not wait for its pulses to time out.
+pub(super) async fn check_for_death(groups: &Groups, node: NodeId) {
     let Some(peer) = groups.neighbours().get(node) else { return };
     if !keeps_refusing(|| groups.peers().refuses_connections(node)).await {
         return;
     }
-    if peer.last_answer().is_some() {
+    if peer.last_response().is_some() {
         tracing::info!(%node, "a node's process died: taking over the groups that it led");
     }
     peer.died();
-    groups.news().wake();
+    groups.events().wake();
 }
 
 /// Whether a port refuses several connections in a row, now or very soon.

@@ -1,4 +1,4 @@
-//! What a quorum is: the one rule for everything that this layer counts beside openraft. Pure.
+//! The definition of a quorum, for every decision that this layer makes outside openraft. Pure.
 //!
 //! Invariant: a quorum is a majority of every voter set, of which a joint membership has two. Learners never count.
 //! Must not know what is being decided.
@@ -23,7 +23,7 @@ impl Voters {
         Voters(membership.get_joint_config().iter().map(set).collect())
     }
 
-    /// Whether the nodes that `counts` accepts are a quorum.
+    /// Whether the nodes for which `counts` is true form a quorum.
     pub fn is_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         let has_majority = |set: &BTreeSet<NodeId>| {
             2 * set.iter().filter(|node| counts(**node)).count() > set.len()
@@ -37,7 +37,7 @@ impl Voters {
         values.filter(|least| self.is_quorum(|node| value(node) >= *least)).max()
     }
 
-    /// The nodes that vote in any of the sets, rising.
+    /// The nodes that vote in any of the sets, in ascending order.
     pub fn ids(&self) -> Vec<NodeId> {
         self.0.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect()
     }

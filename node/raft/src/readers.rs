@@ -1,9 +1,9 @@
 //! Whether anybody on this node needs a group's replica to learn of commits at once.
 //!
-//! Telling a follower that an entry is committed costs almost as much as sending it the entry. So a follower without
-//! readers lets its leader wait with that notice, which the next entry usually replaces (`network/feed`). Invariant: this
-//! only delays applying, by at most one pulse; no acknowledgment and no read barrier depends on it. Must not know who
-//! reads.
+//! Telling a follower that an entry is committed costs almost as much as sending it the entry. A follower without
+//! readers therefore lets its leader delay that commit notice, which the next entry usually replaces
+//! (`network/pipeline`). Invariant: this only delays applying, by at most one pulse; no acknowledgment and no read
+//! barrier depends on it. Must not know who reads.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -22,8 +22,8 @@ struct State {
     present: usize,
     /// When the last one left.
     left: Option<Instant>,
-    /// For so long after that, the next one is expected.
-    memory: Duration,
+    /// For how long after that another reader is expected.
+    linger: Duration,
     /// The last entry that matters to this node even without a reader.
     urgent: Option<u64>,
     /// The session that has told the leader to wait.
@@ -39,13 +39,13 @@ pub struct Reader {
 
 impl State {
     fn has_any(&self) -> bool {
-        self.present > 0 || is_within(self.left, self.memory)
+        self.present > 0 || is_within(self.left, self.linger)
     }
 }
 
 impl Readers {
-    pub(super) fn new(memory: Duration) -> Readers {
-        let state = State { present: 0, left: None, memory, urgent: None, session: None };
+    pub(super) fn new(linger: Duration) -> Readers {
+        let state = State { present: 0, left: None, linger, urgent: None, session: None };
         Readers(Arc::new(Mutex::new(state)))
     }
 
@@ -58,12 +58,12 @@ impl Readers {
         Reader { readers: self.clone(), is_first }
     }
 
-    /// Notes that the entry at `index` must be applied as soon as it is committed.
-    pub(super) fn urge(&self, index: u64) {
+    /// Records that the entry at `index` must be applied as soon as it is committed.
+    pub(super) fn mark_urgent(&self, index: u64) {
         self.0.lock().urgent = Some(index);
     }
 
-    /// Whether the notices of commits can wait, for a replica that has `applied` so much.
+    /// Whether commit notices can be delayed, for a replica whose last applied index is `applied`.
     pub(super) fn can_wait(&self, applied: Option<u64>) -> bool {
         let state = self.0.lock();
         state.urgent <= applied && !state.has_any()

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Invariant: the last entry is the only membership. Old ones become blank entries, so learners and joint memberships
-//! leave no trace, and a replica that is being filled cannot stand for election before it has the whole log. That is
+//! leave no trace, and a replica that is being filled cannot start an election before it has the whole log. That is
 //! why all of it counts as committed. Must not know where the old log comes from, or what a command means.
 
 use std::io;
@@ -106,7 +106,8 @@ impl<M: Machine> Rebuild<M> {
                     this.append(vec![blank(id)]).await?;
                 }
             }
-            // The log is later purged up to a checkpoint, so expired records need some between them.
+            // The log is later purged up to a checkpoint, so expired records can be removed only if there are
+            // checkpoints among them.
             if this.bytes_since_checkpoint >= this.machine.checkpoint_every_bytes() {
                 this.checkpoint(&RaftMembership::default()).await?;
             }

@@ -1,14 +1,14 @@
 //! Repairs damaged log entries: fetches them from the replicas that hold them.
 //!
-//! Owns the requests to peers, and the answers to theirs. Invariant: an entry is written back only if it matches the
+//! Owns the requests to peers, and the responses to theirs. Invariant: an entry is written back only if it matches the
 //! id and the checksum that this node's log has of it, so an outdated peer does no harm. Must not know what is in an
 //! entry, nor who waits for it (`repairing_log`).
 //!
 //! A replica that has damaged entries of a group
-//! - does not stand for election: it could not send these entries to the others;
+//! - does not start an election: it could not send these entries to the others;
 //! - stays leader if they are committed: a majority holds them, and the other replicas may be damaged too;
 //! - gives up leadership if one of them may be uncommitted: no other replica may hold it;
-//! - gives up leadership, too, if a follower may still need an entry that one peer has purged and no peer that answers
+//! - gives up leadership, too, if a follower may still need an entry that one peer has purged and no peer that responds
 //!   holds: the peer that has purged it can lead without it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,9 +40,9 @@ const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many groups are repaired at a time.
 const GROUPS_AT_ONCE: usize = 8;
 
-/// A peer's answer to a request for entries.
+/// A peer's response to a request for entries.
 pub(super) struct Fetched {
-    /// The entries that are intact there, as many as fit into one answer.
+    /// The entries that are intact there, as many as fit into one response.
     pub(super) entries: Vec<Entry>,
     /// The ids of all entries that its log has, intact or not.
     pub(super) ids: Vec<EntryId>,
@@ -85,7 +85,7 @@ impl Repair {
     /// The nodes to ask, those that respond first.
     pub(super) fn others(&self) -> Vec<NodeId> {
         let mut others: Vec<_> = self.transport.roster.now().others().map(|it| it.node).collect();
-        others.sort_by_cached_key(|node| !self.transport.neighbours.responds(*node));
+        others.sort_by_cached_key(|node| !self.transport.liveness.responds(*node));
         others
     }
 
@@ -105,12 +105,12 @@ impl Repair {
             }
         }
         let repaired = asked - indexes.len();
-        // An answer has a limited size: a peer that sent some entries may hold the others, too.
+        // A response has a limited size: a peer that sent some entries may hold the others, too.
         let purged = if repaired == 0 { purged.into_iter().collect() } else { Vec::new() };
         Outcome { repaired, purged }
     }
 
-    /// Like `fetch`. In addition, if a peer's answer proves that a damaged entry was never committed, removes it from
+    /// Like `fetch`. In addition, if a peer's response proves that a damaged entry was never committed, removes it from
     /// the log, with all entries after it. Returns whether anything changed.
     ///
     /// Only for a group that is not open: consensus must not be using the log.
@@ -204,7 +204,7 @@ impl Repair {
         Ok(false)
     }
 
-    /// Asks one peer for these entries. `None`: it did not answer.
+    /// Asks one peer for these entries. `None`: it did not respond.
     async fn ask(&self, group: GroupId, peer: NodeId, indexes: &[u64]) -> Option<Fetched> {
         let connection = Connection::new(self.transport.clone(), group, peer);
         let fetched = connection.fetch_entries(indexes, FETCH_TIMEOUT).await;
@@ -236,7 +236,7 @@ impl Repair {
         }
     }
 
-    /// Sets which groups may stand for election here, and which may stay leader. Returns those that may not stay
+    /// Sets which groups may start an election here, and which may stay leader. Returns those that may not stay
     /// leader.
     fn restrict_leadership(
         &self,
@@ -245,16 +245,16 @@ impl Repair {
         purged: &Indexes,
     ) -> Vec<GroupId> {
         here.allow_candidacy(|group| !damaged.contains_key(&group));
-        let must_yield = |group: GroupId, at: &[u64]| {
+        let must_step_down = |group: GroupId, at: &[u64]| {
             let gone = purged.get(&group).and_then(|gone| gone.last());
             let status = gone.and_then(|_| here.status(group));
             let needed = |gone: &u64| status.is_some_and(|status| is_needed(&status, *gone));
             !self.are_committed(group, at) || gone.is_some_and(needed)
         };
-        let yielding = damaged.iter().filter(|(group, at)| must_yield(**group, at));
-        let yielding: Vec<GroupId> = yielding.map(|(group, _)| *group).collect();
-        here.allow_leading(|group| !yielding.contains(&group));
-        yielding
+        let stepping_down = damaged.iter().filter(|(group, at)| must_step_down(**group, at));
+        let stepping_down: Vec<GroupId> = stepping_down.map(|(group, _)| *group).collect();
+        here.allow_leading(|group| !stepping_down.contains(&group));
+        stepping_down
     }
 
     fn are_committed(&self, group: GroupId, indexes: &[u64]) -> bool {
@@ -292,11 +292,12 @@ pub(super) async fn run(repair: Arc<Repair>, tasks: Tasks, groups: impl Fn() -> 
     // The damaged entries that a peer has purged.
     let mut purged = Indexes::new();
     let mut restricts = false;
-    for look in 0.. {
+    for round in 0.. {
         tasks.tick(INTERVAL).await;
         let damaged = repair.damaged();
         let Some(here) = groups() else { return };
-        // Spares the pass over all groups. Only those with timers need one: they may have been damaged when they opened.
+        // Skip the pass over all groups. Only groups with timers need it, because they may have been damaged when they
+        // opened.
         if !std::mem::replace(&mut restricts, !damaged.is_empty())
             && damaged.is_empty()
             && here.config().knows_pulses
@@ -306,7 +307,7 @@ pub(super) async fn run(repair: Arc<Repair>, tasks: Tasks, groups: impl Fn() -> 
         }
         here.allow_candidacy(|group| !damaged.contains_key(&group));
         let fetch = |(group, indexes)| {
-            let fetch = repair.fetch(group, next_to_ask(indexes, look));
+            let fetch = repair.fetch(group, next_to_ask(indexes, round));
             async move { (group, fetch.await.purged) }
         };
         let asked = futures::stream::iter(damaged).map(fetch).buffer_unordered(GROUPS_AT_ONCE);
@@ -322,12 +323,13 @@ pub(super) async fn run(repair: Arc<Repair>, tasks: Tasks, groups: impl Fn() -> 
             gone.dedup();
         }
         purged.retain(|_, gone| !gone.is_empty());
-        let yielding = futures::stream::iter(repair.restrict_leadership(&here, &still, &purged));
-        let yielding = yielding.for_each_concurrent(GROUPS_AT_ONCE, |group| {
+        let stepping_down =
+            futures::stream::iter(repair.restrict_leadership(&here, &still, &purged));
+        let stepping_down = stepping_down.for_each_concurrent(GROUPS_AT_ONCE, |group| {
             // A replica that lacks a committed entry would accept leadership, and not be elected.
-            here.yield_leadership(group, repair.log.group(group).state().committed)
+            here.transfer_to_best_peer(group, repair.log.group(group).state().committed)
         });
-        yielding.await;
+        stepping_down.await;
     }
 }
 
@@ -338,14 +340,14 @@ fn is_needed(status: &Status, index: u64) -> bool {
 
 /// The entries to ask for next, as many as one call takes. Each round asks for others, because no peer may hold the
 /// first ones.
-fn next_to_ask(mut indexes: Vec<u64>, look: usize) -> Vec<u64> {
-    let begin = look.wrapping_mul(ENTRIES_MAX) % indexes.len().max(1);
+fn next_to_ask(mut indexes: Vec<u64>, round: usize) -> Vec<u64> {
+    let begin = round.wrapping_mul(ENTRIES_MAX) % indexes.len().max(1);
     indexes.rotate_left(begin);
     indexes.truncate(ENTRIES_MAX);
     indexes
 }
 
-/// Answers a peer's request for entries: those that are intact here, up to about the size of one replication request,
+/// Responds to a peer's request for entries: those that are intact here, up to about the size of one replication request,
 /// and the newest that is known to be committed.
 pub(super) async fn serve(log: &GroupLog, indexes: &[u64]) -> wire::GroupEntries {
     let state = log.state();
@@ -409,12 +411,12 @@ mod tests {
     }
 
     #[test]
-    fn other_entries_are_asked_for_at_each_look() {
+    fn other_entries_are_requested_in_each_round() {
         assert_eq!(next_to_ask(vec![], 3), [0; 0]);
         assert_eq!(next_to_ask(vec![7, 9], 3), [7, 9]);
         let many: Vec<u64> = (0..150).collect();
-        let asked: Vec<u64> = (0..3).flat_map(|look| next_to_ask(many.clone(), look)).collect();
+        let asked: Vec<u64> = (0..3).flat_map(|round| next_to_ask(many.clone(), round)).collect();
         assert!(many.iter().all(|index| asked.contains(index)));
-        assert!((0..3).all(|look| next_to_ask(many.clone(), look).len() == ENTRIES_MAX));
+        assert!((0..3).all(|round| next_to_ask(many.clone(), round).len() == ENTRIES_MAX));
     }
 }

@@ -41,7 +41,7 @@ pub(super) struct RepairingLog {
     log: GroupLog,
     group: GroupId,
     repair: Arc<Repair>,
-    /// Cancelled when the group closes; ends all waits.
+    /// Canceled when the group closes; ends all waits.
     closing: CancellationToken,
     is_open: Arc<AtomicBool>,
 }
@@ -69,7 +69,7 @@ impl RepairingLog {
         &self.log
     }
 
-    /// Notes that the group is open: from now on only consensus may change the log, and a read that waits does not
+    /// Records that the group is open: from now on only consensus may change the log, and a read that waits does not
     /// delay the opening of other groups. Must be called before a peer can reach the group.
     pub(super) fn set_open(&self) {
         self.is_open.store(true, Ordering::Relaxed);

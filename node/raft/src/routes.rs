@@ -1,5 +1,5 @@
-//! Routes around a cut link: a peer that is silent or slow here, but responds promptly to a third node, is reached through
-//! that node.
+//! Routes around a cut link: a peer that is silent or slow here, but responds promptly to a third node, is reached
+//! through that node.
 //!
 //! Everything between the two nodes takes the new route, so no leadership has to move. Invariants: a route is taken only
 //! after a connection on it has reached the peer. A relay that works is left only after the direct link has worked for a
@@ -20,7 +20,7 @@ use tristream_proto::domain::NodeId;
 use super::Config;
 use super::groups::Groups;
 use super::network::Transport;
-use super::peer_liveness::Neighbour;
+use super::peer_liveness::PeerLiveness;
 
 /// The pause between two tests of the routes to one peer.
 const TEST_PAUSE: Duration = Duration::from_millis(500);
@@ -32,7 +32,7 @@ const HOLD_MAX: Duration = Duration::from_secs(80);
 /// A link that has been in use for this long is stable again.
 const STABLE_AFTER: Duration = Duration::from_secs(300);
 
-/// After this time without a response, other routes are tested. They are ready about when a leader would be missed.
+/// After this time without a response, other routes are tested. They are ready at about the election timeout.
 fn silence(config: &Config) -> Duration {
     config.election_timeout_min / 2
 }
@@ -40,7 +40,7 @@ fn silence(config: &Config) -> Duration {
 /// The peers to which this node can relay.
 pub(super) fn reached_directly(groups: &Groups) -> Vec<u64> {
     let silence = silence(groups.config());
-    let is_prompt = |peer: &Neighbour| peer.has_answered(silence) && !peer.is_slow();
+    let is_prompt = |peer: &PeerLiveness| peer.has_responded(silence) && !peer.is_slow();
     let responding = groups.neighbours().iter().filter(|(_, peer)| is_prompt(peer));
     let direct = responding.filter(|(node, _)| groups.peers().relay_to(*node).is_none());
     direct.map(|(node, _)| node.0).collect()
@@ -96,18 +96,18 @@ impl Routes {
     }
 
     fn responds(&self, node: NodeId) -> bool {
-        let peer = self.transport.neighbours.get(node);
-        peer.is_some_and(|peer| peer.has_answered(silence(&self.config)))
+        let peer = self.transport.liveness.get(node);
+        peer.is_some_and(|peer| peer.has_responded(silence(&self.config)))
     }
 
     fn is_prompt(&self, node: NodeId) -> bool {
-        self.responds(node) && !self.transport.neighbours.get(node).is_some_and(Neighbour::is_slow)
+        self.responds(node) && !self.transport.liveness.get(node).is_some_and(PeerLiveness::is_slow)
     }
 
     /// The nodes that could relay to `node`. Those with a direct link come first, in an order that spreads the load.
     fn relays(&self, node: NodeId) -> Vec<NodeId> {
-        let neighbours = self.transport.neighbours.iter();
-        let reaching = neighbours.filter(|(_, peer)| peer.reaches(node, silence(&self.config)));
+        let liveness = self.transport.liveness.iter();
+        let reaching = liveness.filter(|(_, peer)| peer.reaches(node, silence(&self.config)));
         let mut relays: Vec<NodeId> = reaching.map(|(relay, _)| relay).collect();
         // A slow relay is no better than a slow link.
         relays.retain(|relay| self.is_prompt(*relay) || !self.responds(node));
@@ -119,8 +119,8 @@ impl Routes {
 
     /// The test takes two or three round trips, so a slow link fails it too.
     async fn test_direct(&self, node: NodeId) -> Result<(), String> {
-        let patience = self.config.election_timeout_min;
-        let tested = timeout(patience, self.peers.test_route(node, None)).await;
+        let deadline = self.config.election_timeout_min;
+        let tested = timeout(deadline, self.peers.test_route(node, None)).await;
         match tested.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(()) => Ok(()),
             Err(error) => Err(error.to_string()),
@@ -142,11 +142,12 @@ impl Routes {
         }
     }
 
-    /// Renews the warning and the metric. `why` the direct link has failed its last test, if it has.
+    /// Updates the warning and the metric. `why` is the reason for which the direct link failed its last test, if it
+    /// did.
     fn report(&self, peer: &Member, why: Option<&str>) {
-        let neighbours = &self.transport.neighbours;
-        let relay_of = |node| self.peers.relay_to(node).filter(|_| neighbours.responds(node));
-        let relayed = neighbours.iter().filter_map(|(node, _)| relay_of(node));
+        let liveness = &self.transport.liveness;
+        let relay_of = |node| self.peers.relay_to(node).filter(|_| liveness.responds(node));
+        let relayed = liveness.iter().filter_map(|(node, _)| relay_of(node));
         self.metrics.set_relayed_peers(relayed.count());
 
         let (Member { name, peer: address, .. }, warnings) = (peer, self.metrics.warnings());
@@ -179,7 +180,7 @@ impl Default for Link {
 }
 
 impl Link {
-    /// Notes the result of a test. Returns whether the link has passed all tests for long enough.
+    /// Records the result of a test. Returns whether the link has passed all tests for long enough.
     fn tested(&mut self, works: bool, now: Instant) -> bool {
         if !works && let Some(resumed) = self.resumed.take() {
             let was_stable = now - resumed >= STABLE_AFTER;

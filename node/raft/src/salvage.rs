@@ -22,7 +22,7 @@ use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use super::types::{RaftEntry, RaftMembership, RaftVote};
 use super::{Machine, Voters, convert, discard};
 
-/// The term, leader and index of an entry. Of two logs, the one with the greater last id is the better.
+/// The term, leader and index of an entry. Of two logs, the one with the greater last id is more up to date.
 type Id = (u64, NodeId, u64);
 
 /// What one survivor has of a group.
@@ -107,7 +107,7 @@ pub struct Refounding {
     source: NodeId,
     kept: Option<u64>,
     voters: Vec<NodeId>,
-    /// Each with its stamp.
+    /// Each with its timestamp.
     commands: Vec<(u64, Vec<u8>)>,
     /// The checkpoint that replaces the log of the source.
     state: Option<Vec<u8>>,

@@ -1,8 +1,8 @@
-//! Notices slow links, and a node that is slow to all other zones while those are quick with each other.
+//! Detects slow links, and a node whose links to all other zones are slow while the links between those zones are fast.
 //!
 //! A read needs up to two round trips within half a second, so such a node can neither lead nor serve, although it
-//! responds. Invariant: it gives way only to two zones that are in prompt contact, so a cluster that is slow everywhere
-//! keeps its leaders. Must not know how a node gives way.
+//! responds. Invariant: it gives up its leaderships only to two zones with a fast link between them, so a cluster that
+//! is slow everywhere keeps its leaders. Must not know how a node gives up its leaderships.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use super::groups::Groups;
 
-/// The weight of the newest round trip in the average is one in so many.
+/// The newest round trip has a weight of `1 / SMOOTHING` in the moving average.
 const SMOOTHING: u32 = 8;
-/// A node counts as slow, or as quick again, once that has been so for this long.
+/// A node counts as slow, or as fast again, once the condition has lasted this long.
 const LASTING: Duration = Duration::from_secs(3);
 const SUBJECT: &str = "slow network";
 
@@ -56,7 +56,7 @@ impl Groups {
         self.transport().slowness.lock().is_slow
     }
 
-    /// Renews [`Groups::is_slow`] and its warning.
+    /// Updates [`Groups::is_slow`] and its warning.
     pub(super) fn review_slowness(&self) {
         let transport = self.transport();
         if !transport.slowness.lock().note(self.seems_slow(), Instant::now()) {
@@ -76,12 +76,12 @@ impl Groups {
     }
 
     fn seems_slow(&self) -> bool {
-        let neighbours = self.neighbours();
-        if neighbours.are_majority(|peer| peer.signs().answers && !peer.is_slow()) {
+        let liveness = self.neighbours();
+        if liveness.are_majority(|peer| peer.health().responds && !peer.is_slow()) {
             return false;
         }
         let members = self.transport().roster.now();
-        let elsewhere = || neighbours.iter().filter(|(it, _)| !members.share_zone(*it, members.me));
+        let elsewhere = || liveness.iter().filter(|(it, _)| !members.share_zone(*it, members.me));
         elsewhere().any(|(one, peer)| {
             let is_third = |other| !members.share_zone(one, other);
             elsewhere().any(|(other, _)| is_third(other) && peer.reaches(other, self.lease()))

@@ -20,7 +20,7 @@ use super::types::Types;
 pub(super) type SnapshotMetaOf = openraft::alias::SnapshotMetaOf<Types>;
 pub(super) type SnapshotOf = openraft::alias::SnapshotOf<Types, Bytes>;
 
-/// A purge may remove the chosen checkpoint before it is read. Then another one is chosen, this often.
+/// A purge may remove the chosen checkpoint before it is read. Another one is then chosen, up to this many times.
 const TRIES: usize = 8;
 
 /// The newest checkpoint at or below the trim point, or else the one at the purge point. `purgeable`: see

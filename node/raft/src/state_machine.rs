@@ -26,7 +26,7 @@ use super::snapshot::{self, Builder, SnapshotMetaOf, SnapshotOf};
 use super::types::{RaftLogId, RaftMembership, Reply, Types};
 use super::{MachineError, convert};
 
-/// Bytes of commands that a node which is stopped leaves to its next start, in each group.
+/// How many bytes of commands per group a stopping node may leave for its next start to apply.
 const RESTART_BYTES_MAX: u64 = 256 << 10;
 
 /// A `Machine` without its type, so that openraft is compiled once for all of them.
@@ -69,7 +69,7 @@ impl<M: super::Machine> AnyMachine for M {
 pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     /// Index of the newest applied entry.
     pub(super) applied: watch::Sender<Option<u64>>,
-    /// The leader that made the newest applied entry: (term, node). A new leader is ready once this is itself.
+    /// The leader that created the newest applied entry: (term, node). A new leader is ready once this is itself.
     pub(super) applied_leader: watch::Sender<Option<(u64, u64)>>,
     /// Set from the moment that this replica declines records until it has caught up (`full_disk`).
     pub(super) has_declined: AtomicBool,
@@ -77,7 +77,7 @@ pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     pub(super) kept_elsewhere_from: AtomicU64,
     /// Set when nobody waits for further entries to be applied.
     is_abandoned: AtomicBool,
-    /// Cancelled when the `StateMachine` is gone. Until then it may write checkpoints.
+    /// Canceled when the `StateMachine` is gone. Until then it may write checkpoints.
     ended: CancellationToken,
     pub(super) machine: Mutex<M>,
 }

@@ -1,6 +1,6 @@
-//! Publishes who leads a group, and that its consensus has ended.
+//! Publishes a group's leader, and reports when its Raft instance has stopped.
 //!
-//! Invariant: `takeover` hears of every change. Must not know what a group is for.
+//! Invariant: `takeover` is notified of every change. Must not know what a group is for.
 
 use std::sync::{Arc, atomic};
 
@@ -11,7 +11,7 @@ use tristream_base::tasks::Kind;
 
 use super::Groups;
 use crate::Leadership;
-use crate::dormancy::By;
+use crate::dormancy::WakeReason;
 use crate::group::Inner;
 use crate::types::{RaftLogId, RaftVote, Types};
 
@@ -29,9 +29,9 @@ impl Groups {
                 let seen = role(&server.borrow_and_update());
                 inner.transport.copies.set_voters(inner.id, &inner.voters());
                 let now = inner.refresh_leadership();
-                inner.news.changed(inner.id);
+                inner.events.changed(inner.id);
                 if now.ready_here && !was_ready && inner.is_retired() {
-                    inner.rouse(By::Group);
+                    inner.wake(WakeReason::Group);
                 } else if now.ready_here && !was_ready {
                     metrics.observe_election();
                     tracing::info!(group = %inner.id, term = now.term, "leads");
@@ -51,7 +51,7 @@ impl Groups {
                 inner.leadership.send_modify(|now| {
                     *now = Leadership { leader: None, ready_here: false, ..*now };
                 });
-                inner.news.changed(inner.id);
+                inner.events.changed(inner.id);
                 if inner.is_dormant() {
                     return;
                 }
@@ -61,7 +61,7 @@ impl Groups {
     }
 }
 
-/// What matters of openraft's server metrics. The rest of them changes with every message of the leader.
+/// The relevant part of openraft's server metrics. The rest changes with every message from the leader.
 type Role = (RaftVote, Option<u64>, Option<RaftLogId>);
 
 fn role(now: &RaftServerMetrics<Types>) -> Role {

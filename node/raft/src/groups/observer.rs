@@ -20,7 +20,8 @@ pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
     loop {
         sleep_until(now).await;
         let Some(groups) = groups() else { return };
-        // Without its metadata group a node would serve ever older stream data. `replicas` opens those of shards again.
+        // Without its metadata group a node would serve increasingly stale stream data. `replicas` reopens the groups
+        // of shards.
         if let Some(reason) = groups.status(GroupId::META).and_then(|status| status.stopped) {
             return groups.inner.tasks.failed(Kind::Metadata, reason);
         }
@@ -40,7 +41,7 @@ pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
 impl Registry {
     fn observe(&self) {
         let open: Vec<_> = self.open.read().iter().map(|(id, g)| (*id, g.clone())).collect();
-        let (mut running, mut led, mut dormant, mut leads) = (0, 0, 0, BTreeSet::new());
+        let (mut running, mut leaderships, mut dormant, mut leads) = (0, 0, 0, BTreeSet::new());
         let members = self.transport.roster.now();
         let nodes: Vec<_> =
             members.members.iter().chain(&members.former).map(|it| it.node).collect();
@@ -63,8 +64,8 @@ impl Registry {
                 .filter(is_unknown)
                 .for_each(|node| self.metrics.forget_replica(id.0, node.0));
             self.metrics.set_term(id.0, status.term);
-            led += usize::from(status.led_by() == Some(self.me));
-            // Also without a majority: then all others lag.
+            leaderships += usize::from(status.led_by() == Some(self.me));
+            // This includes a leader without a quorum, whose followers all lag.
             let here = status.leader == Some(self.me);
             leads.extend(here.then_some(*id));
             for (node, matched) in status.matched.iter().filter(|_| here) {
@@ -74,9 +75,9 @@ impl Registry {
             }
         }
         self.transport.forget_closed(|id| self.open.read().contains_key(&id));
-        self.metrics.set_groups(running, led, dormant);
+        self.metrics.set_groups(running, leaderships, dormant);
         let warnings = self.metrics.warnings();
-        let lost = self.transport.lost_memories(|id| leads.contains(&id), warnings);
+        let lost = self.transport.peers_with_lost_entries(|id| leads.contains(&id), warnings);
         self.metrics.set_lost_memories(lost);
     }
 }

@@ -113,7 +113,7 @@ async fn only_the_metadata_group_takes_the_node_with_it_when_it_stops() {
     while !stopped() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // Longer than from one look to the next.
+    // Longer than the observer's interval.
     let early = tokio::time::timeout(Duration::from_millis(1_500), tasks.failure()).await;
     assert!(early.is_err(), "a shard that stops is no reason to stop the node: {early:?}");
     break_group(&groups, GroupId::META).await;
@@ -146,8 +146,8 @@ async fn a_replica_goes_on_from_a_checkpoint_that_a_leader_sends_also_after_a_re
     let groups = groups_on(&disk, &tasks).await;
     let group = groups.open(id, Counter::default(), &[]).await.expect("opens");
     let inbound = crate::Inbound::new(groups.clone(), "c".to_owned());
-    let answer = inbound.install_snapshot(snapshot(7)).await.expect("taken");
-    assert_eq!(answer.vote.map(|vote| (vote.term, vote.node)), Some((5, 2)));
+    let response = inbound.install_snapshot(snapshot(7)).await.expect("taken");
+    assert_eq!(response.vote.map(|vote| (vote.term, vote.node)), Some((5, 2)));
     let is_there = |group: &Group<Counter>| {
         assert_eq!(group.inspect(|machine| machine.0), 33);
         assert_eq!(*group.applied().borrow(), Some(40));
@@ -155,7 +155,7 @@ async fn a_replica_goes_on_from_a_checkpoint_that_a_leader_sends_also_after_a_re
     };
     is_there(&group);
     let again = inbound.install_snapshot(snapshot(7)).await.expect("a repeated one does nothing");
-    assert_eq!(again.vote, answer.vote);
+    assert_eq!(again.vote, response.vote);
     let members = async {
         while group.status().members != [1, 2, 3].map(NodeId) {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -166,7 +166,7 @@ async fn a_replica_goes_on_from_a_checkpoint_that_a_leader_sends_also_after_a_re
     let mut old = snapshot(7);
     old.vote = Some(wire::RaftVote { term: 4, node: 3, committed: true });
     old.last = Some(wire::LogId { term: 4, node: 3, index: 50 });
-    let refused = inbound.install_snapshot(old).await.expect("answers");
+    let refused = inbound.install_snapshot(old).await.expect("responds");
     assert_eq!(refused.vote.map(|vote| vote.term), Some(5));
     is_there(&group);
 
@@ -211,8 +211,8 @@ async fn a_replica_that_voted_before_it_got_an_entry_knows_its_members_all_the_s
     let group = groups.open(id, Counter::default(), &founders).await.expect("opens");
     let inbound = crate::Inbound::new(groups.clone(), "c".to_owned());
     // Node 2 asks for a vote, and is never heard of again.
-    let answer = inbound.vote(candidate(1)).await.expect("answers");
-    assert!(answer.granted, "{answer:?}");
+    let response = inbound.vote(candidate(1)).await.expect("responds");
+    assert!(response.granted, "{response:?}");
     assert_eq!(
         group.status().members,
         [1, 2, 3].map(NodeId),
@@ -252,8 +252,8 @@ async fn a_group_goes_on_after_its_disk_hung_for_a_minute() {
     let inbound = crate::Inbound::new(groups.clone(), "c".to_owned());
     disk.stall(LONG);
     for term in 1..3 {
-        let answer = tokio::time::timeout(2 * LONG, inbound.vote(candidate(term))).await;
-        assert!(answer.expect("the group is stuck").expect("answers").granted);
+        let response = tokio::time::timeout(2 * LONG, inbound.vote(candidate(term))).await;
+        assert!(response.expect("the group is stuck").expect("responds").granted);
     }
 }
 
@@ -307,7 +307,7 @@ async fn an_entry_that_another_leader_replaced_is_never_applied() {
 
 /// The replica has the entries that the checkpoint covers, but its disk has not synced the last one.
 #[tokio::test(start_paused = true)]
-async fn a_checkpoint_with_nothing_new_is_not_answered_before_the_sync() {
+async fn a_checkpoint_with_nothing_new_is_not_acknowledged_before_the_sync() {
     let (disk, tasks, id) = (SimulatedDisk::new(), Tasks::new(), GroupId(7));
     let groups = groups_on(&disk, &tasks).await;
     let founders = [2, 1, 3].map(NodeId);
@@ -333,11 +333,11 @@ async fn a_checkpoint_with_nothing_new_is_not_answered_before_the_sync() {
     let early = tokio::time::timeout(LONG, &mut installed).await;
     assert!(early.is_err(), "{early:?}");
     disk.release_syncs();
-    installed.await.expect("answers");
+    installed.await.expect("responds");
 }
 
 /// Flips a bit of the first `bytes` in a segment that has them.
-async fn rot(disk: &SimulatedDisk, bytes: &str) {
+async fn corrupt(disk: &SimulatedDisk, bytes: &str) {
     for segment in 1..9 {
         let path = std::path::PathBuf::from(format!("log/{segment:010}.seg"));
         let Ok(file) = disk.open(&path, Open::Existing) else { continue };
@@ -368,13 +368,13 @@ async fn what_the_state_covers_need_not_be_intact_for_a_group_to_open() {
     groups.inner.log.close().await.expect("closes");
     tasks.shutdown().await;
     // The entry that founded the group comes first; where leaders change is searched for in the middle.
-    for rots in ["configs", "command 1", "command 2", "command 3", "command 6"] {
+    for corrupted in ["configs", "command 1", "command 2", "command 3", "command 6"] {
         let (disk, tasks) = (disk.restarted(), Tasks::new());
-        rot(&disk, rots).await;
+        corrupt(&disk, corrupted).await;
         let groups = groups_on(&disk, &tasks).await;
         let opens = groups.open(id, Counter::default(), &[]);
         let group = tokio::time::timeout(LONG, opens).await.expect("in time");
-        let group = group.unwrap_or_else(|error| panic!("{rots} rots: {error:#}"));
+        let group = group.unwrap_or_else(|error| panic!("{corrupted} is damaged: {error:#}"));
         assert_eq!(group.inspect(|machine| machine.0), 8);
         assert_eq!(group.inner.log.state().last, last);
         let read = group.read(0, 1 << 20).await;

@@ -1,4 +1,4 @@
-//! Leader transfer, on the side of the node that gives up its leadership.
+//! Leadership transfer, on the side of the node that gives up its leadership.
 //!
 //! Invariant: a transfer begins only after its target has agreed. Must not know why leadership moves.
 
@@ -16,13 +16,13 @@ use crate::network::Connection;
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Groups {
-    /// Leader transfer: asks `to` to take over leadership of `id`, if this node leads.
+    /// Leadership transfer: asks `to` to take over leadership of `id`, if this node leads.
     ///
     /// First asks whether `to` would accept, because openraft takes no more proposals in this term once it has begun
     /// the transfer, even if `to` refuses.
     ///
     /// # Errors
-    /// `to` does not answer, or would refuse. Nothing has changed.
+    /// `to` does not respond, or would refuse. Nothing has changed.
     #[boxed]
     pub async fn transfer_leadership(&self, id: GroupId, to: NodeId) -> anyhow::Result<()> {
         self.transfer_leadership_if_it_has(id, to, None).await
@@ -36,8 +36,8 @@ impl Groups {
     ) -> anyhow::Result<()> {
         let group = self.get(id)?;
         let connection = Connection::new(self.inner.transport.clone(), id, to);
-        let patience = if self.is_slow() { self.lease() } else { TAKE_OVER_TIMEOUT };
-        let would = connection.ask_take_over(needed, patience).await;
+        let deadline = if self.is_slow() { self.lease() } else { TAKE_OVER_TIMEOUT };
+        let would = connection.ask_take_over(needed, deadline).await;
         let refused = "it cannot read all of its log, or is missing committed entries";
         anyhow::ensure!(would.map_err(anyhow::Error::msg)?, refused);
         group.transfer_leadership(to.0).await.map_err(anyhow::Error::msg)
@@ -45,14 +45,14 @@ impl Groups {
 
     /// If this node leads `id`, transfers leadership to the replica with the longest log that accepts it. `needed`: an
     /// entry that the new leader must have.
-    pub(crate) async fn yield_leadership(&self, id: GroupId, needed: Option<EntryId>) {
+    pub(crate) async fn transfer_to_best_peer(&self, id: GroupId, needed: Option<EntryId>) {
         let me = self.inner.me;
         let Some(status) = self.status(id).filter(|status| status.leader == Some(me)) else {
             return;
         };
         let mut others = status.matched;
         others.retain(|(node, _)| *node != me && status.members.contains(node));
-        // Replicas that are equally far take turns, so that the leaderships are spread.
+        // Replicas with the same match index take turns, so that the leaderships are spread.
         let first = id.0.checked_rem(others.len() as u64).unwrap_or(0);
         others.rotate_left(first as usize);
         others.sort_by_key(|(_, at)| Reverse(*at));

@@ -1,7 +1,7 @@
 //! Sends checkpoints to a peer and fetches them from one, over the `bulk` connection.
 //!
-//! Invariant: a checkpoint of any size that the log can store arrives. A peer of release 0.4.0 or older takes only whole
-//! messages, so it is tried that way too. Must not know what is in a state.
+//! Invariant: a checkpoint of any size that the log can store arrives. A peer of release 0.4.0 or older accepts only
+//! whole messages, so that is the fallback. Must not know what is in a state.
 
 use std::time::Duration;
 
@@ -27,25 +27,25 @@ const TIME_PER_PIECE: Duration = Duration::from_secs(1);
 const PAUSE_PER_PIECE: Duration = Duration::from_millis(100);
 
 impl Connection {
-    /// Has the peer install a snapshot.
+    /// Sends a snapshot for the peer to install (InstallSnapshot).
     pub(super) async fn send_snapshot(
         &self,
         vote: RaftVote,
         snapshot: SnapshotOf,
         deadline: Duration,
     ) -> Result<SnapshotResponse<Types>, RpcError> {
-        let (arrears, peer) = (&self.link()?.arrears, self.transport.neighbours.get(self.to));
+        let (backlog, peer) = (&self.link()?.backlog, self.transport.liveness.get(self.to));
         let bytes = snapshot.snapshot.len();
         let more_pieces = (bytes.saturating_sub(1) / PIECE_BYTES) as u32;
-        let place = arrears.free_place();
+        let permit = backlog.try_catch_up_permit();
         if let Some(peer) = peer
             && !self.group.is_meta()
-            && (place.is_none() || !peer.signs().answers)
+            && (permit.is_none() || !peer.health().responds)
         {
-            drop((snapshot, place));
+            drop((snapshot, permit));
             let mut returns = peer.returns();
-            arrears.pause(Instant::now(), peer).await;
-            if more_pieces > 0 && !peer.signs().answers {
+            backlog.pause(Instant::now(), peer).await;
+            if more_pieces > 0 && !peer.health().responds {
                 let _ = timeout(PAUSE_PER_PIECE * more_pieces, returns.changed()).await;
             }
             return Err(unreachable(
@@ -71,17 +71,17 @@ impl Connection {
             }
             client.install_snapshot(message.clone()).await
         };
-        let answer = call(deadline + TIME_PER_PIECE * more_pieces, install).await;
-        drop((message, place));
-        if let (Err(error), Some(peer), 1..) = (&answer, peer, more_pieces) {
+        let response = call(deadline + TIME_PER_PIECE * more_pieces, install).await;
+        drop((message, permit));
+        if let (Err(error), Some(peer), 1..) = (&response, peer, more_pieces) {
             let mut returns = peer.returns();
-            if peer.signs().answers {
+            if peer.health().responds {
                 let (group, to) = (self.group, self.to);
                 tracing::warn!(%group, %to, bytes, %error, "cannot send a checkpoint to a node that needs it; retrying");
             }
             let _ = timeout(PAUSE_PER_PIECE * more_pieces, returns.changed()).await;
         }
-        let vote = convert::required_vote(answer?.vote.as_ref()).map_err(unreachable)?;
+        let vote = convert::required_vote(response?.vote.as_ref()).map_err(unreachable)?;
         Ok(SnapshotResponse::new(vote))
     }
 
@@ -96,7 +96,7 @@ impl Connection {
         let position = wire::GroupPosition { group: self.group.0, cluster, index };
         let mut client = self.bulk_client()?;
         let begun = timeout(deadline, client.fetch_checkpoint_in_pieces(position.clone())).await;
-        let answer = match begun.map_err(unreachable)?.map(Response::into_inner) {
+        let response = match begun.map_err(unreachable)?.map(Response::into_inner) {
             Ok(stream) => {
                 let stream = tokio_stream::StreamExt::timeout(stream, deadline);
                 let stream = futures::StreamExt::map(stream, |piece| {
@@ -113,8 +113,8 @@ impl Connection {
             }
             Err(status) => return Err(unreachable(status)),
         };
-        let last = answer.last.as_ref().map(convert::from_wire_id);
-        Ok(last.map(|last| (convert::entry_id(&last), answer.state)))
+        let last = response.last.as_ref().map(convert::from_wire_id);
+        Ok(last.map(|last| (convert::entry_id(&last), response.state)))
     }
 
     pub(super) fn bulk_client(&self) -> Result<RaftClient<Channel>, RpcError> {

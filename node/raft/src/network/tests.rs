@@ -29,7 +29,7 @@ struct Seen {
 }
 
 impl Seen {
-    fn answer(&self, append: wire::AppendRequest) -> wire::AppendAnswer {
+    fn response(&self, append: wire::AppendRequest) -> wire::AppendAnswer {
         let append = convert::from_wire_append(append).expect("an append");
         let last = append.entries.last().map(|entry| entry.log_id);
         convert::to_wire_appended(&match append.prev_log_id {
@@ -52,7 +52,7 @@ impl Raft for Seen {
         &self,
         request: Request<Streaming<wire::ReplicateFrame>>,
     ) -> Result<Response<Self::ReplicateStream>, Status> {
-        let (answers, out) = mpsc::channel(16);
+        let (responses, out) = mpsc::channel(16);
         let (seen, mut frames) = (self.clone(), request.into_inner());
         tokio::spawn(async move {
             while let Some(Ok(frame)) = frames.next().await {
@@ -61,8 +61,8 @@ impl Raft for Seen {
                 }
                 let (group, session) = (frame.group, frame.session);
                 seen.sessions.lock().insert(session);
-                let append = Some(seen.answer(frame.append.unwrap_or_default()));
-                let _ = answers
+                let append = Some(seen.response(frame.append.unwrap_or_default()));
+                let _ = responses
                     .send(Ok(wire::ReplicateAnswer {
                         group,
                         session,
@@ -80,7 +80,7 @@ impl Raft for Seen {
         &self,
         request: Request<Streaming<wire::ReplicateFrame>>,
     ) -> Result<Response<Self::BeatStream>, Status> {
-        let (answers, out) = mpsc::channel(16);
+        let (responses, out) = mpsc::channel(16);
         let (seen, mut frames) = (self.clone(), request.into_inner());
         tokio::spawn(async move {
             while let Some(Ok(frame)) = frames.next().await {
@@ -90,8 +90,8 @@ impl Raft for Seen {
                 *seen.heartbeats.lock() += 1;
                 let (group, session) = (frame.group, frame.session);
                 let append = frame.append.unwrap_or_default();
-                let append = Some(seen.answer(append));
-                let _ = answers
+                let append = Some(seen.response(append));
+                let _ = responses
                     .send(Ok(wire::ReplicateAnswer {
                         group,
                         session,
@@ -217,11 +217,11 @@ async fn heartbeats_go_beside_the_stream_and_leave_its_session_alone() {
 
     let (entries, input) = mpsc::channel(4);
     let input = ReceiverStream::new(input);
-    let mut answers = replication.stream_append(input, option()).await.expect("a stream");
+    let mut responses = replication.stream_append(input, option()).await.expect("a stream");
     for index in 0..3 {
         entries.send(append(Some(index))).await.expect("taken");
-        let answer = answers.next().await.expect("an answer").expect("reached");
-        let last = answer.expect("appended").expect("an id");
+        let response = responses.next().await.expect("a response").expect("reached");
+        let last = response.expect("appended").expect("an id");
         assert_eq!(convert::entry_id(&last).index, index);
         let once = Box::pin(futures::stream::once(async { append(None) }));
         let mut beats = heartbeats.stream_append(once, option()).await.expect("a stream");
@@ -231,26 +231,26 @@ async fn heartbeats_go_beside_the_stream_and_leave_its_session_alone() {
     assert_eq!(*seen.heartbeats.lock(), 3);
     assert_eq!(seen.sessions.lock().len(), 1, "one session carries the entries");
     drop(entries);
-    assert!(answers.next().await.is_none(), "it ends with its input");
+    assert!(responses.next().await.is_none(), "it ends with its input");
 }
 
-/// openraft pauses after an error, and asks again at once after any other answer.
+/// openraft pauses after an error, and asks again at once after any other response.
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_lacks_what_it_had_acked_counts_as_unreachable() {
+async fn a_peer_that_lacks_acknowledged_entries_counts_as_unreachable() {
     let seen = Seen::default();
     let mut connection = connections(&seen).await.new_client(2, &()).await;
     let mut ask = async |index, prev_log_id| {
         let request = AppendEntriesRequest { prev_log_id, ..append(index) };
         let input = Box::pin(futures::stream::once(async { request }));
         let option = RPCOption::new(Duration::from_secs(10));
-        let mut answers = connection.stream_append(input, option).await.expect("a stream");
-        answers.next().await.expect("an answer")
+        let mut responses = connection.stream_append(input, option).await.expect("a stream");
+        responses.next().await.expect("a response")
     };
-    let acked = ask(Some(0), None).await.expect("reached").expect("appended");
-    assert!(acked.is_some());
+    let acknowledged = ask(Some(0), None).await.expect("reached").expect("appended");
+    assert!(acknowledged.is_some());
     seen.has_forgotten.store(true, Ordering::Relaxed);
     for index in [Some(1), None] {
-        let answer = ask(index, acked).await;
-        assert!(matches!(answer, Err(RPCError::Unreachable(_))), "{answer:?}");
+        let response = ask(index, acknowledged).await;
+        assert!(matches!(response, Err(RPCError::Unreachable(_))), "{response:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! `Transport`: the streams to every peer, and what this node has learnt over them.
+//! `Transport`: the streams to every peer, and what this node has learned over them.
 //!
 //! Invariant: a pulse never waits behind the messages of groups. Must not know openraft.
 
@@ -17,11 +17,11 @@ use tristream_base::witness::Witness;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
-use super::retry_backlog::Arrears;
+use super::retry_backlog::RetryBacklog;
 use crate::ack_tracker::Copies;
 use crate::divergence::Diverged;
 use crate::intake::Intake;
-use crate::lost_memory::Acks;
+use crate::lost_memory::Acknowledgments;
 use crate::peer_liveness::Neighbours;
 use crate::peer_stream::{FORMAT, Lane, PeerStream};
 use crate::pulse::Claims;
@@ -38,7 +38,7 @@ pub(crate) struct Transport {
     pub(crate) witness: Witness,
     pub(crate) intake: Intake,
     pub(crate) diverged: Diverged,
-    pub(crate) neighbours: Neighbours,
+    pub(crate) liveness: Neighbours,
     pub(crate) slowness: Mutex<Slowness>,
     pub(crate) claims: Claims,
     pub(crate) copies: Arc<Copies>,
@@ -53,8 +53,8 @@ pub(super) struct Link {
     pub(super) heartbeats: PeerStream,
     pub(super) control: Channel,
     pub(super) bulk: Channel,
-    pub(super) acks: Acks,
-    pub(super) arrears: Arrears,
+    pub(super) acknowledgments: Acknowledgments,
+    pub(super) backlog: RetryBacklog,
     pub(super) votes: PeerStream,
     pulses: PeerStream,
 }
@@ -71,7 +71,7 @@ impl Transport {
     pub(crate) fn new(
         peers: &Peers,
         incarnation: u64,
-        missed_after: Duration,
+        down_after: Duration,
         commit_delay: Duration,
         room: &FreeSpace,
         tasks: &Tasks,
@@ -101,8 +101,8 @@ impl Transport {
                 pulses: stream(Lane::Heartbeats, &control),
                 control,
                 bulk,
-                acks: Acks::new(node, name),
-                arrears: Arrears::new(),
+                acknowledgments: Acknowledgments::new(node, name),
+                backlog: RetryBacklog::new(),
             })
         };
         Transport {
@@ -111,7 +111,7 @@ impl Transport {
             peers: PerPeer::new(&roster, link),
             commit_delay,
             diverged: Diverged::default(),
-            neighbours: Neighbours::new(&roster, missed_after),
+            liveness: Neighbours::new(&roster, down_after),
             slowness: Mutex::default(),
             roster,
             witness,
@@ -123,7 +123,7 @@ impl Transport {
         }
     }
 
-    /// Sends a pulse, and waits for the answer.
+    /// Sends a pulse, and waits for the response.
     pub(crate) async fn pulse(
         &self,
         to: NodeId,
@@ -133,32 +133,35 @@ impl Transport {
         link.pulses.ask(wire::ReplicateFrame { pulse: Some(pulse), ..Default::default() }).await
     }
 
-    pub(crate) fn arrears(&self, with: NodeId) -> Option<&Arrears> {
-        self.peers.get(with).map(|link| &link.arrears)
+    pub(crate) fn backlog(&self, with: NodeId) -> Option<&RetryBacklog> {
+        self.peers.get(with).map(|link| &link.backlog)
     }
 
-    /// The groups whose requests fail at a peer that answers pulses.
+    /// The groups whose requests fail at a peer that responds pulses.
     pub(crate) fn failing(&self) -> impl Iterator<Item = GroupId> {
-        let answering = self.neighbours.iter().filter(|(_, peer)| peer.signs().answers);
-        answering.filter_map(|(node, _)| self.arrears(node)).flat_map(Arrears::failing)
+        let responding = self.liveness.iter().filter(|(_, peer)| peer.health().responds);
+        responding.filter_map(|(node, _)| self.backlog(node)).flat_map(RetryBacklog::failing)
     }
 
-    pub(crate) fn forget_acks(&self, of: NodeId, group: GroupId) {
-        self.peers.get(of).inspect(|link| link.acks.forget(group));
+    pub(crate) fn forget_acknowledgments(&self, of: NodeId, group: GroupId) {
+        self.peers.get(of).inspect(|link| link.acknowledgments.forget(group));
     }
 
     pub(crate) fn forget_closed(&self, is_open: impl Fn(GroupId) -> bool) {
-        self.peers.iter().for_each(|(_, link)| link.arrears.retain(&is_open));
+        self.peers.iter().for_each(|(_, link)| link.backlog.retain(&is_open));
         self.copies.retain(&is_open);
     }
 
-    /// How many peers have lost memory, as the groups that this node leads show. Warns of each, and forgets what the peers
-    /// acked in all other groups.
-    pub(crate) fn lost_memories(
+    /// How many peers have lost acknowledged entries in the groups that this node leads. Warns about each of them, and
+    /// forgets what the peers acknowledged in all other groups.
+    pub(crate) fn peers_with_lost_entries(
         &self,
-        is_led: impl Fn(GroupId) -> bool,
+        is_leader_of: impl Fn(GroupId) -> bool,
         warnings: &Warnings,
     ) -> usize {
-        self.peers.iter().filter(|(_, link)| link.acks.review(&is_led, warnings)).count()
+        self.peers
+            .iter()
+            .filter(|(_, link)| link.acknowledgments.review(&is_leader_of, warnings))
+            .count()
     }
 }

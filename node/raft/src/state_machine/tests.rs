@@ -77,12 +77,12 @@ async fn damage(disk: &SimulatedDisk, state: &str) {
     disk.flip_bit(path, at.expect("it is there") as u64, 1).expect("flipped");
 }
 
-/// Restores a machine from a log in which the checkpoints `rots` were damaged after it was opened. (A log that opens
+/// Restores a machine from a log in which the checkpoints `corrupted` were damaged after it was opened. (A log that opens
 /// does not report checkpoints that are damaged already.)
-async fn restored(disk: &SimulatedDisk, rots: &str) -> io::Result<(String, Option<u64>)> {
+async fn restored(disk: &SimulatedDisk, corrupted: &str) -> io::Result<(String, Option<u64>)> {
     let (log, _) = open(disk).await;
-    if !rots.is_empty() {
-        damage(disk, rots).await;
+    if !corrupted.is_empty() {
+        damage(disk, corrupted).await;
     }
     let repairing_log = RepairingLog::without_peers(log, GroupId(7));
     let (_, shared) = restore_text(&repairing_log).await?;
@@ -147,8 +147,8 @@ async fn a_purged_log_without_a_checkpoint_is_refused_and_not_begun_from_nothing
     let disk = disk(Some(4)).await;
     let older = restored(&disk, "the newer").await.expect("restored");
     assert_eq!(older, ("the older".to_owned(), Some(4)));
-    for rots in ["the older", ""] {
-        let refused = restored(&disk, rots).await.expect_err("entries 0 to 4 are nowhere");
+    for corrupted in ["the older", ""] {
+        let refused = restored(&disk, corrupted).await.expect_err("entries 0 to 4 are nowhere");
         assert_eq!(refused.kind(), io::ErrorKind::InvalidData);
         assert!(refused.to_string().contains("no checkpoint"), "{refused}");
     }

@@ -1,8 +1,9 @@
-//! One attempt to become a group's leader, and what the other replicas answer to it.
+//! One attempt to become a group's leader, and how the other replicas respond to its pre-vote request.
 //!
-//! A pre-vote asks whether they miss the leader, too (Ongaro, Consensus: Bridging Theory and Practice, 2014, section
-//! 9.6). Only then does the replica stand, in the way of a leader transfer, which passes openraft's lease (4.2.3).
-//! Invariant: a node that alone misses a leader deposes nobody. Must not know other groups.
+//! The pre-vote asks whether the other replicas have lost the leader too (Ongaro, Consensus: Bridging Theory and
+//! Practice, 2014, section 9.6). Only then does the replica start an election. It does so as if it were the target of
+//! a leadership transfer, so that the voters ignore openraft's leader lease (section 4.2.3). Invariant: a node that is
+//! the only one to have lost contact with the leader cannot depose it. Must not know other groups.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,30 +15,37 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tristream_proto::domain::{GroupId, NodeId};
 
 use crate::groups::Groups;
-use crate::leader_status::Standing;
+use crate::leader_status::ReplicaState;
 use crate::network::Connection;
 use crate::peer::Peer;
 use crate::types::Types;
 
-/// Stands for election if a majority would vote for this node, and waits a while for the outcome. Once a peer has
-/// refused, or a majority has agreed, the others have `pause` to answer: the next attempt is due then.
-pub(super) async fn stand(groups: &Groups, id: GroupId, pause: Duration) {
+/// Runs a pre-vote, starts an election if that succeeds, and waits up to one lease for the outcome. `pause` is the
+/// time until the next attempt is due.
+pub(super) async fn try_election(groups: &Groups, id: GroupId, pause: Duration) {
     let Some(group) = groups.peer(id) else { return };
-    let Standing::Unled { term, .. } = group.standing() else { return };
-    // Asks even if this replica cannot stand: a leader answers the question with a heartbeat.
+    let ReplicaState::Leaderless { term, .. } = group.replica_state() else { return };
+    // Even a replica that cannot become a candidate requests pre-votes, because a leader reacts with a heartbeat.
     tracing::debug!(group = %id, term, "requesting pre-votes");
-    if !would_win(groups, id, &*group, pause).await {
+    if !wins_pre_vote(groups, id, &*group, pause).await {
         return tracing::debug!(group = %id, term, "pre-vote failed");
     }
-    let is_vacant = matches!(group.standing(), Standing::Unled { term: now, .. } if now == term);
+    // The pre-vote is outdated if a leader has appeared or a new term has begun in the meantime.
+    let is_still_leaderless =
+        matches!(group.replica_state(), ReplicaState::Leaderless { term: now, .. } if now == term);
+    // A candidate must save its vote, which it cannot do while its disk is stalled.
+    let can_save_vote = || !groups.is_stalled();
+    // The replica must not compete with a candidate to which it has just granted a pre-vote.
     let me = groups.me();
-    if !is_vacant || groups.is_stalled() || !group.pledge().lock().give(me, term, Instant::now()) {
+    let acquire_lock = || group.pre_vote_lock().lock().try_acquire(me, term, Instant::now());
+    if !(is_still_leaderless && can_save_vote() && acquire_lock()) {
         return;
     }
     tracing::debug!(group = %id, term, "starting an election");
     let mut leadership = group.leadership();
     let elected = async {
         group.campaign().await?;
+        // The election is over once a later term has a leader. If that is this node, it must also be ready to serve.
         let decided = leadership.wait_for(|now| {
             now.term > term && now.leader.is_some_and(|leader| leader != me || now.ready_here)
         });
@@ -48,71 +56,97 @@ pub(super) async fn stand(groups: &Groups, id: GroupId, pause: Duration) {
     }
 }
 
-async fn would_win(groups: &Groups, id: GroupId, group: &dyn Peer, pause: Duration) -> bool {
+/// Requests pre-votes. Returns whether this replica is a voter, a quorum has granted its request, and no other
+/// candidate holds its pre-vote lock.
+async fn wins_pre_vote(groups: &Groups, id: GroupId, group: &dyn Peer, pause: Duration) -> bool {
     let (voters, request) = (group.voters(), group.pre_vote_request());
-    let lease = groups.config().lease();
-    // A replica that is empty or dormant may not know the current voters, and they may not know that it needs them.
-    let (known, leader) = (voters.ids(), groups.neighbours().claimant(id));
-    let asks_all = !known.contains(&groups.me()) || group.is_retired() || group.is_learner();
-    let answering = groups.neighbours().iter().filter(|(node, peer)| {
-        peer.signs().answers && (asks_all || known.contains(node) || leader == Some(*node))
-    });
+    let (me, lease) = (groups.me(), groups.config().lease());
+    let (voter_ids, leader) = (voters.ids(), groups.neighbours().claimed_leader(id));
+    let is_voter = voter_ids.contains(&me);
+    // A replica that is empty or was dormant may not know the current voters, and they may not know that it needs
+    // them, so it asks every node. An empty replica can never win, but its request wakes the dormant ones.
+    let asks_all = !is_voter || group.is_retired() || group.is_learner();
+    // Any other replica asks the voters, and the peer that claims to lead the group.
+    let is_asked = |node: NodeId| asks_all || voter_ids.contains(&node) || leader == Some(node);
+    // A peer that does not respond to pulses is skipped.
+    let recipients =
+        groups.neighbours().iter().filter(|(node, peer)| peer.health().responds && is_asked(*node));
     let ask = |(to, _): (NodeId, _)| {
         let (connection, request) = (Connection::new(groups.transport().clone(), id, to), &request);
         async move {
-            let answer = connection.ask_pre_vote(request, lease).await;
-            (to, answer.is_ok_and(|answer| answer.vote_granted))
+            let response = connection.ask_pre_vote(request, lease).await;
+            (to, response.is_ok_and(|response| response.vote_granted))
         }
     };
-    let mut answers: FuturesUnordered<_> = answering.map(ask).collect();
-    let (me, mut until, mut backers) = (groups.me(), Instant::now() + lease, Vec::new());
+    let mut responses: FuturesUnordered<_> = recipients.map(ask).collect();
+    let (mut deadline, mut granted_by) = (Instant::now() + lease, Vec::new());
+    // The replica counts its own pre-vote toward the quorum.
     let has_quorum =
-        |backers: &[NodeId]| voters.is_quorum(|node| node == me || backers.contains(&node));
-    // A replica without entries knows no voters and never has a quorum. It asks all the same, because that wakes dormant
-    // ones. The answer of a candidate that this replica backs may free it of its pledge.
-    while !has_quorum(&backers) || group.pledge().lock().excludes(me, Instant::now()) {
-        let Ok(Some((peer, backs))) = timeout_at(until, answers.next()).await else { return false };
-        if backs {
-            backers.push(peer);
-            group.pledge().lock().returned_by(peer, me);
+        |granted_by: &[NodeId]| voters.is_quorum(|node| node == me || granted_by.contains(&node));
+    // While another candidate holds the lock, a quorum is not enough. That candidate's response may release the lock.
+    let is_locked_out = || group.pre_vote_lock().lock().is_held_by_other(me, Instant::now());
+    while !has_quorum(&granted_by) || is_locked_out() {
+        let Ok(Some((peer, is_granted))) = timeout_at(deadline, responses.next()).await else {
+            return false;
+        };
+        if is_granted {
+            granted_by.push(peer);
+            group.pre_vote_lock().lock().break_tie(peer, me);
         }
-        if !backs && known.contains(&peer) || has_quorum(&backers) {
-            until = until.min(Instant::now() + pause);
+        // A request that fails counts as a rejection.
+        let is_rejected_by_voter = !is_granted && voter_ids.contains(&peer);
+        // After a rejection or a quorum, the remaining peers may respond only until the next attempt is due.
+        if is_rejected_by_voter || has_quorum(&granted_by) {
+            deadline = deadline.min(Instant::now() + pause);
         }
     }
-    known.contains(&me)
+    is_voter
 }
 
-/// Answers whether a peer would get this replica's vote. Changes no vote and no log.
-pub(crate) async fn answer_pre_vote(
+/// Responds to a pre-vote request: whether the candidate would get this replica's vote. Changes no vote and no log.
+pub(crate) async fn handle_pre_vote(
     groups: &Groups,
     id: GroupId,
     group: Arc<dyn Peer>,
     request: VoteRequest<Types>,
 ) -> Result<VoteResponse<Types>, String> {
-    let (candidate, theirs) = (NodeId(request.vote.leader_id().node_id), request.last_log_id);
-    let mut answer = group.pre_vote(request).await?;
-    // If this node leads, the peer learns of it; or this node learns that it was replaced.
+    let (candidate, candidate_last) =
+        (NodeId(request.vote.leader_id().node_id), request.last_log_id);
+    let mut response = group.pre_vote(request).await?;
+    // If this replica is the leader, the heartbeat tells the candidate so, or reveals that this replica was deposed.
     group.heartbeat();
-    if misses_leader(groups, &*group) {
-        let (is_complete, term) = (theirs >= answer.last_log_id, answer.vote.leader_id().term);
-        answer.vote_granted =
-            is_complete && group.pledge().lock().give(candidate, term, Instant::now());
-        // A leader of release 0.8.0 or older that only confirms a read names no entry. In a retired group the one that
-        // names none is empty, and this replica may fall dormant again before its turn comes.
-        if !is_complete && (theirs.is_some() || group.is_retired()) {
-            groups.news().urge(id);
+    // openraft's decision applies unless the leader is lost. Its lease never expires in a group without timers.
+    if has_lost_leader(groups, &*group) {
+        // The candidate's log must be at least as up to date as this replica's (the election restriction).
+        let is_up_to_date = candidate_last >= response.last_log_id;
+        // This replica must not be supporting another candidate.
+        let term = response.vote.leader_id().term;
+        let acquire_lock =
+            || group.pre_vote_lock().lock().try_acquire(candidate, term, Instant::now());
+        response.vote_granted = is_up_to_date && acquire_lock();
+        // A request without a last entry may come from a leader of release 0.8.0 or older that only confirms a read.
+        // In a retired group it comes from an empty replica, and this one may become dormant again before its turn.
+        let needs_leader = || candidate_last.is_some() || group.is_retired();
+        // This replica has the more up-to-date log, so it starts an election without waiting for its turn.
+        if !is_up_to_date && needs_leader() {
+            groups.events().expedite(id);
         }
     }
-    Ok(answer)
+    Ok(response)
 }
 
-/// Whether this replica would vote for another leader.
-pub(crate) fn misses_leader(groups: &Groups, group: &dyn Peer) -> bool {
-    groups.news().is_attentive()
-        && match group.standing() {
-            Standing::Leads { .. } => group.led_by().is_none(),
-            Standing::Yields | Standing::Idle | Standing::Unled { .. } => true,
-            Standing::Follows { .. } | Standing::Stopped => false,
+/// Whether this replica has no valid leader, so that it would vote for a new one.
+pub(crate) fn has_lost_leader(groups: &Groups, group: &dyn Peer) -> bool {
+    // Just after this process was paused, the leader's pulses may still be waiting in its sockets.
+    groups.events().can_detect_failures()
+        && match group.replica_state() {
+            // A leader supports a successor only once its own lease has expired.
+            ReplicaState::Leader { .. } => group.led_by().is_none(),
+            // The replica wants to be replaced as leader, or has no recent evidence of a leader.
+            ReplicaState::SteppingDown | ReplicaState::Idle | ReplicaState::Leaderless { .. } => {
+                true
+            }
+            // A follower has recent evidence of its leader, and a stopped replica cannot vote.
+            ReplicaState::Follower { .. } | ReplicaState::Stopped => false,
         }
 }

@@ -1,49 +1,54 @@
-//! The one candidate that a replica backs for the moment, by its pre-vote or by standing itself. Pure.
+//! The pre-vote lock: for a short time, a replica supports only one candidate. That is the peer to which it has granted
+//! a pre-vote, or the replica itself if it has started an election. Pure.
 //!
-//! Two candidates that stand at once may depose each other, and then both wait for a leader that does not come. That is
-//! usual when replicas open their groups at different times. Invariant: a pledge holds for a short time, and once in a
-//! term, so a candidate that never stands delays the others by no more than that. Must not know how an election works.
+//! Two candidates that start elections at once may depose each other, and then both wait for a leader that never
+//! appears. That is common when replicas open their groups at different times. Invariant: the lock is held briefly and
+//! at most once per term, so a candidate that never starts its election delays the others by no more than that. Must
+//! not know how an election works.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tristream_proto::domain::NodeId;
 
-/// Time for the candidate to ask for votes.
-const HOLDS: Duration = Duration::from_millis(200);
+/// How long the lock is held, which is the time that the candidate has to request votes.
+const HOLD_TIME: Duration = Duration::from_millis(200);
 
-/// A replica's newest pledge.
+/// A replica's pre-vote lock, with its most recent holder.
 #[derive(Default)]
-pub(crate) struct Pledge(Option<Given>);
+pub(crate) struct PreVoteLock(Option<Holder>);
 
-struct Given {
-    to: NodeId,
-    /// The replica's own term at that time.
+struct Holder {
+    candidate: NodeId,
+    /// The replica's own term when the lock was acquired.
     term: u64,
     until: Instant,
 }
 
-impl Pledge {
-    /// Whether the replica backs somebody other than `candidate`.
-    pub(super) fn excludes(&self, candidate: NodeId, now: Instant) -> bool {
-        self.0.as_ref().is_some_and(|given| given.to != candidate && now < given.until)
+impl PreVoteLock {
+    /// Whether a node other than `candidate` holds the lock.
+    pub(super) fn is_held_by_other(&self, candidate: NodeId, now: Instant) -> bool {
+        self.0.as_ref().is_some_and(|holder| holder.candidate != candidate && now < holder.until)
     }
 
-    /// Backs `candidate`, unless the replica backs another. Returns whether it does.
-    pub(crate) fn give(&mut self, candidate: NodeId, term: u64, now: Instant) -> bool {
-        if self.excludes(candidate, now) {
+    /// Returns whether the replica may support `candidate`, which it may unless another node holds the lock. The first
+    /// candidate that it supports in a term acquires the lock.
+    pub(crate) fn try_acquire(&mut self, candidate: NodeId, term: u64, now: Instant) -> bool {
+        if self.is_held_by_other(candidate, now) {
             return false;
         }
-        if self.0.as_ref().is_none_or(|given| given.term != term) {
-            self.0 = Some(Given { to: candidate, term, until: now + HOLDS });
+        if self.0.as_ref().is_none_or(|holder| holder.term != term) {
+            self.0 = Some(Holder { candidate, term, until: now + HOLD_TIME });
         }
         true
     }
 
-    /// `peer` backs this replica, which is `me`. Of two that back each other, the one with the greater id stands.
-    pub(super) fn returned_by(&mut self, peer: NodeId, me: NodeId) {
-        if let Some(given) = self.0.as_mut().filter(|given| given.to == peer && peer < me) {
-            given.to = me;
+    /// Records that `peer` has granted a pre-vote to this replica, `me`. If two replicas have granted each other
+    /// pre-votes, the one with the greater id takes over its own lock and starts the election.
+    pub(super) fn break_tie(&mut self, peer: NodeId, me: NodeId) {
+        if let Some(holder) = self.0.as_mut().filter(|holder| holder.candidate == peer && peer < me)
+        {
+            holder.candidate = me;
         }
     }
 }
@@ -57,26 +62,26 @@ mod tests {
     const C: NodeId = NodeId(3);
 
     #[test]
-    fn a_candidate_that_never_stands_keeps_the_others_out_once_in_a_term() {
-        let (mut pledge, now) = (Pledge::default(), Instant::now());
-        assert!(pledge.give(A, 4, now) && pledge.give(A, 4, now + HOLDS / 2));
-        assert!(!pledge.give(B, 4, now + HOLDS / 2));
-        assert!(!pledge.give(B, 5, now + HOLDS / 2), "its election has begun");
-        let later = now + HOLDS;
-        assert!(pledge.give(A, 4, later) && pledge.give(B, 4, later));
-        assert!(pledge.give(B, 5, later) && !pledge.give(A, 5, later));
+    fn a_candidate_that_starts_no_election_blocks_the_others_once_per_term() {
+        let (mut lock, now) = (PreVoteLock::default(), Instant::now());
+        assert!(lock.try_acquire(A, 4, now) && lock.try_acquire(A, 4, now + HOLD_TIME / 2));
+        assert!(!lock.try_acquire(B, 4, now + HOLD_TIME / 2));
+        assert!(!lock.try_acquire(B, 5, now + HOLD_TIME / 2), "its election has begun");
+        let later = now + HOLD_TIME;
+        assert!(lock.try_acquire(A, 4, later) && lock.try_acquire(B, 4, later));
+        assert!(lock.try_acquire(B, 5, later) && !lock.try_acquire(A, 5, later));
     }
 
     #[test]
-    fn of_two_that_back_each_other_one_stands() {
+    fn of_two_that_grant_each_other_pre_votes_one_starts_an_election() {
         let now = Instant::now();
-        let stands = |me, backed, backer| {
-            let mut pledge = Pledge::default();
-            pledge.give(backed, 4, now);
-            pledge.returned_by(backer, me);
-            pledge.give(me, 4, now)
+        let starts_election = |me, granted_to, granted_by| {
+            let mut lock = PreVoteLock::default();
+            lock.try_acquire(granted_to, 4, now);
+            lock.break_tie(granted_by, me);
+            lock.try_acquire(me, 4, now)
         };
-        assert_eq!((stands(A, C, C), stands(C, A, A)), (false, true));
-        assert!(!stands(C, A, B), "the one that it backs may stand, too");
+        assert_eq!((starts_election(A, C, C), starts_election(C, A, A)), (false, true));
+        assert!(!starts_election(C, A, B), "the holder of its lock may start an election, too");
     }
 }

@@ -1,9 +1,9 @@
-//! A group without timers: what it costs, and what repairs all that heartbeats would.
+//! A group without timers: what it costs, and how it recovers from the faults that heartbeats would otherwise repair.
 
 use super::trio::{Trio, Words, collect, in_time, pause};
 use super::*;
 use crate::Inbound;
-use crate::takeover::Pledge;
+use crate::takeover::PreVoteLock;
 use crate::types::Command;
 
 /// Longer than the lease.
@@ -23,7 +23,7 @@ async fn until(is_so: impl Fn() -> bool) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_at_rest_sends_nothing_and_stays_led() {
+async fn a_group_at_rest_sends_nothing_and_keeps_its_leader() {
     in_time(async {
         let trio = led_by_the_first().await;
         let mut before = None;
@@ -37,7 +37,7 @@ async fn a_group_at_rest_sends_nothing_and_stays_led() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_is_replaced_only_when_both_others_miss_it() {
+async fn a_leader_is_replaced_only_when_both_followers_have_lost_it() {
     in_time(async {
         let trio = led_by_the_first().await;
         let term = trio.groups[0].status().term;
@@ -115,11 +115,11 @@ async fn a_follower_learns_of_a_commit_whose_message_was_lost() {
     in_time(async {
         let trio = led_by_the_first().await;
         trio.change_line(2, |line| line.spoils_commits = true);
-        // The third node makes the majority, so its answer is there before the commit.
+        // The third node makes the majority, so its response is there before the commit.
         trio.hold_entries(1, true);
         collect(&trio.groups[..1], 2..3).await;
-        let arrears = trio.running[0].groups.transport().arrears(NodeId(3)).expect("a peer");
-        until(|| !arrears.failing().is_empty()).await;
+        let backlog = trio.running[0].groups.transport().backlog(NodeId(3)).expect("a peer");
+        until(|| !backlog.failing().is_empty()).await;
         assert!(trio.groups[2].status().committed < trio.groups[0].status().committed);
         trio.change_line(2, |line| line.spoils_commits = false);
         until(|| trio.groups[2].status().committed == trio.groups[0].status().committed).await;
@@ -128,12 +128,12 @@ async fn a_follower_learns_of_a_commit_whose_message_was_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_backs_one_candidate_at_a_time() {
+async fn a_replica_grants_a_pre_vote_to_one_candidate_at_a_time() {
     let mut trio = led_by_the_first().await;
     trio.stop().await;
     trio.running[0].groups.close_stopped(trio.id).await;
     let inbound = Inbound::new(trio.running[1].groups.clone(), "c".to_owned());
-    let backs = async |node| {
+    let grants = async |node| {
         let question = wire::GroupVote {
             group: 6,
             vote: Some(wire::RaftVote { term: 9, node, committed: false }),
@@ -142,40 +142,44 @@ async fn a_replica_backs_one_candidate_at_a_time() {
             node,
             ..Default::default()
         };
-        inbound.pre_vote(question).await.expect("an answer").granted
+        inbound.pre_vote(question).await.expect("a response").granted
     };
     in_time(until(|| trio.groups[1].led_by().is_none())).await;
     in_time(async {
-        while !backs(3).await {
+        while !grants(3).await {
             pause().await;
         }
-        assert!(!backs(1).await && backs(3).await);
-        while !backs(1).await {
+        assert!(!grants(1).await && grants(3).await);
+        while !grants(1).await {
             pause().await;
         }
     })
     .await;
 }
 
-/// Makes a replica back `candidate` for longer than any test takes.
-fn pledge(group: &Group<Words>, candidate: NodeId) {
-    let mut pledge = Pledge::default();
-    pledge.give(candidate, 0, tokio::time::Instant::now() + Duration::from_secs(3_600));
-    *group.inner.pledge.lock() = pledge;
+/// Locks a replica's pre-vote for `candidate`, for longer than any test takes.
+fn pre_vote_lock(group: &Group<Words>, candidate: NodeId) {
+    let mut pre_vote_lock = PreVoteLock::default();
+    pre_vote_lock.try_acquire(
+        candidate,
+        0,
+        tokio::time::Instant::now() + Duration::from_secs(3_600),
+    );
+    *group.inner.pre_vote_lock.lock() = pre_vote_lock;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_backs_another_stands_only_if_that_one_backs_it() {
+async fn a_replica_that_granted_a_pre_vote_starts_an_election_only_if_it_gets_one_back() {
     in_time(async {
         let trio = led_by_the_first().await;
         let term = trio.groups[0].status().term;
-        pledge(&trio.groups[1], NodeId(1));
-        pledge(&trio.groups[2], NodeId(2));
+        pre_vote_lock(&trio.groups[1], NodeId(1));
+        pre_vote_lock(&trio.groups[2], NodeId(2));
         trio.running[0].groups.close(trio.id).await;
         tokio::time::sleep(A_WHILE).await;
         assert!(trio.groups[1..].iter().all(|group| group.status().term == term));
 
-        pledge(&trio.groups[1], NodeId(3));
+        pre_vote_lock(&trio.groups[1], NodeId(3));
         until(|| trio.groups[1].led_by() == Some(NodeId(3))).await;
     })
     .await;
@@ -197,5 +201,5 @@ async fn a_node_does_not_vote_in_the_place_of_another() {
     let refused = inbound.vote(ask(2)).await.expect_err("it is node 1");
     assert!(refused.message().contains("not node 2"), "{refused}");
     assert!(inbound.vote(ask(1)).await.is_ok());
-    assert!(inbound.vote(ask(0)).await.is_ok(), "an older program names nobody");
+    assert!(inbound.vote(ask(0)).await.is_ok(), "an older release names no addressee");
 }

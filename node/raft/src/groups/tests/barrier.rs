@@ -4,7 +4,7 @@ use super::trio::{Trio, collect, in_time, pause, tip};
 use super::*;
 
 /// While a new leader's first entry is not committed, the next leader's log may end before it. A reader that began
-/// behind it would miss records.
+/// after it would miss records.
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_tells_of_no_tip_before_it_is_committed() {
     in_time(async {
@@ -18,22 +18,22 @@ async fn a_new_leader_tells_of_no_tip_before_it_is_committed() {
         while leader.status().quorum_ack_age_ms.is_none() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let told = leader.read_barrier(Duration::from_millis(500)).await;
+        let barrier = leader.read_barrier(Duration::from_millis(500)).await;
         let status = leader.status();
         assert!(status.last_index > status.committed, "no other node has its first entry");
-        assert!(told.is_err(), "{told:?}, and committed is {:?}", status.committed);
+        assert!(barrier.is_err(), "{barrier:?}, and committed is {:?}", status.committed);
         (0..3).for_each(|node| trio.hold_entries(node, false));
-        let (leader, told) = tip(&trio.groups).await;
-        assert!(leader.status().committed >= Some(told));
+        let (leader, barrier) = tip(&trio.groups).await;
+        assert!(leader.status().committed >= Some(barrier));
         trio.collect(2..4).await;
     })
     .await;
 }
 
-/// The old leader is cut off with an entry on its way. Its read begins after the new leader has acked another one, and
-/// then the answers to the old entry arrive, one after the other.
+/// The old leader is cut off with an entry on its way. Its read begins after the new leader has acknowledged another
+/// one, and then the responses to the old entry arrive, one after the other.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_was_replaced_reads_nothing_by_late_answers() {
+async fn a_deposed_leader_confirms_no_read_by_late_responses() {
     in_time(async {
         let trio = Trio::open(GroupId(7)).await;
         trio.led_by(NodeId(1)).await;
@@ -48,25 +48,25 @@ async fn a_leader_that_was_replaced_reads_nothing_by_late_answers() {
         let late = new.status().last_index;
         trio.change_line(0, |line| line.deaf_to = vec![NodeId(2), NodeId(3)]);
         (1..3).for_each(|node| trio.change_line(node, |line| line.deaf_to = vec![NodeId(1)]));
-        new.inner.campaign().await.expect("stands for election");
+        new.inner.campaign().await.expect("starts an election");
         collect(&trio.groups[1..], 3..4).await;
 
-        let answers_arrive = async {
+        let responses_arrive = async {
             trio.change_line(2, |line| line.mute_to.clear());
             while old.status().committed < late {
                 pause().await;
             }
-            // The old leader tells the new one of the commit, which is not answered.
+            // The old leader sends the new one its commit index, and gets no response.
             pause().await;
             trio.change_line(1, |line| line.mute_to.clear());
             std::future::pending().await
         };
-        let told = tokio::select! {
-            told = old.read_barrier(LONG) => told,
-            () = answers_arrive => unreachable!("it never ends"),
+        let barrier = tokio::select! {
+            barrier = old.read_barrier(LONG) => barrier,
+            () = responses_arrive => unreachable!("it never ends"),
         };
         assert_eq!(old.watch_leader().borrow().leader, Some(NodeId(1)), "it knows no better");
-        assert!(matches!(told, Err(ProposeError::Unavailable(_))), "{told:?}");
+        assert!(matches!(barrier, Err(ProposeError::Unavailable(_))), "{barrier:?}");
     })
     .await;
 }

@@ -13,7 +13,7 @@ enum PurgedBy {
 
 /// Damages the third node's disk while that node is down and the others continue. Then the node must open the group
 /// at the first or second attempt, and get all entries.
-async fn comes_back(id: GroupId, purged: PurgedBy, rots: &str) {
+async fn comes_back(id: GroupId, purged: PurgedBy, corrupted: &str) {
     let mut trio = Trio::open(id).await;
     trio.collect(0..8).await;
     if purged != PurgedBy::TheOthers {
@@ -26,12 +26,12 @@ async fn comes_back(id: GroupId, purged: PurgedBy, rots: &str) {
     }
     trio.collect(12..14).await;
 
-    rot(&trio.seats[2].disk, rots).await;
+    corrupt(&trio.seats[2].disk, corrupted).await;
     let mut opened = trio.start(2).await;
     if opened.is_err() && !id.is_meta() {
         opened = trio.open_at(2).await.map(|group| trio.groups.push(group));
     }
-    opened.unwrap_or_else(|error| panic!("{rots} rots: {error:#}"));
+    opened.unwrap_or_else(|error| panic!("{corrupted} is damaged: {error:#}"));
     trio.collect(14..16).await;
     let groups = &trio.groups;
     assert!(groups[2].purged() >= groups[0].purged().min(groups[1].purged()));
@@ -43,7 +43,7 @@ async fn comes_back(id: GroupId, purged: PurgedBy, rots: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_that_rots_before_it_is_applied_need_not_be_held_by_anyone() {
+async fn an_entry_that_is_damaged_before_it_is_applied_need_not_be_held_by_anyone() {
     in_time(comes_back(GroupId(7), PurgedBy::TheOthers, "word 003")).await;
 }
 
@@ -53,7 +53,7 @@ async fn nor_need_it_in_the_metadata_group_which_opens_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_purged_log_whose_checkpoint_rots_begins_at_a_peers() {
+async fn a_purged_log_whose_checkpoint_is_damaged_begins_at_a_peers() {
     in_time(comes_back(GroupId(7), PurgedBy::All, "collected:")).await;
 }
 
@@ -92,7 +92,7 @@ async fn a_lost_checkpoint_is_rebuilt_from_the_log_of_one_peer() {
             trio.stop().await;
             trio.stop().await;
 
-            rot(&trio.seats[2].disk, "collected:").await;
+            corrupt(&trio.seats[2].disk, "collected:").await;
             trio.running.push(trio.seats[2].run().await);
             let opened = trio.open_at(1).await;
             trio.groups.push(opened.unwrap_or_else(|error| panic!("{checkpoint:?}: {error:#}")));

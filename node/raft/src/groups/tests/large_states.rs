@@ -40,7 +40,7 @@ async fn a_replica_that_missed_a_purge_gets_a_state_above_the_size_of_a_message(
 async fn a_replica_whose_checkpoint_is_damaged_fetches_such_a_state() {
     in_time(async {
         let trio = third_misses_a_purge(ABOVE_A_MESSAGE, false).await;
-        rot(&trio.seats[2].disk, "collected:").await;
+        corrupt(&trio.seats[2].disk, "collected:").await;
         third_catches_up(trio, ABOVE_A_MESSAGE).await;
     })
     .await;
@@ -52,7 +52,7 @@ async fn nodes_without_the_calls_for_pieces_get_and_give_whole_messages() {
         in_time(async {
             let trio = third_misses_a_purge(THREE_PIECES, true).await;
             if is_damaged {
-                rot(&trio.seats[2].disk, "collected:").await;
+                corrupt(&trio.seats[2].disk, "collected:").await;
             }
             third_catches_up(trio, THREE_PIECES).await;
         })

@@ -1,4 +1,4 @@
-//! A node whose disk is put back to an older copy.
+//! A node whose disk is restored from an older copy.
 
 use std::path::Path;
 
@@ -8,8 +8,8 @@ use super::*;
 /// What a power loss would leave of this disk, as a disk of its own.
 async fn copy_of(disk: &SimulatedDisk) -> SimulatedDisk {
     let (copy, dir) = (SimulatedDisk::new(), Path::new("log"));
-    copy.create_dir_all(dir).expect("a folder");
-    for name in disk.list(dir).expect("a folder") {
+    copy.create_dir_all(dir).expect("a directory");
+    for name in disk.list(dir).expect("a directory") {
         let path = dir.join(name);
         let file = copy.open(&path, Open::New).expect("a new file");
         let bytes = disk.synced(&path).expect("a file").into();
@@ -21,7 +21,7 @@ async fn copy_of(disk: &SimulatedDisk) -> SimulatedDisk {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_from_the_past_is_noticed_by_a_leader_that_stayed_and_a_new_one_fills_it() {
+async fn a_stale_disk_is_detected_by_the_same_leader_and_refilled_by_a_new_one() {
     in_time(async {
         let mut trio = Trio::open(GroupId(7)).await;
         trio.led_by(NodeId(1)).await;
@@ -35,7 +35,7 @@ async fn a_disk_from_the_past_is_noticed_by_a_leader_that_stayed_and_a_new_one_f
 
         trio.seats[2].disk = past;
         trio.start(2).await.expect("opens");
-        while trio.running[0].lost_memories() == 0 {
+        while trio.running[0].peers_with_lost_entries() == 0 {
             pause().await;
         }
         let warnings = trio.running[0].groups.warnings().texts();

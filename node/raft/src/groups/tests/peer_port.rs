@@ -21,9 +21,9 @@ pub(super) struct Line {
     pub(super) holds_entries: bool,
     /// Entries and heartbeats of these nodes wait here, and they get no votes. Pre-votes pass.
     pub(super) deaf_to: Vec<NodeId>,
-    /// Answers to the entries of these nodes wait here.
+    /// Responses to the entries of these nodes wait here.
     pub(super) mute_to: Vec<NodeId>,
-    /// Appends without entries, which only tell what is committed, arrive unreadable.
+    /// AppendEntries requests without entries, which only carry the commit index, arrive unreadable.
     pub(super) spoils_commits: bool,
     /// The port lacks the calls for checkpoints in pieces, as in release 0.4.0.
     pub(super) lacks_pieces: bool,
@@ -97,15 +97,15 @@ impl Raft for PeerPort {
         let (from, line) = (Arc::new(AtomicU64::new(0)), self.line.clone());
         let passes = |line: &Line, from| !line.holds_entries && !line.deaf_to.contains(&from);
         let frames = self.frames(request, from.clone(), passes);
-        let answers = self.inbound()?.replicate(frames).await?.then(move |answer| {
+        let responses = self.inbound()?.replicate(frames).await?.then(move |response| {
             let (mut line, to) = (line.clone(), NodeId(from.load(Ordering::Relaxed)));
             async move {
                 // Fails when the test is over.
                 let _ = line.wait_for(|line| !line.mute_to.contains(&to)).await;
-                answer
+                response
             }
         });
-        Ok(Response::new(answers.boxed()))
+        Ok(Response::new(responses.boxed()))
     }
 
     async fn beat(

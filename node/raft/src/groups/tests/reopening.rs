@@ -31,7 +31,7 @@ async fn a_group_opens_only_when_its_log_is_durable() {
     assert_eq!(group.inner.log.durable(), Some(next.index));
 }
 
-/// The leader's session leads to the old group, which answers nothing any more.
+/// The leader's session leads to the old group, which no longer responds.
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_is_opened_again_gets_the_next_entry() {
     in_time(async {

@@ -70,9 +70,9 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// How many of the others lack what they had acked to this node.
-    pub(super) fn lost_memories(&self) -> usize {
-        self.groups.inner.transport.lost_memories(|_| true, self.groups.warnings())
+    /// How many of the others lack what they had acknowledged to this node.
+    pub(super) fn peers_with_lost_entries(&self) -> usize {
+        self.groups.inner.transport.peers_with_lost_entries(|_| true, self.groups.warnings())
     }
 }
 
@@ -144,7 +144,8 @@ async fn put(groups: &[Group<Words>], word: &str) {
         let proposed = leader(groups).await.propose(word.to_owned().into(), None).await;
         match proposed.expect("taken").await {
             Ok(_) => return,
-            // It has just handed over, or has not heard from a majority for a while: it did nothing.
+            // It has just transferred its leadership, or has not heard from a quorum for a while. The proposal had no
+            // effect.
             Err(ProposeError::NotLeader { .. } | ProposeError::Unavailable(_)) => pause().await,
             Err(ProposeError::Unknown(_)) => {
                 let (leader, tip) = tip(groups).await;
@@ -238,11 +239,11 @@ impl Trio {
         self.seats[node].line.send_modify(change);
     }
 
-    /// Proposes words, and waits until each running node has all. None of them may seem to have lost memory.
+    /// Proposes words, and waits until each running node has all. No node may appear to have lost acknowledged entries.
     pub(super) async fn collect(&self, words: std::ops::Range<u32>) {
         collect(&self.groups, words).await;
         for node in &self.running {
-            assert_eq!(node.lost_memories(), 0);
+            assert_eq!(node.peers_with_lost_entries(), 0);
         }
     }
 
@@ -277,7 +278,7 @@ impl Trio {
 
     pub(super) async fn words_rot_on_the_third(&self) {
         for word in 0..16 {
-            rot(&self.seats[2].disk, &format!("word {word:03}")).await;
+            corrupt(&self.seats[2].disk, &format!("word {word:03}")).await;
         }
     }
 

@@ -1,7 +1,9 @@
-//! `Trail`: the newest entries that this node made in one group, when each disk had them, and when they were acked.
+//! `RecentEntries`: the newest entries that this node created in one group, when each disk synced them, and when they
+//! were acknowledged.
 //!
-//! No I/O and no clock. Invariants: rows rise by term and index; news of an entry counts for earlier ones only within
-//! its term, because a later leader may have replaced the others; an entry is acked once. Must not know other groups.
+//! No I/O and no clock. Invariants: rows are sorted by term and index; a report about an entry covers earlier entries
+//! only within its term, because a later leader may have replaced the others; an entry is acknowledged once. Must not
+//! know other groups.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,23 +15,23 @@ use tristream_log::EntryId;
 use tristream_proto::domain::Durability;
 use tristream_proto::wire;
 
-/// Of so many of a shard's newest entries its leader knows how they were acknowledged ...
+/// For how many of a shard's newest entries its leader remembers how they were acknowledged.
 pub const RECEIPTS_MAX: usize = 256;
-/// ... until the shard has had no entry for so long.
+/// The leader forgets them once the shard has had no new entry for this long.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 /// Replicas of a group.
 pub(super) const ZONES: usize = 3;
 
-/// The place of a node in a row.
+/// The index of a node's zone in the arrays of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seat(pub(super) usize);
+pub(super) struct Slot(pub(super) usize);
 
-impl Seat {
-    pub(super) const LEADER: Seat = Seat(0);
+impl Slot {
+    pub(super) const LEADER: Slot = Slot(0);
 }
 
 #[derive(Default)]
-pub(super) struct Trail {
+pub(super) struct RecentEntries {
     rows: VecDeque<Row>,
     /// As many as the shard has entries in flight; none at full durability.
     waiters: Vec<Waiter>,
@@ -41,27 +43,27 @@ struct Row {
     index: u64,
     appended: Instant,
     synced_us: [Option<u32>; ZONES],
-    acked: Option<Acked>,
+    acknowledged: Option<Acknowledged>,
 }
 
 #[derive(Clone, Copy)]
-struct Acked {
+struct Acknowledged {
     after_us: u32,
     level: Durability,
     on_disk: [bool; ZONES],
 }
 
-/// A proposal whose puts are answered before its commit.
+/// A proposal whose puts are acknowledged before its commit.
 struct Waiter {
-    /// Raft names the entry of a proposal only at its commit, so the entry is recognised by the address of its
-    /// command. This handle keeps the address from being used again.
+    /// openraft reveals the entry id of a proposal only at its commit, so the entry is recognized by the address of its
+    /// command. This handle keeps the address from being reused.
     command: Bytes,
     entry: Option<EntryId>,
     level: Durability,
     wake: oneshot::Sender<EntryId>,
 }
 
-impl Trail {
+impl RecentEntries {
     pub(super) fn wait_for(
         &mut self,
         command: Bytes,
@@ -75,7 +77,7 @@ impl Trail {
 
     /// The leader has the entry in memory.
     pub(super) fn appended(&mut self, id: EntryId, command: &Bytes, now: Instant) {
-        // Another leader sends back what this node made earlier.
+        // Another leader is replicating entries that this node created earlier.
         if self.rows.back().is_some_and(|row| row.key() >= key(id)) {
             return;
         }
@@ -83,7 +85,7 @@ impl Trail {
             self.rows.pop_front();
         }
         let (term, index, synced_us) = (id.term, id.index, [None; ZONES]);
-        self.rows.push_back(Row { term, index, appended: now, synced_us, acked: None });
+        self.rows.push_back(Row { term, index, appended: now, synced_us, acknowledged: None });
         let is_its = |waiter: &&mut Waiter| std::ptr::eq(&*waiter.command, &**command);
         if let Some(waiter) = self.waiters.iter_mut().find(is_its) {
             waiter.entry = Some(id);
@@ -96,14 +98,15 @@ impl Trail {
         self.reached(Durability::QuorumMemory, upto, now);
     }
 
-    pub(super) fn synced(&mut self, seat: Seat, upto: EntryId, now: Instant) {
+    pub(super) fn synced(&mut self, slot: Slot, upto: EntryId, now: Instant) {
         let end = self.rows.partition_point(|row| row.key() <= key(upto));
-        let is_news = |row: &&mut Row| row.term == upto.term && row.synced_us[seat.0].is_none();
-        for row in self.rows.range_mut(..end).rev().take_while(is_news) {
-            row.synced_us[seat.0] = Some(row.age_us(now));
+        let is_unrecorded =
+            |row: &&mut Row| row.term == upto.term && row.synced_us[slot.0].is_none();
+        for row in self.rows.range_mut(..end).rev().take_while(is_unrecorded) {
+            row.synced_us[slot.0] = Some(row.age_us(now));
         }
-        match seat {
-            Seat::LEADER => self.reached(Durability::LeaderFsync, upto, now),
+        match slot {
+            Slot::LEADER => self.reached(Durability::LeaderFsync, upto, now),
             _ => self.held(upto, now),
         }
     }
@@ -114,25 +117,25 @@ impl Trail {
         }
     }
 
-    /// `zones`: in the order of the seats.
+    /// `zones`: in the order of the slots.
     pub(super) fn ack<'a>(
         &mut self,
         id: EntryId,
         zones: impl Iterator<Item = &'a str>,
     ) -> Option<wire::Ack> {
         let row = find(&mut self.rows, id)?;
-        let Acked { after_us, level, on_disk } = row.acked?;
-        let copy = |(seat, az): (usize, &str)| wire::ZoneCopy {
+        let Acknowledged { after_us, level, on_disk } = row.acknowledged?;
+        let copy = |(slot, az): (usize, &str)| wire::ZoneCopy {
             az: az.to_owned(),
-            on_disk_at_ack: on_disk[seat],
-            on_disk_after_us: row.synced_us[seat],
+            on_disk_at_ack: on_disk[slot],
+            on_disk_after_us: row.synced_us[slot],
         };
         let mut zones: Vec<_> = zones.enumerate().map(copy).collect();
         zones.sort_by(|a, b| a.az.cmp(&b.az));
         Some(wire::Ack { durability: level.to_string(), after_us, zones })
     }
 
-    /// Drops what nobody waits for. Returns whether the trail is still of use.
+    /// Drops the abandoned waiters. Returns whether anything of use remains.
     pub(super) fn sweep(&mut self, now: Instant) -> bool {
         self.waiters.retain(|waiter| !waiter.wake.is_closed());
         let is_recent = self.rows.back().is_some_and(|row| now - row.appended < IDLE_MAX);
@@ -160,14 +163,14 @@ impl Row {
         (self.term, self.index)
     }
 
-    /// Stops at 71 minutes.
+    /// Saturates at 71 minutes.
     fn age_us(&self, now: Instant) -> u32 {
         u32::try_from((now - self.appended).as_micros()).unwrap_or(u32::MAX)
     }
 
     fn acknowledge(&mut self, level: Durability, now: Instant) {
         let (after_us, on_disk) = (self.age_us(now), self.synced_us.map(|at| at.is_some()));
-        self.acked.get_or_insert(Acked { after_us, level, on_disk });
+        self.acknowledged.get_or_insert(Acknowledged { after_us, level, on_disk });
     }
 }
 
@@ -190,48 +193,49 @@ mod tests {
         EntryId { term, node: NodeId(1), index }
     }
 
-    fn ack(trail: &mut Trail, id: EntryId) -> Option<wire::Ack> {
-        trail.ack(id, ["az-b", "az-a", "az-c"].into_iter())
+    fn ack(recent: &mut RecentEntries, id: EntryId) -> Option<wire::Ack> {
+        recent.ack(id, ["az-b", "az-a", "az-c"].into_iter())
     }
 
     #[test]
     fn each_level_waits_for_its_own_copies_of_its_own_entry() {
         use Durability::{LeaderFsync, LeaderMemory, QuorumMemory};
         for (level, due) in [(LeaderMemory, 1), (LeaderFsync, 6), (QuorumMemory, 7)] {
-            let (mut trail, now, command) = (Trail::default(), Instant::now(), Bytes::from("put"));
-            let mut woken = trail.wait_for(command.clone(), level);
-            let steps: [&dyn Fn(&mut Trail); 8] = [
-                &|trail| trail.appended(id(2, 4), &Bytes::copy_from_slice(&command), now),
-                &|trail| trail.appended(id(2, 5), &command, now),
-                &|trail| trail.synced(Seat::LEADER, id(2, 4), now),
-                &|trail| trail.held(id(2, 4), now),
-                &|trail| trail.synced(Seat::LEADER, id(3, 9), now),
-                &|trail| trail.held(id(3, 9), now),
-                &|trail| trail.synced(Seat::LEADER, id(2, 5), now),
-                &|trail| trail.held(id(2, 6), now),
+            let (mut recent, now, command) =
+                (RecentEntries::default(), Instant::now(), Bytes::from("put"));
+            let mut woken = recent.wait_for(command.clone(), level);
+            let steps: [&dyn Fn(&mut RecentEntries); 8] = [
+                &|recent| recent.appended(id(2, 4), &Bytes::copy_from_slice(&command), now),
+                &|recent| recent.appended(id(2, 5), &command, now),
+                &|recent| recent.synced(Slot::LEADER, id(2, 4), now),
+                &|recent| recent.held(id(2, 4), now),
+                &|recent| recent.synced(Slot::LEADER, id(3, 9), now),
+                &|recent| recent.held(id(3, 9), now),
+                &|recent| recent.synced(Slot::LEADER, id(2, 5), now),
+                &|recent| recent.held(id(2, 6), now),
             ];
             for (at, step) in steps.into_iter().enumerate() {
-                step(&mut trail);
+                step(&mut recent);
                 assert_eq!(woken.try_recv().ok(), (at == due).then_some(id(2, 5)), "{level} {at}");
             }
-            trail.committed(id(2, 5), now);
-            assert_eq!(ack(&mut trail, id(2, 5)).unwrap().durability, level.name());
+            recent.committed(id(2, 5), now);
+            assert_eq!(ack(&mut recent, id(2, 5)).unwrap().durability, level.name());
         }
     }
 
     #[test]
     fn a_receipt_tells_the_disks_at_the_ack_from_later_ones() {
-        let (mut trail, begun) = (Trail::default(), Instant::now());
+        let (mut recent, begun) = (RecentEntries::default(), Instant::now());
         let at = |micros| begun + Duration::from_micros(micros);
-        trail.appended(id(1, 3), &Bytes::new(), begun);
-        trail.synced(Seat(2), id(1, 3), at(10));
-        trail.synced(Seat::LEADER, id(1, 4), at(20));
-        assert_eq!(ack(&mut trail, id(1, 3)), None);
-        trail.committed(id(1, 3), at(30));
-        trail.synced(Seat(1), id(2, 8), at(35));
-        trail.synced(Seat(1), id(1, 3), at(40));
-        trail.synced(Seat(2), id(1, 3), at(50));
-        let ack = ack(&mut trail, id(1, 3)).unwrap();
+        recent.appended(id(1, 3), &Bytes::new(), begun);
+        recent.synced(Slot(2), id(1, 3), at(10));
+        recent.synced(Slot::LEADER, id(1, 4), at(20));
+        assert_eq!(ack(&mut recent, id(1, 3)), None);
+        recent.committed(id(1, 3), at(30));
+        recent.synced(Slot(1), id(2, 8), at(35));
+        recent.synced(Slot(1), id(1, 3), at(40));
+        recent.synced(Slot(2), id(1, 3), at(50));
+        let ack = ack(&mut recent, id(1, 3)).unwrap();
         let zones = ack.zones.iter().map(|zone| (zone.on_disk_at_ack, zone.on_disk_after_us));
         assert_eq!(Vec::from_iter(zones), [(false, Some(40)), (true, Some(20)), (true, Some(10))]);
         assert_eq!(ack.after_us, 30);
@@ -239,14 +243,14 @@ mod tests {
 
     #[test]
     fn only_the_newest_are_kept_and_none_of_an_idle_shard() {
-        let (mut trail, now) = (Trail::default(), Instant::now());
+        let (mut recent, now) = (RecentEntries::default(), Instant::now());
         for index in 0..=RECEIPTS_MAX as u64 {
-            trail.appended(id(1, index), &Bytes::new(), now);
-            trail.committed(id(1, index), now);
+            recent.appended(id(1, index), &Bytes::new(), now);
+            recent.committed(id(1, index), now);
         }
-        assert!(ack(&mut trail, id(1, 0)).is_none() && ack(&mut trail, id(1, 1)).is_some());
-        assert!(trail.rows.capacity() * size_of::<Row>() <= 16 << 10);
-        drop(trail.wait_for(Bytes::new(), Durability::LeaderFsync));
-        assert!(trail.sweep(now + IDLE_MAX / 2) && !trail.sweep(now + IDLE_MAX));
+        assert!(ack(&mut recent, id(1, 0)).is_none() && ack(&mut recent, id(1, 1)).is_some());
+        assert!(recent.rows.capacity() * size_of::<Row>() <= 16 << 10);
+        drop(recent.wait_for(Bytes::new(), Durability::LeaderFsync));
+        assert!(recent.sweep(now + IDLE_MAX / 2) && !recent.sweep(now + IDLE_MAX));
     }
 }

@@ -1,8 +1,8 @@
-//! Sends the requests of one session and receives their answers, without a task of its own.
+//! Pipelines the AppendEntries requests of one session and receives their responses, without a task of its own.
 //!
-//! A *notice* is a request without entries, which only tells what is committed. While the follower says that it can wait
-//! (`readers`), a notice is held back, and any later request replaces it. Invariant: the follower learns of every commit
-//! within the delay, or the session fails. Must not know what is in an entry.
+//! A *commit notice* is a request without entries, which only carries the commit index. While the follower says that it
+//! can wait (`readers`), a notice is held back, and any later request replaces it. Invariant: the follower learns of
+//! every commit within the delay, or the session fails. Must not know what is in an entry.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -20,13 +20,13 @@ use crate::convert;
 use crate::peer_stream::{IN_FLIGHT_MAX, Reply, Session};
 use crate::types::Types;
 
-/// A session sends no further request while so many bytes of committed entries are in flight. No put waits for those,
+/// A session sends no further request while this many bytes of committed entries are in flight. No put waits for those,
 /// and a replica that copies a long log would otherwise keep `IN_FLIGHT_MAX` full requests in memory.
 const CATCH_UP_BYTES_MAX: usize = 2 * REPLICATION_BYTES_TARGET;
 
 type Request = AppendEntriesRequest<Types>;
 
-pub(super) struct Pump {
+pub(super) struct Pipeline {
     session: Session,
     /// The next request.
     waiting: Option<Request>,
@@ -41,9 +41,9 @@ pub(super) struct Pump {
     delay: Duration,
 }
 
-impl Pump {
-    pub(super) fn new(session: Session, first: Request, delay: Duration) -> Pump {
-        Pump {
+impl Pipeline {
+    pub(super) fn new(session: Session, first: Request, delay: Duration) -> Pipeline {
+        Pipeline {
             session,
             waiting: Some(first),
             in_flight: VecDeque::new(),
@@ -59,7 +59,7 @@ impl Pump {
         self.in_flight.iter().sum()
     }
 
-    /// Whether a request is waiting for the stream or for its answer.
+    /// Whether a request is waiting for the stream or for its response.
     pub(super) fn is_busy(&self) -> bool {
         !self.in_flight.is_empty() || self.has_to_send()
     }
@@ -68,7 +68,7 @@ impl Pump {
         self.waiting.is_some() && !self.is_held
     }
 
-    /// The next answer; `None` once the input has ended and every request is answered.
+    /// The next response; `None` once the input has ended and every request has its response.
     pub(super) async fn next(
         &mut self,
         input: &mut (impl Stream<Item = Request> + Unpin),
@@ -87,8 +87,8 @@ impl Pump {
                 && self.catch_up_bytes() < CATCH_UP_BYTES_MAX;
             tokio::select! {
                 biased;
-                reply = self.session.answers.next() => match reply {
-                    Some(Reply::Answer(answer)) => return Some(self.answered(&answer)),
+                reply = self.session.responses.next() => match reply {
+                    Some(Reply::Response(response)) => return Some(self.handle_response(&response)),
                     Some(Reply::AwaitsCommit) => self.commit_can_wait = false,
                     None => return broke(),
                 },
@@ -123,13 +123,16 @@ impl Pump {
         (self.waiting, self.is_held) = (Some(request), holds);
     }
 
-    fn answered(&mut self, answer: &wire::AppendAnswer) -> Result<AppendResult<Types>, RpcError> {
-        self.commit_can_wait = answer.commit_can_wait;
-        let answer = convert::from_wire_appended(answer).map_err(unreachable);
-        if let Ok(Ok(_)) = answer {
+    fn handle_response(
+        &mut self,
+        response: &wire::AppendAnswer,
+    ) -> Result<AppendResult<Types>, RpcError> {
+        self.commit_can_wait = response.commit_can_wait;
+        let response = convert::from_wire_appended(response).map_err(unreachable);
+        if let Ok(Ok(_)) = response {
             self.in_flight.pop_front();
         }
-        answer
+        response
     }
 }
 
