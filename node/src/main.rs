@@ -7,8 +7,8 @@ use std::process::ExitCode;
 static ALLOCATOR: tristream_allocator::Allocator = tristream_allocator::Allocator;
 
 fn main() -> ExitCode {
-    // openraft reserves over a megabyte for each group and touches little of it. Where transparent huge pages are set to
-    // `always`, as on Debian, all of it would become resident. A kernel that refuses the call only costs memory.
+    // Where transparent huge pages are set to `always`, as on Debian, one live allocation would keep 2 MiB resident, and
+    // freed memory would not return to the system. A kernel that refuses the call only costs memory.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     tristream_node::cli::main()
