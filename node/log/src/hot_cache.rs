@@ -1,16 +1,33 @@
-//! The hot cache: decides which recent payloads stay in memory, under one budget for all groups.
+//! The hot cache: decides which recent payloads stay in memory, under one budget for all groups
+//! and for a limited time, so that a node returns the memory after a load.
 //!
 //! Invariant: `bytes` counts all durable payloads in the index, each with an allowance for its
 //! slot. The queue bounds payloads that are not yet durable. Must not hold payloads itself.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
 
 use tristream_proto::domain::GroupId;
 
+use super::Shared;
 use super::group::Slot;
 
 /// Counted for each entry besides its payload.
 const SLOT_BYTES: usize = 128;
+/// A payload leaves the cache after one to two such periods. Followers, subscribers and consumers that poll need it for
+/// a few seconds at most.
+const PERIOD: Duration = Duration::from_secs(8);
+
+/// Evicts the payloads that are too old, until the node stops.
+pub(super) async fn run(shared: Arc<Shared>) {
+    loop {
+        shared.tasks.tick(PERIOD).await;
+        let mut state = shared.state.lock();
+        state.hot_cache.end_period();
+        state.trim_hot_cache(shared.config.tail_bytes);
+    }
+}
 
 /// The order in which payloads became durable.
 #[derive(Default)]
@@ -18,6 +35,10 @@ pub(super) struct HotCache {
     order: VecDeque<(GroupId, u64, u64)>,
     bytes: usize,
     held: usize,
+    /// How many of the newest items in `order` were added in this period.
+    recent: usize,
+    /// How many of the oldest ones are too old.
+    expired: usize,
 }
 
 impl HotCache {
@@ -26,6 +47,13 @@ impl HotCache {
         self.order.push_back((group, index, slot.ticket));
         self.bytes += slot.len as usize + SLOT_BYTES;
         self.held += 1;
+        self.recent += 1;
+    }
+
+    /// Marks the payloads of earlier periods as too old.
+    fn end_period(&mut self) {
+        self.expired = self.order.len().saturating_sub(std::mem::take(&mut self.recent));
+        self.order.shrink_to(2 * self.order.len());
     }
 
     /// The entry leaves the index, or its payload leaves memory.
@@ -36,10 +64,12 @@ impl HotCache {
         }
     }
 
-    /// The oldest payload, as group, index and ticket, if the budget is exceeded. The entry may be
-    /// gone already. Also drains the list when most of its entries are gone.
+    /// The oldest payload, as group, index and ticket, if it is too old or the budget is exceeded.
+    /// The entry may be gone already. Also drains the list when most of its entries are gone.
     pub(super) fn pop_over(&mut self, budget_bytes: usize) -> Option<(GroupId, u64, u64)> {
         let stale = self.order.len() > 2 * self.held + 1024;
-        (stale || self.bytes > budget_bytes).then(|| self.order.pop_front()).flatten()
+        let is_due = stale || self.expired > 0 || self.bytes > budget_bytes;
+        self.expired = self.expired.saturating_sub(1);
+        is_due.then(|| self.order.pop_front()).flatten()
     }
 }

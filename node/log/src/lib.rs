@@ -334,6 +334,7 @@ impl Log {
         tasks.spawn_to_end(Kind::Committer, committer.run());
         tasks.spawn(Kind::LogMaintenance, sealer::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, compaction::run(Arc::clone(&shared)));
+        tasks.spawn(Kind::LogMaintenance, hot_cache::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, scrub::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, watermark::run(Arc::clone(&shared)));
         shared.sealer.notify_one();

@@ -170,7 +170,13 @@ impl Pool {
         };
         let Some(coming) = coming else {
             shared.disk.remove(path)?;
-            return shared.disk.sync_dir(&shared.dir).await;
+            shared.disk.sync_dir(&shared.dir).await?;
+            if unused {
+                // Closing the file would free its blocks on this thread, and stall other tasks for a tenth of a second.
+                // After an error, the close still frees them.
+                let _ = file.set_len(0).await;
+            }
+            return Ok(());
         };
         let free = shared.path("free", coming.number);
         shared.disk.rename(path, &free)?;

@@ -185,7 +185,7 @@ impl State {
         }
     }
 
-    /// Drops the oldest payloads from memory until the hot cache is within its budget.
+    /// Drops the oldest payloads from memory until the hot cache is within its budget and its age.
     pub(super) fn trim_hot_cache(&mut self, budget_bytes: usize) {
         while let Some((id, index, ticket)) = self.hot_cache.pop_over(budget_bytes) {
             let Some(group) = self.groups.get_mut(&id) else { continue };

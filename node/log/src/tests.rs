@@ -1,5 +1,6 @@
 //! Tests of the log as a whole, on the simulated and on the real disk.
 
+mod background;
 mod basics;
 mod checkpoints;
 mod crashes;

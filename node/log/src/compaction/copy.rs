@@ -1,8 +1,9 @@
 //! Copies live frames into a new segment.
 //!
 //! Reads a portion at a time: as many entries of as few groups as memory allows, in the order in
-//! which they lie in the old files; writes them in the order of groups and indexes. Invariant: it
-//! keeps to the configured rate, and pauses while commits wait. Must not change the index, other
+//! which they lie in the old files; writes them in the order of groups and indexes. Invariants: it
+//! keeps to the configured rate, pauses while commits wait, and syncs each block, so that a commit
+//! never waits for more than one block of the copy. Must not change the index, other
 //! than marking damage.
 
 use std::collections::BTreeMap;
@@ -46,7 +47,7 @@ pub(super) struct Copier<'a> {
     repaired: Vec<(GroupId, u64, Place)>,
 }
 
-/// A finished copy, not synced.
+/// A finished copy, without its footer.
 pub(super) struct Copied {
     pub(super) writer: Writer,
     pub(super) directory: Directory,
@@ -78,7 +79,7 @@ impl<'a> Copier<'a> {
         })
     }
 
-    /// Copies everything in the list.
+    /// Copies everything in the list. Fails with `Interrupted` if most of it dies meanwhile.
     pub(super) async fn copy(&mut self, plan: &Plan) -> io::Result<()> {
         for shadow in &plan.shadows {
             self.add(frame_of(shadow), None).await?;
@@ -132,6 +133,12 @@ impl<'a> Copier<'a> {
 
     /// Reads some entries and adds them.
     async fn portion(&mut self, plan: &Plan, portion: &[Portion]) -> io::Result<()> {
+        if plan.is_mostly_dead(&self.shared.state.lock()) {
+            return Err(io::Error::new(
+                io::ErrorKind::Interrupted,
+                "most of the entries have died",
+            ));
+        }
         let mut wanted: BTreeMap<u64, Vec<(GroupId, u64, Wanted, u32)>> = BTreeMap::new();
         for Portion { group, piece } in portion {
             let file = self.file(piece.segment)?;
@@ -240,7 +247,8 @@ impl<'a> Copier<'a> {
                 self.moved.insert(*from, to);
             }
         }
-        self.writer.write(block.parts, block.len, block.crc, Way::Unsynced).await?;
+        let way = Way::Synced { is_direct: self.shared.config.direct_writes, note: None };
+        self.writer.write(block.parts, block.len, block.crc, way).await?;
         self.pace.spend(block.len).await;
         let busy = self.shared.state.lock().queued_bytes > 0;
         if busy {

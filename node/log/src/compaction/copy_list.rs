@@ -25,6 +25,9 @@ pub(super) struct Plan {
     pub(super) groups: BTreeMap<GroupId, Part>,
     /// Where the list of dropped batches lies, if that is in the sources.
     pub(super) dropped_batches: Option<Place>,
+    sources: Vec<u64>,
+    /// The bytes of the listed entries.
+    live_bytes: u64,
 }
 
 /// The frames of one group.
@@ -69,8 +72,28 @@ impl Plan {
         let dropped_batches = state.dropped_batches.as_ref().and_then(|kept| kept.place);
         let dropped_batches = dropped_batches.filter(|place| sources.contains(&place.segment));
         let sequence = state.take_sequence();
-        Some(Plan { sequence, follows, upto, shadows, groups, dropped_batches })
+        let (live_bytes, sources) = (live_bytes(state, sources), sources.to_vec());
+        Some(Plan {
+            sequence,
+            follows,
+            upto,
+            shadows,
+            groups,
+            dropped_batches,
+            sources,
+            live_bytes,
+        })
     }
+
+    /// Whether over half of the listed entries have died since. That is usual when a stream is deleted, because its shards
+    /// are removed one by one. A new list is then less work than the rest of this one.
+    pub(super) fn is_mostly_dead(&self, state: &State) -> bool {
+        live_bytes(state, &self.sources) * 2 < self.live_bytes
+    }
+}
+
+fn live_bytes(state: &State, sources: &[u64]) -> u64 {
+    sources.iter().filter_map(|sequence| state.segments.get(sequence)).map(|it| it.live_bytes).sum()
 }
 
 /// `None` when an entry of the group in these segments is damaged and not yet repaired.

@@ -160,7 +160,8 @@ async fn all_queued_is_durable(shared: &Shared) -> io::Result<()> {
 /// Logs why these segments are not rewritten, and leaves them as they are.
 fn trouble(shared: &Shared, sources: &[u64], error: &io::Error) -> io::Result<()> {
     let mut state = shared.state.lock();
-    if state.stop.is_some() {
+    // The writes that made an interrupted copy needless have also asked for another pass.
+    if state.stop.is_some() || error.kind() == io::ErrorKind::Interrupted {
         return Ok(());
     }
     // Damage other than a faulty entry, which is going to be repaired: do not try these again.
