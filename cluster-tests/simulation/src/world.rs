@@ -108,6 +108,11 @@ impl Clock for SimulatedClock {
     fn now(&self) -> Timestamp {
         self.at(turmoil::sim_elapsed().unwrap_or_default().as_millis() as u64)
     }
+
+    /// In every second period of three seconds, so that faults meet nodes with and without the limit on their entries.
+    fn are_cores_busy(&self) -> bool {
+        turmoil::sim_elapsed().unwrap_or_default().as_secs() / 3 % 2 == 1
+    }
 }
 
 /// The randomness of one process of a node.

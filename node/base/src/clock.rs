@@ -1,8 +1,9 @@
-//! Wall-clock time, which tests can replace.
+//! Wall-clock time and the use of CPU time, which tests can replace.
 //!
 //! Invariant: a node reads the wall clock only here. Must not be used for waiting: timers come from
 //! `tokio::time`.
 
+mod cores;
 pub mod steps;
 
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -13,6 +14,12 @@ use tristream_proto::domain::Timestamp;
 pub trait Clock: Send + Sync + 'static {
     /// The time now. It may go back when the clock is set.
     fn now(&self) -> Timestamp;
+
+    /// Whether the node has recently been short of CPU time.
+    #[doc(hidden)]
+    fn are_cores_busy(&self) -> bool {
+        false
+    }
 }
 
 /// The operating system's clock.
@@ -23,5 +30,9 @@ impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Timestamp(since.as_millis() as u64)
+    }
+
+    fn are_cores_busy(&self) -> bool {
+        cores::are_busy()
     }
 }

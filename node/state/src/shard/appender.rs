@@ -7,7 +7,8 @@
 //!  seal(), inherit() -> Steps: proposed before the waiting puts; after a seal nothing is proposed
 //! ```
 //!
-//! A task owns all of this (`task`); the handles only put requests into its queues.
+//! A task owns all of this (`task`); the handles only put requests into its queues. While the cores are busy, the shards
+//! of a node take turns to gather (`pacer`).
 //!
 //! Invariant: an entry is proposed only in the term for which its stamp was chosen, and after everything of earlier
 //! terms was applied here. So stamps never fall, and no record is stored twice while the shard remembers it. Entries
@@ -17,6 +18,7 @@
 mod control;
 mod early;
 mod in_flight;
+mod pacer;
 mod quota;
 mod task;
 
@@ -39,6 +41,7 @@ use tristream_raft::{Group, Leadership, Proposal, ProposeError};
 use self::control::{Step, Steps};
 use self::early::Early;
 use self::in_flight::Known;
+use self::pacer::Pacer;
 use self::task::Task;
 use super::keys::ShardKeys;
 use super::machine::{self, Closed, Outcome, ShardMachine};
@@ -146,17 +149,18 @@ fn known(machine: &ShardMachine, records: &[Record]) -> Known {
     Some((0..).zip(records).map(|(at, r)| if at < first { None } else { number(r) }).collect())
 }
 
-/// The bytes that wait at all shards of this node.
+/// The bytes that wait at all shards of this node, and the limit on their entries in flight.
 pub(super) struct Depth {
     bytes: AtomicUsize,
     /// Beyond this, every shard throttles.
     bytes_max: usize,
+    pacer: Pacer,
     metrics: Arc<Metrics>,
 }
 
 impl Depth {
     pub(super) fn new(metrics: Arc<Metrics>, bytes_max: usize) -> Depth {
-        Depth { bytes: AtomicUsize::new(0), bytes_max, metrics }
+        Depth { bytes: AtomicUsize::new(0), bytes_max, pacer: Pacer::new(), metrics }
     }
 
     fn check_room(&self) -> Result<(), AppendError> {

@@ -20,6 +20,7 @@ use tristream_raft::{Leadership, Proposal, ProposeError};
 
 use super::control::{Step, StepReply};
 use super::in_flight::{Content, Entry, EntryBuilder, Known, Proposed, RecordsInFlight};
+use super::pacer::Turn;
 use super::quota::{self, Admitted};
 use super::{Inbox, Reply, TOUCH_INTERVAL, Target, early};
 use crate::shard::keys::ShardKeys;
@@ -38,11 +39,13 @@ const _: () = assert!(
 
 /// A proposed entry, and its outcome once Raft has one.
 type Pending<T> = BoxFuture<'static, (Proposed, Result<T, ProposeError>)>;
+type Placement = (Proposal<machine::Reply>, Turn);
 type Applied = (EntryId, machine::Reply);
 
 enum Event {
-    Placed(Proposed, Result<Proposal<machine::Reply>, ProposeError>),
+    Placed(Proposed, Result<Placement, ProposeError>),
     Ended(Proposed, Result<Applied, ProposeError>),
+    Turn(Turn),
     LeaderChanged,
     GroupClosed,
     Arrived,
@@ -78,7 +81,9 @@ pub(super) struct Task {
     keys: ShardKeys,
     term: Option<Term>,
     next_entry_id: u64,
-    proposing: Option<Pending<Proposal<machine::Reply>>>,
+    /// The wait for this shard's turn to propose its puts.
+    pacing: Option<BoxFuture<'static, Turn>>,
+    proposing: Option<Pending<Placement>>,
     in_flight: FuturesUnordered<Pending<Applied>>,
     /// Puts that wait for an entry in flight, by the entry's id. They are examined again when it has ended.
     parked: BTreeMap<u64, Vec<Put<Reply>>>,
@@ -103,6 +108,7 @@ impl Task {
             keys,
             term: None,
             next_entry_id: 0,
+            pacing: None,
             proposing: None,
             in_flight: FuturesUnordered::new(),
             parked: BTreeMap::new(),
@@ -110,16 +116,18 @@ impl Task {
     }
 
     pub(super) async fn run(mut self) {
+        let mut turn = None;
         loop {
-            self.propose_next();
+            self.propose_next(turn.take());
             match self.next_event().await {
-                Event::Placed(proposed, Ok(proposal)) => {
-                    self.in_flight.push(Box::pin(early::outcome(proposed, proposal)));
+                Event::Placed(proposed, Ok((proposal, turn))) => {
+                    self.in_flight.push(Box::pin(turn.until(early::outcome(proposed, proposal))));
                 }
                 Event::Placed(proposed, Err(error)) | Event::Ended(proposed, Err(error)) => {
                     self.ended(proposed, Err(error));
                 }
                 Event::Ended(proposed, Ok(applied)) => self.ended(proposed, Ok(applied)),
+                Event::Turn(granted) => turn = Some(granted),
                 Event::LeaderChanged | Event::Arrived | Event::Tick => {}
                 Event::GroupClosed => return,
             }
@@ -127,7 +135,7 @@ impl Task {
     }
 
     async fn next_event(&mut self) -> Event {
-        let Task { inbox, leader, proposing, in_flight, .. } = self;
+        let Task { inbox, leader, pacing, proposing, in_flight, .. } = self;
         let somebody_waits = inbox.is_waiting();
         let placed = async {
             match proposing {
@@ -139,9 +147,16 @@ impl Task {
                 None => std::future::pending().await,
             }
         };
+        let paced = async {
+            let Some(waiting) = pacing else { return std::future::pending().await };
+            let turn = waiting.await;
+            *pacing = None;
+            Event::Turn(turn)
+        };
         tokio::select! {
             biased;
             placed = placed => placed,
+            paced = paced => paced,
             Some((proposed, result)) = in_flight.next() => Event::Ended(proposed, result),
             changed = leader.changed() => match changed {
                 Ok(()) => Event::LeaderChanged,
@@ -152,8 +167,9 @@ impl Task {
         }
     }
 
-    /// Proposes the next entry, if this node leads and not too many entries are in flight.
-    fn propose_next(&mut self) {
+    /// Proposes the next entry, if this node leads and not too many entries are in flight. A `turn` that is not used
+    /// passes to the next shard.
+    fn propose_next(&mut self, turn: Option<Turn>) {
         let leadership = *self.leader.borrow_and_update();
         if leadership.leader != Some(self.me) {
             let leader = leadership.leader;
@@ -178,7 +194,11 @@ impl Task {
             return;
         }
         match self.target.closed() {
-            None => self.propose_puts(),
+            None => {
+                if let Some(turn) = turn.or_else(|| self.ask_for_turn()) {
+                    self.propose_puts(turn);
+                }
+            }
             Some(Closed::Waiting) => self.inbox.refuse_puts(&Closed::Waiting.into()),
             Some(Closed::Sealed) => self.answer_after_seal(),
         }
@@ -228,11 +248,24 @@ impl Task {
                 }
             }
         };
-        self.propose(Content::Step(waiting.step, waiting.reply), command);
+        self.propose(Content::Step(waiting.step, waiting.reply), command, Turn::default());
         true
     }
 
-    fn propose_puts(&mut self) {
+    /// A turn for the waiting puts. `None`: no put waits, or the turn comes later as an event.
+    fn ask_for_turn(&mut self) -> Option<Turn> {
+        if self.pacing.is_some() || !self.inbox.queue.lock().is_waiting() {
+            return None;
+        }
+        self.inbox
+            .depth
+            .pacer
+            .turn(&*self.clock)
+            .map_err(|waiting| self.pacing = Some(waiting))
+            .ok()
+    }
+
+    fn propose_puts(&mut self, turn: Turn) {
         loop {
             let gathered = self.inbox.with(|queue| queue.gather(Instant::now()));
             super::answer(gathered.expired, &super::too_late());
@@ -241,7 +274,7 @@ impl Task {
             }
             if let Some((mut entry, command)) = self.build_entry(gathered.puts) {
                 entry.early = self.target.early(&command, entry.arrival);
-                self.propose(Content::Puts(entry), command);
+                self.propose(Content::Puts(entry), command, turn);
                 return;
             }
         }
@@ -281,12 +314,13 @@ impl Task {
         builder.finish(cipher.ok()?)
     }
 
-    fn propose(&mut self, content: Content, command: bytes::Bytes) {
+    fn propose(&mut self, content: Content, command: bytes::Bytes, turn: Turn) {
         let Some(term) = self.term.as_ref().map(|term| term.number) else { return };
         let proposed = Proposed { id: self.next_entry_id, term, content };
         self.next_entry_id += 1;
         let placing = self.target.propose(command, term);
-        self.proposing = Some(Box::pin(async move { (proposed, placing.await) }));
+        self.proposing =
+            Some(Box::pin(async move { (proposed, placing.await.map(|it| (it, turn))) }));
     }
 
     /// Answers waiting puts that were stored before the seal, and refuses the others: the children take them.

@@ -17,6 +17,7 @@ mod calls;
 mod control;
 mod encryption;
 mod free_space;
+mod pacing;
 mod quota;
 
 const ME: NodeId = NodeId(1);
@@ -139,8 +140,20 @@ fn bench_of(shard: &Shard, leadership: Leadership) -> Bench {
     limited_bench(shard, leadership, None)
 }
 
-#[allow(clippy::disallowed_methods)]
 fn limited_bench(shard: &Shard, leadership: Leadership, figures: Option<Arc<Figures>>) -> Bench {
+    let depth = Arc::new(Depth::new(Arc::new(Metrics::new()), 1 << 30));
+    bench_on(depth, None, shard, leadership, figures)
+}
+
+/// One of the shards of a node. `system` replaces the bench's own clock.
+#[allow(clippy::disallowed_methods)]
+fn bench_on(
+    depth: Arc<Depth>,
+    system: Option<Arc<dyn Clock>>,
+    shard: &Shard,
+    leadership: Leadership,
+    figures: Option<Arc<Figures>>,
+) -> Bench {
     let script = Script {
         out_of_touch: false,
         no_room: false,
@@ -151,11 +164,10 @@ fn limited_bench(shard: &Shard, leadership: Leadership, figures: Option<Arc<Figu
     let script = Arc::new(Mutex::new(script));
     let group = FakeGroup { script, leader: watch::channel(leadership).0 };
     let clock = Arc::new(FakeClock(Mutex::new(Timestamp(5_000))));
-    let depth = Arc::new(Depth::new(Arc::new(Metrics::new()), 1 << 30));
+    let system = system.unwrap_or(clock.clone());
     let keys = Arc::new(FakeKeys::default());
     let of_shard = ShardKeys::new(keys.clone(), shard);
-    let (appender, work) =
-        Appender::new(group.clone(), ME, clock.clone(), depth, figures, of_shard);
+    let (appender, work) = Appender::new(group.clone(), ME, system, depth, figures, of_shard);
     Bench { appender, group, clock, keys, owner: tokio::spawn(work) }
 }
 

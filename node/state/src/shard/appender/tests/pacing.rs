@@ -1,0 +1,105 @@
+//! The limit on the entries that all shards of a node have in flight.
+
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use super::super::pacer::{ENTRIES_PER_THREAD, WAIT_MAX};
+use super::*;
+
+struct Cores {
+    are_busy: bool,
+}
+
+impl Clock for Cores {
+    fn now(&self) -> Timestamp {
+        Timestamp(5_000)
+    }
+
+    fn are_cores_busy(&self) -> bool {
+        self.are_busy
+    }
+}
+
+/// A node with `others` idle shards, whose first shards have reached the limit with one entry each.
+async fn at_the_limit(are_busy: bool, others: usize) -> (Vec<(Bench, Proposed)>, Vec<Bench>) {
+    let depth = Arc::new(Depth::new(Arc::new(Metrics::new()), 1 << 30));
+    let clock: Arc<dyn Clock> = Arc::new(Cores { are_busy });
+    let open = || bench_on(depth.clone(), Some(clock.clone()), &shard(), leading(1, true), None);
+    let mut first = Vec::new();
+    for _ in 0..ENTRIES_PER_THREAD {
+        let bench = open();
+        bench.put(&["first"]).await;
+        let proposed = bench.proposed().await;
+        first.push((bench, proposed));
+    }
+    (first, std::iter::repeat_with(open).take(others).collect())
+}
+
+impl Bench {
+    /// Puts a record, and lets the appender react.
+    async fn put_one(&self, key: &str) -> JoinHandle<Answer> {
+        let put = self.put(&[key]).await;
+        self.settle().await;
+        put
+    }
+
+    fn has_proposed(&self) -> bool {
+        !self.group.script.lock().proposed.is_empty()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_busy_cores_shards_take_turns_and_their_puts_share_an_entry() {
+    let (mut first, shards) = at_the_limit(true, 2).await;
+    let puts = [shards[0].put_one("a").await, shards[0].put_one("b").await];
+    shards[1].put_one("c").await;
+    assert!(!shards[0].has_proposed() && !shards[1].has_proposed());
+
+    first.remove(0).1.land(1);
+    let gathered = shards[0].proposed().await;
+    assert_eq!(gathered.keys(), ["a", "b"]);
+    assert!(!shards[1].has_proposed(), "it began to wait later");
+    gathered.land(7);
+    for (position, put) in (0..).zip(puts) {
+        assert_eq!(places(put).await, [(7, position)]);
+    }
+    shards[1].settle().await;
+    assert!(shards[1].has_proposed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_idle_cores_no_put_waits_for_other_shards() {
+    let (_first, shards) = at_the_limit(false, 1).await;
+    shards[0].put_one("a").await;
+    assert!(shards[0].has_proposed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_shard_waits_longer_than_the_bound_however_many_are_ahead() {
+    let (_first, shards) = at_the_limit(true, 3 * ENTRIES_PER_THREAD).await;
+    for shard in &shards {
+        shard.put_one("a").await;
+    }
+    sleep(WAIT_MAX + Duration::from_millis(2)).await;
+    assert!(shards.iter().all(Bench::has_proposed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_without_an_outcome_stop_delaying_other_shards() {
+    let (_first, shards) = at_the_limit(true, 1).await;
+    sleep(WAIT_MAX + Duration::from_millis(2)).await;
+    shards[0].put_one("a").await;
+    assert!(shards[0].has_proposed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_has_lost_its_leadership_passes_its_turn_on() {
+    let (mut first, shards) = at_the_limit(true, 2).await;
+    let refused = shards[0].put_one("a").await;
+    shards[1].put_one("b").await;
+    shards[0].group.leader.send_replace(Leadership { leader: None, term: 2, ready_here: false });
+    assert_eq!(refused.await.unwrap(), Err(AppendError::NotLeader { leader: None }));
+    first.remove(0).1.land(1);
+    shards[1].settle().await;
+    assert!(shards[1].has_proposed() && !shards[0].has_proposed());
+}
