@@ -113,6 +113,8 @@ pub struct Figures {
     pub p50_ms: f64,
     /// The resident memory of all servers at the end. It is measured only for queues, and is 0 otherwise.
     pub memory_mib: f64,
+    /// The same 30 seconds later.
+    pub rested_mib: f64,
 }
 
 /// One load on one system.
@@ -236,6 +238,7 @@ impl Load {
             cpu_us: figure("/core_seconds_per_million/nodes")?,
             p50_ms: figure("/p50_ms")?,
             memory_mib: figure("/memory_mib").unwrap_or_default(),
+            rested_mib: figure("/rested_mib").unwrap_or_default(),
         })
     }
 }
@@ -252,6 +255,7 @@ impl Figures {
             cpu_us: median(|run| run.cpu_us),
             p50_ms: median(|run| run.p50_ms),
             memory_mib: median(|run| run.memory_mib),
+            rested_mib: median(|run| run.rested_mib),
         }
     }
 }
@@ -261,7 +265,7 @@ mod tests {
     use super::*;
 
     fn figures([records_per_second, cpu_us, p50_ms]: [f64; 3]) -> Figures {
-        Figures { records_per_second, cpu_us, p50_ms, memory_mib: 0.0 }
+        Figures { records_per_second, cpu_us, p50_ms, ..Figures::default() }
     }
 
     #[test]

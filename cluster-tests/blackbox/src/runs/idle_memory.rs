@@ -1,12 +1,12 @@
 //! Gives every shard of a stream many entries, and measures the memory that its replicas keep at rest.
 //!
-//! Invariant: what a node keeps regardless of its shards is not counted. Its caches are small and full before the
+//! Invariant: what a node keeps regardless of its shards is not counted. Its caches are small and were used before the
 //! measurement, and the puts have no call ids, whose windows share one budget per node. Must not know what a replica holds.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use futures::future::try_join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -25,8 +25,8 @@ const CACHE_BYTES: i64 = 4 << 20;
 /// The entries that fill the caches, for each of four shards.
 const WARM_UP_ENTRIES: u64 = 2_000;
 const RECORD_BYTES: usize = 1_024;
-/// The allocator returns free memory within this time.
-const PURGE_TIME: Duration = Duration::from_secs(5);
+/// The log's cache expires, and the allocator returns free memory, within this time.
+const PURGE_TIME: Duration = Duration::from_secs(25);
 const REST_LIMIT: Duration = Duration::from_secs(600);
 
 /// Settings of a run.
@@ -46,7 +46,7 @@ pub struct Report {
     pub new: u64,
     /// Right after the load.
     pub used: u64,
-    /// A few seconds later.
+    /// After the nodes have had time to return free memory.
     pub at_rest: u64,
 }
 

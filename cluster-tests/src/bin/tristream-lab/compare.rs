@@ -64,9 +64,9 @@ fn in_words(rows: &[Row]) -> String {
     let mut text =
         "workload            calls  shards  records/s   CPU µs  median ms  system\n".to_owned();
     for Row { load: Load { name, calls, shards, .. }, system, median, .. } in rows {
-        let Figures { records_per_second: rate, cpu_us, p50_ms, memory_mib } = median;
+        let Figures { records_per_second: rate, cpu_us, p50_ms, memory_mib, rested_mib } = median;
         let memory = if *memory_mib > 0.0 {
-            format!(" ({memory_mib:.0} MiB resident)")
+            format!(" ({memory_mib:.0} MiB resident, {rested_mib:.0} MiB 30 s later)")
         } else {
             String::new()
         };

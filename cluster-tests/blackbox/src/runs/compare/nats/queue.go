@@ -25,6 +25,9 @@ import (
 const recordsPerSecond = 50_000
 const fillBatch = 500
 
+// The servers have this long after the load to return their memory.
+const rest = 30 * time.Second
+
 var (
 	backlog = flag.Int("backlog", 0, "measure a queue that holds this multiple of the records to receive")
 	kinesis = flag.Bool("kinesis", false, "--server lists the Kinesis ports of Tristream, separated by commas")
@@ -44,12 +47,15 @@ func measureQueue(fill, work step) {
 	begin, cpu := time.Now(), cpuSeconds()
 	// The rest keeps the last calls from waiting at an empty queue.
 	done, latencies := repeat(work, *calls, records-10**calls)
-	fmt.Printf("%s\n", must(json.Marshal(object{
+	report := object{
 		"records_per_second":       done / time.Since(begin).Seconds(),
 		"core_seconds_per_million": object{"nodes": (cpuSeconds() - cpu) * 1e6 / done},
 		"p50_ms":                   latencies[len(latencies)/2].Seconds() * 1e3,
 		"memory_mib":               residentMiB(),
-	})))
+	}
+	time.Sleep(rest)
+	report["rested_mib"] = residentMiB()
+	fmt.Printf("%s\n", must(json.Marshal(report)))
 }
 
 func repeat(work step, callers, records int) (float64, []time.Duration) {
