@@ -1,14 +1,36 @@
 //! The allocator of the `tristream` binary: mimalloc.
 //!
-//! This is the only `unsafe` code in the product. Invariant: every call goes to mimalloc as it came. Must not know who
+//! This is the only `unsafe` code in the product. Invariant: every allocation goes to mimalloc as it came. Must not know who
 //! allocates.
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use libmimalloc_sys as mi;
 
 /// mimalloc aligns every block to this, and its plain functions are quicker than those that take an alignment.
 const PLAIN_ALIGN_MAX: usize = size_of::<usize>();
+/// The least time between two collections of one thread.
+const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
+
+// SAFETY: mimalloc defines it with this signature, and any thread may call it at any time.
+unsafe extern "C" {
+    safe fn mi_collect(force: bool);
+}
+
+/// Returns the calling thread's unused pages to the system, unless it has just done so. mimalloc does that only every ten
+/// thousand allocations of its slow path, which an idle node rarely reaches.
+#[doc(hidden)]
+#[expect(clippy::disallowed_methods, reason = "the simulation does not use this allocator")]
+pub fn collect() {
+    thread_local!(static LAST: Cell<Option<Instant>> = const { Cell::new(None) });
+    let now = Instant::now();
+    if LAST.get().is_none_or(|last| now >= last + COLLECT_INTERVAL) {
+        LAST.set(Some(now));
+        mi_collect(false);
+    }
+}
 
 /// See the crate.
 pub struct Allocator;

@@ -124,6 +124,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .on_thread_park(tristream_allocator::collect)
         .build()
         .context("cannot start the runtime")?;
     let code = runtime.block_on(Box::pin(command.run()));
