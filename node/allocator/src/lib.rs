@@ -66,3 +66,31 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe { mi::mi_free(block.cast()) }
     }
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: Allocator = Allocator;
+
+    fn resident_kib() -> usize {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+        line.trim().strip_suffix(" kB").unwrap().parse().unwrap()
+    }
+
+    #[test]
+    fn an_idle_thread_returns_what_another_one_has_freed() {
+        const BLOCKS: usize = 64 << 10;
+        let blocks: Vec<Vec<u8>> = (0..BLOCKS).map(|_| vec![7; 1 << 10]).collect();
+        let used = resident_kib();
+        std::thread::spawn(move || drop(blocks)).join().unwrap();
+        for _ in 0..3 {
+            std::thread::sleep(COLLECT_INTERVAL);
+            collect();
+        }
+        let returned = used.saturating_sub(resident_kib());
+        assert!(returned > BLOCKS * 3 / 4, "only {returned} KiB were returned");
+    }
+}
