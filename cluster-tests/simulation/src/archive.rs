@@ -227,7 +227,10 @@ impl Archive {
                         bucket.breach(COMPLETE, format!("{key} cannot be read"));
                         continue;
                     };
-                    let prefix = prefix.to_owned();
+                    // A former leader may be delayed between the commit of a point's name and its PUT.
+                    let is_overtaken =
+                        self.newest(prefix).is_some_and(|it| it.running_ms > running_ms);
+                    let (prefix, is_late) = (prefix.to_owned(), is_late || is_overtaken);
                     let point = Point { prefix, running_ms, is_late, is_checked: false, content };
                     if phase >= Phase::Audit && self.garbage.is_none() {
                         // A late PUT may bring a deleted object back, until the weekly listing.
