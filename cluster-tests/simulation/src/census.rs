@@ -48,6 +48,11 @@ struct Move {
 /// An open replica: the number and the id of its node, and its group.
 type Seen = (usize, NodeId, GroupId, Status);
 
+/// The replicas that a view lists.
+pub(super) fn listed(view: &View) -> impl Iterator<Item = (NodeId, GroupId)> {
+    view.groups().flat_map(|(group, nodes)| nodes.iter().map(move |node| (*node, group)))
+}
+
 impl Cluster {
     /// Notes what has changed in this tick. `is_news`: whether the view of a run with added nodes has.
     pub(super) fn observe(&mut self, board: &Board, is_news: bool) {
@@ -62,6 +67,7 @@ impl Cluster {
                 let views = Vec::from_iter(self.windows().filter_map(|window| window.view()));
                 let ordered = views.iter().flat_map(|view| view.moves());
                 self.observer.known.extend(ordered.map(|order| (order.to, order.group)));
+                self.observer.known.extend(views.iter().flat_map(|view| listed(view)));
             } else if !self.growth.view.layout.is_empty() {
                 if is_news {
                     self.note_orders(board, history);
@@ -113,9 +119,7 @@ impl Cluster {
         let view = self.growth.view.clone();
         let Observer { known, moves, .. } = &mut self.observer;
         known.extend(moves.keys().copied());
-        for (group, nodes) in view.groups() {
-            known.extend(nodes.iter().map(|node| (*node, group)));
-        }
+        known.extend(listed(&view));
         let ordered = view.moves().map(|Order { group, to, .. }| (to, group));
         let new: Vec<_> = ordered.filter(|replica| known.insert(*replica)).collect();
         if !new.is_empty() {

@@ -3,17 +3,19 @@
 //! Invariants: two zones keep a survivor or get an empty node at once; no survivor loses data. Must not know how groups
 //! are rebuilt.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use tristream_base::disk::SimulatedDisk;
 use tristream_checker::history;
-use tristream_client::domain::{NodeId, Shard};
+use tristream_client::domain::{GroupId, NodeId, Shard};
 use tristream_control::recovery::RESTART;
 use tristream_state::metadata::View;
 
 use super::board::Board;
+use super::census::listed;
 use super::cluster::Cluster;
 use super::fault::Milestone;
 use super::growth::Standing;
@@ -30,6 +32,8 @@ pub(super) struct Recovery {
     stage: Stage,
     /// The newest view that any node has had.
     view: Arc<View>,
+    /// Every replica that such a view has listed.
+    listed: BTreeSet<(NodeId, GroupId)>,
     /// The lost nodes that have not returned yet, with their ids and disks.
     lost: Vec<(usize, NodeId, SimulatedDisk)>,
     survivors: Vec<usize>,
@@ -127,6 +131,7 @@ impl Cluster {
             views.iter().flatten().max_by_key(|view| view.applied).cloned().unwrap_or_default();
         if newest.applied > self.recovery.view.applied {
             self.recovery.view = newest.clone();
+            self.recovery.listed.extend(listed(&newest));
         }
         let Recovery { lost, survivors, .. } = &self.recovery;
         let fences = |view: &View| lost.iter().all(|(_, id, _)| view.in_place_of(*id) != *id);
@@ -163,11 +168,14 @@ impl Cluster {
         self.recovery.stage = call.stage;
     }
 
-    /// Notes which survivors have a replica of each shard. Others may have discarded their copies.
+    /// Notes which survivors have a replica of each shard. Others may have discarded their copies, and so may a
+    /// node to which its former replica is returning.
     fn note_keepers(&self, board: &Board) {
-        let Recovery { view, survivors, .. } = &self.recovery;
+        let Recovery { view, listed, survivors, .. } = &self.recovery;
         let keepers = |shard: &Shard| {
-            let holds = |id| view.holds(shard.group, &shard.replicas, id);
+            let order = view.move_of(shard.group, &shard.replicas);
+            let returning = order.map(|it| it.to).filter(|to| listed.contains(&(*to, shard.group)));
+            let holds = |id| view.holds(shard.group, &shard.replicas, id) && returning != Some(id);
             let nodes = survivors.iter().filter(|node| self.places[**node].id().is_some_and(holds));
             (shard.id.to_string(), nodes.copied().map(name).collect())
         };
