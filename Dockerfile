@@ -16,7 +16,11 @@ ARG PROFILE=release
 WORKDIR /src
 COPY --from=skeleton /src .
 RUN cargo build --profile "$PROFILE" --locked -p tristream-node
-COPY . .
+# The context also has the lab's sources. Their crates stay empty here, so a change to them does not rebuild this image.
+COPY proto proto
+COPY client client
+COPY node node
+COPY worker worker
 # The sources must be newer than the empty crates, whatever their times in the checkout are.
 RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
     && cargo build --profile "$PROFILE" --locked -p tristream-node \

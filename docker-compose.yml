@@ -3,6 +3,7 @@
 #   TRISTREAM_ENABLE_FAULTS=1 docker compose up -d
 #   docker compose run --rm chaos     injects faults, checks the guarantees, and writes a report into ./reports
 #   docker compose run --rm shell     opens a shell with the `tristream` command
+#   docker compose run --rm lab       runs `tristream-lab`: the simulation and the model checker, which need no cluster
 #
 # Applications and browsers use http://127.0.0.1:4560, which survives the loss of a node. Ports 4567 to 4569, and 6567 to
 # 6569 for TLS, reach one node each. Peers and native clients use the private network.
@@ -160,6 +161,18 @@ services:
     <<: *tool
     entrypoint: [sh, deploy/as-owner]
     command: [bash]
+  lab:
+    # The first `run` builds this image. Its own profile keeps `up` and the other tools from building it.
+    build: { context: ., dockerfile: deploy/lab/Dockerfile }
+    profiles: [lab]
+    init: true
+    networks: [cluster]
+    working_dir: /checkout
+    entrypoint: [sh, /checkout/deploy/as-owner, tristream-lab]
+    # For `docker compose run --rm --service-ports lab model --explore`.
+    ports: ["127.0.0.1:3000:3000"]
+    volumes:
+      - .:/checkout
 
 networks:
   cluster:

@@ -56,9 +56,9 @@ fn steps() -> Vec<Vec<String>> {
 }
 
 #[test]
-fn every_step_runs_within_eight_commits_and_the_fixed_ones_in_each() {
+fn every_step_runs_within_nine_commits_and_the_fixed_ones_in_each() {
     let (mut repository, mut seen) = (Repository::new(), BTreeSet::new());
-    for _ in 0..8 {
+    for _ in 0..9 {
         let fixed = repository.plan("", &["always", "needed"]);
         assert!(["tests", "check", "release", "chaos"].iter().all(|name| fixed.contains(*name)));
         seen.extend(fixed.into_iter().chain(repository.plan("", &["turn"])));
@@ -130,4 +130,14 @@ fn the_image_is_built_with_every_member_of_the_workspace() {
         let files = ["Cargo.toml", "src/lib.rs"].map(|file| format!("{member}/{file}"));
         assert!(files.into_iter().all(is_copied), "add {member} to .dockerignore");
     }
+}
+
+/// `.ci/base-images` reads only the nodes' Dockerfile, and users should download one toolchain.
+#[test]
+fn the_lab_has_the_base_images_of_the_nodes() {
+    let stages = |name| {
+        let text = fs::read_to_string(Path::new(ROOT).join(name)).unwrap();
+        Vec::from_iter(text.lines().filter(|line| line.starts_with("FROM ")).map(str::to_owned))
+    };
+    assert_eq!(stages("deploy/lab/Dockerfile"), stages("Dockerfile"));
 }

@@ -16,7 +16,7 @@ const FOLDER: &str = "docs/guides/lessons";
 const HELD: &str = "Every tested promise held";
 /// What a lesson prints, its picture if it has one, and words in that.
 type Teaches = (&'static [&'static str], Option<&'static str>, &'static [&'static str]);
-const LESSONS: [Teaches; 6] = [
+const LESSONS: [Teaches; 7] = [
     (&["ON DISK AT THE ACK"], Some("acks.svg"), &[HELD, "3 records", "cut off", "latency"]),
     (&[HELD], Some("failover.svg"), &["az-a", "cut off", "class=\"zone"]),
     (&["each number is in its place"], Some("split.svg"), &[HELD]),
@@ -27,6 +27,7 @@ const LESSONS: [Teaches; 6] = [
     ),
     (&["exit status 1"], Some("bug.svg"), &["missing", "too early", "slow disk"]),
     (&["all nodes have every replica"], Some("replace.svg"), &[HELD, "class=\"fault", "copying"]),
+    (&["exit status 1"], None, &[]),
 ];
 
 #[tokio::test]
