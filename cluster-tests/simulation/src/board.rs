@@ -3,6 +3,7 @@
 //! Invariant: an attempt is in the history before it is sent. Must not know how clients send it.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use super::blocks::Copy;
 use super::encryption::Secrecy;
 use super::names::{first_in, node_of};
 use super::recoverer::Call;
+use super::reshards::Requests;
 
 /// The name of the main stream.
 pub(super) const STREAM: &str = "orders";
@@ -53,10 +55,13 @@ pub(super) struct Board {
     pub(super) stream: StreamName,
     /// Shards at the beginning.
     pub(super) shard_count: u32,
+    /// Whether only the script reshards while faults come.
+    pub(super) has_scripted_shards: bool,
     pub(super) has_archive: OnceLock<()>,
     state: Mutex<State>,
     secrecy: Mutex<Secrecy>,
     recovery: Mutex<Call>,
+    reshards: Mutex<Requests>,
 }
 
 struct State {
@@ -83,7 +88,11 @@ struct State {
 }
 
 impl Board {
-    pub(super) fn new(seed: u64, retention_seconds: Option<u64>) -> anyhow::Result<Arc<Board>> {
+    pub(super) fn new(
+        seed: u64,
+        retention_seconds: Option<u64>,
+        shards: Option<NonZeroU32>,
+    ) -> anyhow::Result<Arc<Board>> {
         let kept = retention_seconds.map(Duration::from_secs);
         let state = State {
             phase: Phase::Forming,
@@ -101,15 +110,17 @@ impl Board {
             view: Arc::default(),
             removals: Vec::new(),
         };
-        let shard_count = 1 + (seed % 4) as u32;
+        let shard_count = shards.map_or(1 + (seed % 4) as u32, NonZeroU32::get);
         let stream = STREAM.parse()?;
         Ok(Arc::new(Board {
             stream,
             shard_count,
+            has_scripted_shards: shards.is_some(),
             has_archive: OnceLock::new(),
             state: Mutex::new(state),
             secrecy: Mutex::default(),
             recovery: Mutex::default(),
+            reshards: Mutex::default(),
         }))
     }
 
@@ -119,6 +130,10 @@ impl Board {
 
     pub(super) fn recovery(&self) -> MutexGuard<'_, Call> {
         self.recovery.lock()
+    }
+
+    pub(super) fn reshards(&self) -> MutexGuard<'_, Requests> {
+        self.reshards.lock()
     }
 
     /// Sets the newest view, and the [`Board::removals`].

@@ -28,6 +28,7 @@ use super::onlooker::Onlooker;
 use super::place::{Ended, Place, RESERVE_BYTES};
 use super::recovery::Recovery;
 use super::replacement::Replacement;
+use super::reshards::Reshards;
 use super::watched::WatchedDisk;
 
 /// The host of all clients.
@@ -127,6 +128,7 @@ pub(super) struct Cluster {
     pub(super) replacement: Replacement,
     pub(super) growth: Growth,
     pub(super) recovery: Recovery,
+    pub(super) reshards: Reshards,
     pub(super) archive: Option<Archive>,
     pub(super) observer: Observer,
     coverage: BTreeMap<String, u64>,
@@ -185,6 +187,7 @@ impl Cluster {
             replacement: Replacement::default(),
             growth: Growth::new(nodes),
             recovery: Recovery::default(),
+            reshards: Reshards::default(),
             archive: None,
             observer: Observer::default(),
             coverage: BTreeMap::new(),
@@ -305,6 +308,7 @@ impl Cluster {
         if self.places[0].secrets.get().is_some() {
             self.decryptor.learn();
         }
+        self.follow_reshards(board);
         self.spring_traps();
         (0..self.places.len()).for_each(|node| self.heed_end(node));
         while let Some(entry) = self.undo.first_entry().filter(|entry| entry.key().0 <= self.now) {

@@ -130,6 +130,7 @@ fn one_seed(arguments: &OneSeed) -> anyhow::Result<bool> {
         storm_ms: arguments.run.seconds()? * 1000,
         script: arguments.run.faults(arguments.seed)?,
         nodes: arguments.run.nodes()?.unwrap_or(3),
+        scripted_shards: arguments.run.script()?.and_then(|script| script.shards),
         retention_seconds: arguments.run.retention_seconds(arguments.seed)?,
         older: arguments.run.older(arguments.seed)?,
         workloads: arguments.run.workloads(arguments.seed)?,

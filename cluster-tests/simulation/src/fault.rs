@@ -7,6 +7,7 @@ use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::damage::{self, FileKind, Harm};
+use super::reshard_faults::{self, ReshardStep, ReshardVictim};
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
@@ -91,6 +92,26 @@ pub enum Fault {
     CrashInMove {
         step: Step,
         victim: Victim,
+        #[serde(default)]
+        skip: u32,
+        back_after: u64,
+    },
+    /// A client splits the shard with this index, or any open shard, in the middle.
+    Split {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        shard: Option<u32>,
+    },
+    /// A client merges the shards with these indexes, or any adjacent pair. `shard` has the lower hash keys.
+    Merge {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        shard: Option<u32>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        adjacent: Option<u32>,
+    },
+    /// A node loses power when a reshard reaches this step, after `skip` attempts have passed it.
+    CrashInReshard {
+        step: ReshardStep,
+        victim: ReshardVictim,
         #[serde(default)]
         skip: u32,
         back_after: u64,
@@ -186,6 +207,9 @@ impl Fault {
             "old_disk",
             "second_copy",
             "crash_in_move",
+            "split",
+            "merge",
+            "crash_in_reshard",
             "add_node",
             "remove_node",
             "lost_node",
@@ -225,6 +249,9 @@ impl Fault {
             Fault::OldDisk { .. } => "old_disk",
             Fault::SecondCopy { .. } => "second_copy",
             Fault::CrashInMove { .. } => "crash_in_move",
+            Fault::Split { .. } => "split",
+            Fault::Merge { .. } => "merge",
+            Fault::CrashInReshard { .. } => "crash_in_reshard",
             Fault::AddNode { .. } => "add_node",
             Fault::RemoveNode { .. } => "remove_node",
             Fault::LostNode { .. } => "lost_node",
@@ -266,6 +293,9 @@ impl Fault {
             Fault::PowerLossEverywhere { .. }
             | Fault::ClockJumpEverywhere { .. }
             | Fault::CrashInMove { .. }
+            | Fault::Split { .. }
+            | Fault::Merge { .. }
+            | Fault::CrashInReshard { .. }
             | Fault::AddNode { .. }
             | Fault::RemoveNode { .. }
             | Fault::LostNode { .. }
@@ -317,6 +347,7 @@ pub fn schedule(seed: u64, span_ms: u64, storm: Storm) -> Vec<Event> {
     damage::add_to(&mut events, seed, span_ms);
     events.extend(all_clocks_set(seed, span_ms));
     events.extend(last_cut(seed, span_ms));
+    events.extend(reshard_faults::draw(seed, span_ms));
     events.sort_by_key(|event| event.at);
     events
 }

@@ -10,12 +10,13 @@ use std::time::Duration;
 use rand::Rng;
 use tristream_base::disk::{Disk, SimulatedDisk};
 
+use super::board::Board;
 use super::cluster::{CLIENTS, Cluster, SYNC_MIN, Undo};
 use super::fault::Fault;
 use super::names::name;
 use super::place::{LOG_DIR, RESERVE_BYTES};
 use super::rot;
-use super::traps::Trap;
+use super::traps::{Aim, Trap};
 
 /// A node that has not stopped so long after SIGTERM is killed.
 pub(super) const STOP_MAX_MS: u64 = 15_000;
@@ -31,7 +32,7 @@ fn all_at(nodes: &[usize], back_after: u64) -> Vec<(usize, u64)> {
 
 impl Cluster {
     /// Lets `fault` happen now. Gives whether it has hit already.
-    pub(super) fn inflict(&mut self, fault: &Fault) -> bool {
+    pub(super) fn inflict(&mut self, fault: &Fault, board: &Board) -> bool {
         tracing::info!(?fault, "fault");
         let hit = match fault.clone() {
             Fault::PowerLoss { nodes, back_after } => self.power_loss(&all_at(&nodes, back_after)),
@@ -84,7 +85,7 @@ impl Cluster {
             Fault::AddNode { node } => self.add_node(node),
             Fault::RemoveNode { node, cancel_after } => self.remove_node(node, cancel_after),
             Fault::LostNode { node } => self.lose_node(node),
-            // The next three are counted when they happen.
+            // The following ones are counted when they happen.
             Fault::OldDisk { node, age, back_after } => {
                 self.copy_to_restore(node, age, back_after);
                 false
@@ -94,7 +95,15 @@ impl Cluster {
                 false
             }
             Fault::CrashInMove { step, victim, skip, back_after } => {
-                self.set_trap(Trap { step, victim, skip, back_after });
+                self.set_trap(Trap { aim: Aim::Move(step, victim), skip, back_after });
+                false
+            }
+            Fault::CrashInReshard { step, victim, skip, back_after } => {
+                self.set_trap(Trap { aim: Aim::Reshard(step, victim), skip, back_after });
+                false
+            }
+            Fault::Split { .. } | Fault::Merge { .. } => {
+                board.reshards().queue.push_back(fault.clone());
                 false
             }
             of_disk => self.inflict_on_disk(&of_disk),

@@ -21,7 +21,9 @@
 //! | additions, removals and losses of nodes, drawn from a seed | `growth_faults.rs` |
 //! | what an operator does about them | `growth.rs` |
 //! | the names of nodes, and which one a client reaches | `names.rs` |
-//! | crashes at the steps of a move | `traps.rs` |
+//! | crashes at the steps of a move or a reshard | `traps.rs` |
+//! | splits, merges and crashes in them, drawn from a seed | `reshard_faults.rs` |
+//! | carries out the requested splits and merges | `reshards.rs` |
 //! | notes what replicas hold and who votes | `census.rs` |
 //! | finds the fewest faults that still break a promise | `shrink.rs` |
 //! | planted bugs | `plant.rs` |
@@ -77,7 +79,9 @@ mod recovery;
 mod replacement;
 mod report;
 mod rereader;
+mod reshard_faults;
 mod resharder;
+mod reshards;
 mod rot;
 mod run;
 mod script;
@@ -98,6 +102,7 @@ pub use fault::{Event, Fault, Milestone, Step, Storm, Victim, schedule};
 pub use growth_faults::{recovers, with_growth, with_recovery};
 pub use plant::Plant;
 pub use report::{EVERYWHERE, Report, Sum};
+pub use reshard_faults::{ReshardStep, ReshardVictim};
 pub use run::{Settings, older_nodes, retention_seconds, run, workloads};
 pub use script::{Script, Workload};
 pub use shrink::{broken, shrink};

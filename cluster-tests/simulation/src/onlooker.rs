@@ -201,6 +201,9 @@ fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, Stri
         | Fault::OldDisk { .. }
         | Fault::SecondCopy { .. }
         | Fault::CrashInMove { .. }
+        | Fault::Split { .. }
+        | Fault::Merge { .. }
+        | Fault::CrashInReshard { .. }
         | Fault::AddNode { .. }
         | Fault::RemoveNode { .. }
         | Fault::LostNode { .. }

@@ -105,8 +105,10 @@ impl Clients {
             "StreamConfigurationList": [{ "StreamARN": STREAM_ARN }],
             "QueueAttributes": { "VisibilityTimeoutSeconds": 1, "DeadLetterConfiguration": dead_letters },
         });
+        // With four shards, the minimum of an on-demand stream, nothing is split.
+        let shards = if self.board.has_scripted_shards { 4 } else { 2 };
         let steps = [
-            ("CreateStream", json!({ "StreamName": "tasks", "ShardCount": 2 })),
+            ("CreateStream", json!({ "StreamName": "tasks", "ShardCount": shards })),
             (
                 "UpdateStreamMode",
                 json!({ "StreamARN": STREAM_ARN, "StreamModeDetails": { "StreamMode": "ON_DEMAND" } }),

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tristream_checker::losses::Losses;
 
 use super::fault::Fault;
+use super::reshard_faults::ReshardStep;
 
 /// One seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +34,7 @@ pub struct Report {
     pub losses: Option<Losses>,
 }
 
-/// Events that a sweep must show, besides a fault of each kind.
+/// Events that a sweep must show, besides a fault of each kind and a crash at each step of a reshard.
 const MUST_HAPPEN: [&str; 74] = [
     "nodes_served_during_faults",
     "acked_records",
@@ -176,7 +177,8 @@ impl Sum {
     /// Events that a sweep must show and that no seed had.
     pub fn missing(&self) -> Vec<String> {
         let faults = Fault::kinds().map(|kind| format!("fault_{kind}"));
-        let wanted = faults.chain(MUST_HAPPEN.iter().map(|what| (*what).to_owned()));
+        let crashes = ReshardStep::ALL.map(|step| format!("crashes_at_{}", step.failpoint()));
+        let wanted = faults.chain(crashes).chain(MUST_HAPPEN.iter().map(|what| (*what).to_owned()));
         wanted.filter(|what| self.coverage.get(what).copied().unwrap_or_default() == 0).collect()
     }
 }

@@ -45,6 +45,12 @@ pub(super) struct Open {
 pub(super) async fn resharder(seed: u64, board: Arc<Board>) -> turmoil::Result {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x2e5);
     board.reached(Phase::Storm).await;
+    if board.has_scripted_shards {
+        board.resharder_waits_for("the reshards of the script");
+        while board.phase() < Phase::Calm || !board.reshards().queue.is_empty() {
+            sleep(PAUSE).await;
+        }
+    }
     for change in 0.. {
         let in_calm = board.phase() == Phase::Calm;
         if change < CHANGES_MAX || in_calm {

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufWriter, Write};
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,6 +84,8 @@ pub struct Settings {
     pub script: Vec<Event>,
     /// How many nodes the cluster has when the faults begin.
     pub nodes: usize,
+    /// The shards of the main stream: see [`Script::shards`](super::Script::shards).
+    pub scripted_shards: Option<NonZeroU32>,
     /// For how many seconds records are kept; none: for longer than a run takes.
     pub retention_seconds: Option<u64>,
     /// The nodes that run an older program until they restart.
@@ -183,7 +186,7 @@ pub fn run(settings: Settings) -> anyhow::Result<Report> {
 fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> {
     let seed = settings.seed;
     let panics = watch_panics();
-    let board = Board::new(seed, settings.retention_seconds)?;
+    let board = Board::new(seed, settings.retention_seconds, settings.scripted_shards)?;
     let heard = board.clone();
     let tell = Arc::new(move |zone, copy: &_| heard.note_copy(zone, copy));
     let mut cluster = Cluster::new(seed, settings.places(), settings.retention_seconds, tell);
@@ -328,7 +331,7 @@ fn phases(
             if let Fault::ClockJumpEverywhere { .. } = event.fault {
                 board.clocks_are_set();
             }
-            let hit = cluster.inflict(&fault);
+            let hit = cluster.inflict(&fault, board);
             cluster.look_at(&fault, hit, board);
         }
         step(cluster, board)?;

@@ -13,6 +13,7 @@
 //! Pure. Must not know how a run goes.
 
 use std::fmt::Write;
+use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +44,9 @@ pub struct Script {
     /// How many nodes the cluster has when the faults begin; none: three.
     #[serde(default)]
     pub nodes: Option<usize>,
+    /// How many shards the main stream begins with. If it is set, only the events reshard while faults come.
+    #[serde(default)]
+    pub shards: Option<NonZeroU32>,
     /// The nodes that run an older program until they restart.
     #[serde(default)]
     pub older: Vec<usize>,
@@ -109,6 +113,7 @@ impl Script {
             ("seconds", self.seconds),
             ("retention_seconds", self.retention_seconds),
             ("nodes", self.nodes.map(|nodes| nodes as u64)),
+            ("shards", self.shards.map(|shards| shards.get().into())),
         ];
         for (name, number) in numbers.into_iter().filter_map(|(name, n)| Some((name, n?))) {
             let _ = writeln!(text, "  \"{name}\": {number},");
@@ -144,13 +149,14 @@ mod tests {
             seconds: Some(5),
             retention_seconds: Some(6),
             nodes: Some(6),
+            shards: NonZeroU32::new(2),
             older: vec![0, 2],
             workloads: vec![Workload::Table, Workload::Group],
             events: schedule(3, 10_000, Storm::Mixed),
         };
         let text = script.print().unwrap();
         assert_eq!(Script::parse(&text).unwrap(), script);
-        assert_eq!(text.lines().count(), script.events.len() + 13, "{text}");
+        assert_eq!(text.lines().count(), script.events.len() + 14, "{text}");
         let empty = Script::default();
         assert_eq!(Script::parse(&empty.print().unwrap()).unwrap(), empty);
     }

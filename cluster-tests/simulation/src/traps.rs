@@ -1,6 +1,6 @@
-//! Crashes at the failpoints of a move.
+//! Crashes at the failpoints of a move or a reshard.
 //!
-//! Invariant: the driver stays at the failpoint until the victim has lost power. Must not know how a move goes on.
+//! Invariant: the driver stays at the failpoint until the victim has lost power. Must not know how either goes on.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use tristream_base::failpoint::Failpoints;
 
 use super::cluster::Cluster;
 use super::fault::{Step, Victim};
+use super::reshard_faults::{ReshardStep, ReshardVictim};
 
 /// Longer than a tick.
 const HOLD: Duration = Duration::from_millis(3);
@@ -17,33 +18,42 @@ const HOLD: Duration = Duration::from_millis(3);
 /// A crash that waits for its step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Trap {
-    pub(super) step: Step,
-    pub(super) victim: Victim,
+    pub(super) aim: Aim,
     pub(super) skip: u32,
     pub(super) back_after: u64,
 }
 
-/// The failpoints of one node's processes. All nodes have the same traps, since any may drive the moves.
+/// The step at which a trap springs, and whom it hits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Aim {
+    Move(Step, Victim),
+    Reshard(ReshardStep, ReshardVictim),
+}
+
+/// The failpoints of one node's processes. All nodes have the same traps, since any may be the driver.
 #[derive(Default)]
 pub(super) struct Traps {
     set: Mutex<Vec<Trap>>,
     /// The steps with a trap that were reached in this tick.
-    reached: Mutex<Vec<Step>>,
+    reached: Mutex<Vec<&'static str>>,
 }
 
-fn failpoint(step: Step) -> &'static str {
-    match step {
-        Step::LearnerAdded => "move.learner_added",
-        Step::Copying => "move.copying",
-        Step::Joint => "move.joint",
-        Step::Promoted => "move.promoted",
-        Step::Finished => "move.finished",
+impl Trap {
+    fn failpoint(&self) -> &'static str {
+        match self.aim {
+            Aim::Move(Step::LearnerAdded, _) => "move.learner_added",
+            Aim::Move(Step::Copying, _) => "move.copying",
+            Aim::Move(Step::Joint, _) => "move.joint",
+            Aim::Move(Step::Promoted, _) => "move.promoted",
+            Aim::Move(Step::Finished, _) => "move.finished",
+            Aim::Reshard(step, _) => step.failpoint(),
+        }
     }
 }
 
 impl Failpoints for Traps {
     fn reach<'a>(&'a self, point: &'static str) -> BoxFuture<'a, ()> {
-        let step = self.set.lock().iter().map(|it| it.step).find(|step| failpoint(*step) == point);
+        let step = self.set.lock().iter().map(Trap::failpoint).find(|step| *step == point);
         self.reached.lock().extend(step);
         Box::pin(async move {
             if step.is_some() {
@@ -59,9 +69,9 @@ impl Traps {
     }
 
     /// Counts one pass of `step` against its first trap, and returns that trap if it springs.
-    fn pass(&self, step: Step) -> Option<Trap> {
+    fn pass(&self, step: &str) -> Option<Trap> {
         let mut set = self.set.lock();
-        let first = set.iter().position(|trap| trap.step == step)?;
+        let first = set.iter().position(|trap| trap.failpoint() == step)?;
         match set[first].skip.checked_sub(1) {
             Some(skip) => set[first].skip = skip,
             None => return Some(set.remove(first)),
@@ -89,10 +99,18 @@ impl Cluster {
     }
 
     fn spring(&mut self, trap: Trap, driver: usize) {
-        tracing::info!(?trap, driver, "crash in a move");
-        let (replaced, back_after) = (self.replacement.newest_node(), trap.back_after);
+        tracing::info!(?trap, driver, "crash at a failpoint");
+        let hit = match trap.aim {
+            Aim::Move(_, victim) => self.crash_in_move(victim, driver, trap.back_after),
+            Aim::Reshard(_, victim) => self.crash_in_reshard(victim, driver, trap.back_after),
+        };
+        self.count(&format!("crashes_at_{}", trap.failpoint()), hit.into());
+    }
+
+    fn crash_in_move(&mut self, victim: Victim, driver: usize, back_after: u64) -> bool {
+        let replaced = self.replacement.newest_node();
         let (source, successor) = self.growth.ends_of_a_move().unwrap_or((replaced, replaced));
-        let hit = match trap.victim {
+        let hit = match victim {
             Victim::Driver => self.power_loss(&[(driver, back_after)]),
             Victim::Leader => self.power_loss(&[(self.observer.newest_mover, back_after)]),
             Victim::Source => self.power_loss(&[(source, back_after)]),
@@ -100,6 +118,19 @@ impl Cluster {
             Victim::SuccessorDisk => self.destroy_disk(successor, back_after),
         };
         self.count("fault_crash_in_move", hit.into());
-        self.count(&format!("crashes_at_{}", failpoint(trap.step)), hit.into());
+        hit
+    }
+
+    fn crash_in_reshard(&mut self, victim: ReshardVictim, driver: usize, back_after: u64) -> bool {
+        let leader = |shard: &Option<_>| self.leader_of(shard.as_ref()?);
+        let (role, node) = match victim {
+            ReshardVictim::Driver => ("driver", Some(driver)),
+            ReshardVictim::ParentLeader => ("parent_leader", leader(&self.reshards.parent)),
+            ReshardVictim::ChildLeader => ("child_leader", leader(&self.reshards.child)),
+        };
+        let hit = node.is_some_and(|node| self.power_loss(&[(node, back_after)]));
+        self.count("fault_crash_in_reshard", hit.into());
+        self.count(&format!("crashes_of_reshard.{role}"), hit.into());
+        hit
     }
 }

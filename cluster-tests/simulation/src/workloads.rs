@@ -9,12 +9,14 @@ use tristream_chaos::workloads::{iterators, leases, members};
 
 use super::board::Board;
 use super::cluster::Client;
+use super::fault::Fault;
 use super::names::AZS;
 use super::recoverer::{self, interrupted, reading};
 use super::run::Settings;
 use super::script::Workload;
 use super::{
-    clients, crowd, encryption, fan_out, kinesis, operator, receivers, resharder, surveyor, tuner,
+    clients, crowd, encryption, fan_out, kinesis, operator, receivers, resharder, reshards,
+    surveyor, tuner,
 };
 
 const PRODUCERS: u64 = 2;
@@ -37,6 +39,13 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
         all.push(clients::producer(number, seed, board.clone()).boxed_local());
     }
     all.push(kinesis::producer(seed, board.clone()).boxed_local());
+    if settings
+        .script
+        .iter()
+        .any(|it| matches!(it.fault, Fault::Split { .. } | Fault::Merge { .. }))
+    {
+        all.push(reshards::requester(board.clone()).boxed_local());
+    }
     if settings.recovers() {
         return all.into_iter().chain([auditor]).chain(recovery_clients(settings, board)).collect();
     }

@@ -33,6 +33,7 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
             seconds: Some(run.seconds()?),
             retention_seconds: run.retention_seconds(report.seed)?,
             nodes: run.nodes()?,
+            shards: run.script()?.and_then(|script| script.shards),
             older: run.older(report.seed)?,
             workloads: run.workloads(report.seed)?,
             events,

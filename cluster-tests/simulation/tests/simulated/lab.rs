@@ -14,6 +14,7 @@ pub(crate) static REPAIR: LazyLock<Report> = LazyLock::new(|| scripted("repair.j
 pub(crate) static DAMAGED_FILES: LazyLock<Report> =
     LazyLock::new(|| scripted("damaged_files.json"));
 pub(crate) static RECOVERY: LazyLock<Report> = LazyLock::new(|| scripted("recovery_of_three.json"));
+pub(crate) static RESHARDS: LazyLock<Report> = LazyLock::new(|| scripted("reshards.json"));
 pub(crate) static REPLACEMENTS: LazyLock<(Report, String)> =
     LazyLock::new(|| with_page(&["--script", &script("replacements.json")]));
 pub(crate) static THREE_SIX_THREE: LazyLock<(Report, String)> =
@@ -101,6 +102,7 @@ pub(crate) fn sum_of_scripts() -> Sum {
         &*REPAIR,
         &*DAMAGED_FILES,
         &*RECOVERY,
+        &*RESHARDS,
         &REPLACEMENTS.0,
         &THREE_SIX_THREE.0,
     ];

@@ -5,8 +5,8 @@ use std::process::Command;
 use tristream_simulation::Sum;
 
 use crate::lab::{
-    ARCHIVE, DISKS, OF_DISKS, REPLACEMENTS, ROT, count, lab, report, reports, script, scripted,
-    stdout, sum_of_scripts, with_page,
+    ARCHIVE, DISKS, OF_DISKS, REPLACEMENTS, RESHARDS, ROT, count, lab, report, reports, script,
+    scripted, stdout, sum_of_scripts, with_page,
 };
 
 /// Simulated seconds of faults in each random seed. Long sweeps are a job for `tristream-lab`.
@@ -130,6 +130,23 @@ fn nodes_are_replaced_despite_a_crash_at_every_step_of_a_move() {
     }
 }
 
+/// The first three requests come at once. The second names a shard that the first closes, and the third names its children.
+#[test]
+#[ignore = "slow: .ci/run simulation"]
+fn shards_split_and_merge_despite_a_crash_at_every_step() {
+    let expect =
+        |what: &str, times| assert_eq!(count([&*RESHARDS], what), times, "{what}: {:?}", *RESHARDS);
+    for step in ["begun", "children_open", "window_copied", "sealed", "opened", "published"] {
+        expect(&format!("crashes_at_reshard.{step}"), 1);
+    }
+    for victim in ["driver", "parent_leader", "child_leader"] {
+        expect(&format!("crashes_of_reshard.{victim}"), 2);
+    }
+    expect("fault_split", 2);
+    expect("fault_merge", 2);
+    expect("reshards_refused", 1);
+}
+
 /// The successor loses power while the joint membership is on its way to it, and the other two nodes restart.
 #[test]
 #[ignore = "slow: .ci/run simulation"]
@@ -185,7 +202,13 @@ fn misuse_is_told_from_violation() {
 #[test]
 fn a_sweep_that_met_nothing_says_so() {
     let missing = Sum::default().missing();
-    for what in ["fault_power_loss", "fault_clock_drift", "writes_torn", "restarts"] {
+    for what in [
+        "fault_power_loss",
+        "fault_clock_drift",
+        "writes_torn",
+        "restarts",
+        "crashes_at_reshard.sealed",
+    ] {
         assert!(missing.iter().any(|missed| missed == what), "{what} of {missing:?}");
     }
 }
