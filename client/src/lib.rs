@@ -61,3 +61,5 @@ pub use producer::{Producer, Receipt};
 pub use subscription::{End, Event, Start, Subscription};
 pub use tristream_proto::sigv4::Credentials;
 pub use tristream_proto::{domain, recording, status, wire};
+#[doc(hidden)]
+pub use walker::Walker;

@@ -21,8 +21,8 @@ use tristream_proto::domain::{HashKeyRange, Shard, ShardId};
 
 use crate::subscription::Start;
 
-#[derive(Debug)]
-pub(crate) struct Walker {
+#[derive(Clone, Debug)]
+pub struct Walker {
     start: Start,
     shards: BTreeMap<ShardId, Known>,
     /// Those of them that may be read next.
@@ -31,7 +31,7 @@ pub(crate) struct Walker {
     done: BTreeMap<ShardId, HashKeyRange>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Known {
     shard: Shard,
     state: State,
@@ -54,7 +54,7 @@ enum State {
 impl Walker {
     /// A walk over the shards of a listing that have records from `start` on, and over all their descendants. `start`
     /// is not a sequence number.
-    pub(crate) fn new<'a>(listing: impl IntoIterator<Item = &'a Shard>, start: Start) -> Walker {
+    pub fn new<'a>(listing: impl IntoIterator<Item = &'a Shard>, start: Start) -> Walker {
         let mut walker = Walker {
             start,
             shards: BTreeMap::new(),
@@ -91,7 +91,7 @@ impl Walker {
 
     /// The shard was read to its end, which names these children. (For an expired shard there are none, because a
     /// listing has named them.)
-    pub(crate) fn ended(&mut self, shard: ShardId, children: &[Shard]) {
+    pub fn ended(&mut self, shard: ShardId, children: &[Shard]) {
         self.ready.remove(&shard);
         let range = self.shards.remove(&shard).map(|known| known.shard.range);
         if let Some(range) = range {
@@ -110,7 +110,8 @@ impl Walker {
     }
 
     /// The next shard to read, and where to begin.
-    pub(crate) fn next(&mut self) -> Option<(Shard, Start)> {
+    #[expect(clippy::should_implement_trait, reason = "more shards may follow a `None`")]
+    pub fn next(&mut self) -> Option<(Shard, Start)> {
         let known = self.shards.get_mut(&self.ready.pop_first()?)?;
         known.state = State::Open;
         let start = match self.start {
@@ -163,7 +164,7 @@ impl Walker {
                 is_free = false;
             }
             taken.insert(range.first, range.last);
-            if is_free
+            if (is_free || tristream_proto::planted!(ReaderDoesNotWait))
                 && known.state == State::Waiting
                 && within.is_none_or(|within| overlap(&within, &range))
             {

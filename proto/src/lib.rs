@@ -11,6 +11,8 @@ mod codec;
 pub mod convert;
 pub mod domain;
 pub mod load;
+#[doc(hidden)]
+pub mod planted;
 pub mod processes;
 pub mod recording;
 pub mod sigv4;

@@ -144,6 +144,13 @@ pub(super) async fn reader(board: Arc<Board>) -> turmoil::Result {
         match timeout(PAUSE, consumer.next()).await {
             Ok(Some(Ok(event))) => {
                 board.count("records_read_live", event.records.len() as u64);
+                // The model's reader knows no expiry.
+                if !board.expires() {
+                    let numbers = event.records.iter().map(|it| Some(it.sequence_number));
+                    for number in numbers.chain(event.end.map(|_| None)) {
+                        tristream_proto::observe!((board.stream.clone(), event.shard, number));
+                    }
+                }
                 for record in event.records {
                     board.push(Event::Read(LIVE, stored(record)?));
                 }

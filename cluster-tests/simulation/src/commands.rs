@@ -4,6 +4,7 @@
 
 mod hunt;
 mod levels;
+mod model;
 mod pages;
 mod plants;
 mod run;
@@ -30,6 +31,8 @@ use run::{Faults, Run, differs, in_a_process, twice};
 pub enum Command {
     /// Run whole clusters in simulation: a seed is the same run on every machine.
     Simulate(Arguments),
+    /// Check every order of events in a small reshard, on the real state machines.
+    Model(model::Arguments),
     /// Run each planted bug over the same random seeds, and count the seeds that find it.
     Plants(plants::Arguments),
     /// Run the same faults at each level of durability, and show what each loses.
@@ -44,6 +47,7 @@ impl Command {
     pub fn run(&self) -> anyhow::Result<bool> {
         match self {
             Command::Simulate(arguments) => sweep(arguments),
+            Command::Model(arguments) => model::run(arguments),
             Command::Plants(arguments) => plants::run(arguments),
             Command::Durability(arguments) => levels::run(arguments),
             Command::Seed(arguments) => one_seed(arguments),

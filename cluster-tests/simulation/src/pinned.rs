@@ -11,7 +11,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 42] = planted![
+pub const PLANTED: [(&str, &str); 45] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -54,6 +54,9 @@ pub const PLANTED: [(&str, &str); 42] = planted![
     "delete-by-newest-manifest",
     "fork-unchecked",
     "no-relay",
+    "publish-before-open",
+    "proposes-after-seal",
+    "leader-not-ready",
 ];
 
 /// The faults that take records at every lower level of durability, whoever leads and however the timing falls: each

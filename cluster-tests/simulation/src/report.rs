@@ -179,6 +179,7 @@ impl Sum {
         let faults = Fault::kinds().map(|kind| format!("fault_{kind}"));
         let crashes = ReshardStep::ALL.map(|step| format!("crashes_at_{}", step.failpoint()));
         let wanted = faults.chain(crashes).chain(MUST_HAPPEN.iter().map(|what| (*what).to_owned()));
+        let wanted = wanted.chain(tristream_model::ACTIONS.map(|action| format!("model_{action}")));
         wanted.filter(|what| self.coverage.get(what).copied().unwrap_or_default() == 0).collect()
     }
 }

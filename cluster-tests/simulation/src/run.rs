@@ -122,6 +122,15 @@ impl Settings {
         self.workloads.contains(&Workload::Availability) && is_sound && !self.recovers()
     }
 
+    /// Whether the run must be a behavior of the model of resharding, which assumes that Raft loses nothing.
+    fn follows_the_model(&self) -> bool {
+        let is_modeled =
+            |plant| tristream_model::PLANTED.iter().any(|it| Plant::Node(it.plant) == plant);
+        self.plant.is_none_or(is_modeled)
+            && self.durability.is_none_or(|it| it.is_full())
+            && !self.recovers()
+    }
+
     /// The number of nodes, with those that the faults add.
     pub(super) fn places(&self) -> usize {
         let added = self.script.iter().filter_map(|event| match event.fault {
@@ -186,6 +195,9 @@ pub fn run(settings: Settings) -> anyhow::Result<Report> {
 fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> {
     let seed = settings.seed;
     let panics = watch_panics();
+    if settings.follows_the_model() {
+        tristream_model::record_events();
+    }
     let board = Board::new(seed, settings.retention_seconds, settings.scripted_shards)?;
     let heard = board.clone();
     let tell = Arc::new(move |zone, copy: &_| heard.note_copy(zone, copy));
@@ -261,6 +273,14 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     }
     let simulated_ms = cluster.now();
     drop(cluster);
+    match settings.follows_the_model().then(tristream_model::validate) {
+        Some(Ok(actions)) => {
+            let counts = actions.into_iter().chain([("seeds_validated", 1)]);
+            coverage.extend(counts.map(|(what, count)| (format!("model_{what}"), count)));
+        }
+        Some(Err(why)) => violations.push(format!("follows_the_model BROKEN: {why}")),
+        None => coverage.extend([("model_seeds_skipped".to_owned(), 1)]),
+    }
     let (hash, log_lines) = trace.sum();
     let hash = format!("{hash:016x}");
     Ok(Report { seed, hash, log_lines, simulated_ms, violations, stories, coverage, losses })

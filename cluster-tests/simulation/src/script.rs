@@ -53,8 +53,19 @@ pub struct Script {
     /// The clients that run besides those of streams.
     #[serde(default)]
     pub workloads: Vec<Workload>,
+    /// The counterexample from which the script was made. Only `model --replay` uses it.
+    #[serde(default)]
+    pub model: Option<ModelRun>,
     /// The faults, by rising time.
     pub events: Vec<Event>,
+}
+
+/// Steps of the model of resharding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ModelRun {
+    pub(crate) bounds: tristream_model::Bounds,
+    pub(crate) steps: Vec<String>,
 }
 
 /// Clients that not every run has.
@@ -124,6 +135,10 @@ impl Script {
         if !self.workloads.is_empty() {
             let _ = writeln!(text, "  \"workloads\": {},", serde_json::to_string(&self.workloads)?);
         }
+        if let Some(model) = &self.model {
+            let model = serde_json::to_string_pretty(model)?.replace('\n', "\n  ");
+            let _ = writeln!(text, "  \"model\": {model},");
+        }
         let events = self.events.iter().map(serde_json::to_string);
         let events = events.collect::<Result<Vec<_>, _>>()?;
         let _ = match events.is_empty() {
@@ -152,6 +167,7 @@ mod tests {
             shards: NonZeroU32::new(2),
             older: vec![0, 2],
             workloads: vec![Workload::Table, Workload::Group],
+            model: None,
             events: schedule(3, 10_000, Storm::Mixed),
         };
         let text = script.print().unwrap();

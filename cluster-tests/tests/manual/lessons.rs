@@ -27,7 +27,16 @@ const LESSONS: [Teaches; 7] = [
     ),
     (&["exit status 1"], Some("bug.svg"), &["missing", "too early", "slow disk"]),
     (&["all nodes have every replica"], Some("replace.svg"), &[HELD, "class=\"fault", "copying"]),
-    (&["exit status 1"], None, &[]),
+    (
+        &[
+            "Every order of events keeps",
+            "BROKEN in 9 steps",
+            "exit status 1",
+            "Step 8 is not possible",
+        ],
+        Some("order.svg"),
+        &["9. The controller crashes", "waiting forever"],
+    ),
 ];
 
 #[tokio::test]

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tristream_base::planted;
 use tristream_log::{EntryId, GroupLog};
+use tristream_proto::observe;
 
 use super::checkpoint_recovery::Replay;
 use super::repairing_log::RepairingLog;
@@ -282,7 +283,9 @@ impl RaftStateMachine<Types> for StateMachine {
                 EntryPayload::Normal(command) => {
                     self.bytes_since_checkpoint += command.0.len() as u64;
                     let reply = self.shared.machine.lock().apply(at, &command.0);
-                    Some(reply.map_err(machine_error)?)
+                    let reply = reply.map_err(machine_error)?;
+                    observe!((self.log.group(), at, command.0.clone()), *reply);
+                    Some(reply)
                 }
                 EntryPayload::Blank => {
                     self.shared.machine.lock().advance(at);
@@ -294,6 +297,9 @@ impl RaftStateMachine<Types> for StateMachine {
                     None
                 }
             };
+            if reply.is_none() {
+                observe!((self.log.group(), at));
+            }
             self.applied = Some(log_id);
             self.publish_applied(at);
             if let Some(responder) = responder {

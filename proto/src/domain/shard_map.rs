@@ -96,6 +96,9 @@ impl ShardMap {
             return Err(InvalidShardMap::Order(pair[1].id));
         }
         let map = ShardMap::from(Stored { version, shards });
+        if crate::planted!(TilingUnchecked) {
+            return Ok(map);
+        }
         let mut expected = Some(0u128);
         for Shard { range, .. } in map.by_range() {
             if Some(range.first.0) != expected || range.last < range.first {

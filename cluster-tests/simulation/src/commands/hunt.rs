@@ -33,6 +33,11 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
             let (faults, seeds) = (script.events.len(), script.seeds.unwrap_or(1));
             format!("its pinned script runs: {faults} faults, {seeds} seeds at most")
         }
+        None if super::model::planted(&name).is_ok() => {
+            anyhow::bail!(
+                "{name} has no script: run `tristream-lab model --plant {name}`, or add --seeds N for random faults"
+            )
+        }
         None => {
             hunt.seeds = Some(RANDOM_SEEDS);
             format!(

@@ -26,6 +26,7 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
         let run = Run { only: Some(only), ..run.clone() };
         let events = run.faults(report.seed)?;
         let script = Script {
+            model: None,
             plant: run.plant.clone(),
             breaks: Some(breaks.clone()),
             seed: Some(report.seed),

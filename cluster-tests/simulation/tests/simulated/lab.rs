@@ -20,6 +20,18 @@ pub(crate) static REPLACEMENTS: LazyLock<(Report, String)> =
 pub(crate) static THREE_SIX_THREE: LazyLock<(Report, String)> =
     LazyLock::new(|| with_page(&["--script", &script("three_six_three.json")]));
 
+/// Seeds of one script, until they have shown every action of the model.
+pub(crate) static INTERRUPTED_RESHARDS: LazyLock<Vec<Report>> = LazyLock::new(|| {
+    let (script, mut reports) = (script("interrupted_reshards.json"), Vec::new());
+    for seed in 1..=20 {
+        reports.push(report(&["--script", &script, "--seed", &seed.to_string()]));
+        if tristream_model::ACTIONS.iter().all(|it| count(&reports, &format!("model_{it}")) > 0) {
+            break;
+        }
+    }
+    reports
+});
+
 /// What the seeds of `disks.json` must show together.
 pub(crate) const OF_DISKS: [&str; 8] = [
     "fault_stalled_disk",
@@ -106,6 +118,10 @@ pub(crate) fn sum_of_scripts() -> Sum {
         &REPLACEMENTS.0,
         &THREE_SIX_THREE.0,
     ];
-    single.into_iter().chain(DISKS.iter()).for_each(|report| sum.add(report));
+    single
+        .into_iter()
+        .chain(DISKS.iter())
+        .chain(&*INTERRUPTED_RESHARDS)
+        .for_each(|report| sum.add(report));
     sum
 }

@@ -89,7 +89,11 @@ pinned! {
         no_dedupe "no-dedupe",
         split_without_seal "split-without-seal",
         no_relay "no-relay",
+        proposes_after_seal "proposes-after-seal",
     ]
+    leader_not_ready "leader-not-ready",
+    // `tristream-lab model --save` wrote this script.
+    publish_before_open "publish-before-open",
     ack_before_fsync "ack-before-fsync",
     ignored_fsync_error "ignored-fsync-error",
     resumed_leadership "resumed-leadership",
@@ -150,6 +154,11 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("newest-vote-lost-with-its-segment", "planted_log.rs", "newest_vote_lost_with_its_segment"),
 ];
 
+/// The bugs that `model.rs` tests.
+fn of_the_model() -> impl Iterator<Item = String> {
+    tristream_model::PLANTED.iter().map(|bug| bug.plant.name().to_owned())
+}
+
 #[test]
 fn every_script_is_run_and_every_bug_is_caught() {
     let name = |entry: fs::DirEntry| {
@@ -165,7 +174,7 @@ fn every_script_is_run_and_every_bug_is_caught() {
         assert!(text.contains(&format!("fn {test}(")), "{plant}: {file} has no test {test}");
     }
     let elsewhere = ELSEWHERE.iter().map(|(plant, ..)| (*plant).to_owned());
-    let caught: BTreeSet<String> = run.into_iter().chain(elsewhere).collect();
+    let caught: BTreeSet<String> = run.into_iter().chain(elsewhere).chain(of_the_model()).collect();
     let all: BTreeSet<String> = Plant::all().map(|plant| plant.to_string()).collect();
     assert_eq!(caught, all);
 }
@@ -178,8 +187,9 @@ fn the_lab_has_the_scripts_as_they_stand_in_the_folder() {
         assert_eq!(text, fs::read_to_string(path(plant)).unwrap(), "{plant}");
     }
     let has_none = |plant: &Plant| pinned::script(&plant.to_string()).unwrap().is_none();
-    let without: Vec<String> =
+    let mut without: Vec<String> =
         Plant::all().filter(has_none).map(|plant| plant.to_string()).collect();
+    without.retain(|plant| of_the_model().all(|other| other != *plant));
     assert_eq!(without, ["newest-vote-lost-with-its-segment"]);
 }
 

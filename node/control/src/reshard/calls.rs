@@ -6,11 +6,13 @@ use std::time::Duration;
 use tristream_base::clock::Clock;
 use tristream_base::failpoint::Failpoints;
 use tristream_proto::domain::{GroupId, Shard, Timestamp};
+use tristream_proto::observe;
 use tristream_raft::{Groups, ProposeError};
 use tristream_router::router::{self, Router};
 use tristream_state::metadata::{self, Command, Outcome};
 use tristream_state::shard::{Inheritance, Inherited, Sealed, WindowPart};
 
+use super::checked::{Call, Response};
 use crate::replicas;
 
 /// How long the router tries to reach the leader of a shard for one step. Longer than an election.
@@ -18,12 +20,17 @@ const STEP_DEADLINE: Duration = Duration::from_secs(5);
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The calls of a reshard. A call that failed may have taken effect; a repeated call has no effect.
-pub(super) trait Calls: Sync {
+pub trait Calls: Sync {
     /// Whether this node knows a leader of the new shard's group that takes entries.
     fn takes_entries(&self, group: GroupId) -> bool;
 
     /// Wall-clock time of this node.
     fn now(&self) -> Timestamp;
+
+    /// Waits for so long.
+    fn sleep(&self, time: Duration) -> impl Future<Output = ()> + Send {
+        tokio::time::sleep(time)
+    }
 
     /// Reads the part of a parent's dedupe window that comes from log entries after `after`.
     fn copy_window(
@@ -65,6 +72,21 @@ pub(super) struct Cluster {
     pub(super) failpoints: Arc<dyn Failpoints>,
 }
 
+impl Cluster {
+    /// Makes a call, and shows it and its response to a simulated run.
+    async fn observed<T: Clone, E>(
+        &self,
+        call: impl Fn() -> Call,
+        response: fn(T) -> Response,
+        making: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        observe!((self.groups.me(), call()));
+        let result = making.await?;
+        observe!((self.groups.me(), call(), response(result.clone())));
+        Ok(result)
+    }
+}
+
 impl Calls for Cluster {
     fn takes_entries(&self, group: GroupId) -> bool {
         replicas::takes_entries(&self.groups, group)
@@ -75,7 +97,8 @@ impl Calls for Cluster {
     }
 
     async fn copy_window(&self, parent: &Shard, after: u64) -> Result<WindowPart, router::Error> {
-        self.router.copy_window(parent, after, STEP_DEADLINE).await
+        let making = self.router.copy_window(parent, after, STEP_DEADLINE);
+        self.observed(|| Call::Copy(parent.group, after), Response::Part, making).await
     }
 
     async fn seal(
@@ -83,7 +106,8 @@ impl Calls for Cluster {
         parent: &Shard,
         after: u64,
     ) -> Result<(Sealed, WindowPart), router::Error> {
-        self.router.seal(parent, after, STEP_DEADLINE).await
+        let making = self.router.seal(parent, after, STEP_DEADLINE);
+        self.observed(|| Call::Seal(parent.group, after), Response::Sealed, making).await
     }
 
     async fn inherit(
@@ -91,12 +115,14 @@ impl Calls for Cluster {
         child: &Shard,
         inheritance: Inheritance,
     ) -> Result<Inherited, router::Error> {
-        self.router.inherit(child, inheritance, STEP_DEADLINE).await
+        let making = self.router.inherit(child, inheritance.clone(), STEP_DEADLINE);
+        let call = || Call::Inherit(child.group, inheritance.clone());
+        self.observed(call, Response::Inherited, making).await
     }
 
     async fn propose(&self, command: &Command) -> Result<Outcome, ProposeError> {
-        let (_, outcome) = self.metadata.propose(command, PROPOSE_DEADLINE).await?;
-        Ok(outcome)
+        let making = async { Ok(self.metadata.propose(command, PROPOSE_DEADLINE).await?.1) };
+        self.observed(|| Call::Propose(command.clone().into()), Response::Proposed, making).await
     }
 
     async fn reach(&self, point: &'static str) {

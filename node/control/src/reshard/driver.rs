@@ -31,7 +31,7 @@ const HANDOVERS_AT_ONCE: usize = 4;
 /// Why an attempt at a piece of work failed. The driver tries again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot {step}: {why}")]
-pub(super) struct Stuck {
+pub struct Stuck {
     /// The step that failed.
     pub(super) step: &'static str,
     /// The reason.

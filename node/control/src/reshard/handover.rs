@@ -8,7 +8,8 @@ use tristream_state::shard::{Inherited, Opening, Sealed};
 pub(super) fn opening(ends: &[(ShardId, Sealed)]) -> Opening {
     let sealed = || ends.iter().map(|(_, sealed)| sealed);
     Opening {
-        creation_second: sealed().map(|s| s.closed_second).max().unwrap_or_default() + 1,
+        creation_second: sealed().map(|s| s.closed_second).max().unwrap_or_default()
+            + u64::from(!tristream_base::planted!(SameCreationSecond)),
         last_arrival: sealed().map(|s| s.last_arrival).max().unwrap_or(Timestamp(0)),
         parents: ends.iter().map(|(parent, sealed)| (*parent, sealed.end)).collect(),
     }

@@ -18,6 +18,8 @@
 pub mod autoscale;
 pub mod autoscale_rule;
 mod calls;
+#[doc(hidden)]
+pub mod checked;
 mod driver;
 mod expire;
 mod handover;

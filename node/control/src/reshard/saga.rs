@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tristream_base::metrics::Metrics;
 use tristream_base::planted;
 use tristream_proto::domain::{Shard, ShardId, Timestamp};
@@ -44,7 +44,7 @@ pub(super) fn is_behind_seal(stuck: &Stuck) -> bool {
 }
 
 /// Carries out a reshard of `stream`. Before the copy it waits for a permit of `handovers`, if there is one.
-pub(super) async fn run<C: Calls>(
+pub async fn run<C: Calls>(
     calls: &C,
     metrics: &Metrics,
     stream: &Stream,
@@ -95,6 +95,10 @@ impl<C: Calls> Saga<'_, C> {
         let (ends, rest): (Vec<_>, Vec<_>) = try_join_all(seals).await?.into_iter().unzip();
         let seal = self.took(SEAL, pause_begun);
         self.calls.reach("reshard.sealed").await;
+        if planted!(PublishBeforeOpen) {
+            self.publish(Opened { creation_second: opening(&ends).creation_second }).await?;
+            self.calls.reach("reshard.published").await;
+        }
 
         let begun = Instant::now();
         let opened = self.open_children(rest, &opening(&ends)).await?;
@@ -141,7 +145,7 @@ impl<C: Calls> Saga<'_, C> {
             if Instant::now() >= until {
                 return Err(Stuck::new(OPEN, format!("group {} has no leader", child.group)));
             }
-            sleep(CHECK_PAUSE).await;
+            self.calls.sleep(CHECK_PAUSE).await;
         }
         Ok(())
     }
@@ -151,7 +155,7 @@ impl<C: Calls> Saga<'_, C> {
     async fn wait_for_clock(&self) {
         let second = self.parents.iter().map(|parent| parent.creation_second).max();
         let created = Timestamp(second.unwrap_or_default().saturating_mul(1000));
-        sleep(created.since(self.calls.now()).min(CLOCK_WAIT_MAX)).await;
+        self.calls.sleep(created.since(self.calls.now()).min(CLOCK_WAIT_MAX)).await;
     }
 
     /// Copies the parent's dedupe window to every child. Returns the entry up to which all children have it.

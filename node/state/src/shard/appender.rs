@@ -20,7 +20,8 @@ mod early;
 mod in_flight;
 mod pacer;
 mod quota;
-mod task;
+pub(super) mod rules;
+pub(super) mod task;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -36,6 +37,7 @@ use tristream_base::metrics::Metrics;
 use tristream_base::quotas::Figures;
 use tristream_log::EntryId;
 use tristream_proto::domain::{GroupId, NodeId, Record, SequenceNumber, Timestamp};
+use tristream_proto::{observe, planted};
 use tristream_raft::{Group, Leadership, Proposal, ProposeError};
 
 use self::control::{Step, Steps};
@@ -43,6 +45,7 @@ use self::early::Early;
 use self::in_flight::Known;
 use self::pacer::Pacer;
 use self::task::Task;
+use super::checked::Event;
 use super::keys::ShardKeys;
 use super::machine::{self, Closed, Outcome, ShardMachine};
 use super::queue::{Put, Queue};
@@ -305,6 +308,8 @@ impl Appender {
         takes_part: bool,
         deadline: Instant,
     ) -> Answer {
+        observe!((self.target.group(), Event::Put(records.clone())));
+        let observed = planted::observer().map(|_| records.clone());
         self.check_leads()?;
         self.inbox.depth.check_room()?;
         let (sender, answer) = oneshot::channel();
@@ -312,7 +317,12 @@ impl Appender {
         let id = self.inbox.with(|queue| queue.admit(records, deadline, reply))?;
         let waiting = Waiting { withdraw: || self.inbox.with(|q| q.withdraw(id)).is_some() };
         self.inbox.arrived.notify_one();
-        waiting.outcome(answer, deadline).await
+        let numbers = waiting.outcome(answer, deadline).await?;
+        observe!((
+            self.target.group(),
+            Event::Acknowledged(observed.unwrap_or_default(), numbers.clone())
+        ));
+        Ok(numbers)
     }
 
     /// Seals the shard. Does nothing if it is sealed.

@@ -44,11 +44,11 @@ const PARENTS_MAX: usize = 2;
 /// The bytes are not a command that this version knows: they are damaged, or a newer version wrote them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid shard command: {0}")]
-pub(super) struct CommandError(pub(super) String);
+pub struct CommandError(pub(super) String);
 
 /// What a command does, without its records.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Outline {
+pub enum Outline {
     /// Records follow.
     Append {
         /// The leader's stamp.
@@ -82,7 +82,7 @@ pub(super) enum Outline {
 }
 
 /// The command that stores `batch`.
-pub(super) fn append(batch: &Batch) -> Bytes {
+pub fn append(batch: &Batch) -> Bytes {
     bounded(batch.encode_after(&[TAG_APPEND]))
 }
 
@@ -97,7 +97,7 @@ fn bounded(command: Bytes) -> Bytes {
 }
 
 /// The command that seals the shard.
-pub(super) fn seal(stamp: Timestamp) -> Bytes {
+pub fn seal(stamp: Timestamp) -> Bytes {
     let mut command = BytesMut::with_capacity(1 + 8);
     command.put_u8(TAG_SEAL);
     command.put_u64_le(stamp.0);
@@ -184,7 +184,7 @@ pub(super) fn is_append(command: &[u8]) -> bool {
 }
 
 /// Reads what the command does, not its records.
-pub(super) fn outline(command: &[u8]) -> Result<Outline, CommandError> {
+pub fn outline(command: &[u8]) -> Result<Outline, CommandError> {
     match command.split_first() {
         Some((&TAG_APPEND, batch)) => {
             let (arrival, count) = Batch::peek(batch).map_err(bad)?;
@@ -238,7 +238,7 @@ pub(super) fn decrypt(command: &[u8], key: &DataKey, shard: ShardId) -> Option<B
 }
 
 /// The calls of an append, without touching its records.
-pub(super) fn calls(command: &[u8]) -> Result<Vec<CallRun>, CommandError> {
+pub fn calls(command: &[u8]) -> Result<Vec<CallRun>, CommandError> {
     Batch::calls(command.get(1..).unwrap_or_default()).map_err(bad)
 }
 

@@ -182,7 +182,7 @@ impl DedupeWindow {
         self.part_to(after, PART_BYTES_TARGET)
     }
 
-    fn part_to(&self, after: u64, bytes_target: usize) -> (Bytes, Option<u64>) {
+    pub(super) fn part_to(&self, after: u64, bytes_target: usize) -> (Bytes, Option<u64>) {
         let mut rows: Vec<(&Place, &Row)> =
             self.rows.iter().filter(|(_, row)| row.learned > after).collect();
         // Stable: rows of one entry stay in their order, and so next to each other when written.

@@ -226,9 +226,6 @@ impl Handle {
         appender.check_leads()?;
         let mut inherited = group.inspect(ShardMachine::inherited);
         for step in handover::steps(inheritance)? {
-            if inherited.opened {
-                break;
-            }
             if step.brings_news(&inherited) {
                 inherited = appender.inherit(step.command()?, until).await?;
             }

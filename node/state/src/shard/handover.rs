@@ -68,14 +68,14 @@ pub struct Inherited {
 
 /// A part of an inheritance that becomes one entry of the child's log.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub struct Step {
     part: Option<WindowPart>,
     opening: Option<Opening>,
 }
 
 /// Cuts an inheritance into one step per part, so that each fits into an entry; the opening goes with the last one.
 /// Refuses parts that a replica could not decode, so that these never get into the log.
-pub(super) fn steps(inheritance: Inheritance) -> Result<Vec<Step>, AppendError> {
+pub fn steps(inheritance: Inheritance) -> Result<Vec<Step>, AppendError> {
     for part in &inheritance.parts {
         Rows::decode(&part.rows).map_err(|error| AppendError::Invalid(error.to_string()))?;
     }
@@ -93,15 +93,16 @@ pub(super) fn steps(inheritance: Inheritance) -> Result<Vec<Step>, AppendError> 
 
 impl Step {
     /// Whether a child that has `inherited` lacks something of this step.
-    pub(super) fn brings_news(&self, inherited: &Inherited) -> bool {
+    pub fn brings_news(&self, inherited: &Inherited) -> bool {
         let has = |part: &WindowPart| {
             inherited.upto.iter().any(|(id, upto)| *id == part.parent && *upto >= part.upto)
         };
-        self.opening.is_some() || self.part.as_ref().is_some_and(|part| !has(part))
+        !inherited.opened
+            && (self.opening.is_some() || self.part.as_ref().is_some_and(|part| !has(part)))
     }
 
     /// The command; `Invalid` when no entry can hold it.
-    pub(super) fn command(&self) -> Result<Bytes, AppendError> {
+    pub fn command(&self) -> Result<Bytes, AppendError> {
         command::inherit(self.part.as_slice(), self.opening.as_ref())
             .map_err(|error| AppendError::Invalid(error.to_string()))
     }

@@ -37,18 +37,18 @@ const LOG_PER_WINDOW: u64 = 8;
 
 /// The records that an entry stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Appended {
+pub struct Appended {
     /// Number of the first record; the others follow.
-    pub(super) first: SequenceNumber,
+    pub first: SequenceNumber,
     /// The stamp of all its records.
-    pub(super) arrival: Timestamp,
+    pub arrival: Timestamp,
     /// How many records it holds.
-    pub(super) count: u32,
+    pub count: u32,
 }
 
 /// What a command did.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub enum Outcome {
     /// Records were stored.
     Appended(Appended),
     /// The shard is sealed, by this command or an earlier one.
@@ -67,15 +67,15 @@ pub(super) enum Outcome {
 
 /// The reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Reply {
-    pub(super) outcome: Outcome,
+pub struct Reply {
+    pub outcome: Outcome,
     /// How many calls the dedupe window dropped for want of room, before they were too old.
-    pub(super) forgotten: u32,
+    pub forgotten: u32,
 }
 
 /// Why a shard takes no records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Closed {
+pub enum Closed {
     /// It is a child whose parents have not handed over everything.
     Waiting,
     /// Its children take the records.
@@ -104,7 +104,7 @@ pub(super) struct Opened {
 
 /// The replicated state of a shard.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct ShardMachine {
+pub struct ShardMachine {
     shard: ShardId,
     /// Records stored since the shard's beginning.
     records: u64,
@@ -132,7 +132,7 @@ pub(super) struct ShardMachine {
 
 impl ShardMachine {
     /// The state of a shard before its first entry. A shard with parents is not open.
-    pub(super) fn new(shard: &Shard) -> ShardMachine {
+    pub fn new(shard: &Shard) -> ShardMachine {
         let root = Opened { creation_second: shard.creation_second, index: 0 };
         ShardMachine {
             shard: shard.id,
@@ -158,7 +158,7 @@ impl ShardMachine {
     }
 
     /// Later stamps must not be below this.
-    pub(super) fn last_arrival(&self) -> Timestamp {
+    pub fn last_arrival(&self) -> Timestamp {
         self.last_arrival
     }
 
@@ -179,7 +179,7 @@ impl ShardMachine {
     }
 
     /// How the shard ended, if it is sealed.
-    pub(super) fn sealed(&self) -> Option<Sealed> {
+    pub fn sealed(&self) -> Option<Sealed> {
         self.sealed
     }
 
@@ -216,12 +216,12 @@ impl ShardMachine {
     }
 
     /// Its index.
-    pub(super) fn applied_index(&self) -> Option<u64> {
+    pub fn applied_index(&self) -> Option<u64> {
         self.applied.map(|applied| applied.index)
     }
 
     /// Why the shard takes no records, when it takes none.
-    pub(super) fn closed(&self) -> Option<Closed> {
+    pub fn closed(&self) -> Option<Closed> {
         match (self.opened, self.sealed) {
             (None, _) => Some(Closed::Waiting),
             (_, Some(_)) => Some(Closed::Sealed),
@@ -230,12 +230,12 @@ impl ShardMachine {
     }
 
     /// How much this child has of what its parents hand over.
-    pub(super) fn inherited(&self) -> Inherited {
+    pub fn inherited(&self) -> Inherited {
         Inherited { opened: self.opened.is_some(), upto: self.parents.clone() }
     }
 
     /// Deduplication: the sequence number of the record that came from `origin`, if it was stored before.
-    pub(super) fn find(&self, origin: Origin) -> Option<SequenceNumber> {
+    pub fn find(&self, origin: Origin) -> Option<SequenceNumber> {
         if planted!(NoDedupe) {
             return None;
         }
@@ -243,8 +243,16 @@ impl ShardMachine {
     }
 
     /// The part of the dedupe window that entries after `after` brought, bounded in bytes.
-    pub(super) fn window(&self, after: u64) -> WindowPart {
-        let (rows, cut) = self.window.part(after);
+    pub fn window(&self, after: u64) -> WindowPart {
+        self.part(after, self.window.part(after))
+    }
+
+    /// Like `window`, but the part ends with the first entry that has rows, as if that entry were very large.
+    pub fn smallest_window(&self, after: u64) -> WindowPart {
+        self.part(after, self.window.part_to(after, 1))
+    }
+
+    fn part(&self, after: u64, (rows, cut): (Bytes, Option<u64>)) -> WindowPart {
         let applied = self.applied.map_or(0, |applied| applied.index);
         let upto = cut.unwrap_or(applied).max(after);
         WindowPart { parent: self.shard, after, upto, rows, more: cut.is_some() }
@@ -252,7 +260,7 @@ impl ShardMachine {
 
     /// Drops the dedupe window, if the shard is sealed; returns whether it is. No later entry depends on the window
     /// of a sealed shard, so each replica may drop it at another time. `window` then returns no rows.
-    pub(super) fn drop_window(&mut self) -> bool {
+    pub fn drop_window(&mut self) -> bool {
         let is_sealed = self.sealed.is_some();
         if is_sealed {
             self.window = DedupeWindow::default();
@@ -264,8 +272,8 @@ impl ShardMachine {
         self.window.bytes()
     }
 
-    /// See [`DedupeWindow::shrink`].
-    pub(super) fn shrink_window(&mut self, bytes: usize, upto: u64) -> u32 {
+    /// See `DedupeWindow::shrink`.
+    pub fn shrink_window(&mut self, bytes: usize, upto: u64) -> u32 {
         self.window.shrink(bytes, upto)
     }
 
@@ -316,6 +324,9 @@ impl ShardMachine {
     fn seal(&mut self, at: EntryId, opened: Opened, stamp: Timestamp) -> Sealed {
         let last_arrival = self.last_arrival;
         let latest = stamp.seconds().max(last_arrival.seconds()).max(opened.creation_second);
+        if planted!(WindowDroppedAtSeal) {
+            self.window = DedupeWindow::default();
+        }
         *self.sealed.get_or_insert(Sealed { closed_second: latest, last_arrival, end: at.index })
     }
 
@@ -349,7 +360,7 @@ impl ShardMachine {
     fn take_part(&mut self, at: EntryId, part: &WindowPart, rows: Rows) {
         let parent = self.parents.iter_mut().find(|(parent, _)| *parent == part.parent);
         if let Some((_, upto)) = parent
-            && (part.after..part.upto).contains(upto)
+            && ((part.after..part.upto).contains(upto) || planted!(AnyPartTaken))
         {
             *upto = part.upto;
             if planted!(WindowNotHanded) {
@@ -364,10 +375,12 @@ impl ShardMachine {
         let is_whole = self.parents.iter().all(|(parent, upto)| {
             opening.parents.iter().any(|(other, end)| parent == other && upto >= end)
         });
-        if is_whole {
+        if is_whole || planted!(ChildOpensEarly) {
             let creation_second = opening.creation_second;
             self.opened = Some(Opened { creation_second, index: at.index });
-            self.last_arrival = self.last_arrival.max(opening.last_arrival);
+            if !planted!(ArrivalNotInherited) {
+                self.last_arrival = self.last_arrival.max(opening.last_arrival);
+            }
         }
     }
 }
@@ -387,7 +400,9 @@ impl Machine for ShardMachine {
         let outline = command::outline(command).map_err(damaged)?;
         let closed = self.closed();
         let outcome = match (outline, self.opened) {
-            (Outline::Append { arrival, count }, Some(opened)) if closed.is_none() => {
+            (Outline::Append { arrival, count }, Some(opened))
+                if closed.is_none() || planted!(AppendAfterSeal) =>
+            {
                 Outcome::Appended(self.append(at, opened, (arrival, count), command)?)
             }
             (Outline::Append { .. }, _) => Outcome::NoEffect(closed.unwrap_or(Closed::Waiting)),

@@ -21,6 +21,8 @@
 //! | what a shard takes and gives in a second | `appender/quota`, `tally` |
 
 mod appender;
+#[doc(hidden)]
+pub mod checked;
 mod coalesce;
 mod command;
 mod dedupe_budget;

@@ -4,6 +4,7 @@
 //! Invariant: a shard has at most one reshard, a child's creation second lies above those of its parents, and no shard
 //! index or group id is used twice. Must not know how the groups carry out a reshard.
 
+use tristream_base::planted;
 use tristream_proto::domain::{
     GroupId, HashKey, HashKeyRange, MapVersion, Shard, ShardId, Timestamp,
 };
@@ -62,7 +63,9 @@ pub(super) fn merge(
     check_changeable(view, stream, while_updating)?;
     let (lower, upper) = (existing(stream, shard)?, existing(stream, adjacent)?);
     let (lower, upper) = (free(stream, lower)?, free(stream, upper)?);
-    if !lower.range.meets(upper.range) {
+    let is_adjacent = lower.range.meets(upper.range)
+        || planted!(MergeNotAdjacent) && lower.range.last < upper.range.first;
+    if !is_adjacent {
         let reason = format!(
             "Shards {shard} and {adjacent} are not an adjacent pair of shards eligible for merging"
         );
@@ -93,7 +96,9 @@ fn existing(stream: &Stream, shard: ShardId) -> Result<&Shard, Outcome> {
 }
 
 fn free<'a>(stream: &Stream, shard: &'a Shard) -> Result<&'a Shard, Outcome> {
-    match shard.is_open() && stream.reshard_of(shard.id).is_none() {
+    match shard.is_open()
+        && (stream.reshard_of(shard.id).is_none() || planted!(ParentInTwoReshards))
+    {
         true => Ok(shard),
         false => Err(Outcome::NotEligible { shard: shard.id }),
     }

@@ -130,6 +130,7 @@ impl RecordsInFlight {
     /// position.
     fn claim(&mut self, origin: Origin, entry_id: u64, position: u32) -> Result<(), u32> {
         match self.records.entry(origin) {
+            hash_map::Entry::Occupied(_) if tristream_base::planted!(InFlightUnchecked) => Ok(()),
             hash_map::Entry::Occupied(claimed) => Err(claimed.get().1),
             hash_map::Entry::Vacant(free) => {
                 free.insert((entry_id, position));

@@ -16,21 +16,23 @@ use tristream_base::metrics::traffic::{Metric, Samples, Source};
 use tristream_base::quotas::{Figures, Writes};
 use tristream_log::EntryId;
 use tristream_proto::domain::{NodeId, Timestamp};
+use tristream_proto::observe;
 use tristream_raft::{Leadership, Proposal, ProposeError};
 
 use super::control::{Step, StepReply};
-use super::in_flight::{Content, Entry, EntryBuilder, Known, Proposed, RecordsInFlight};
+use super::in_flight::{Content, Entry, EntryBuilder, Proposed, RecordsInFlight};
 use super::pacer::Turn;
 use super::quota::{self, Admitted};
+use super::rules::{self, Choice};
 use super::{Inbox, Reply, TOUCH_INTERVAL, Target, early};
 use crate::shard::keys::ShardKeys;
 use crate::shard::machine::{self, Appended, Closed, Outcome};
 use crate::shard::queue::{Put, Queue};
-use crate::shard::{AppendError, command};
+use crate::shard::{AppendError, checked, command};
 
 /// How many entries of one shard may be in flight: while one is synced, the next one is on its way. More would only
 /// be smaller, and an entry costs as much as twenty records in it.
-pub(super) const ENTRIES_IN_FLIGHT_MAX: usize = 2;
+pub const ENTRIES_IN_FLIGHT_MAX: usize = 2;
 // The dedupe window remembers at least the entries that have just ended, for the puts that waited for them.
 const _: () = assert!(
     ENTRIES_IN_FLIGHT_MAX * tristream_proto::domain::limits::BATCH_RECORDS_MAX
@@ -182,15 +184,16 @@ impl Task {
             self.inbox.refuse_all(&super::out_of_touch());
             return;
         }
-        // Until all entries of earlier terms are applied here, this node does not know the last stamp, nor which
-        // calls were stored. The puts wait, up to their deadlines.
         if !leadership.ready_here {
+            observe!((self.target.group(), checked::Event::Elected(leadership.term, self.me)));
+        }
+        if rules::awaits_earlier_terms(leadership.ready_here) {
             return;
         }
         self.begin_term(leadership.term);
         let has_room = self.proposing.is_none() && self.in_flight.len() < ENTRIES_IN_FLIGHT_MAX;
         let is_sealing = self.term.as_ref().is_some_and(|term| term.is_sealing);
-        if !has_room || is_sealing || self.propose_step() {
+        if !has_room || rules::awaits_seal(is_sealing) || self.propose_step() {
             return;
         }
         match self.target.closed() {
@@ -292,23 +295,24 @@ impl Task {
         let mut builder = EntryBuilder::new(entry_id, stamp, &mut term.records_in_flight);
         for put in puts {
             let known = self.target.known(&put.records);
-            if is_whole(&known) {
-                self.inbox.answer_known(put, known);
-            } else if let Some(entry_id) = builder.find_in_flight(&put, &known) {
-                match builder.is_lost(entry_id) {
-                    true => self.inbox.refuse(put, no_outcome()),
-                    false => self.parked.entry(entry_id).or_default().push(put),
+            let choice =
+                rules::choose(None, known.as_deref(), || builder.find_in_flight(&put, &known));
+            match (choice, &no_room, &cipher) {
+                (Choice::Answer, ..) => self.inbox.answer_known(put, known),
+                (Choice::Park(id), ..) if builder.is_lost(id) => {
+                    self.inbox.refuse(put, no_outcome())
                 }
-            } else if let Some(why) = &no_room {
-                self.inbox.refuse(put, AppendError::StorageFull(why.clone()));
-            } else if let Err(error) = &cipher {
-                self.inbox.refuse(put, error.clone().into());
-            } else {
-                match quota::admit(quota.as_mut(), put, known, now) {
+                (Choice::Park(id), ..) => self.parked.entry(id).or_default().push(put),
+                (Choice::Refuse(closed), ..) => self.inbox.refuse(put, closed.into()),
+                (Choice::Append, Some(why), _) => {
+                    self.inbox.refuse(put, AppendError::StorageFull(why.clone()))
+                }
+                (Choice::Append, _, Err(error)) => self.inbox.refuse(put, error.clone().into()),
+                (Choice::Append, ..) => match quota::admit(quota.as_mut(), put, known, now) {
                     Admitted::New(put, known) => builder.add(put, known),
                     Admitted::Known(put, known) => self.inbox.answer_known(put, known),
                     Admitted::None(put) => self.inbox.refuse(put, AppendError::OverQuota),
-                }
+                },
             }
         }
         builder.finish(cipher.ok()?)
@@ -318,6 +322,7 @@ impl Task {
         let Some(term) = self.term.as_ref().map(|term| term.number) else { return };
         let proposed = Proposed { id: self.next_entry_id, term, content };
         self.next_entry_id += 1;
+        observe!((self.target.group(), checked::Event::Proposed(term, self.me, command.clone())));
         let placing = self.target.propose(command, term);
         self.proposing =
             Some(Box::pin(async move { (proposed, placing.await.map(|it| (it, turn))) }));
@@ -333,9 +338,9 @@ impl Task {
             }
             for put in gathered.puts {
                 let known = self.target.known(&put.records);
-                match is_whole(&known) {
-                    true => self.inbox.answer_known(put, known),
-                    false => self.inbox.refuse(put, AppendError::Sealed),
+                match rules::choose(Some(Closed::Sealed), known.as_deref(), || None::<u64>) {
+                    Choice::Answer => self.inbox.answer_known(put, known),
+                    _ => self.inbox.refuse(put, AppendError::Sealed),
                 }
             }
         }
@@ -415,7 +420,7 @@ impl Task {
                 continue;
             }
             let known = self.target.known(&put.records);
-            match is_whole(&known) {
+            match rules::is_whole(known.as_deref()) {
                 true => self.inbox.answer_known(put, known),
                 false => self.inbox.put_back(put),
             }
@@ -451,8 +456,4 @@ fn stored(entry: &Entry, (id, reply): Applied) -> Result<Appended, AppendError> 
 
 fn no_outcome() -> AppendError {
     AppendError::Unknown("an earlier attempt may still be stored".to_owned())
-}
-
-fn is_whole(known: &Known) -> bool {
-    known.as_ref().is_some_and(|known| known.iter().all(Option::is_some))
 }

@@ -2,7 +2,10 @@
 //!
 //! Invariant: a replica retires only after it has applied the seal. Must not know how a dormant group is opened again.
 
+use tristream_proto::observe;
+
 use super::Handle;
+use crate::shard::checked::Event;
 use crate::shard::machine::ShardMachine;
 
 impl Handle {
@@ -12,6 +15,7 @@ impl Handle {
     pub fn retire(&self) -> bool {
         let is_sealed = self.inner.group.amend(ShardMachine::drop_window);
         if is_sealed {
+            observe!((self.inner.shard.group, Event::WindowDropped));
             self.inner.group.retire();
         }
         is_sealed
