@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::cell::RefCell;
+use std::fmt;
 
 use bytes::Bytes;
 use tristream_control::reshard::checked::{Call, Response};
@@ -11,7 +12,6 @@ use tristream_proto::planted;
 use tristream_state::metadata;
 use tristream_state::shard::checked;
 
-#[derive(Debug)]
 pub(crate) enum Event {
     /// A replica has applied an entry. Raft's own have no command.
     Applied(GroupId, EntryId, Option<(Bytes, Outcome)>),
@@ -20,6 +20,27 @@ pub(crate) enum Event {
     Responded(NodeId, Call, Response),
     /// The consumer got a record of a shard, or else its end.
     Read(StreamName, ShardId, Option<SequenceNumber>),
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let words = match self {
+            Event::Applied(group, at, entry) => {
+                let outcome = entry.as_ref().map(|it| &it.1);
+                format!("group {group} applies entry {} with the outcome {outcome:?}", at.index)
+            }
+            Event::Shard(group, checked::Event::Proposed(term, node, command)) => {
+                let command = checked::outline(command).map_err(|_| fmt::Error)?;
+                format!("node {node} proposes {command:?} to group {group} in term {term}")
+            }
+            Event::Shard(group, event) => format!("group {group} reports {event:?}"),
+            Event::Called(node, call) => format!("node {node} calls {call:?}"),
+            Event::Responded(node, _, response) => format!("node {node} gets {response:?}"),
+            Event::Read(_, _, Some(number)) => format!("the consumer gets record {number}"),
+            Event::Read(_, shard, None) => format!("the consumer reaches the end of {shard}"),
+        };
+        write!(f, "{words:.300}")
+    }
 }
 
 #[derive(Debug, PartialEq)]

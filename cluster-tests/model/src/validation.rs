@@ -44,8 +44,7 @@ pub fn validate() -> Result<BTreeMap<&'static str, u64>, String> {
         }
     }
     for (number, event) in events.iter().enumerate() {
-        run.step(event)
-            .map_err(|why| format!("{why}, at event {number}: {:.400}", format!("{event:?}")))?;
+        run.step(event).map_err(|why| format!("{why} (event {number}: {event})"))?;
     }
     let unheard = run.reshards.values().flat_map(|it| &it.calls).filter(|it| it.is_unheard);
     run.actions.insert("call_without_response", unheard.count() as u64);

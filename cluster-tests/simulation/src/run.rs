@@ -229,6 +229,14 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     {
         violations.push(error);
     }
+    // Without an audit, the checks would know no shard's range or parents.
+    if board.phase() < Phase::Audit {
+        let views = cluster.places.iter().filter_map(|place| place.window().view());
+        let newest = views.max_by_key(|view| view.applied);
+        if let Some(stream) = newest.as_ref().and_then(|view| view.stream(&board.stream)) {
+            board.push(history::Event::Map(stream.map.shards().iter().map(Into::into).collect()));
+        }
+    }
     cluster.report_archive();
     violations.append(&mut cluster.violations);
     violations.append(&mut panics.lock());

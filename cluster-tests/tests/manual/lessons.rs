@@ -31,6 +31,7 @@ const LESSONS: [Teaches; 7] = [
         &[
             "Every order of events keeps",
             "BROKEN in 9 steps",
+            "BROKEN in 17 steps",
             "exit status 1",
             "Step 8 is not possible",
         ],

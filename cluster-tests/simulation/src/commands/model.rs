@@ -30,7 +30,7 @@ pub struct Arguments {
     /// Check only the promise of this name.
     #[arg(long, value_name = "NAME")]
     promise: Option<String>,
-    /// Give up after so many states. A million take about 100 MB.
+    /// Give up after about so many states. A million take about 130 MB.
     #[arg(long, value_name = "N", default_value_t = 20_000_000)]
     max_states: usize,
     /// Write the counterexample to this file, as a script for `simulate --script` and `model --replay`.
@@ -117,6 +117,8 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let default = bugs.first().map_or(Bounds::new(1, 1, 1), |it| it.bounds);
     let bounds = saved.as_ref().map_or(arguments.bounds.over(default), |(run, _)| run.bounds);
     bounds.check()?;
+    let are_distinct = arguments.save.is_none() || arguments.save != arguments.picture;
+    ensure!(are_distinct, "--save and --picture are the same file");
     tell(&format!("Bounds: {bounds}."))?;
     plants.iter().try_for_each(|it| tell(&format!("Planted bug: {}", it.about())))?;
     let only = arguments.promise.as_deref();
@@ -218,9 +220,14 @@ fn write_files(
             "Run it on a simulated cluster: tristream-lab simulate --script {path:?}{plants}"
         ));
     }
-    if bounds.concurrent || found.steps.iter().any(|step| step.cue == Cue::TooFine) {
+    let is_too_fine = found.steps.iter().any(|step| step.cue == Cue::TooFine);
+    // A script waits for each reshard, and asks only for valid ones.
+    if is_too_fine
+        || bounds.concurrent
+        || arguments.plant.iter().any(|it| it == "merge-not-adjacent")
+    {
         complain(
-            "This order is finer than the steps at which a script can act, so only the model is sure to repeat it.",
+            "A script cannot force all of these steps, so only the model is sure to repeat them.",
         );
     }
     Ok(())
