@@ -21,6 +21,8 @@ const MAGIC: &[u8; 4] = b"TSAO";
 const FORMAT: u8 = 1;
 const ENVELOPE_BYTES: usize = 13;
 const HEADER_BYTES_MAX: u64 = 4 << 10;
+/// A replay fetches such objects with one request each.
+const SMALL_BYTES_MAX: u64 = 128 << 10;
 /// The blocks of a full object.
 const BLOCKS: usize = 16;
 /// Above any block: one that was nearly full, and then took the largest entry.
@@ -58,11 +60,23 @@ pub(crate) fn unwrap<'a>(magic: &[u8; 4], key: &str, bytes: &'a [u8]) -> Result<
     content.ok_or_else(|| damaged(key, "it does not match its checksum"))
 }
 
+/// What the request for a header keeps of the blocks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Head {
+    Nothing,
+    /// All of them, if they arrive with the header anyway.
+    IfWhole,
+    /// As much as a small object has.
+    Small,
+}
+
 /// The checked header of an object. It has at least one block.
 #[derive(Clone, Debug)]
 pub struct Header {
     pub(crate) fields: ObjectHeader,
     bytes: u64,
+    /// The first bytes of the object, if they were kept. Their blocks are not checked yet.
+    pub(crate) start: Bytes,
 }
 
 impl Header {
@@ -76,7 +90,7 @@ impl Header {
         if fields.blocks.is_empty() || fields.blocks.iter().any(is_large) {
             return Err(damaged(key, "its list of blocks is invalid"));
         }
-        Ok(Header { fields, bytes: (ENVELOPE_BYTES + content.len()) as u64 })
+        Ok(Header { fields, bytes: (ENVELOPE_BYTES + content.len()) as u64, start: Bytes::new() })
     }
 
     /// The index after its last entry.
@@ -99,6 +113,15 @@ impl Header {
         span.next += 1;
         span.end = self.end();
         span.bytes += self.object_bytes();
+    }
+
+    pub(crate) fn raw_bytes(&self, block: usize) -> usize {
+        self.fields.blocks[block].raw_bytes as usize
+    }
+
+    /// How a replay asks for the next object, which is probably of a similar size.
+    pub(crate) fn next_head(&self) -> Head {
+        if self.object_bytes() <= SMALL_BYTES_MAX { Head::Small } else { Head::IfWhole }
     }
 
     fn range(&self, block: usize) -> Range<u64> {
@@ -218,14 +241,33 @@ impl Archive {
     /// Reads a header from the store.
     #[boxed]
     pub async fn header(&self, key: &str) -> Result<Header> {
-        Header::decode(key, &self.read(key, Some(0..HEADER_BYTES_MAX)).await?)
+        self.head(key, Head::Nothing).await
+    }
+
+    pub(crate) async fn head(&self, key: &str, head: Head) -> Result<Header> {
+        let end = if head == Head::Small { SMALL_BYTES_MAX } else { HEADER_BYTES_MAX };
+        let bytes = self.read(key, Some(0..end)).await?;
+        let mut header = Header::decode(key, &bytes)?;
+        if head == Head::Small || head == Head::IfWhole && header.object_bytes() <= end {
+            header.start = Bytes::copy_from_slice(&bytes);
+        }
+        Ok(header)
     }
 
     /// Reads one of an object's blocks from the store.
     #[boxed]
     pub async fn block(&self, header: &Header, at: usize) -> Result<Vec<LogEntry>> {
         let (key, block) = (header.fields.key.clone(), header.fields.blocks[at]);
-        let bytes = self.read(&key, Some(header.range(at))).await?;
+        let (range, known) = (header.range(at), header.start.len() as u64);
+        let mut bytes =
+            header.start.slice(range.start.min(known) as usize..range.end.min(known) as usize);
+        if !bytes.is_empty() && known < range.end {
+            bytes = [bytes, self.read(&key, Some(known..range.end)).await?].concat().into();
+        }
+        // Damage that came with the header may have been repaired since.
+        if bytes.is_empty() || crc32c::crc32c(&bytes) != block.crc32c {
+            bytes = self.read(&key, Some(range)).await?;
+        }
         blocking(move || decode_block(&key, &block, &bytes)).await
     }
 

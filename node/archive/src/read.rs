@@ -2,25 +2,28 @@
 //!
 //! Invariant: an object that is missing or damaged fails the reads of its own entries, and no others.
 
+mod ahead;
+#[cfg(test)]
+mod tests;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 use tristream_base::planted;
-use tristream_base::tasks::Kind;
 use tristream_boxed::boxed;
 use tristream_proto::domain::GroupId;
 use tristream_proto::wire::{ArchivedShard, ArchivedSpan, LogEntry, ObjectBlock};
 
-use crate::cache::Fetch;
-use crate::object::{self, Header, damaged, index};
+use crate::cache::{Fetch, Need, Place};
+use crate::object::{self, Head, Header, damaged, index};
 use crate::{Archive, Error, Result};
 
 /// How many unreadable objects in a row a search looks past.
 const UNREADABLE_MAX: u64 = 16;
-const PREFETCHED_BLOCKS: usize = 4;
 const LOST_REPORT_TIME: Duration = Duration::from_secs(3600);
 
 /// The entry before which all retained records of a shard are archived.
@@ -36,7 +39,7 @@ pub fn archived_bytes(shard: &ArchivedShard) -> u64 {
 /// What a read does about blocks that are not in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// It fails at once.
+    /// It fails at once, and does not fetch them.
     No,
     /// It waits for the one that it needs.
     Yes,
@@ -67,15 +70,13 @@ impl Target {
     }
 }
 
-/// A block, by the number and the header of its object and its place there.
-type Place = (u64, Arc<Header>, usize);
-
 /// The objects of one shard.
 pub struct Objects<'a> {
     archive: &'a Archive,
     group: GroupId,
     shard: &'a ArchivedShard,
     wait: Wait,
+    is_patient: bool,
 }
 
 /// The last read that met a missing or damaged object.
@@ -103,11 +104,17 @@ impl Archive {
         shard: &'a ArchivedShard,
         wait: Wait,
     ) -> Objects<'a> {
-        Objects { archive: self, group, shard, wait }
+        Objects { archive: self, group, shard, wait, is_patient: false }
     }
 }
 
 impl Objects<'_> {
+    /// Makes reads wait for as long as their fetches take, for work that no client repeats.
+    #[doc(hidden)]
+    pub fn patient(self) -> Self {
+        Objects { is_patient: true, ..self }
+    }
+
     /// The first entries at or after `from`, up to about `bytes_max`. There are none if no archived record follows.
     #[boxed]
     pub async fn read(&self, from: u64, bytes_max: usize) -> Result<Vec<LogEntry>> {
@@ -137,8 +144,7 @@ impl Objects<'_> {
             spans.find(|it| (it.first..it.next).contains(&number) && key(it, number) == *lost)?;
         let (last, end) = (number + UNREADABLE_MAX, span.end.min(self.shard.local_from));
         for next in number + 1..span.next {
-            let key = key(span, next);
-            match self.arrived(&key, self.archive.cached_header(key.clone())).await {
+            match self.header(key(span, next), Head::Nothing).await {
                 Err(Error::Missing(_) | Error::Damaged(..)) if next < last => {}
                 header => return Some(header.ok()?.fields.begin.min(end)),
             }
@@ -167,11 +173,7 @@ impl Objects<'_> {
     async fn entries(&self, from: u64, bytes_max: usize) -> Result<Vec<LogEntry>> {
         for span in self.shard.spans.iter().filter(|span| from < span.end) {
             let Some(place) = self.locate(span, Target::Index(from)).await? else { continue };
-            let fetch = self.archive.cached_block(place.1.clone(), place.2);
-            if self.wait == Wait::AndPrefetch {
-                self.prefetch(span.clone(), place.clone());
-            }
-            let (block, mut bytes) = (self.arrived(&place.1.fields.key, fetch).await?, 0);
+            let (block, mut bytes) = (self.block(span, &place).await?, 0);
             let fits = |entry: &&LogEntry| {
                 let has_room = bytes < bytes_max.max(1);
                 bytes += entry.payload.len();
@@ -193,10 +195,8 @@ impl Objects<'_> {
         let (target, mut first) = (Target::TimeMs(time_ms), None);
         let spans = self.shard.spans.iter().rev();
         for span in spans.filter(|span| kept_from < span.end && span.first < span.next) {
-            let Some((_, header, at)) = self.locate(span, target).await? else { break };
-            let block = self
-                .arrived(&header.fields.key, self.archive.cached_block(header.clone(), at))
-                .await?;
+            let Some(place) = self.locate(span, target).await? else { break };
+            let (block, header) = (self.block(span, &place).await?, place.1);
             let found = block.iter().find(|entry| entry.stamp_ms >= time_ms).map(index);
             first = found.filter(|found| *found < span.end).or(first);
             if target.is_from(&header) || header.fields.bytes_before > 0 {
@@ -230,19 +230,32 @@ impl Objects<'_> {
     async fn locate(&self, span: &ArchivedSpan, target: Target) -> Result<Option<Place>> {
         let key = |number| object::key(&span.prefix, self.group, number);
         let (mut low, mut high, mut found) = (span.first, span.next, Ok(None));
+        // A reader usually continues in or after a block that it has used, which saves the bisection.
+        let near = match target {
+            Target::Index(index) => self.archive.0.cache.around(self.group, index),
+            Target::TimeMs(_) => [None, None],
+        };
+        let near = || near.iter().flatten().filter(|it| it.1.fields.key == key(it.0));
+        let ended = near().find(|it| matches!(target, Target::Index(at) if at == it.1.end()));
+        let head = ended.map_or(Head::IfWhole, |it| it.1.next_head());
+        let guesses = Vec::from_iter(near().map(|it| it.0).chain(ended.map(|it| it.0 + 1)));
         'search: while low < high {
-            let (middle, mut unreadable) = (roundest(low, high), None);
+            let guess = guesses.iter().copied().find(|it| (low..high).contains(it));
+            let (middle, mut unreadable) = (guess.unwrap_or_else(|| roundest(low, high)), None);
             for number in middle..high.min(middle + UNREADABLE_MAX) {
-                let header =
-                    match self.arrived(&key(number), self.archive.cached_header(key(number))).await
-                    {
-                        Err(Error::Missing(_)) if planted!(SkipMissingObject) => continue,
-                        Err(error @ (Error::Missing(_) | Error::Damaged(..))) => {
-                            unreadable.get_or_insert(error);
-                            continue;
-                        }
-                        header => header?,
-                    };
+                let known = near().find(|it| it.0 == number).map(|it| it.1.clone());
+                let header = match known {
+                    Some(header) => Ok(header),
+                    None => self.header(key(number), head).await,
+                };
+                let header = match header {
+                    Err(Error::Missing(_)) if planted!(SkipMissingObject) => continue,
+                    Err(error @ (Error::Missing(_) | Error::Damaged(..))) => {
+                        unreadable.get_or_insert(error);
+                        continue;
+                    }
+                    header => header?,
+                };
                 let at = header.fields.blocks.partition_point(|block| target.follows(block));
                 if number + 1 == span.next && header.end() < span.end {
                     return Err(damaged(&key(number), "it ends too early"));
@@ -260,35 +273,50 @@ impl Objects<'_> {
         found
     }
 
-    async fn arrived<T>(&self, key: &str, fetch: Fetch<T>) -> Result<Arc<T>> {
-        if let Some(result) = fetch.clone().now_or_never() {
-            return result;
-        }
-        let late = || Error::Unavailable(format!("{key} has not arrived yet; try again"));
-        let readers = &self.archive.0.readers;
-        let _waiting =
-            readers.try_acquire().ok().filter(|_| self.wait != Wait::No).ok_or_else(late)?;
-        timeout(self.archive.settings().patience(), fetch).await.map_err(|_| late())?
+    async fn header(&self, key: String, head: Head) -> Result<Arc<Header>> {
+        let fetch = match self.wait {
+            Wait::No => self.archive.0.cache.header(&key).ok_or_else(|| late(&key))?,
+            Wait::Yes => self.archive.cached_header(key.clone(), Head::Nothing),
+            Wait::AndPrefetch => self.archive.cached_header(key.clone(), head),
+        };
+        self.arrived(&key, fetch).await
     }
 
-    fn prefetch(&self, span: ArchivedSpan, (mut number, mut header, mut at): Place) {
-        let (archive, group) = (self.archive.clone(), self.group);
-        let ahead = async move {
-            for _ in (0..PREFETCHED_BLOCKS).take_while(|_| archive.0.cache.may_prefetch()) {
-                at += 1;
-                if at == header.blocks() {
-                    (number, at) = (Some(number + 1).filter(|next| *next < span.next)?, 0);
-                    header = archive
-                        .cached_header(object::key(&span.prefix, group, number))
-                        .await
-                        .ok()?;
-                }
-                drop(archive.cached_block(header.clone(), at));
+    async fn block(&self, span: &ArchivedSpan, place: &Place) -> Result<Arc<Vec<LogEntry>>> {
+        let (cache, key) = (&self.archive.0.cache, &place.1.fields.key);
+        let fetch = match self.wait {
+            Wait::No => {
+                cache.block(self.group, place, Need::UntilPassed).ok_or_else(|| late(key))?
             }
-            Some(())
+            Wait::Yes => self.archive.cached_block(self.group, place, Need::UntilReceived),
+            Wait::AndPrefetch => self.archive.cached_block(self.group, place, Need::UntilPassed),
         };
-        self.archive.0.tasks.spawn(Kind::Helper, ahead.map(drop));
+        let is_first_use = fetch.peek().is_none();
+        let block = self.arrived(key, fetch).await?;
+        cache.received(self.group, place);
+        // Only now, so that the block did not share a slow link with those after it.
+        if self.wait == Wait::AndPrefetch {
+            self.read_ahead(span, place, is_first_use).await;
+        }
+        Ok(block)
     }
+
+    async fn arrived<T>(&self, key: &str, fetch: Fetch<T>) -> Result<Arc<T>> {
+        if self.is_patient {
+            return fetch.await;
+        }
+        // Otherwise a task that has used up its turn would not see a result that is there.
+        if let Some(result) = unconstrained(fetch.clone()).now_or_never() {
+            return result;
+        }
+        let waiting = self.archive.0.readers.try_acquire().ok();
+        let _waiting = waiting.filter(|_| self.wait != Wait::No).ok_or_else(|| late(key))?;
+        timeout(self.archive.settings().patience(), fetch).await.map_err(|_| late(key))?
+    }
+}
+
+fn late(key: &str) -> Error {
+    Error::Unavailable(format!("{key} has not arrived yet; try again"))
 }
 
 /// The number in `low..high` with the most trailing zeros. Unlike the middle, it rarely changes when objects are added or

@@ -70,7 +70,8 @@ struct Inner {
     responses: Responses,
     tasks: Tasks,
     archive: Option<Archive>,
-    purge_point: Mutex<PurgePoint>,
+    /// With the position that follows the purged records.
+    purge_point: Mutex<(PurgePoint, RecordPosition)>,
     /// Where the entries begin that are not archived, and when their first record arrived.
     backlog: Mutex<Option<(u64, Timestamp)>>,
     /// Ends the appender's task.

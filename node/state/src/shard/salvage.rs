@@ -134,7 +134,7 @@ impl Archived {
             }
             archive.follow(shard.group, span, u64::MAX).await?;
         }
-        let objects = archive.objects(shard.group, &archived, Wait::AndPrefetch);
+        let objects = archive.objects(shard.group, &archived, Wait::AndPrefetch).patient();
         loop {
             let before = machine.applied_index();
             for entry in objects.read(before.map_or(0, |last| last + 1), usize::MAX).await? {
@@ -143,6 +143,7 @@ impl Archived {
                 }
                 let LogId { term, node, index } = entry.id.unwrap_or_default();
                 machine.apply(EntryId { term, node: NodeId(node), index }, &entry.payload)?;
+                archive.passed(shard.group, index..index + 1);
             }
             if machine.applied_index() == before {
                 break;

@@ -105,7 +105,7 @@ impl Handle {
     /// When the first record that a read from `from` would find arrived. It usually reads two entries at most.
     #[boxed]
     pub async fn arrival_from(&self, from: RecordPosition) -> Result<Option<Timestamp>, ReadError> {
-        let log = &self.tiers();
+        let (log, from) = (&self.tiers(), self.resumed(from).await);
         let look = |extent: Extent| async move { reader::arrival_from(log, &extent, from).await };
         self.within_horizon(look).await
     }
@@ -138,10 +138,17 @@ impl Handle {
         .await
     }
 
-    async fn fill(&self, from: RecordPosition, last: u64, size: Size) -> Result<Page, ReadError> {
+    async fn fill(
+        &self,
+        mut from: RecordPosition,
+        last: u64,
+        size: Size,
+    ) -> Result<Page, ReadError> {
         let (group, budget) = (&self.inner.group, &self.inner.responses);
-        let is_archived = self.archive_of(from.index.max(self.kept_from())).is_some();
+        let archive = self.archive_of(from.index.max(self.kept_from()));
+        let is_archived = archive.is_some();
         if is_archived {
+            from = self.resumed(from).await;
             self.fetch_first_block(
                 from,
                 if size.may_shrink { Wait::AndPrefetch } else { Wait::Yes },
@@ -183,6 +190,9 @@ impl Handle {
             }
             if is_archived || (is_cold || !page.encrypted.is_empty()) && bytes < COPY_BYTES_MAX {
                 page.records.iter_mut().for_each(detach);
+            }
+            if let Some(archive) = archive {
+                archive.passed(self.shard().group, from.index..page.next.index);
             }
             attach(share, &mut page);
             return Ok(page);

@@ -1,7 +1,8 @@
 //! Presents the local log and the archive as one log to readers.
 //!
 //! Invariant: a purged entry counts as blank only if the archive, or the checkpoint at the purge point, proves that it held
-//! no retained record. A replica that was started from a snapshot may not know yet why its log is purged.
+//! no retained record. A read after the last purged record never asks the archive.
+//! A replica that was started from a snapshot may not know yet why its log is purged.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use tristream_archive::{Archive, Wait, archived_end, object};
 use tristream_boxed::boxed;
 use tristream_log::{Entry, EntryId, EntryKind};
-use tristream_proto::domain::Timestamp;
+use tristream_proto::domain::{RecordPosition, Timestamp};
 use tristream_raft::Machine;
 
 use super::Handle;
@@ -56,14 +57,40 @@ impl Handle {
 
     /// The first entry of the local log, and the entry and arrival time of the newest record before it.
     pub(super) async fn purge_point(&self) -> io::Result<super::PurgePoint> {
+        Ok(self.purged_state().await?.0)
+    }
+
+    /// The first entry of the local log, if `from` is purged but no record from there on is.
+    async fn local_after(&self, from: RecordPosition) -> Option<u64> {
+        self.archive_of(from.index)?;
+        let ((local_from, _), records_end) = self.purged_state().await.ok()?;
+        (records_end <= from && from.index < local_from).then_some(local_from)
+    }
+
+    /// Moves a position after the last purged record out of that record's entry, which only the archive has.
+    #[boxed]
+    pub(super) async fn resumed(&self, from: RecordPosition) -> RecordPosition {
+        match from.position > 0 && self.local_after(from).await.is_some() {
+            true => RecordPosition { index: from.index + 1, position: 0 },
+            false => from,
+        }
+    }
+
+    async fn purged_state(&self) -> io::Result<(super::PurgePoint, RecordPosition)> {
         let (group, known) = (&self.inner.group, *self.inner.purge_point.lock());
-        if group.purged().map_or(0, |purged| purged + 1) == known.0 {
+        if group.purged().map_or(0, |purged| purged + 1) == known.0.0 {
             return Ok(known);
         }
         let (purged, state) = group.state_at_purge_point().await?;
         let mut machine = ShardMachine::new(self.shard());
         machine.restore(state).map_err(io::Error::other)?;
-        let found = (purged + 1, machine.newest());
+        let records_end = match machine.last_sequence_number() {
+            Some(last) => last.position_after(),
+            None if machine.records() == 0 => RecordPosition::default(),
+            // A checkpoint of format 1 does not name its last record.
+            None => RecordPosition { index: purged + 1, position: 0 },
+        };
+        let found = ((purged + 1, machine.newest()), records_end);
         *self.inner.purge_point.lock() = found;
         Ok(found)
     }
@@ -80,6 +107,9 @@ impl Handle {
         let (archived, trimmed) = self.inner.group.inspect(|it| (it.archived(), it.trimmed()));
         if trimmed >= Some(from) {
             return Err(unavailable("the records have just expired"));
+        }
+        if let Some(local) = self.local_after(RecordPosition { index: from, position: 0 }).await {
+            return Ok(blanks(from, local).collect());
         }
         if from >= archived_end(&archived) {
             let (local_from, newest) = self.purge_point().await?;
