@@ -3,15 +3,17 @@
 import contextlib
 import json
 import os
+import random
 import re
 import shutil
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from archived import MIB, QUICK, RECORD, ZONES, Archived, record, refused
+from archived import MIB, QUICK, RECORD, ZONES, Archived, attempt, record, refused
 from harness import fetch, free_ports, ns, parse, refusal, section, wait
 from test_access import ASSUMED
 
@@ -236,3 +238,135 @@ def test_lost_objects_are_uploaded_again_or_reported_and_a_stale_copy_is_refused
         # The first refusal stops the other nodes.
         logs, words = list(c.data.glob("az-*/node.log")), "the cluster's records are in"
         wait("the refusal", lambda: any(words in log.read_text() for log in logs))
+
+
+def test_wrong_restores_are_corrected_and_their_prefixes_are_cleaned_up(place):
+    archive, numbers, shards = place / "archive", [], []
+
+    def put(c, value):
+        """Returns the cluster, and a time at which its newest point ends with this record."""
+        stored = c.kinesis.put_record(StreamName="orders", PartitionKey="k", Data=b"%d" % value)
+        numbers.append(int(stored["SequenceNumber"]))
+        shards.append(stored["ShardId"])
+        return json.loads(c.cli("backup", "--json"))["cluster"], str(int(time.time() * 1000))
+
+    def restore(name, *flags):
+        return ["restore", archive, "--adopt", "--data-dir", place / name / c.data.name, *flags]
+
+    with Archived(place / "a", "--archive", archive) as c:
+        (first, early), (_, right), (owner, late) = (put(c, n) for n in (1, 2, 3))
+    for name, flags, expected, settings in [
+        ("b", ["--before", early], [1], []),
+        ("c", ["--before", late], [1, 2, 3], []),
+        ("d", ["--before", right, "--cluster", first], [1, 2], [*QUICK, "--archive-history=1s"]),
+    ]:
+        if owner != first:
+            assert f"--discard {owner}" in c.refuses(*restore(name, *flags))
+            flags.append(f"--discard={owner}")
+            assert "has not adopted" in c.refuses(*restore(name, *flags, "--discard=other"))
+        c.cli(*restore(name, *flags))
+        if name == "d":
+            # An operator may also delete the prefix of a discarded cluster by hand.
+            shutil.rmtree(archive / owner)
+        with Archived(place / name, *settings) as c:
+            fence, (owner, _) = archive / owner / "adopted", put(c, 9)
+            wait("the adoption", fence.exists)
+            if name == "d":
+                # The object that follows the restored ones stays until its shard expires.
+                kept = {archive / first / "1/0" / n for n in "012"}
+
+                def is_clean(stay=(owner, "marker", "adopted"), kept=kept):
+                    files = {archive / at / it for at, _, names in os.walk(archive) for it in names}
+                    return {it for it in files if set(stay).isdisjoint(it.parts)} == kept
+
+                wait("the deletions", is_clean)
+            assert c.read("orders") == [*expected, 9]
+    assert numbers == sorted(set(numbers)) and len(set(shards)) == 4
+    c.cli("restore", archive, "--verify")
+
+
+class Unreliable(BaseHTTPRequestHandler):
+    """Serves the directories in `server.root` as buckets, unless `server.fault` gives a status."""
+
+    def do_GET(self):
+        url = urlsplit(self.path)
+        path, headers = self.server.root / url.path.lstrip("/"), {}
+        self.server.asked.append(url.path)
+        status, body = self.server.fault(self.path) or 200, b""
+        if status == 200 and url.query:
+            below = parse_qs(url.query).get("prefix", [""])[0]
+            entry = "<CommonPrefixes><Prefix>{}/</Prefix></CommonPrefixes>"
+            names = "".join(entry.format(below + it.name) for it in (path / below).glob("*"))
+            body = f"<ListBucketResult>{names}</ListBucketResult>".encode()
+        elif status == 200 and not path.exists():
+            status = 404
+        elif status == 200:
+            body = whole = path.read_bytes()
+            if "Range" in self.headers:
+                begin, last = map(int, re.findall(r"\d+", self.headers["Range"]))
+                status, body = 206, whole[begin : last + 1]
+                headers["Content-Range"] = f"bytes {begin}-{begin + len(body) - 1}/{len(whole)}"
+        self.send_response(status)
+        for name, value in (headers | {"Content-Length": len(body)}).items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def unreliable(place, monkeypatch):
+    with ThreadingHTTPServer(("127.0.0.1", free_ports()), Unreliable) as server:
+        server.socket.listen(128)
+        server.root, server.asked, server.fault = place, [], lambda _: None
+        monkeypatch.setenv("AWS_ENDPOINT_URL_S3", f"http://127.0.0.1:{server.server_port}")
+        threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+def test_a_check_outlasts_failures_names_a_damaged_object_and_continues(place, unreliable):
+    archive, progress = place / "archive", place / "progress"
+    with Archived(place, "--archive", archive, shards=100) as c:
+        while len(objects := sorted(archive.glob("*/*/0/*"))) < 500:
+            c.send((b"%d\n" % n for n in range(2000)), "--key-field", "1")
+            c.cli("backup")
+    draw, verify = random.Random(1), ["restore", "s3://archive", "--verify"]
+    # An outage at the start hits the choice of the point.
+    unreliable.fault = lambda _: (len(unreliable.asked) < 6 or draw.random() < 0.1) and 503
+    intact = c.cli(*verify)
+    assert f"{len(objects)} objects" in intact
+
+    bad, body = str(objects[0].relative_to(archive)), objects[0].read_bytes()
+    objects[0].write_bytes(body[:-1] + bytes([body[-1] ^ 1]))
+    verify += ["--concurrency", "32", "--progress-file", progress]
+    assert re.findall(r"object (\S+) is damaged", c.refuses(*verify)) == [bad]
+    assert "not from a check" in c.refuses("restore", archive, *verify[2:])
+
+    progress.unlink()
+    unreliable.fault = lambda path: "/90/0/" in path and 403
+    assert "the same command continues" in c.refuses(*verify)
+    progress.write_bytes(progress.read_bytes()[:-8])
+    unreliable.fault = lambda _: None
+    said = c.refuses(*verify)
+    assert "Continuing after" in said and bad in said
+    objects[0].write_bytes(body)
+    unreliable.asked.clear()
+    assert c.cli(*verify) == intact and not progress.exists()
+    assert {it for it in unreliable.asked if "/0/" in it} == {f"/archive/{bad}"}
+
+
+def test_an_early_point_is_found_with_few_requests(place, unreliable):
+    with Archived(place, "--archive", place / "archive") as c:
+        c.cli("backup")
+        before = str(int(time.time() * 1000))
+        c.put("orders", [1])
+        c.cli("backup")
+    newest = max(place.glob("archive/*/points/*"))
+    for n in range(1628):
+        newest.with_name(f"{10**9 + n:016}-{0:016}").hardlink_to(newest)
+    succeeded, said = attempt("restore", "s3://archive", "--verify", "--before", before)
+    assert succeeded and " 0 objects" in said, said
+    assert sum("/points/" in it for it in unreliable.asked) <= 12

@@ -163,7 +163,15 @@ impl Archive {
         if let Some(owner) = self.adopter(former).await? {
             return Ok(Some(owner));
         }
-        self.create(&format!("{former}/adopted"), prefix.to_owned().into()).await?;
+        let (key, name) = (format!("{former}/adopted"), bytes::Bytes::from(prefix.to_owned()));
+        match self.create(&key, name.clone()).await {
+            // The operator has deleted the directory of a discarded cluster.
+            Err(Error::Missing(_)) => {
+                self.mark(former).await?;
+                self.create(&key, name).await?
+            }
+            created => created?,
+        };
         self.adopter(former).await
     }
 

@@ -46,15 +46,14 @@ impl Archive {
     #[doc(hidden)]
     #[boxed]
     pub async fn unreleased(&self, state: &State) -> Result<Vec<String>> {
-        let mut next = state.prefix.as_deref().unwrap_or_default();
         for (at, former) in state.adopted.iter().enumerate().rev() {
-            if cluster_of(former) == cluster_of(next) {
+            let mut later = state.adopted[at + 1..].iter().chain(&state.prefix);
+            if later.any(|it| cluster_of(it) == cluster_of(former)) {
                 match self.read(&format!("{former}/released"), None).await {
                     Err(Error::Missing(_)) => return Ok(state.adopted[..=at].to_vec()),
                     found => drop(found?),
                 }
             }
-            next = former;
         }
         Ok(Vec::new())
     }

@@ -15,6 +15,7 @@ use tristream_security::Secrets;
 use super::archive::ArchiveFlags;
 use super::security::UP_SECRETS;
 use crate::restore::archived::{Point, is_archive};
+use crate::restore::verify::ProgressFile;
 use crate::restore::{self, Outcome, RestoredShard};
 
 /// The zones of `tristream up`. The first one gets the restored directory.
@@ -66,6 +67,10 @@ pub(super) struct Args {
     /// that the new one needs.
     #[arg(long)]
     adopt: bool,
+    /// Also replace this cluster, which has adopted the restore point, for example after a wrong
+    /// restore. Stop it first. The new cluster deletes the records that only it has.
+    #[arg(long, value_name = "ID", requires = "adopt", conflicts_with = "verify")]
+    discard: Vec<String>,
     /// The cluster to restore, if the archive holds several.
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
@@ -75,6 +80,20 @@ pub(super) struct Args {
     /// Only read every object of the archive's restore point, and check it.
     #[arg(long, conflicts_with = "adopt")]
     verify: bool,
+    /// How many objects --verify reads at once, from 1 to 256.
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 8,
+        requires = "verify",
+        conflicts_with = "adopt"
+    )]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=256))]
+    concurrency: u16,
+    /// A file in which --verify notes the intact objects, so that the same command continues an
+    /// interrupted or failed check. It is deleted when the check succeeds.
+    #[arg(long, value_name = "FILE", requires = "verify", conflicts_with = "adopt")]
+    progress_file: Option<PathBuf>,
     /// URL of the archive's S3 server. By default AWS_ENDPOINT_URL_S3, or else AWS.
     #[arg(long, env = "TRISTREAM_ARCHIVE_ENDPOINT", value_name = "URL")]
     archive_endpoint: Option<String>,
@@ -96,19 +115,36 @@ async fn open_archive(args: &Args) -> anyhow::Result<Option<(ArchiveFlags, Point
     if !url.contains("://") && !is_archive(&args.source) && !args.source.join("marker").is_file() {
         let is_plain = args.cluster.is_none() && args.before.is_none() && !args.verify;
         ensure!(is_plain, "{url} is not an archive, which --cluster, --before and --verify need");
+        ensure!(args.discard.is_empty(), "{url} is not an archive, which --discard needs");
         return Ok(None);
     }
     let flags =
         ArchiveFlags::at(url.clone(), args.archive_endpoint.clone(), args.archive_region.clone());
     let flags = flags.resolved(Path::new("."))?;
     let archive = Archive::new(flags.settings()?.context("SOURCE is empty")?, None, Tasks::new());
-    let point = Point::choose(archive, args.cluster.clone(), args.before, args.adopt).await;
-    Ok(Some((flags, point.with_context(|| format!("cannot restore {url}"))?)))
+    let point = Point::choose(archive, args.cluster.clone(), args.before).await;
+    let failed = || format!("cannot restore {url}");
+    let mut point = point.with_context(failed)?;
+    if args.adopt {
+        point.take_over(&args.discard).await.with_context(failed)?;
+    }
+    Ok(Some((flags, point)))
 }
 
-async fn verify(point: &Point, is_json: bool) -> anyhow::Result<ExitCode> {
-    let ((objects, bytes), cluster, begun) = (point.verify().await?, &point.prefix, point.begun());
-    screen::line(match is_json {
+async fn verify(point: &Point, args: &Args) -> anyhow::Result<ExitCode> {
+    let mut location = point.archive.settings().url.clone();
+    let server =
+        args.archive_endpoint.clone().or_else(|| std::env::var("AWS_ENDPOINT_URL_S3").ok());
+    let server = server.filter(|_| location.starts_with("s3://"));
+    location.extend(server.map(|server| format!(" at {server}")));
+    let open = |path: &Path| {
+        ProgressFile::open(path, &location)
+            .with_context(|| format!("cannot use --progress-file {}", path.display()))
+    };
+    let file = args.progress_file.as_deref().map(open).transpose()?;
+    let (objects, bytes) = point.verify(args.concurrency.into(), file).await?;
+    let (cluster, begun) = (&point.prefix, point.begun());
+    screen::line(match args.json {
         true => json!({ "cluster": cluster, "begun": begun, "objects": objects, "bytes": bytes })
             .to_string(),
         false => format!(
@@ -122,7 +158,7 @@ async fn verify(point: &Point, is_json: bool) -> anyhow::Result<ExitCode> {
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (archive, point) = open_archive(&args).await?.unzip();
     if let Some(point) = point.as_ref().filter(|_| args.verify) {
-        return verify(point, args.json).await;
+        return verify(point, &args).await;
     }
     let given = args.data_dir.unwrap_or_else(|| "tristream-data".into());
     let secrets = args.secret_file.as_deref().map(read_secrets).transpose()?;

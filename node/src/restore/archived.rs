@@ -1,24 +1,27 @@
-//! Chooses a restore point in an archive, and verifies its objects. It writes nothing.
+//! Chooses a restore point in an archive. It writes nothing.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
-use futures::StreamExt;
-use tristream_archive::{Archive, Error, object};
-use tristream_cli::backup::Progress;
-use tristream_cli::{screen, when};
-use tristream_proto::domain::{GroupId, Timestamp};
+use tristream_archive::Archive;
+use tristream_cli::when;
+use tristream_proto::domain::Timestamp;
 use tristream_proto::wire::RestorePoint;
+use tristream_state::metadata::{View, offline};
 
-const OBJECTS_AT_ONCE: usize = 8;
+use super::retry::patiently;
+use super::search::{Found, last_before};
+use super::takeover::Takeover;
 
 /// A restore point, and how it is used.
 pub(crate) struct Point {
-    archive: Archive,
+    pub(crate) archive: Archive,
     pub(crate) prefix: String,
     pub(crate) content: RestorePoint,
     /// Why newer points were passed over.
     pub(super) skipped: Vec<String>,
+    pub(super) takeover: Takeover,
 }
 
 /// Whether a directory holds the prefix of a cluster.
@@ -31,105 +34,112 @@ pub(crate) fn is_archive(dir: &Path) -> bool {
 }
 
 impl Point {
-    /// The newest point of `cluster`, or of the only cluster that was not adopted, that began no later than `at`.
+    /// The newest point of `cluster` that began no later than `at`. By default, it searches the only cluster that was not
+    /// adopted, and then those that it has adopted.
     pub(crate) async fn choose(
         archive: Archive,
         cluster: Option<String>,
         at: Option<Timestamp>,
-        adopts: bool,
     ) -> anyhow::Result<Point> {
-        let prefix = match cluster {
-            Some(prefix) => prefix,
+        let first = match &cluster {
+            Some(prefix) => prefix.clone(),
             None => only_cluster(&archive).await?,
         };
-        if let Some(owner) = archive.adopter(&prefix).await?.filter(|_| adopts) {
-            bail!("the cluster {owner} has adopted {prefix}: restore that one, or omit --adopt");
-        }
-        let (mut skipped, mut oldest) = (Vec::new(), None);
-        for name in archive.points(&prefix).await?.iter().rev() {
-            match archive.point(&prefix, name).await {
-                Ok(content) if at.is_some_and(|at| at.0 < content.begun_ms) => {
-                    oldest = Some(content.begun_ms)
+        let (mut left, mut skipped, mut notes) = (vec![first.clone()], Vec::new(), String::new());
+        while let Some(prefix) = left.pop() {
+            let found = search(&archive, &prefix, at).await?;
+            skipped.extend(found.damaged);
+            if let Some(content) = found.point {
+                if cluster.is_none() || prefix == first {
+                    let takeover = Takeover::default();
+                    return Ok(Point { archive, prefix, content, skipped, takeover });
                 }
-                Err(error @ Error::Damaged(..)) => skipped.push(error.to_string()),
-                content => return Ok(Point { archive, prefix, content: content?, skipped }),
+                notes += &format!("; --cluster {prefix} has one");
+                break;
+            }
+            let oldest = found.next_ms.map(|ms| when::show(Timestamp(ms)));
+            notes.extend(oldest.map(|time| format!("; the oldest of {prefix} is of {time}")));
+            if prefix == first
+                && let Some(view) = newest_view(&archive, &prefix).await?
+            {
+                left.extend(lineage(&view).into_iter().filter(|it| *it != first));
             }
         }
-        skipped.extend(oldest.map(|ms| format!("the oldest is of {}", when::show(Timestamp(ms)))));
-        bail!(
-            "the cluster {prefix} has no such restore point{}",
-            String::from_iter(skipped.iter().map(|it| format!("; {it}")))
-        )
+        notes.extend(skipped.iter().map(|why| format!("; {why}")));
+        bail!("the cluster {first} has no such restore point{notes}")
+    }
+
+    /// Prepares an adoption. It fails if another cluster owns the point, unless `discarded` names that cluster.
+    pub(crate) async fn take_over(&mut self, discarded: &[String]) -> anyhow::Result<()> {
+        let view = view_of(&self.content, &self.prefix)?;
+        self.takeover = Takeover::plan(&self.archive, &view, discarded).await?;
+        Ok(())
     }
 
     pub(crate) fn begun(&self) -> String {
         when::show(Timestamp(self.content.begun_ms))
     }
+}
 
-    /// Reads every object, and names those that are missing or damaged. Returns their number and size.
-    pub(crate) async fn verify(&self) -> anyhow::Result<(usize, u64)> {
-        let keys = || {
-            self.content.shards.iter().flat_map(|cut| {
-                let spans = cut.archived.iter().flat_map(|it| &it.spans);
-                spans.flat_map(|span| {
-                    (span.first..span.next)
-                        .map(|it| object::key(&span.prefix, GroupId(cut.group), it))
-                })
-            })
-        };
-        let read = async |key: String| {
-            let header = self.archive.header(&key).await?;
-            for at in 0..header.blocks() {
-                self.archive.block(&header, at).await?;
-            }
-            Ok(header.object_bytes())
-        };
-        self.skipped.iter().for_each(screen::say);
-        let (count, mut bytes, mut bad) = (keys().count(), 0, self.skipped.len());
-        let progress = Progress::new("objects", count);
-        let mut results = futures::stream::iter(keys()).map(read).buffer_unordered(OBJECTS_AT_ONCE);
-        while let Some(result) = results.next().await {
-            match result {
-                Ok(size) => {
-                    bytes += size;
-                    progress.add_bytes(size);
-                }
-                Err(error @ (Error::Missing(_) | Error::Damaged(..))) => {
-                    screen::say(error.to_string());
-                    bad += 1;
-                }
-                Err(error) => {
-                    return Err(error).context("the check did not finish, so run it again");
-                }
-            }
-            progress.finish_one();
-        }
-        ensure!(
-            bad == 0,
-            "objects are missing or damaged: {bad}. Put back the ones named above from a copy of the archive"
-        );
-        Ok((count, bytes))
+async fn search(archive: &Archive, prefix: &str, at: Option<Timestamp>) -> anyhow::Result<Found> {
+    let names = &patiently(|| archive.points(prefix)).await?;
+    let read = |at: usize| patiently(move || archive.point(prefix, &names[at]));
+    Ok(last_before(at.map_or(u64::MAX, |at| at.0), names.len(), read).await?)
+}
+
+fn view_of(point: &RestorePoint, prefix: &str) -> anyhow::Result<Arc<View>> {
+    offline::decode(point.metadata.clone())
+        .with_context(|| format!("cannot read the metadata of the cluster {prefix}"))
+}
+
+/// The metadata in the newest intact point of a cluster.
+pub(super) async fn newest_view(
+    archive: &Archive,
+    prefix: &str,
+) -> anyhow::Result<Option<Arc<View>>> {
+    search(archive, prefix, None).await?.point.map(|point| view_of(&point, prefix)).transpose()
+}
+
+/// The prefixes that a cluster has adopted, oldest first, and then its own.
+pub(super) fn lineage(view: &View) -> Vec<String> {
+    view.archive.as_ref().map(|state| state.succeeded(true).adopted).unwrap_or_default()
+}
+
+/// The cluster that has adopted `prefix`, the one that has adopted that cluster, and so on.
+pub(super) async fn adopters(archive: &Archive, prefix: &str) -> anyhow::Result<Vec<String>> {
+    let mut chain = Vec::<String>::new();
+    loop {
+        let last = chain.last().map_or(prefix, String::as_str);
+        let Some(next) = patiently(|| archive.adopter(last)).await? else { return Ok(chain) };
+        ensure!(!chain.contains(&next), "the object {last}/adopted is damaged: it forms a cycle");
+        chain.push(next);
     }
 }
 
+/// The only cluster with points that no other one with points has adopted.
 async fn only_cluster(archive: &Archive) -> anyhow::Result<String> {
-    let (mut found, names) = (Vec::new(), archive.list("").await?);
+    let names = patiently(|| archive.list("")).await?;
     ensure!(
         !names.iter().any(|it| it == "marker"),
         "this is the prefix of one cluster: name its parent, and add --cluster"
     );
+    let (mut all, mut found) = (Vec::new(), Vec::new());
     for prefix in names.into_iter().filter(|name| name != "lost+found") {
-        if let Some(newest) = archive.points(&prefix).await?.pop()
-            && archive.adopter(&prefix).await?.is_none()
-        {
-            found.push((prefix, newest));
+        let newest = patiently(|| archive.points(&prefix)).await?.pop();
+        all.extend(newest.map(|newest| (prefix, newest)));
+    }
+    for (prefix, newest) in &all {
+        let adopters = adopters(archive, prefix).await?;
+        if !all.iter().any(|(other, _)| adopters.contains(other)) {
+            found.push((prefix.clone(), newest));
         }
     }
     if found.len() > 1 {
         let mut list = String::new();
         for (prefix, newest) in found {
-            let begun =
-                archive.point(&prefix, &newest).await.map(|it| when::show(Timestamp(it.begun_ms)));
+            let begun = patiently(|| archive.point(&prefix, newest))
+                .await
+                .map(|it| when::show(Timestamp(it.begun_ms)));
             list += &format!(
                 "\n  --cluster {prefix} ({})",
                 begun.unwrap_or_else(|error| error.to_string())

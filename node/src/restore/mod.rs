@@ -13,7 +13,13 @@
 pub(crate) mod archived;
 mod overlay;
 mod plan;
+mod retry;
+mod search;
 mod source;
+mod takeover;
+#[cfg(test)]
+mod tests;
+pub(crate) mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -171,14 +177,17 @@ async fn write_directory(
     let mut warnings = source.warnings(&old);
     ensure!(!adopts || old.archive.is_some(), "its cluster has no archive, so omit --adopt");
     if let Some(state) = &mut Arc::make_mut(&mut old).archive {
-        *state = Arc::new(state.succeeded(adopts));
+        let mut next = state.succeeded(adopts);
+        next.adopted.extend(source.takeover().into_iter().flat_map(|it| it.discarded.clone()));
+        *state = Arc::new(next);
         let owner = match adopts {
             true => {
                 "Once the new cluster has started, the old one can no longer write to it. After --archive-history, the new \
                  one deletes the old restore points, and all archived records that it has not restored."
             }
             false => {
-                "Without --adopt, the old cluster still owns them, and whatever it deletes is lost here too."
+                "Without --adopt, the old cluster still owns them, and whatever it deletes is lost here too. In a drill, \
+                 start no workers (`up --no-worker`), because they would deliver to the live destinations."
             }
         };
         warnings.push(format!(
@@ -323,7 +332,11 @@ impl Restore<'_> {
             shards.insert(shard.id, restored);
             ends.insert(shard.id, copied.sealed);
         }
-        let second = plan::creation_second(ends.values().map(|end| end.closed_second), self.now);
+        let used = self.source.takeover().and_then(|it| it.used.get(&stream.name).copied());
+        let takeover::Used { next_shard, creation_second } = used.unwrap_or_default();
+        stream.next_shard = stream.next_shard.max(next_shard);
+        let seconds = ends.values().map(|end| end.closed_second).chain([creation_second]);
+        let second = plan::creation_second(seconds, self.now);
         plan::continue_in_children(&mut stream, second, self.voters, view)?;
         for child in stream.map.open() {
             let (parent, log) = (child.parents[0], self.log.group(child.group));

@@ -26,6 +26,7 @@ use tristream_state::table_group;
 
 use super::archived::Point;
 use super::overlay::Overlay;
+use super::takeover::Takeover;
 use super::{IDENTITY, LOG, open_log};
 
 /// An open source.
@@ -95,6 +96,11 @@ impl Source {
             );
         };
         offline::decode(backup.metadata()?).context(unreadable)
+    }
+
+    pub(super) fn takeover(&self) -> Option<&Takeover> {
+        let Source::Archive(point) = self else { return None };
+        Some(&point.takeover)
     }
 
     /// The rows of the lease tables, if the source has any, and why they may be older than its records.
@@ -177,6 +183,10 @@ impl Source {
             (Vec::new(), "this node's last contact with its cluster".to_owned());
         if let Source::Archive(point) = self {
             time = point.begun();
+            warnings.extend(point.takeover.discarded.iter().map(|prefix| format!(
+                "The cluster {prefix} is discarded, and its records are deleted after --archive-history. It must not \
+                 run, because it could delete records that the new cluster needs."
+            )));
             warnings.extend(
                 point
                     .skipped
