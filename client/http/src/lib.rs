@@ -3,7 +3,13 @@
 //!
 //! Invariant: every wait and every buffered response has a limit. Must not know what a response means.
 
+#[doc(hidden)]
+pub mod credentials;
 pub mod pem;
+#[doc(hidden)]
+pub mod s3;
+#[doc(hidden)]
+pub mod transfer;
 mod trust;
 mod web;
 
@@ -35,6 +41,8 @@ pub use self::web::{FetchError, Web, fetch};
 pub struct Limits {
     time: Duration,
     body_bytes: usize,
+    /// Whether `time` limits the whole request, and not only the time without progress.
+    is_total: bool,
 }
 
 impl Limits {
@@ -43,7 +51,13 @@ impl Limits {
 
     /// The whole response must arrive within `time`, and its body may have at most `body_bytes`.
     pub const fn new(time: Duration, body_bytes: usize) -> Limits {
-        Limits { time, body_bytes }
+        Limits { time, body_bytes, is_total: true }
+    }
+
+    /// Like [`Limits::new`], but a request through [`Web`] only times out after `time` without progress.
+    #[doc(hidden)]
+    pub const fn while_moving(time: Duration, body_bytes: usize) -> Limits {
+        Limits { time, body_bytes, is_total: false }
     }
 
     async fn in_time<T>(self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {

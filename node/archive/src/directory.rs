@@ -12,8 +12,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tristream_base::entropy::{Entropy, OsEntropy};
+use tristream_http::s3::STALL_TIME;
+use tristream_http::transfer::Progress;
 
-use crate::{Error, Result, Store, blocking};
+use crate::{Error, Result, Store, blocking, stalled};
 
 /// How the files in a prefix's directory begin that have no name yet.
 const DRAFT: &str = ".draft-";
@@ -21,30 +23,36 @@ const DRAFT: &str = ".draft-";
 const DRAFT_AGE_MAX: Duration = Duration::from_secs(3600);
 /// A mount that hangs takes no more threads than this.
 const THREADS_MAX: usize = 32;
+/// Files are read and written in pieces of this size, each of which counts as progress.
+const PIECE_BYTES: usize = 1 << 20;
 
 /// The store.
 pub struct Directory {
     root: PathBuf,
     threads: Arc<Semaphore>,
+    stall_time: Duration,
 }
 
 impl Directory {
     /// The store in `root`, which must exist when it is used.
     pub fn new(root: PathBuf) -> Directory {
-        Directory { root, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
+        Directory { root, threads: Arc::new(Semaphore::new(THREADS_MAX)), stall_time: STALL_TIME }
     }
 
     async fn call<T: Send + 'static>(
         &self,
         key: &str,
-        work: impl FnOnce(&Path, &str) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&Path, &str, &Progress) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
         if key.starts_with('/') || key.split('/').any(|part| part == "..") {
             return Err(Error::Refused(format!("{key:?} is not a key")));
         }
-        let (root, key) = (self.root.clone(), key.to_owned());
-        let thread = self.threads.clone().acquire_owned().await;
-        blocking(move || {
+        let (progress, late) = (Progress::new(self.stall_time), stalled(key));
+        let (root, key, reported) = (self.root.clone(), key.to_owned(), progress.clone());
+        let thread = progress.watch(self.threads.clone().acquire_owned()).await;
+        let thread = thread.ok_or_else(|| late.clone())?;
+        progress.advance();
+        let call = blocking(move || {
             let _thread = thread;
             let failed = |path: &Path, error: io::Error| {
                 let why = format!("{}: {error}", path.display());
@@ -59,9 +67,9 @@ impl Directory {
                 }
             };
             root.metadata().map_err(|error| failed(&root, error))?;
-            work(&root, &key).map_err(|error| failed(&root.join(&key), error))
-        })
-        .await
+            work(&root, &key, &reported).map_err(|error| failed(&root.join(&key), error))
+        });
+        progress.watch(call).await.ok_or(late)?
     }
 }
 
@@ -73,7 +81,7 @@ fn unless<T>(kind: ErrorKind, result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-fn create(root: &Path, key: &str, body: &[u8]) -> io::Result<bool> {
+fn create(root: &Path, key: &str, body: &[u8], progress: &Progress) -> io::Result<bool> {
     let (prefix, rest) = key.split_once('/').ok_or(ErrorKind::InvalidInput)?;
     let (prefix, path) = (root.join(prefix), root.join(key));
     if rest == "marker" {
@@ -82,7 +90,15 @@ fn create(root: &Path, key: &str, body: &[u8]) -> io::Result<bool> {
     let draft = prefix.join(format!("{DRAFT}{:016x}", OsEntropy.u64()));
     let publish = || {
         let mut file = File::create_new(&draft)?;
-        file.write_all(body).and_then(|()| file.sync_all())?;
+        for (at, piece) in body.chunks(PIECE_BYTES).enumerate() {
+            // A write alone only reaches the page cache.
+            if at > 0 {
+                file.sync_data()?;
+                progress.advance();
+            }
+            file.write_all(piece)?;
+        }
+        file.sync_all()?;
         for (end, _) in rest.match_indices('/') {
             unless(ErrorKind::AlreadyExists, fs::create_dir(prefix.join(&rest[..end])))?;
         }
@@ -101,22 +117,26 @@ fn create(root: &Path, key: &str, body: &[u8]) -> io::Result<bool> {
 #[async_trait::async_trait]
 impl Store for Directory {
     async fn create(&self, key: &str, body: Bytes) -> Result<bool> {
-        self.call(key, move |root, key| create(root, key, &body)).await
+        self.call(key, move |root, key, progress| create(root, key, &body, progress)).await
     }
 
     async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        self.call(key, move |root, key| {
+        self.call(key, move |root, key, progress| {
             let mut file = File::open(root.join(key))?;
             let Range { start, end } = range.unwrap_or(0..u64::MAX);
             let mut bytes = vec![0; end.min(file.metadata()?.len()).saturating_sub(start) as usize];
             file.seek(SeekFrom::Start(start))?;
-            file.read_exact(&mut bytes).map(|()| bytes.into())
+            for piece in bytes.chunks_mut(PIECE_BYTES) {
+                file.read_exact(piece)?;
+                progress.advance();
+            }
+            Ok(bytes.into())
         })
         .await
     }
 
     async fn list(&self, dir: &str) -> Result<Vec<String>> {
-        self.call(dir, |root, dir| {
+        self.call(dir, |root, dir, _| {
             let listed = unless(ErrorKind::NotFound, fs::read_dir(root.join(dir)));
             let entries = unless(ErrorKind::NotADirectory, listed)?.flatten().into_iter().flatten();
             entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
@@ -125,7 +145,7 @@ impl Store for Directory {
     }
 
     async fn delete(&self, key: &str) -> Result<()> {
-        self.call(key, |root, key| {
+        self.call(key, |root, key, _| {
             let path = root.join(key);
             unless(ErrorKind::NotFound, fs::remove_file(&path))?;
             // Points are deleted regularly, and only by the owner of their prefix.
@@ -141,6 +161,11 @@ impl Store for Directory {
             Ok(())
         })
         .await
+    }
+
+    fn with_stall_time(&self, stall_time: Duration) -> Option<Arc<dyn Store>> {
+        let (root, threads) = (self.root.clone(), self.threads.clone());
+        Some(Arc::new(Directory { root, threads, stall_time }))
     }
 }
 

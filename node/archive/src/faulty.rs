@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tristream_base::faults::Faults;
@@ -44,5 +45,9 @@ impl Store for Faulty {
 
     async fn delete(&self, key: &str) -> Result<()> {
         self.reach(key)?.delete(key).await
+    }
+
+    fn with_stall_time(&self, time: Duration) -> Option<Arc<dyn Store>> {
+        Some(Arc::new(Faulty(self.0.with_stall_time(time)?, self.1.clone())))
     }
 }

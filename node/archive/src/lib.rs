@@ -8,7 +8,8 @@
 //!  PREFIX/released                the operator's permission to delete here after a recovery (`sweep`)
 //! ```
 //!
-//! Invariants: no object is ever overwritten, and every call has a deadline. Must not know Raft, or what an entry holds.
+//! Invariants: no object is ever overwritten, and a call ends when it stops making progress. Must not know Raft, or
+//! what an entry holds.
 
 mod cache;
 mod directory;
@@ -20,6 +21,8 @@ pub mod s3;
 pub mod sweep;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod transfer_tests;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,9 +33,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tristream_base::tasks::Tasks;
 use tristream_boxed::boxed;
+use tristream_http::s3::STALL_TIME;
+use tristream_http::transfer::Window;
 use tristream_proto::domain::GroupId;
 
 pub use directory::Directory;
@@ -43,6 +48,9 @@ const MARKER: Bytes =
     Bytes::from_static(b"This prefix holds the archive of a Tristream cluster.\n");
 /// Readers that may wait for the store, so that an outage leaves the node's other slots to local reads.
 const READERS_MAX: usize = 256;
+const CHECK_RETRIES_MAX: u32 = 5;
+/// How the refusal to read such an object begins.
+const OFFLINE: &str = "an object is in an offline storage class";
 
 /// Why a call has failed. After `Unavailable`, a write may still take effect. Every call can be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -76,6 +84,12 @@ pub trait Store: Send + Sync + 'static {
     async fn list(&self, dir: &str) -> Result<Vec<String>>;
     /// Deletes an object, if it exists.
     async fn delete(&self, key: &str) -> Result<()>;
+    /// The same store, whose calls fail by themselves after `time` without progress. `None` if it cannot observe progress,
+    /// in which case the archive limits each whole call to that time.
+    #[doc(hidden)]
+    fn with_stall_time(&self, _time: Duration) -> Option<Arc<dyn Store>> {
+        None
+    }
 }
 
 /// Where a node archives, and when.
@@ -94,14 +108,14 @@ pub struct Settings {
     pub history: Duration,
     /// The entries that fill an object, before compression.
     pub object_bytes: usize,
-    /// The deadline of a call to the store. Shorter waits are derived from it.
+    /// How long a call to the store may make no progress. Shorter waits are derived from it.
     pub deadline: Duration,
 }
 
 impl Settings {
     /// The defaults for a store.
     pub fn new(url: String, store: Arc<dyn Store>) -> Settings {
-        let (day, deadline) = (Duration::from_secs(24 * 3600), Duration::from_secs(60));
+        let (day, deadline) = (Duration::from_secs(24 * 3600), STALL_TIME);
         Settings {
             url,
             store,
@@ -130,6 +144,11 @@ pub struct Archive(Arc<Inner>);
 
 struct Inner {
     settings: Settings,
+    /// See [`Store::with_stall_time`].
+    timed: Option<Arc<dyn Store>>,
+    window: Window,
+    /// The key of the last object that was found offline, until it is readable or gone.
+    offline: Mutex<Option<String>>,
     tasks: Tasks,
     cache: cache::Cache,
     uploads: cache::Budget,
@@ -147,6 +166,9 @@ impl Archive {
     pub fn new(settings: Settings, memory_limit_bytes: Option<u64>, tasks: Tasks) -> Archive {
         let half = MEMORY_BYTES_MAX.min(memory_limit_bytes.unwrap_or(u64::MAX) / 8) as usize / 2;
         Archive(Arc::new(Inner {
+            timed: settings.store.with_stall_time(settings.deadline),
+            window: Window::default(),
+            offline: Mutex::default(),
             settings,
             cache: cache::Cache::new(half, tasks.clone()),
             tasks,
@@ -164,10 +186,17 @@ impl Archive {
         &self.0.settings
     }
 
+    fn store(&self) -> &dyn Store {
+        &**self.0.timed.as_ref().unwrap_or(&self.settings().store)
+    }
+
     async fn in_time<T>(&self, key: &str, call: impl Future<Output = Result<T>>) -> Result<T> {
-        let result = timeout(self.settings().deadline, call).await;
-        let result =
-            result.unwrap_or_else(|_| Err(Error::Unavailable(format!("no response for {key}"))));
+        let result = match self.0.timed {
+            Some(_) => call.await,
+            None => {
+                timeout(self.settings().deadline, call).await.unwrap_or_else(|_| Err(stalled(key)))
+            }
+        };
         if matches!(result, Err(Error::Unavailable(_) | Error::Refused(_))) {
             self.0.confirmed.lock().take();
         }
@@ -177,39 +206,75 @@ impl Archive {
     /// See [`Store::create`].
     #[boxed]
     pub async fn create(&self, key: &str, body: Bytes) -> Result<bool> {
-        self.in_time(key, self.settings().store.create(key, body)).await
+        let (bytes, create) = (body.len(), self.in_time(key, self.store().create(key, body)));
+        self.0.window.run(bytes, self.settings().deadline, create, Result::is_ok).await
     }
 
     async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        self.in_time(key, self.settings().store.read(key, range)).await
+        let read = self.in_time(key, self.store().read(key, range)).await;
+        let mut offline = self.0.offline.lock();
+        match &read {
+            Err(Error::Refused(why)) if why.starts_with(OFFLINE) => *offline = Some(key.to_owned()),
+            Ok(_) | Err(Error::Missing(_)) => drop(offline.take_if(|known| known == key)),
+            Err(_) => {}
+        }
+        read
+    }
+
+    /// The key of an object that cannot be read because of its storage class.
+    #[doc(hidden)]
+    pub fn offline(&self) -> Option<String> {
+        self.0.offline.lock().clone()
+    }
+
+    /// Reads one byte of an object, to update [`Archive::offline`].
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn sample(&self, key: &str) {
+        let _ = self.read(key, Some(0..1)).await;
     }
 
     /// Like [`Store::list`], and sorted.
     #[boxed]
     pub async fn list(&self, dir: &str) -> Result<Vec<String>> {
-        let mut names = self.in_time(dir, self.settings().store.list(dir)).await?;
+        let mut names = self.in_time(dir, self.store().list(dir)).await?;
         names.sort();
         Ok(names)
     }
 
     async fn delete(&self, key: &str) -> Result<()> {
-        self.in_time(key, self.settings().store.delete(key)).await
+        self.in_time(key, self.store().delete(key)).await
     }
 
     /// Tries every kind of call under a new prefix, which `nonce` names.
     #[boxed]
     pub async fn probe(&self, nonce: u64) -> Result<()> {
         let prefix = format!("probe-{nonce:016x}");
-        self.mark(&prefix).await?;
-        let tried = async { self.try_marker(&prefix).await.and(self.list(&prefix).await) }.await;
-        match tried.and_then(|names| names.first().cloned().ok_or(Error::Missing(marker(&prefix))))
-        {
-            Ok(_) => self.delete(&marker(&prefix)).await,
-            Err(error) => {
-                let _ = self.delete(&marker(&prefix)).await;
-                Err(error)
+        let key = marker(&prefix);
+        self.check_again(|| self.mark(&prefix)).await?;
+        let tried = async {
+            self.check_again(|| self.try_marker(&prefix)).await?;
+            let names = self.check_again(|| self.list(&prefix)).await?;
+            if names.is_empty() { Err(Error::Missing(key.clone())) } else { Ok(()) }
+        };
+        tried.await.and(self.check_again(|| self.delete(&key)).await)
+    }
+
+    /// Runs a check of the settings, and repeats it a few times while the store is unavailable, or once if it hangs.
+    #[doc(hidden)]
+    pub async fn check_again<T, F: Future<Output = Result<T>>>(
+        &self,
+        check: impl Fn() -> F,
+    ) -> Result<T> {
+        let end = Instant::now() + self.settings().deadline * 3 / 2;
+        for retry in 0..CHECK_RETRIES_MAX {
+            match check().await {
+                Err(Error::Unavailable(_)) if Instant::now() < end => {}
+                result => return result,
             }
+            sleep(self.settings().patience() / 8 * (1 << retry)).await;
         }
+        check().await
     }
 
     /// Creates the marker of a new prefix.
@@ -264,6 +329,10 @@ impl Archive {
         self.0.is_wanted.notified().await;
         std::mem::take(&mut self.0.wanted.lock())
     }
+}
+
+fn stalled(key: &str) -> Error {
+    Error::Unavailable(format!("no response for {key}"))
 }
 
 fn marker(prefix: &str) -> String {

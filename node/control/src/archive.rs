@@ -60,6 +60,7 @@ pub fn start(
     tasks.spawn(Kind::Helper, keeper.clone().write_points());
     tasks.spawn(Kind::Helper, keeper.clone().sweep());
     tasks.spawn(Kind::Helper, keeper.clone().warn());
+    tasks.spawn(Kind::Helper, keeper.clone().find_offline());
     tasks.spawn(Kind::Helper, keeper.measure());
     Ok(())
 }
@@ -88,7 +89,7 @@ impl Keeper {
             },
             Some(state) => {
                 let Err(error @ (Error::Missing(_) | Error::Refused(_))) =
-                    self.archive.check_location(&state).await
+                    self.archive.check_again(|| self.archive.check_location(&state)).await
                 else {
                     return;
                 };

@@ -22,7 +22,7 @@ use crate::halves;
 use crate::progress::{Progress, Trouble, Turn};
 use crate::settings::Url;
 
-const LIMITS: Limits = Limits::new(Duration::from_secs(180), 1 << 20);
+const LIMITS: Limits = Limits::while_moving(Duration::from_secs(180), 1 << 20);
 const REQUEST_BYTES_MAX: usize = 32 << 20;
 const REQUEST_RECORDS_MAX: usize = 10_000;
 
@@ -128,7 +128,7 @@ pub(super) async fn exchange(
 ) -> Result<Response<Bytes>, Refusal> {
     let head =
         head.body(()).map_err(|error| Refusal::Unreachable(Trouble::new(unreachable, error)))?;
-    server.proxy.0.fetch(head.into_parts().0, body, LIMITS).await.map_err(|error| match error {
+    server.proxy.0.deliver(head.into_parts().0, body, LIMITS).await.map_err(|error| match error {
         FetchError::Unreachable(..) => Refusal::Unreachable(Trouble::new(unreachable, error)),
         FetchError::Interrupted(..) => Refusal::Failed(Trouble::new(failed, error)),
     })

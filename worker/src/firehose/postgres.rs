@@ -18,6 +18,7 @@ use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Config, Error, NoTls};
 use tristream_client::{Batch, UserRecord};
+use tristream_http::transfer::Progress;
 use tristream_jobs::copy::Command;
 
 use self::skips::Skipped;
@@ -26,7 +27,8 @@ use super::Rejected;
 use super::objects::Objects;
 use crate::progress::Trouble;
 
-const LOAD_TIME: Duration = Duration::from_secs(900);
+/// How long a load may take for each `INSERT_BYTES_MAX` of its records.
+const STEP_TIME: Duration = Duration::from_secs(900);
 const INSERT_BYTES_MAX: usize = 1 << 20;
 /// How many statements are sent ahead of their responses.
 const PIPELINE_MAX: usize = 32;
@@ -85,13 +87,15 @@ impl Database {
         records: &[UserRecord],
         objects: &Objects,
     ) -> Result<(Vec<Rejected>, Option<Trouble>), Trouble> {
+        let progress = Progress::new(STEP_TIME);
         let load = async {
             let connected = Box::pin(self.connect()).await;
             let (client, mut connection) =
                 connected.map_err(|error| Trouble::new("Redshift.ConnectionFailed", error))?;
             let transaction = async {
-                let (rejected, warning) =
-                    insert(&client, command, batch, records).await.map_err(refused_with)?;
+                let (rejected, warning) = insert(&client, command, batch, records, &progress)
+                    .await
+                    .map_err(refused_with)?;
                 if !rejected.is_empty() {
                     objects.put_errors(batch, "redshift-failed", &rejected).await?;
                 }
@@ -107,9 +111,10 @@ impl Database {
             let _ = timeout(Duration::from_secs(1), connection).await;
             loaded
         };
-        timeout(LOAD_TIME, Box::pin(load))
+        progress
+            .watch(Box::pin(load))
             .await
-            .unwrap_or_else(|_| Err(refused_with("the load timed out")))
+            .unwrap_or_else(|| Err(refused_with("the load timed out")))
     }
 }
 
@@ -119,6 +124,7 @@ async fn insert(
     command: &Command,
     batch: &Batch,
     records: &[UserRecord],
+    progress: &Progress,
 ) -> anyhow::Result<(Vec<Rejected>, Option<Trouble>)> {
     client.batch_execute(PREPARE).await?;
     if u128::from(batch.id).is_multiple_of(1_024) {
@@ -133,6 +139,7 @@ async fn insert(
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));
     for run in crate::runs(records, INSERT_BYTES_MAX, |record| record.data.len() + 100) {
+        progress.advance();
         let mut rows = Vec::new();
         for record in run {
             match table.rows(&record.data) {

@@ -24,7 +24,7 @@ use crate::settings::Url;
 const BULK_BYTES_MAX: usize = 4 << 20;
 /// What a document counts beside its data. This also bounds the response.
 const DOCUMENT_OVERHEAD_BYTES: usize = 500;
-const LIMITS: Limits = Limits::new(Duration::from_secs(180), 64 << 20);
+const LIMITS: Limits = Limits::while_moving(Duration::from_secs(180), 64 << 20);
 /// A larger request may have been cut off or throttled because of its size.
 const SMALL_BYTES: usize = 64 << 10;
 /// Types of errors with the status 400 that concern the index, and not the document.
@@ -258,7 +258,7 @@ async fn post(
     } else if let Some(token) = &server.token {
         head = head.header("authorization", format!("ApiKey {token}"));
     }
-    Ok(server.proxy.0.fetch(head.body(())?.into_parts().0, body.into(), LIMITS).await?)
+    Ok(server.proxy.0.deliver(head.body(())?.into_parts().0, body.into(), LIMITS).await?)
 }
 
 #[cfg(test)]

@@ -52,7 +52,8 @@ impl Remote {
     async fn post(&self, event: Bytes, time: Duration) -> Result<Response<Bytes>, Failure> {
         let (mut parts, ()) = Request::new(()).into_parts();
         (parts.method, parts.uri) = (Method::POST, self.url.clone());
-        let response = self.web.fetch(parts, event, Limits::new(time, PAYLOAD_BYTES_MAX)).await;
+        let response =
+            self.web.fetch(parts, event, Limits::while_moving(time, PAYLOAD_BYTES_MAX)).await;
         response.map_err(|error| match error {
             FetchError::Unreachable(..) => {
                 Failure::Unavailable(Trouble::new("Lambda.Unreachable", error))

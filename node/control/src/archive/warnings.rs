@@ -1,9 +1,9 @@
-//! Warns in `status` about archived records that are lost, that another cluster may delete, or that a recovery keeps.
+//! Warns in `status` about archived records that are lost or offline, that another cluster may delete, or that a recovery keeps.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tristream_archive::{Error, Wait};
+use tristream_archive::{Error, Wait, object};
 use tristream_base::tasks::pause_between_passes;
 use tristream_proto::domain::{GroupId, RecordPosition, SequenceNumber};
 use tristream_state::shard::Handle;
@@ -11,6 +11,7 @@ use tristream_state::shard::Handle;
 use super::Keeper;
 
 const TICK: Duration = Duration::from_secs(1);
+const SAMPLE_PAUSE: Duration = Duration::from_secs(60);
 const NOT_ADOPTED: &str = "archive: not adopted";
 const UNRELEASED: &str = "archive: not released";
 
@@ -35,6 +36,11 @@ impl Keeper {
                 failure = Some(format!("{error}{advice}"));
             }
             self.report("read archived records", failure);
+            let offline = self.archive.offline().map(|key| format!(
+                "the object {key} is in an offline storage class. Restore such objects to a class with instant access, \
+                 and exclude the archive from the bucket's lifecycle rules"
+            ));
+            self.report("read part of the archive", offline);
             let (shards, warnings) = (self.shards(), self.metrics.warnings());
             match self.foreign_prefix(&shards) {
                 Some(prefix) => warnings.set(NOT_ADOPTED, format!(
@@ -45,6 +51,23 @@ impl Keeper {
             let pause = pause_between_passes(TICK, shards.len());
             drop(shards);
             self.tasks.tick(pause).await;
+        }
+    }
+
+    /// Finds offline objects before a reader needs them. Lifecycle rules move old objects first, so it tries the oldest of
+    /// each shard in turn.
+    pub(super) async fn find_offline(self: Arc<Self>) {
+        for turn in 0_usize.. {
+            tokio::time::sleep(SAMPLE_PAUSE).await;
+            let oldest = |shard: Handle| {
+                let span = shard.archived().spans.into_iter().find(|it| it.first < it.next)?;
+                Some(object::key(&span.prefix, shard.shard().group, span.first))
+            };
+            let keys = Vec::from_iter(self.shards().into_iter().filter_map(oldest));
+            let next = keys.get(turn % keys.len().max(1)).cloned();
+            if let Some(key) = self.archive.offline().or(next) {
+                self.archive.sample(&key).await;
+            }
         }
     }
 
