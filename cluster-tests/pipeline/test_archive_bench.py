@@ -1,15 +1,18 @@
 """What the archive costs. CPU times are those of the nodes, without MinIO and the clients."""
 
+import itertools
 import os
 import random
+import re
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from archived import MIB, ZONES, Archived
-from harness import BINARY, wait
+from harness import BINARY, client, wait
 
 pytestmark = pytest.mark.bench
 SIZE = int(os.environ.get("ARCHIVE_MIB", "256"))
@@ -81,3 +84,55 @@ def test_memory_and_replacement_with_ten_times_the_data(place, bucket, capsys):
                     f" {seconds:.1f} s and writes {copied:.1f} MiB. A node then has {idle} MiB;"
                     f" its peak is {writing} MiB for the puts and {c.memory('VmHWM')} for the reads"
                 )
+
+
+def replay(c, nodes, limit):
+    """Reads 100 shards at once. Returns the numbers of the records, and the retried calls."""
+    readers = [client("kinesis", c.urls[n % nodes]) for n in range(100)]
+    numbers, retries = [], []
+
+    def read(n):
+        at = c.iterator(shard=f"shardId-{n:012}")
+        while at:
+            page = readers[n].get_records(ShardIterator=at, Limit=limit)
+            numbers.extend(int(it["PartitionKey"]) for it in page["Records"])
+            retries.append(page["ResponseMetadata"]["RetryAttempts"])
+            at = page["MillisBehindLatest"] and page["NextShardIterator"]
+
+    with ThreadPoolExecutor(100) as pool:
+        list(pool.map(read, range(100)))
+    return sorted(numbers), sum(retries)
+
+
+def test_a_hundred_readers_replay_a_hundred_shards(place, bucket, minio, capsys):
+    def sent():
+        return int(
+            re.search(r"wchar: (\d+)", Path(f"/proc/{minio.server.child.pid}/io").read_text())[1]
+        )
+
+    # The records do not compress, which would hide repeated fetches.
+    draw, size, count = random.Random(1).randbytes, 32 << 10, 600 * 32
+    with Archived(place, "--archive", bucket.url, "--archive-local", "1s", shards=100) as c:
+        c.restart_with(f"memory_limit_bytes = {1024 * MIB}")
+        lines = (b"%d %b\n" % (n, draw(size).replace(b"\n", b" ")) for n in range(count))
+        for _ in range(count // 640):
+            c.send(itertools.islice(lines, 640), "--key-field", "1")
+        c.cli("backup")
+        wait("the nodes to drop the records", lambda: c.local() < MIB, 180)
+        for nodes, limit in ((3, 10_000), (3, 4), (1, 10_000), (1, 4)):
+            c.stop()
+            c.start()
+            before, idle, begun = sent(), c.memory("VmRSS"), time.monotonic()
+            numbers, retries = replay(c, nodes, limit)
+            assert numbers == list(range(count))
+            fetched, grown = (sent() - before) / (size * count), c.memory("VmHWM") - idle
+            with capsys.disabled():
+                print(
+                    f"\n{nodes} nodes, pages of up to {limit} records: {fetched:.2f} times the"
+                    f" bytes fetched, {grown} MiB above {idle}, {retries} retries,"
+                    f" {time.monotonic() - begun:.0f} s"
+                )
+            assert grown < 64 + 256, "beyond the budgets of archived reads and of responses"
+            # One node cannot keep a block for each of 100 readers with small pages. Whether
+            # their turns come within 3 s depends on the speed of the machine.
+            assert fetched <= 1.3 or (nodes, limit) == (1, 4)
