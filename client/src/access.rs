@@ -29,6 +29,7 @@ use tristream_proto::sigv4::{
 
 use crate::connector::{Connection, Connector};
 use crate::error::Error;
+use crate::signer::Signer;
 
 /// Nodes accept any region in the signature of a native call.
 const REGION: &str = "native";
@@ -38,6 +39,7 @@ const REGION: &str = "native";
 pub struct Access {
     tls: TlsConnector,
     credentials: Arc<Credentials>,
+    signer: Signer,
     role: Option<HeaderValue>,
 }
 
@@ -71,6 +73,18 @@ impl Access {
         &self.credentials
     }
 
+    /// Asks `signer` for the key of each call. [`Access::credentials`] still returns the first key.
+    #[doc(hidden)]
+    pub fn with_signer(self, signer: Signer) -> Access {
+        Access { signer, ..self }
+    }
+
+    /// The source of the current key.
+    #[doc(hidden)]
+    pub fn signer(&self) -> Signer {
+        self.signer.clone()
+    }
+
     fn verified_by(
         verifier: Arc<dyn ServerCertVerifier>,
         credentials: Credentials,
@@ -86,7 +100,8 @@ impl Access {
             .with_custom_certificate_verifier(verifier)
             .with_no_client_auth();
         config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Access { tls: Arc::new(config).into(), credentials: Arc::new(credentials), role: None })
+        let (tls, signer) = (Arc::new(config).into(), Signer::fixed(credentials.clone()));
+        Ok(Access { tls, credentials: Arc::new(credentials), signer, role: None })
     }
 
     /// Performs the TLS handshake.
@@ -112,8 +127,10 @@ impl Access {
     }
 
     #[allow(clippy::disallowed_methods, reason = "a node compares the signature with real time")]
-    fn sign(&self, origin: &Uri, request: Request<Body>) -> Result<Request<Body>, StdError> {
+    async fn sign(&self, origin: &Uri, request: Request<Body>) -> Result<Request<Body>, StdError> {
         let (mut parts, body) = request.into_parts();
+        let (key, headers) = self.signer.native().await?;
+        parts.headers.extend(headers);
         // The channel adds the authority only later, and the signature must cover it.
         let mut uri = origin.clone().into_parts();
         uri.path_and_query = parts.uri.path_and_query().cloned();
@@ -122,7 +139,7 @@ impl Access {
             parts.headers.insert(sigv4::ROLE_HEADER, role.clone());
         }
         let now = Timestamp(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?);
-        sigv4::sign(&mut parts, NATIVE_PAYLOAD, &self.credentials, (REGION, NATIVE_SERVICE), now)?;
+        sigv4::sign(&mut parts, NATIVE_PAYLOAD, &key, (REGION, NATIVE_SERVICE), now)?;
         Ok(Request::from_parts(parts, body))
     }
 }
@@ -173,12 +190,15 @@ impl Service<Request<Body>> for NodeChannel {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let request = match &self.access {
-            Some(access) => access.sign(&self.origin, request),
-            None => Ok(request),
-        };
         let channel = self.channel.clone();
-        Box::pin(async move { Ok(channel.oneshot(request?).await?) })
+        let Some(access) = self.access.clone() else {
+            return Box::pin(async move { Ok(channel.oneshot(request).await?) });
+        };
+        let origin = self.origin.clone();
+        Box::pin(async move {
+            let request = access.sign(&origin, request).await?;
+            Ok(channel.oneshot(request).await?)
+        })
     }
 }
 

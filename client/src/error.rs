@@ -101,6 +101,12 @@ impl Error {
             if error.is::<ConnectError>() {
                 return Error::unreachable(&format!("no connection ({error})"));
             }
+            if let Some(crate::signer::NoKey { message, is_passing }) = error.downcast_ref() {
+                return match is_passing {
+                    true => Error::Unavailable(message.clone()),
+                    false => Error::denied(message, "check the profile"),
+                };
+            }
             cause = error.source();
         }
         match status.code() {

@@ -38,6 +38,7 @@ mod options;
 mod producer;
 mod put;
 mod retry;
+mod signer;
 mod small_puts;
 mod subscription;
 mod successor;
@@ -58,6 +59,8 @@ pub use map_cache::{StreamDescription, StreamStatus};
 pub use onlooker::{Look, Onlooker};
 pub use options::Options;
 pub use producer::{Producer, Receipt};
+#[doc(hidden)]
+pub use signer::Signer;
 pub use subscription::{End, Event, Start, Subscription};
 pub use tristream_proto::sigv4::Credentials;
 pub use tristream_proto::{domain, recording, status, wire};

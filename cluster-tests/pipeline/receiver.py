@@ -62,7 +62,8 @@ class Handler(BaseHTTPRequestHandler):
         self.respond(status, {"timestamp": 1, **answer}, *headers)
 
     def respond(self, status: int, body: object, *headers: tuple[str, str]) -> None:
-        data = (body if isinstance(body, str) else json.dumps(body)).encode()
+        data = body if isinstance(body, str | bytes) else json.dumps(body)
+        data = data.encode() if isinstance(data, str) else data
         self.send_response(status)
         for header in headers:
             self.send_header(*header)
@@ -71,7 +72,7 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(data)
 
-    do_GET = do_HEAD = do_PUT = do_POST
+    do_DELETE = do_GET = do_HEAD = do_PUT = do_POST
 
     def log_message(self, *_):
         pass

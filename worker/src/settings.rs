@@ -11,6 +11,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use http::HeaderValue;
 use serde::Deserialize;
 use tristream_http::Web;
+use tristream_http::credentials::{Environment, Key, Role, Source, Sts};
 use tristream_jobs::catalog::{Catalog, parse_url};
 
 use crate::bucket::{Bucket, S3};
@@ -213,6 +214,36 @@ fn section<A, B>(
 }
 
 impl BucketEntry {
+    /// The source of the key for the server at `endpoint`.
+    pub(crate) fn source(&self, endpoint: &str) -> anyhow::Result<Source> {
+        let region = self.region.as_deref().unwrap_or("us-east-1");
+        let web = self.proxy.clone().unwrap_or_default().0;
+        let given = [&self.access_key_id, &self.secret_access_key, &self.session_token];
+        match (self.credentials, given.map(Clone::clone)) {
+            (None, [Some(id), Some(secret), token]) => {
+                Key::new(id, secret, token).map(Source::fixed)
+            }
+            (Some(CredentialSource::Environment), [None, None, None]) => {
+                let aws = Environment::real();
+                let sts = Sts::beside(&aws, Some(endpoint), region, web);
+                Source::of(aws, sts).context("the environment has no access key")
+            }
+            (Some(CredentialSource::WebIdentity), [None, None, None]) => {
+                let variable = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
+                let required = |name: &str| {
+                    variable(name)
+                        .with_context(|| format!("web-identity needs the variable {name}"))
+                };
+                let file = required("AWS_WEB_IDENTITY_TOKEN_FILE")?;
+                let session_name = variable("AWS_ROLE_SESSION_NAME");
+                let role = Role { arn: required("AWS_ROLE_ARN")?, session_name, ..Role::default() };
+                let sts = Sts::at(variable("AWS_ENDPOINT_URL_STS"), region, web);
+                Ok(Source::web_identity(role, file, sts))
+            }
+            _ => bail!("set either access_key_id and secret_access_key, or credentials"),
+        }
+    }
+
     fn open(self, name: &str, home: &Path, reserve_bytes: u64) -> anyhow::Result<Bucket> {
         let has_key = self.access_key_id.is_some() && self.secret_access_key.is_some();
         let is_remote =

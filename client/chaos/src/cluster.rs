@@ -99,7 +99,7 @@ impl Cluster {
     }
 
     async fn admit(&mut self, status: &Status) -> anyhow::Result<()> {
-        let key = self.client.access().map(|access| access.credentials().clone());
+        let key = self.client.access().map(|access| access.signer());
         let nodes = status.nodes.iter().filter(|node| node.alive).map(|node| Node {
             name: node.name().to_owned(),
             zone: node.az.clone(),

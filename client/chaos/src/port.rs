@@ -12,8 +12,9 @@ use hyper::body::Incoming;
 use serde_json::Value;
 use tokio::time::timeout;
 use tristream_cli::when;
+use tristream_client::Signer;
 use tristream_http::{Connection, Limits};
-use tristream_proto::sigv4::{Credentials, NATIVE_SERVICE, OWN_REGION};
+use tristream_proto::sigv4::{NATIVE_SERVICE, OWN_REGION};
 
 /// The largest response is a page of GetRecords in Base64.
 const LIMITS: Limits = Limits::new(Duration::from_secs(15), 32 << 20);
@@ -25,7 +26,7 @@ const PROBE_CONNECT: Limits = Limits::new(Duration::from_millis(500), 0);
 #[derive(Clone, Debug)]
 pub struct Port {
     pub(crate) address: String,
-    pub(crate) key: Option<Credentials>,
+    pub(crate) key: Option<Signer>,
 }
 
 /// An AWS API that the port serves.
@@ -197,8 +198,9 @@ impl Port {
     ) -> anyhow::Result<http::Response<Incoming>> {
         let Port { address, key } = self;
         if let Some((key, service)) = key.as_ref().zip(service) {
+            let key = key.prepare(address, &mut head).await?;
             let (scope, now) = ((OWN_REGION, service), when::now());
-            head = tristream_http::sign_for(scope, head, address, body.as_bytes(), key, now)?;
+            head = tristream_http::sign_for(scope, head, address, body.as_bytes(), &key, now)?;
         }
         let response = connection.begin(head, body.into(), LIMITS).await;
         response.with_context(|| format!("no response from {address}"))

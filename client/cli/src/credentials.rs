@@ -4,12 +4,16 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::net::SocketAddr;
+use std::sync::Arc;
 
-use anyhow::{bail, ensure};
-use tristream_proto::sigv4::Credentials;
-
-use crate::text_file;
+use parking_lot::Mutex;
+use tonic::{Code, Status};
+use tristream_client::Signer;
+use tristream_http::Web;
+#[doc(hidden)]
+pub use tristream_http::credentials::{Environment, Key, NoKey, Role, Source, Sts};
+use tristream_proto::sigv4::{Credentials, OWN_REGION};
 
 /// Finds the key as the AWS CLI does. `variable` reads the environment.
 pub fn find(variable: impl Fn(&str) -> Option<OsString>) -> anyhow::Result<Credentials> {
@@ -20,69 +24,43 @@ pub fn find(variable: impl Fn(&str) -> Option<OsString>) -> anyhow::Result<Crede
 pub fn session(
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> anyhow::Result<(Credentials, Option<String>)> {
-    let aws = Environment(&variable);
-    match (aws.text("AWS_ACCESS_KEY_ID"), aws.text("AWS_SECRET_ACCESS_KEY")) {
-        (Some(access_key_id), Some(secret_access_key)) => {
-            let key = Credentials { access_key_id, secret_access_key };
-            return Ok((key, aws.text("AWS_SESSION_TOKEN")));
-        }
-        (None, None) => {}
-        _ => bail!("only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set"),
-    }
-    let mut reasons = Vec::new();
-    for (file, headers) in aws.files() {
-        if !file.try_exists().unwrap_or(true) && file.as_os_str() != "-" {
-            reasons.push(format!("{} does not exist", file.display()));
-            continue;
-        }
-        let mut values = values(&text_file::read(&file)?, &headers);
-        if let Some(key) = take_key(&mut values) {
-            return Ok((key, values.remove("aws_session_token")));
-        }
-        reasons.push(format!(
-            "{} has no access key in the profile [{}]",
-            file.display(),
-            headers[0]
-        ));
-    }
-    ensure!(!reasons.is_empty(), "HOME is not set");
-    bail!("{}", reasons.join(", and "))
+    Environment::new(&variable).written_key().map(|key| (key.credentials, key.token))
 }
 
 /// Finds the region as the AWS CLI does.
 pub fn region(variable: impl Fn(&str) -> Option<OsString>) -> Option<String> {
-    let aws = Environment(&variable);
-    aws.text("AWS_REGION").or_else(|| aws.text("AWS_DEFAULT_REGION")).or_else(|| {
-        let mut files = aws.files().into_iter();
-        files.find_map(|(file, headers)| {
-            values(&text_file::read(&file).ok()?, &headers).remove("region")
+    Environment::new(&variable).region()
+}
+
+/// Signs the requests to a cluster with the current key of `source`.
+pub(crate) fn signer(source: Source) -> Signer {
+    let status = |error: NoKey| {
+        let code = if error.is_passing { Code::Unavailable } else { Code::Unauthenticated };
+        Status::new(code, error.to_string())
+    };
+    let by_port = Arc::new(Mutex::new(BTreeMap::new()));
+    Signer::new(move |port| {
+        let (source, by_port, port) = (source.clone(), by_port.clone(), port.map(str::to_owned));
+        Box::pin(async move {
+            let mut key = source.key().await.map_err(status)?;
+            if let Some(port) = port.filter(|_| key.names_role()) {
+                let advice = "with role_arn, set AWS_ENDPOINT_URL_STS to a node's HTTPS URL";
+                let sts = local_sts(&port).ok_or_else(|| Status::unauthenticated(advice))?;
+                let own =
+                    by_port.lock().entry(port).or_insert_with(|| source.with_sts(sts)).clone();
+                key = own.key().await.map_err(status)?;
+            }
+            let headers = key.headers().map_err(|it| Status::unauthenticated(it.to_string()))?;
+            Ok((key.credentials, headers))
         })
     })
 }
 
-/// The variables of a process. An empty one counts as unset.
-struct Environment<'a>(&'a dyn Fn(&str) -> Option<OsString>);
-
-impl Environment<'_> {
-    fn path(&self, name: &str) -> Option<PathBuf> {
-        (self.0)(name).filter(|value| !value.is_empty()).map(PathBuf::from)
-    }
-
-    fn text(&self, name: &str) -> Option<String> {
-        self.path(name).map(|value| value.to_string_lossy().trim().to_owned())
-    }
-
-    /// The shared files in order of precedence, each with the headers that the profile can have in it.
-    fn files(&self) -> Vec<(PathBuf, Vec<String>)> {
-        let name = self.text("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-        let mut in_config = Vec::from_iter((name == "default").then(|| name.clone()));
-        in_config.extend(["", "\"", "'"].map(|quote| format!("profile {quote}{name}{quote}")));
-        let file = |variable: &str, at_home: &str, headers: Vec<String>| {
-            Some((self.path(variable).or_else(|| Some(self.path("HOME")?.join(at_home)))?, headers))
-        };
-        let credentials = file("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials", vec![name]);
-        credentials.into_iter().chain(file("AWS_CONFIG_FILE", ".aws/config", in_config)).collect()
-    }
+/// The STS of a Kinesis port on this host. From another host, a session's secret would arrive unencrypted.
+fn local_sts(port: &str) -> Option<Sts> {
+    let is_local = port.starts_with("localhost:")
+        || port.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
+    is_local.then(|| Sts::at(Some(format!("http://{port}")), OWN_REGION, Web::default()))
 }
 
 /// A key as a profile of a shared credentials file.
@@ -93,30 +71,7 @@ pub(crate) fn profile(name: &str, key: &Credentials) -> String {
 
 /// The key of one profile. The last value wins, so a new key can be appended to the file.
 pub fn parse(text: &str, name: &str) -> Option<Credentials> {
-    take_key(&mut values(text, &[name.to_owned()]))
-}
-
-fn take_key(values: &mut BTreeMap<String, String>) -> Option<Credentials> {
-    let access_key_id = values.remove("aws_access_key_id")?;
-    Some(Credentials { access_key_id, secret_access_key: values.remove("aws_secret_access_key")? })
-}
-
-/// The settings in the sections that have one of these headers.
-fn values(text: &str, headers: &[String]) -> BTreeMap<String, String> {
-    let (mut is_inside, mut values) = (false, BTreeMap::new());
-    for line in text.lines() {
-        // No key and no name of a user has a character that begins a comment.
-        let line = line.split(['#', ';']).next().unwrap_or_default().trim();
-        if let Some(header) = line.strip_prefix('[') {
-            let header = header.strip_suffix(']').unwrap_or_default();
-            is_inside =
-                headers.iter().any(|it| it.split_whitespace().eq(header.split_whitespace()));
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
-            values.insert(key.trim().to_ascii_lowercase(), value.trim().to_owned());
-        }
-    }
-    values.retain(|_, value| !value.is_empty());
-    values
+    tristream_http::credentials::parse(text, name)
 }
 
 #[cfg(test)]

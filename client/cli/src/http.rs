@@ -7,11 +7,11 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::request::Builder;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use tristream_client::{Access, Client};
+use tristream_client::{Access, Client, Signer};
 pub use tristream_http::{
     FetchError, Limits, Web, authorities, fetch, request, request_over, sign, system_bundle, tls,
 };
-use tristream_proto::sigv4::{self, Credentials};
+use tristream_proto::sigv4;
 
 use crate::when;
 
@@ -21,13 +21,13 @@ const TARGET: &str = "x-amz-target";
 #[derive(Clone, Debug)]
 pub(crate) struct Port {
     pub(crate) address: String,
-    pub(crate) key: Option<Credentials>,
+    pub(crate) key: Option<Signer>,
 }
 
 impl Port {
     /// The port at `address` (`host:port`), with the key of `client`.
     pub(crate) fn of(client: &Client, address: String) -> Port {
-        Port { address, key: client.access().map(Access::credentials).cloned() }
+        Port { address, key: client.access().map(Access::signer) }
     }
 
     /// Like [`request`], for one of the node's own pages. A request with a bearer token is not signed.
@@ -39,7 +39,8 @@ impl Port {
     ) -> anyhow::Result<(StatusCode, Bytes)> {
         let has_token = head.headers_ref().is_some_and(|all| all.contains_key(AUTHORIZATION));
         if let Some(key) = self.key.as_ref().filter(|_| !has_token) {
-            head = sign(head, &self.address, &body, key, when::now())?;
+            let key = key.prepare(&self.address, &mut head).await?;
+            head = sign(head, &self.address, &body, &key, when::now())?;
         }
         request(&self.address, head, body, limits).await
     }
@@ -76,7 +77,8 @@ impl Connection {
         body: Bytes,
         limits: Limits,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
-        self.inner.send(self.signed(head, &body)?, body, limits).await
+        let head = self.signed(head, &body).await?;
+        self.inner.send(head, body, limits).await
     }
 
     /// Sends a request whose response is a stream. Only the wait for the head is limited.
@@ -86,16 +88,18 @@ impl Connection {
         body: Bytes,
         limits: Limits,
     ) -> anyhow::Result<Response<Incoming>> {
-        self.inner.begin(self.signed(head, &body)?, body, limits).await
+        let head = self.signed(head, &body).await?;
+        self.inner.begin(head, body, limits).await
     }
 
-    fn signed(&self, mut head: Builder, body: &[u8]) -> anyhow::Result<Builder> {
+    async fn signed(&self, mut head: Builder, body: &[u8]) -> anyhow::Result<Builder> {
         let Port { address, key: Some(key) } = &self.port else { return Ok(head) };
+        let key = key.prepare(address, &mut head).await?;
         let region = head.extensions_mut().and_then(|all| all.remove::<Region>());
         let region = region.as_ref().map_or(sigv4::OWN_REGION, |region| &region.0);
         let target = head.headers_ref().and_then(|all| all.get(TARGET));
         let is_dynamodb = target.is_some_and(|target| target.as_bytes().starts_with(b"DynamoDB"));
         let service = if is_dynamodb { "dynamodb" } else { "kinesis" };
-        tristream_http::sign_for((region, service), head, address, body, key, when::now())
+        tristream_http::sign_for((region, service), head, address, body, &key, when::now())
     }
 }

@@ -11,7 +11,9 @@ use tristream_archive::s3::{Credentials, S3};
 use tristream_archive::{Archive, Directory, Settings, Store};
 use tristream_base::entropy::{Entropy, OsEntropy};
 use tristream_base::tasks::Tasks;
-use tristream_cli::{credentials, durable, when};
+use tristream_cli::credentials::{Environment, Source, Sts};
+use tristream_cli::http::Web;
+use tristream_cli::{durable, when};
 
 const SAVED: &str = "archive.toml";
 const HEAD: &str = "# The archive of this node, written by `tristream up` or `restore`. The same keys in `node.toml` win.\n";
@@ -175,8 +177,9 @@ impl ArchiveFlags {
             (Some(dir), _) => Arc::new(Directory::new(dir.to_owned())),
             (_, Some(location)) => {
                 let region = self.region.as_deref().unwrap_or("us-east-1");
-                let store =
-                    S3::new(location, self.s3_endpoint().as_deref(), region, s3_credentials()?);
+                let endpoint = self.s3_endpoint();
+                let credentials = s3_credentials(endpoint.as_deref(), region)?;
+                let store = S3::new(location, endpoint.as_deref(), region, credentials);
                 Arc::new(store.context("bad settings of the archive")?)
             }
             _ => bail!(
@@ -198,7 +201,7 @@ impl ArchiveFlags {
 }
 
 /// The archive has variables of its own, because AWS's often hold a key of the cluster itself.
-fn s3_credentials() -> anyhow::Result<Credentials> {
+fn s3_credentials(endpoint: Option<&str>, region: &str) -> anyhow::Result<Credentials> {
     let advice = "set TRISTREAM_ARCHIVE_ACCESS_KEY_ID and TRISTREAM_ARCHIVE_SECRET_ACCESS_KEY";
     match (
         variable("TRISTREAM_ARCHIVE_ACCESS_KEY_ID"),
@@ -213,7 +216,8 @@ fn s3_credentials() -> anyhow::Result<Credentials> {
     {
         return Ok(Credentials::WebIdentity(role, file, variable("AWS_ENDPOINT_URL_STS")));
     }
-    let found = credentials::session(|name| std::env::var_os(name));
-    let (key, token) = found.with_context(|| format!("the archive needs a key: {advice}"))?;
-    Ok(Credentials::Key(key.access_key_id, key.secret_access_key, token))
+    let aws = Environment::real();
+    let sts = Sts::beside(&aws, endpoint, region, Web::default());
+    let found = Source::of(aws, sts).map(Credentials::Renewing);
+    found.with_context(|| format!("the archive needs a key: {advice}"))
 }

@@ -57,7 +57,7 @@ pub(super) struct Tuning {
     #[arg(long, env = "TRISTREAM_DURABILITY", value_name = "LEVEL")]
     pub(super) durability: Option<Durability>,
     /// URL of a KMS-compatible service that protects the data keys of encrypted streams. Its
-    /// credentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    /// credentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from AWS_PROFILE.
     #[arg(long, env = "TRISTREAM_KMS_ENDPOINT", value_name = "URL", value_parser = kms_endpoint)]
     pub(super) kms_endpoint: Option<String>,
     /// How long an idle HTTP connection stays open, up to one day. Set it higher than the idle

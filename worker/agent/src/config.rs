@@ -11,12 +11,12 @@ use anyhow::{Context, anyhow, bail, ensure};
 use http::Uri;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
+use tristream_cli::credentials::Role;
 use tristream_proto::domain::{PartitionKey, StreamName};
 use tristream_proto::sigv4::Credentials;
 
 use crate::batch::{self, BYTES_MAX, Keys, RECORD_BYTES_MAX, RECORDS_MAX};
 use crate::convert::{self, Delimiter, Step};
-use crate::role::Role;
 use crate::split::Splitter;
 use crate::syntax;
 
@@ -30,6 +30,8 @@ pub(crate) struct Config {
     pub(crate) firehose: Option<Uri>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) role: Option<Role>,
+    /// By default, STS is at the URL to which the records go.
+    pub(crate) sts: Option<Uri>,
     /// Keys that mean something only on AWS.
     pub(crate) ignored: Vec<String>,
     pub(crate) warnings: Vec<String>,
@@ -88,10 +90,12 @@ impl Config {
             Some(arn) => Some(Role {
                 arn,
                 external_id: top.text("assumeRoleExternalId")?,
-                endpoint: top.url("sts.endpoint")?,
+                session_name: Some("tristream-agent".to_owned()),
+                seconds: None,
             }),
             None => None,
         };
+        let sts = if role.is_some() { top.url("sts.endpoint")? } else { None };
         let is_ignored = |key: &&String| {
             ["cloudwatch.", "assumeRole", "sts.endpoint"].iter().any(|it| key.starts_with(it))
         };
@@ -116,7 +120,7 @@ impl Config {
             warnings.extend(flow.warnings.iter().map(|it| format!("flow {number}: {it}")));
             flows.push(flow);
         }
-        Ok(Config { flows, kinesis, firehose, credentials, role, ignored, warnings, state })
+        Ok(Config { flows, kinesis, firehose, credentials, role, sts, ignored, warnings, state })
     }
 }
 

@@ -16,7 +16,6 @@ mod files;
 mod flow;
 mod listing;
 mod metrics;
-mod role;
 mod sink;
 mod split;
 mod state;

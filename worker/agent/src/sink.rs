@@ -4,51 +4,49 @@
 //! before an earlier one of its key: a shard takes the first records of a request, or all, or none, and no request is
 //! sent before the one before it is stored.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST};
-use http::{HeaderValue, Request, Uri};
+use http::header::CONTENT_TYPE;
+use http::{Request, Uri};
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
 use tokio::time::Instant;
+use tristream_cli::credentials::{Environment, Key, Role, Source, Sts};
 use tristream_cli::endpoints::{Endpoints, connect, explain};
-use tristream_cli::http::{Limits, fetch};
-use tristream_cli::{credentials, when};
+use tristream_cli::http::{Limits, Web, fetch};
+use tristream_cli::when;
 use tristream_client::{Client, Error, Options};
 use tristream_proto::domain::limits::{
     BATCH_BYTES_TARGET, BATCH_OVERHEAD_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX,
 };
 use tristream_proto::domain::{CallId, Origin, PartitionKey, Record, SequenceNumber, StreamName};
-use tristream_proto::sigv4::{self, Credentials};
+use tristream_proto::sigv4;
 
 use crate::batch::{Batch, Entry};
 use crate::config::{Config, Destination};
 use crate::metrics::Metrics;
 use crate::notice;
-use crate::role::{self, Key, Role};
 
 const FIREHOSE_DEFAULT: &str = "http://127.0.0.1:4567";
-const LIMITS: Limits = Limits::new(Duration::from_secs(60), 1 << 20);
-/// A session is renewed after half of its life, and at the latest after this time.
-const RENEWAL: Duration = Duration::from_secs(1_800);
+const LIMITS: Limits = Limits::while_moving(Duration::from_secs(60), 1 << 20);
+/// A native request that is stored within this time leaves room for one of twice its size.
+const PROMPT: Duration = Duration::from_secs(1);
+const REQUEST_BYTES_MIN: usize = 4 << 10;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) enum Sink {
-    Native { client: Client, endpoints: Endpoints, stream: StreamName },
+    Native { client: Client, endpoints: Endpoints, stream: StreamName, request_bytes: AtomicUsize },
     Http(Box<Http>),
 }
 
 pub(crate) struct Http {
     url: Uri,
     destination: Destination,
-    key: Key,
-    role: Option<Role>,
-    /// The role's key, when it was issued, and how long it is used.
-    session: Mutex<Option<(Key, Instant, Duration)>>,
+    keys: Source,
     region: String,
 }
 
@@ -69,7 +67,8 @@ impl Sink {
             (Destination::Stream(stream), None) => {
                 let (client, endpoints) =
                     (native(endpoints, config.role.as_ref())?, endpoints.clone());
-                return Ok(Sink::Native { client, endpoints, stream: stream.clone() });
+                let (stream, request_bytes) = (stream.clone(), BATCH_BYTES_TARGET.into());
+                return Ok(Sink::Native { client, endpoints, stream, request_bytes });
             }
             (Destination::Stream(_), Some(url)) => url.clone(),
             _ => config.firehose.clone().unwrap_or(Uri::from_static(FIREHOSE_DEFAULT)),
@@ -78,19 +77,22 @@ impl Sink {
             // No retry would repair a bad AWS_CA_BUNDLE.
             tristream_cli::http::tls()?;
         }
-        let key = match config.credentials.clone() {
-            Some(key) => (key, None),
-            None => credentials::session(|name| std::env::var_os(name)).unwrap_or_else(|error| {
+        let aws = Environment::real();
+        let region = aws.region().unwrap_or(sigv4::OWN_REGION.into());
+        let sts = Sts::beside(&aws, Some(&url.to_string()), &region, Web::default());
+        let mut keys = match config.credentials.clone() {
+            Some(key) => Source::fixed(Key::new(key.access_key_id, key.secret_access_key, None)?),
+            None => Source::of(aws.clone(), sts.clone()).or_else(|error| {
                 notice(format!("no access key is used, as for an open cluster ({error:#})"));
-                let (access_key_id, secret_access_key) = ("agent".into(), "agent".into());
-                (Credentials { access_key_id, secret_access_key }, None)
-            }),
+                let key = Key::new("agent".into(), "agent".into(), None);
+                key.map(|key| Source::awaiting(aws, sts, key))
+            })?,
         };
-        let region = credentials::region(|name| std::env::var_os(name));
-        let region = region.unwrap_or(sigv4::OWN_REGION.into());
-        let (destination, role, session) =
-            (destination.clone(), config.role.clone(), Mutex::default());
-        Ok(Sink::Http(Box::new(Http { url, destination, key, role, session, region })))
+        if let Some(role) = config.role.clone() {
+            let url = config.sts.as_ref().unwrap_or(&url).to_string();
+            keys = keys.assuming(role, Sts::at(Some(url), &region, Web::default()));
+        }
+        Ok(Sink::Http(Box::new(Http { url, destination: destination.clone(), keys, region })))
     }
 
     /// Stores the batch, and returns the number of one record. It retries forever, except after a lasting failure if `may_fail`.
@@ -103,8 +105,8 @@ impl Sink {
         let (mut unsent, mut failures) = (records(batch)?, 0_u32);
         let number = loop {
             let attempt = match self {
-                Sink::Native { client, endpoints, stream } => {
-                    put(client, stream, &mut unsent).await.map_err(|error| {
+                Sink::Native { client, endpoints, stream, request_bytes } => {
+                    put(client, stream, &mut unsent, request_bytes).await.map_err(|error| {
                         let lasts = matches!(error, Error::StreamNotFound(_) | Error::Invalid(_));
                         let error = explain(error, endpoints);
                         if lasts { Failure::Lasting(error) } else { Failure::Passing(error) }
@@ -160,22 +162,34 @@ fn records(batch: &Batch) -> anyhow::Result<Vec<Record>> {
     (0..).zip(&batch.entries).map(record).collect()
 }
 
-/// Stores records and removes them from `unsent`, until one fails.
+/// Stores records and removes them from `unsent`, until one fails. An attempt has a fixed time, so `request_bytes` adapts
+/// to what the link carries in that time.
 async fn put(
     client: &Client,
     stream: &StreamName,
     unsent: &mut Vec<Record>,
+    request_bytes: &AtomicUsize,
 ) -> Result<Option<SequenceNumber>, Error> {
     let mut number = None;
     while !unsent.is_empty() {
-        // More would take two requests to a shard, and the client sends the second even if the first has failed.
+        let (limit, begun) = (request_bytes.load(Ordering::Relaxed), Instant::now());
+        // More than the target would take two requests to a shard, and the client sends the second even if the first has failed.
         let mut bytes = BATCH_OVERHEAD_BYTES_MAX;
         let fits = |record: &&Record| {
             bytes += record.bytes() + RECORD_OVERHEAD_BYTES_MAX;
-            bytes <= BATCH_BYTES_TARGET
+            bytes <= limit
         };
         let count = unsent.iter().take_while(fits).count().max(1);
         let outcomes = client.put_batch(stream, unsent[..count].to_vec()).await;
+        let next = match outcomes.iter().find_map(|it| it.as_ref().err()) {
+            Some(Error::Unknown(_) | Error::Unavailable(_)) => bytes.min(limit) / 8,
+            Some(_) => limit,
+            // A retry has succeeded, perhaps only because an earlier attempt arrived late.
+            None if begun.elapsed() > Options::default().attempt_timeout => limit / 2,
+            None if begun.elapsed() < PROMPT => limit.max(2 * bytes.min(limit)),
+            None => limit,
+        };
+        request_bytes.store(next.clamp(REQUEST_BYTES_MIN, BATCH_BYTES_TARGET), Ordering::Relaxed);
         number = outcomes.iter().flatten().next().copied();
         let mut stored = outcomes.iter().map(Result::is_ok);
         unsent.retain(|_| stored.next() != Some(true));
@@ -189,7 +203,10 @@ async fn put(
 impl Http {
     /// Sends the whole batch. The cluster recognizes the call by its id and body, and stores only what is missing.
     async fn call(&self, batch: &Batch) -> Result<Option<SequenceNumber>, Failure> {
-        let key = self.current_key().await?;
+        let key = self.keys.key().await.map_err(|error| match error.is_passing {
+            true => Failure::Passing(error.into()),
+            false => Failure::Lasting(error.into()),
+        })?;
         let (parts, body) = self.request(batch, &key).map_err(Failure::Lasting)?.into_parts();
         let response =
             fetch(parts, body, LIMITS).await.map_err(|it| Failure::Passing(it.into()))?;
@@ -201,8 +218,7 @@ impl Http {
             let error = anyhow!("{url} returned {status}: {kind} {message}");
             // A session ends early if its role is created again, or the cluster's secret changes.
             let is_over = ["ExpiredToken", "UnrecognizedClient"].iter().any(|it| kind.contains(it));
-            let renews = is_over
-                && self.session.lock().await.take().is_some_and(|it| it.1.elapsed() > PAUSE_MAX);
+            let renews = is_over && self.keys.refused();
             let passes = renews
                 || status.is_server_error()
                 || matches!(status.as_u16(), 408 | 429)
@@ -222,35 +238,6 @@ impl Http {
             let (code, message) = (text(&failed["ErrorCode"]), text(&failed["ErrorMessage"]));
             Err(Failure::Passing(anyhow!("{url} refused a record: {code} {message}")))
         })
-    }
-
-    /// The agent's own key, or that of its role.
-    async fn current_key(&self) -> Result<Key, Failure> {
-        let Some(role) = &self.role else { return Ok(self.key.clone()) };
-        let mut session = self.session.lock().await;
-        if let Some((key, ..)) = session.as_ref().filter(|it| it.1.elapsed() < it.2) {
-            return Ok(key.clone());
-        }
-        let url = role.endpoint.as_ref().unwrap_or(&self.url);
-        let head = Request::post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let (parts, body) = self
-            .signed(head, role.form().into(), "sts", &self.key)
-            .map_err(Failure::Lasting)?
-            .into_parts();
-        let response =
-            fetch(parts, body, LIMITS).await.map_err(|it| Failure::Passing(it.into()))?;
-        let (status, xml) = (response.status(), String::from_utf8_lossy(response.body()));
-        let key = role::key_in(&xml).ok_or_else(|| {
-            let why = role::element(&xml, "Message").unwrap_or_default();
-            let error = anyhow!("cannot assume {}: {url} returned {status}: {why}", role.arn);
-            if status.is_server_error() { Failure::Passing(error) } else { Failure::Lasting(error) }
-        })?;
-        let now = when::now();
-        let end = role::element(&xml, "Expiration")
-            .and_then(|it| when::parse(it.trim_end_matches("+00:00"), now));
-        let half = end.map_or(RENEWAL, |it| Duration::from_millis(it.0.saturating_sub(now.0) / 2));
-        *session = Some((key.clone(), Instant::now(), half.min(RENEWAL)));
-        Ok(key)
     }
 
     fn request(&self, batch: &Batch, key: &Key) -> anyhow::Result<Request<Bytes>> {
@@ -274,26 +261,7 @@ impl Http {
             .header(CONTENT_TYPE, "application/x-amz-json-1.1")
             .header("x-amz-target", target)
             .header("amz-sdk-invocation-id", id);
-        self.signed(head, serde_json::to_vec(&body)?.into(), service, key)
-    }
-
-    fn signed(
-        &self,
-        head: http::request::Builder,
-        body: Bytes,
-        service: &str,
-        (key, token): &Key,
-    ) -> anyhow::Result<Request<Bytes>> {
-        let host =
-            head.uri_ref().and_then(Uri::authority).map(ToString::to_string).unwrap_or_default();
-        let (mut parts, body) = head.header(HOST, host).body(body)?.into_parts();
-        if let Some(token) = token {
-            let token = HeaderValue::from_str(token)
-                .context("the session token is not a valid header value")?;
-            parts.headers.insert("x-amz-security-token", token);
-        }
-        let payload = sigv4::payload_hash(&body);
-        sigv4::sign(&mut parts, &payload, key, (&self.region, service), when::now())?;
-        Ok(Request::from_parts(parts, body))
+        let body = Bytes::from(serde_json::to_vec(&body)?);
+        Ok(Request::from_parts(key.sign((&self.region, service), head, &body, when::now())?, body))
     }
 }

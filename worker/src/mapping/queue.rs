@@ -4,17 +4,15 @@
 
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{Request, Uri};
-use object_store::aws::AwsCredentialProvider;
 use tristream_cli::when;
-use tristream_client::Credentials;
-use tristream_http::{Limits, Web, sign_for};
-use tristream_jobs::catalog::is_queue;
+use tristream_http::credentials::Source;
+use tristream_http::{Limits, Web};
+use tristream_jobs::catalog::{is_queue, parse_url};
 
-use crate::bucket::S3;
 use crate::progress::Trouble;
 use crate::settings::BucketEntry;
 
@@ -27,7 +25,7 @@ pub(crate) struct Queue {
     service: String,
     /// The body of a request up to its message.
     form: String,
-    credentials: AwsCredentialProvider,
+    credentials: Source,
     web: Web,
 }
 
@@ -43,6 +41,9 @@ impl Queue {
             bail!("the name must be the ARN of a standard SQS queue or SNS topic");
         };
         let region = entry.region.get_or_insert_with(|| region.to_owned()).clone();
+        parse_url(&endpoint).map_err(|why| anyhow!("endpoint {why}"))?;
+        let is_plain = region.bytes().all(|byte| byte.is_ascii_graphic());
+        ensure!(is_plain, "region has a space or a special character");
         let url = format!("{}/{account}/{name}", endpoint.trim_end_matches('/'));
         let form = match service {
             "sqs" => format!(
@@ -55,7 +56,7 @@ impl Queue {
             ),
         };
         Ok(Queue {
-            credentials: S3::new(name, &endpoint, &entry)?.credentials(),
+            credentials: entry.source(&endpoint)?,
             endpoint: endpoint.parse()?,
             region,
             service: service.to_owned(),
@@ -67,21 +68,15 @@ impl Queue {
     pub(super) async fn send(&self, message: &[u8]) -> Result<(), Trouble> {
         const CODE: &str = "Lambda.FailureDestination";
         let send = async {
-            let key = self.credentials.get_credential().await?;
+            let key = self.credentials.key().await?;
             let body = Bytes::from(self.form.clone() + &encode(message));
-            let mut head = Request::post(&self.endpoint)
+            let head = Request::post(&self.endpoint)
                 .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-            if let Some(token) = &key.token {
-                head = head.header("x-amz-security-token", token);
+            let parts = key.sign((&self.region, &self.service), head, &body, when::now())?;
+            let response = self.web.fetch(parts, body, LIMITS).await?;
+            if response.status() == http::StatusCode::FORBIDDEN {
+                self.credentials.refused();
             }
-            let key = Credentials {
-                access_key_id: key.key_id.clone(),
-                secret_access_key: key.secret_key.clone(),
-            };
-            let host = self.endpoint.authority().map_or("", |it| it.as_str());
-            let head =
-                sign_for((&self.region, &self.service), head, host, &body, &key, when::now())?;
-            let response = self.web.fetch(head.body(())?.into_parts().0, body, LIMITS).await?;
             // Any web server could return 200.
             let has_id = String::from_utf8_lossy(response.body()).contains("MessageId");
             let is_stored = response.status().is_success() && has_id;

@@ -13,6 +13,7 @@ use tristream_proto::sigv4::Credentials;
 use tristream_security::Secrets;
 
 use super::Endpoints;
+use crate::credentials::{Environment, Source, Sts};
 use crate::{credentials, secrets, text_file};
 
 /// How a user provides access.
@@ -42,11 +43,15 @@ impl Endpoints {
     /// The access to the cluster; `None` if it is presumably open.
     pub fn access(&self) -> anyhow::Result<Option<Access>> {
         if let Some(file) = path(self.flags.ca.clone()) {
-            let key = credentials::find(|name| std::env::var_os(name)).context(
+            let aws = Environment::real();
+            let sts = Sts::of_cluster(&aws);
+            let source = Source::of(aws, sts).context(
                 "--ca needs an access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \
                  AWS_SHARED_CREDENTIALS_FILE and AWS_PROFILE",
             )?;
-            let access = Access::new(&text_file::read(&file)?, key);
+            let key = source.own_key().context("a cluster accepts no web identity")?;
+            let access = Access::new(&text_file::read(&file)?, key.credentials)
+                .map(|it| it.with_signer(credentials::signer(source)));
             return access.map(Some).with_context(|| format!("cannot use --ca {}", file.display()));
         }
         let Some(dir) = self.secrets_dir() else { return Ok(None) };

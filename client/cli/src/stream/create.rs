@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
-use tristream_client::{Client, Credentials, StreamStatus};
+use tristream_client::{Client, Credentials, Signer, StreamStatus};
 use tristream_proto::domain::StreamName;
 use tristream_proto::domain::limits::{ACCOUNT_SHARDS_MAX, SHARDS_DEFAULT};
 
@@ -172,7 +172,8 @@ impl InitialStreams {
         retrying: impl Fn(String),
     ) -> anyhow::Result<()> {
         for (name, shards) in &self.0 {
-            let port = Port { address: address.to_owned(), key: credentials.cloned() };
+            let port =
+                Port { address: address.to_owned(), key: credentials.cloned().map(Signer::fixed) };
             let stream = Stream::new(Api::at(port), name.clone());
             loop {
                 let attempt = async {

@@ -1,7 +1,7 @@
 //! Calls KMS over HTTP/1.1, with one connection for each call, because calls are rare.
 //!
-//! Invariant: it connects only to the configured endpoint, follows no redirect, and takes credentials only from
-//! environment variables. Must not cache anything.
+//! Invariant: it connects only to the configured endpoint and to the STS of a role, and follows no redirect. Must not
+//! cache a data key.
 
 use std::time::Duration;
 
@@ -10,11 +10,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::uri::Authority;
-use http::{HeaderValue, Request, StatusCode};
+use http::{Request, StatusCode};
 use serde_json::{Value, json};
-use tristream_http::{Limits, Web, sign_for, system_bundle};
-use tristream_proto::sigv4::Credentials;
+use tristream_http::credentials::{Environment, Source, Sts};
+use tristream_http::{Limits, Web, system_bundle};
 
 use super::{KeyError, Kms};
 use crate::world::World;
@@ -26,11 +25,9 @@ const RESPONSE_BYTES_MAX: usize = 16 << 10;
 const REASON_CHARS_MAX: usize = 500;
 
 pub(super) struct Client {
-    authority: Authority,
     url: String,
     web: Web,
-    credentials: Credentials,
-    session_token: Option<HeaderValue>,
+    credentials: Source,
     region: String,
     world: World,
 }
@@ -43,28 +40,16 @@ impl Client {
         world: World,
         variable: impl Fn(&str) -> Option<String>,
     ) -> anyhow::Result<Client> {
-        let (authority, is_tls) = super::parse_endpoint(endpoint).map_err(|why| anyhow!(why))?;
-        let required = |name| {
-            variable(name).with_context(|| format!("kms_endpoint needs the variable {name}"))
-        };
-        let credentials = Credentials {
-            access_key_id: required("AWS_ACCESS_KEY_ID")?,
-            secret_access_key: required("AWS_SECRET_ACCESS_KEY")?,
-        };
-        let session_token = variable("AWS_SESSION_TOKEN").map(HeaderValue::try_from).transpose();
-        let session_token = session_token.context("AWS_SESSION_TOKEN is not valid")?;
+        let (_, is_tls) = super::parse_endpoint(endpoint).map_err(|why| anyhow!(why))?;
         let named = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
         let region = named.unwrap_or_else(|| region.to_owned());
         let web = if is_tls { trusting(variable("AWS_CA_BUNDLE"))? } else { Web::default() };
-        Ok(Client {
-            authority,
-            url: endpoint.to_owned(),
-            web,
-            credentials,
-            session_token,
-            region,
-            world,
-        })
+        let aws = Environment::new(&|name| variable(name).map(Into::into));
+        let sts = Sts::beside(&aws, Some(endpoint), &region, web.clone());
+        let credentials = Source::of(aws, sts).context(
+            "kms_endpoint needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile",
+        )?;
+        Ok(Client { url: endpoint.to_owned(), web, credentials, region, world })
     }
 
     /// Calls an operation, and returns the blob `member` of its response.
@@ -74,6 +59,10 @@ impl Client {
         let (status, body) = response.map_err(|error| failed(&format!("{error:#}")))?;
         let output: Value = serde_json::from_slice(&body).unwrap_or_default();
         if !status.is_success() {
+            let kind = output["__type"].as_str().unwrap_or_default();
+            if ["ExpiredToken", "UnrecognizedClient"].iter().any(|it| kind.contains(it)) {
+                self.credentials.refused();
+            }
             return Err(refusal(status, &output).unwrap_or_else(|| failed(&status.to_string())));
         }
         let blob = output[member].as_str().and_then(|text| STANDARD.decode(text).ok());
@@ -81,17 +70,13 @@ impl Client {
     }
 
     async fn exchange(&self, operation: &str, body: String) -> anyhow::Result<(StatusCode, Bytes)> {
-        let host = self.authority.as_str();
-        let mut head = Request::post(&self.url)
+        let key = self.credentials.key().await?;
+        let head = Request::post(&self.url)
             .header("content-type", "application/x-amz-json-1.1")
             .header("x-amz-target", format!("TrentService.{operation}"));
-        if let Some(token) = &self.session_token {
-            head = head.header("x-amz-security-token", token);
-        }
         let (scope, now) = ((self.region.as_str(), "kms"), self.world.clock.now());
-        let head = sign_for(scope, head, host, body.as_bytes(), &self.credentials, now)?;
+        let parts = key.sign(scope, head, body.as_bytes(), now)?;
         let limits = Limits::new(CALL_TIME, RESPONSE_BYTES_MAX);
-        let (parts, ()) = head.body(())?.into_parts();
         let response = self.web.fetch(parts, body.into(), limits).await?;
         Ok((response.status(), response.into_body()))
     }
