@@ -66,6 +66,8 @@ pub(super) struct Connection {
     to: NodeId,
     /// Set for the entries of a shard's group, whose retries are paced by `retry_backlog` instead of openraft.
     retry: Option<Retry>,
+    /// How many attempts to send a snapshot have run out of time.
+    snapshot_timeouts: u32,
 }
 
 impl RaftNetworkFactory<Types> for Factory {
@@ -87,7 +89,7 @@ impl RaftNetworkFactory<Types> for Factory {
 
 impl Connection {
     pub(super) fn new(transport: Arc<Transport>, group: GroupId, to: NodeId) -> Connection {
-        Connection { transport, group, to, retry: None }
+        Connection { transport, group, to, retry: None, snapshot_timeouts: 0 }
     }
 
     /// Asks whether `to` would vote for this node. Changes no vote and no log there.

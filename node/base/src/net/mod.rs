@@ -9,6 +9,7 @@ mod caller;
 mod connection_limit;
 mod dialer;
 mod memory;
+mod moving;
 mod name;
 mod peers;
 mod relay;

@@ -16,6 +16,7 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::NodeId;
 
 use super::dialer::{Addressee, Dialer};
+use super::moving::Moving;
 use super::relay::TunnelNet;
 use super::{Net, Stream, caller};
 use crate::members::{Member, Members, PerPeer, Roster};
@@ -25,6 +26,8 @@ use crate::witness::Witness;
 /// comes within the timeout.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a ping may wait behind the data of replication, as long as bytes move.
+const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// HTTP/2 window of a stream of replication: a few messages in flight.
 pub const BULK_WINDOW_BYTES: u32 = 16 << 20;
 /// HTTP/2 window of a connection: the largest that there is. Else streams that nobody reads for a
@@ -252,8 +255,16 @@ fn connect_lazily(route: watch::Receiver<Route>, lane: usize, endpoint: Endpoint
     // `ConnectError` that it is: callers must be able to tell that nothing was sent.
     let connector = tower::service_fn(move |_| {
         let (route, settings) = (route.clone(), settings.clone());
-        async move { dial(route, lane, &settings).await.map(TokioIo::new) }
+        async move {
+            let stream = dial(route, lane, &settings).await?;
+            io::Result::Ok(TokioIo::new(match lane {
+                BULK => Stream::new(Moving::new(stream, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT)),
+                _ => stream,
+            }))
+        }
     });
+    let endpoint =
+        if lane == BULK { endpoint.keep_alive_timeout(BULK_PING_TIMEOUT) } else { endpoint };
     endpoint.connect_with_connector_lazy(connector)
 }
 

@@ -40,6 +40,9 @@ impl Net for TcpNet {
         Box::pin(async move {
             let stream = TcpStream::connect(addr).await?;
             stream.set_nodelay(true)?;
+            // Writes then show the progress of a slow link, and no ping waits behind megabytes.
+            #[cfg(target_os = "linux")]
+            socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
             Ok(Stream::new(stream))
         })
     }

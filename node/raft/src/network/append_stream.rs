@@ -104,7 +104,7 @@ impl<S> Drop for AppendStream<'_, S> {
 /// After a failure: whether to skip this attempt, because the peer would decline the records that it reads and sends.
 /// The attempt fails instead of waiting, so that openraft can purge the log and send a snapshot.
 async fn skips_full_peer(to: &Connection) -> bool {
-    let Connection { transport, retry: Some(retry), group, to } = to else { return false };
+    let Connection { transport, retry: Some(retry), group, to, .. } = to else { return false };
     let is_full = || transport.may_decline() && transport.room.is_low_at(*to);
     if !group.is_shard() || retry.failed.lock().is_none() || !is_full() {
         return false;

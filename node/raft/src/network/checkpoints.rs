@@ -23,13 +23,15 @@ use crate::types::{RaftVote, Types};
 
 /// What each piece adds to the deadline of a transfer.
 const TIME_PER_PIECE: Duration = Duration::from_secs(1);
+/// Each timeout doubles the deadline, because the link may be slow. The connection itself detects a dead peer.
+const DOUBLINGS_MAX: u32 = 8;
 /// What each piece adds to the pause after a failed transfer. Every attempt reads the whole checkpoint from the disk.
 const PAUSE_PER_PIECE: Duration = Duration::from_millis(100);
 
 impl Connection {
     /// Sends a snapshot for the peer to install (InstallSnapshot).
     pub(super) async fn send_snapshot(
-        &self,
+        &mut self,
         vote: RaftVote,
         snapshot: SnapshotOf,
         deadline: Duration,
@@ -71,8 +73,13 @@ impl Connection {
             }
             client.install_snapshot(message.clone()).await
         };
-        let response = call(deadline + TIME_PER_PIECE * more_pieces, install).await;
+        let deadline = (deadline + TIME_PER_PIECE * more_pieces) * (1 << self.snapshot_timeouts);
+        let begun = Instant::now();
+        let response = call(deadline, install).await;
         drop((message, permit));
+        if begun.elapsed() >= deadline {
+            self.snapshot_timeouts = DOUBLINGS_MAX.min(self.snapshot_timeouts + 1);
+        }
         if let (Err(error), Some(peer), 1..) = (&response, peer, more_pieces) {
             let mut returns = peer.returns();
             if peer.health().responds {

@@ -37,6 +37,16 @@ async fn a_replica_that_missed_a_purge_gets_a_state_above_the_size_of_a_message(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_state_arrives_although_it_takes_longer_than_the_first_deadline() {
+    in_time(async {
+        let trio = third_misses_a_purge(THREE_PIECES, false).await;
+        trio.change_line(2, |line| line.checkpoint_time = Some(Duration::from_secs(20)));
+        third_catches_up(trio, THREE_PIECES).await;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replica_whose_checkpoint_is_damaged_fetches_such_a_state() {
     in_time(async {
         let trio = third_misses_a_purge(ABOVE_A_MESSAGE, false).await;

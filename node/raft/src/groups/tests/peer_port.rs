@@ -27,6 +27,8 @@ pub(super) struct Line {
     pub(super) spoils_commits: bool,
     /// The port lacks the calls for checkpoints in pieces, as in release 0.4.0.
     pub(super) lacks_pieces: bool,
+    /// How long a checkpoint in pieces takes to arrive.
+    pub(super) checkpoint_time: Option<std::time::Duration>,
     /// Counts the appends that have arrived.
     pub(super) appends: AtomicU64,
 }
@@ -163,6 +165,10 @@ impl Raft for PeerPort {
     ) -> Result<Response<wire::SnapshotAnswer>, Status> {
         self.knows_pieces()?;
         self.takes_entries()?;
+        let time = self.line.borrow().checkpoint_time;
+        if let Some(time) = time {
+            tokio::time::sleep(time).await;
+        }
         Ok(Response::new(self.inbound()?.install_snapshot_in_pieces(request.into_inner()).await?))
     }
 
