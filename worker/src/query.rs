@@ -5,6 +5,7 @@
 
 mod child;
 mod dialect;
+mod strptime;
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};

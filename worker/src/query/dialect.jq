@@ -92,10 +92,12 @@ def __strftime($f): strftime($f);
 def strftime($f): __strftime($f | if any(contains("%c", "%x", "%f", "%N", "%L"); .) then __format end);
 def strflocaltime($f): strftime($f);
 def __strptime($f): strptime($f);
-def strptime($f):
-  if $f | endswith("%z") then sub("(Z|[-+]\\d\\d:\\d\\d)$"; "+0000") end | __strptime($f);
+# jaq reads the formats with further directives, such as week numbers and fractions.
+def strptime($f): __time($f) // (
+  if $f | test("%[-_0-9]*[.:fGgNPQUVW]") | not then error("date \(tojson) does not match format \($f | tojson)")
+  elif $f | endswith("%z") then sub("(Z|[-+]\\d\\d:\\d\\d)$"; "+0000") end | __strptime($f));
 def __mktime: mktime;
-def mktime: map(floor) | __mktime;
+def mktime: .[:6] | map(floor) | (.[:2] + [1, 0, 0, 0] | __mktime) + (.[2] - 1) * 86400 + .[3] * 3600 + .[4] * 60 + .[5] * 1;
 def todateiso8601: strftime("%Y-%m-%dT%H:%M:%SZ");
 def todate: todateiso8601;
 def fromdateiso8601: strptime("%Y-%m-%dT%H:%M:%SZ") | mktime;

@@ -43,7 +43,11 @@ pub(super) fn compile(query: &str) -> Result<Filter, String> {
     let main = File { code: "__query($now; {})", path: () };
     let modules = Loader::new(all).load(&arena, main).map_err(|_| broken)?;
     let own = run::<JustLut<Val>>(("__number", v(0), |it| bome(Ok(normalized(it.1)))));
-    let functions = jaq_core::funs().chain(jaq_std::funs()).chain(jaq_json::funs()).chain([own]);
+    let time = run::<JustLut<Val>>(("__time", v(1), |mut it| {
+        bome(Ok(strptime(&it.1, &it.0.pop_var()).unwrap_or(Val::Null)))
+    }));
+    let functions =
+        jaq_core::funs().chain(jaq_std::funs()).chain(jaq_json::funs()).chain([own, time]);
     let compiler = Compiler::default().with_funs(functions).with_global_vars(["$now"]);
     compiler.compile(modules).map_err(|errors| {
         let names = errors.iter().flat_map(|(_, all)| all).map(|(name, _)| *name);
@@ -68,6 +72,13 @@ pub(super) fn print(number: f64) -> String {
 fn normalized(value: Val) -> Val {
     let text = value.as_f64().map(print);
     text.and_then(|it| jaq_json::read::parse_single(it.as_bytes()).ok()).unwrap_or(value)
+}
+
+fn strptime(text: &Val, format: &Val) -> Option<Val> {
+    let [text, format] = [text, format].map(|it| str::from_utf8(it.as_utf8_bytes()?).ok());
+    let (time, rest) = super::strptime::parse(text?, format?)?;
+    let rest = (!rest.is_empty()).then(|| Val::from(rest.to_owned()));
+    Some(time.into_iter().map(|it| Val::from(it as isize)).chain(rest).collect())
 }
 
 /// Corrects the precedence of `%`, and refuses the other operators that jq and jaq group differently.
