@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -24,7 +24,7 @@ pub(super) struct Tls {
     roots: Option<String>,
 }
 
-/// Reads a URL or `KEY=VALUE` pairs. No error quotes them, because they may hold a password.
+/// Reads a URL or `KEY=VALUE` pairs. No error quotes a value, because it may be a password.
 pub(super) fn parse(connection: &str) -> anyhow::Result<(Config, Option<Tls>)> {
     // The library lacks these two options, so it reads them under the names of others that take any text.
     let read = |aliases: &[(&str, &str)]| {
@@ -35,10 +35,7 @@ pub(super) fn parse(connection: &str) -> anyhow::Result<(Config, Option<Tls>)> {
                 text = text.replace(&format!("{mark}{key}="), &format!("{mark}{alias}="));
             }
         }
-        text[1..]
-            .parse::<Config>()
-            .ok()
-            .context("connection is not a PostgreSQL URL, or has an unknown option")
+        text[1..].parse::<Config>().map_err(|error| refusal(connection, &error))
     };
     let option = |key: &str| {
         let config = read(&[("options", "application_name"), (key, "options")])?;
@@ -65,6 +62,23 @@ pub(super) fn parse(connection: &str) -> anyhow::Result<(Config, Option<Tls>)> {
     ensure!(roots.iter().all(|path| path.starts_with('/')), "sslrootcert must be an absolute path");
     config.ssl_mode(if is_on { SslMode::Require } else { SslMode::Disable });
     Ok((config, is_on.then_some(Tls { mode, roots })))
+}
+
+/// Names the option that the library has refused, unless it may be a part of a password that lacks quoting.
+fn refusal(connection: &str, error: &tokio_postgres::Error) -> anyhow::Error {
+    let cause = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
+    let key = cause.split_once("option `").and_then(|it| it.1.strip_suffix('`'));
+    let Some(key) = key.filter(|it| it.chars().all(|it| it.is_alphanumeric() || it == '_')) else {
+        return anyhow!("connection is not a PostgreSQL URL");
+    };
+    let is_secret = connection.split_once(&format!("{key}=")).is_some_and(|(before, after)| {
+        let previous = before.rsplit(['?', '&', ' ']).find(|it| !it.is_empty());
+        after.contains('@') || previous.is_some_and(|it| it.starts_with("password="))
+    });
+    match is_secret && cause.starts_with("unknown") && !key.starts_with("ssl") {
+        true => anyhow!("connection has an unknown option after the password, or in it: escape it"),
+        false => anyhow!("connection has an {cause}"),
+    }
 }
 
 impl Tls {
@@ -140,7 +154,7 @@ impl ServerCertVerifier for Verifier {
                 outcome = Ok(());
             }
         }
-        outcome.map(|()| ServerCertVerified::assertion())
+        outcome.map(|()| ServerCertVerified::assertion()).map_err(|error| advise(error, name))
     }
 
     fn verify_tls12_signature(
@@ -164,6 +178,20 @@ impl ServerCertVerifier for Verifier {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.chains.supported_verify_schemes()
     }
+}
+
+/// The recipes with an authority in PostgreSQL's manual give the server no alternative name, and often X.509 version 1.
+fn advise(error: Error, name: &ServerName<'_>) -> Error {
+    let text = error.to_string();
+    if !text.contains("UnsupportedCertVersion") && !text.contains("not valid for any names") {
+        return error;
+    }
+    let kind = if matches!(name, ServerName::IpAddress(_)) { "IP" } else { "DNS" };
+    Error::General(format!(
+        "{text}. The server needs an X.509 version 3 certificate that names it: sign its request \
+        again, adding `-extfile <(echo subjectAltName={kind}:{})` to `openssl x509 -req`",
+        name.to_str()
+    ))
 }
 
 /// Whether connecting has failed because no trusted authority has issued the server's certificate.
