@@ -4,6 +4,7 @@ import contextlib
 import os
 import random
 import re
+import subprocess
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -12,7 +13,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from archived import QUICK, RECORD, Archived
-from harness import refusal, section, to_s3, wait
+from harness import BINARY, refusal, section, to_s3, wait
 
 BACKLOG = int(os.environ.get("ARCHIVE_BACKLOG_MB", "2")) * 10**6
 PAUSE = int(os.environ.get("S3_PAUSE_SECONDS", "0"))
@@ -42,7 +43,7 @@ class Handler(BaseHTTPRequestHandler):
             body += piece
             with store.lock:
                 store.received += len(piece)
-                arrival = store.busy = max(store.busy, time.monotonic()) + len(piece) / RATE
+                arrival = store.busy = max(store.busy, time.monotonic()) + len(piece) / store.rate
             time.sleep(max(0, arrival - time.monotonic()))
         return body
 
@@ -99,7 +100,7 @@ class Store(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.objects, self.lock = {}, threading.Lock()
         self.connections = self.requests = self.received = self.busy = self.pause = 0
-        self.is_offline, self.fails = False, lambda _: False
+        self.is_offline, self.fails, self.rate = False, lambda _: False, RATE
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.flags = ["--archive", "s3://bucket", "--archive-endpoint", self.url]
 
@@ -132,6 +133,17 @@ def test_a_backlog_crosses_a_slow_link_once(place, store):
         c.cli("backup")
         assert sum(len(it["Data"]) for it in c.records()) == BACKLOG
         assert store.connections < store.requests
+
+
+@pytest.mark.bench
+def test_a_backup_waits_for_slow_uploads(place, store):
+    with Archived(place, *store.flags, shards=3) as c:
+        c.cli("backup")
+        store.rate, draw = 20_000, random.Random(1)
+        c.send(draw.randbytes(10**4).replace(b"\n", b" ") + b"\n" for _ in range(200))
+        one_node = {**c.env, "TRISTREAM_ENDPOINTS": c.env["TRISTREAM_ENDPOINTS"].split(",")[0]}
+        subprocess.run([BINARY, "backup"], env=one_node, check=True, timeout=300)
+        assert store.stored() >= 2 * 10**6
 
 
 def test_a_delivery_waits_for_a_server_that_pauses(c, store):

@@ -147,6 +147,10 @@ struct Inner {
     /// See [`Store::with_stall_time`].
     timed: Option<Arc<dyn Store>>,
     window: Window,
+    /// Each upload under way holds a clone.
+    uploading: Arc<()>,
+    /// When the last upload ended, and whether it succeeded.
+    last_upload: Mutex<Option<(Instant, bool)>>,
     /// The key of the last object that was found offline, until it is readable or gone.
     offline: Mutex<Option<String>>,
     tasks: Tasks,
@@ -168,6 +172,8 @@ impl Archive {
         Archive(Arc::new(Inner {
             timed: settings.store.with_stall_time(settings.deadline),
             window: Window::default(),
+            uploading: Arc::default(),
+            last_upload: Mutex::default(),
             offline: Mutex::default(),
             settings,
             cache: cache::Cache::new(half, tasks.clone()),
@@ -207,7 +213,30 @@ impl Archive {
     #[boxed]
     pub async fn create(&self, key: &str, body: Bytes) -> Result<bool> {
         let (bytes, create) = (body.len(), self.in_time(key, self.store().create(key, body)));
-        self.0.window.run(bytes, self.settings().deadline, create, Result::is_ok).await
+        let uploading = (bytes > MARKER.len()).then(|| self.0.uploading.clone());
+        let result =
+            self.0.window.run(bytes, self.settings().deadline, create, Result::is_ok).await;
+        if uploading.is_some() {
+            *self.0.last_upload.lock() = Some((Instant::now(), result.is_ok()));
+        }
+        result
+    }
+
+    /// How much longer than usual a restore point may wait for slow uploads. It is zero if the store cannot tell them from
+    /// stalled ones.
+    #[doc(hidden)]
+    pub fn time_for_slow_uploads(&self) -> Duration {
+        self.0.timed.as_ref().map_or(Duration::ZERO, |_| self.settings().deadline * 60)
+    }
+
+    /// Whether an upload has just succeeded, or one is under way and the one before it has not failed.
+    #[doc(hidden)]
+    pub fn is_uploading(&self) -> bool {
+        match *self.0.last_upload.lock() {
+            Some((_, false)) => false,
+            Some((at, true)) if at.elapsed() < self.settings().patience() => true,
+            _ => Arc::strong_count(&self.0.uploading) > 1,
+        }
     }
 
     async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes> {

@@ -35,7 +35,7 @@ pub(super) async fn run(endpoints: &Endpoints, is_json: bool) -> anyhow::Result<
 }
 
 async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointResponse> {
-    let (access, begun) = (endpoints.access()?, Instant::now());
+    let (access, mut failing_since) = (endpoints.access()?, None);
     let spinner =
         indicatif::ProgressBar::new_spinner().with_message("uploading the newest records");
     spinner.enable_steady_tick(Duration::from_millis(200));
@@ -59,7 +59,7 @@ async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointR
                 _ => reasons.push(format!("{address}: {}", status.message())),
             }
         }
-        if begun.elapsed() > PATIENCE {
+        if failing_since.get_or_insert_with(Instant::now).elapsed() > PATIENCE {
             bail!(
                 "no restore point was confirmed (see `tristream status`, and try again): {}",
                 reasons.join("; ")

@@ -237,10 +237,9 @@ impl Router {
             "{} does not respond",
             self.members().name_of(node)
         );
-        self.inner
-            .forward
-            .cut_shards(node, request, archive.settings().patience() * STALL_PATIENCES)
-            .await
+        let time =
+            archive.settings().patience() * STALL_PATIENCES + archive.time_for_slow_uploads();
+        self.inner.forward.cut_shards(node, request, time).await
     }
 
     /// This node's part in a restore point.
@@ -255,10 +254,17 @@ impl Router {
             let shard = self.complete_replica(GroupId(group)).ok();
             let shard = shard.filter(|it| it.is_retired() || it.leadership().ready_here)?;
             let ages = self.tell_time(&wire::ClockRequest { groups: vec![group] }).ages.pop();
-            let cut =
-                timeout(archive.settings().patience() * (STALL_PATIENCES - 2), shard.cut(archive))
-                    .await;
-            let cut = cut.unwrap_or_else(|_| Err(anyhow!("its uploads have not caught up")));
+            let (mut cut, begun) = (std::pin::pin!(shard.cut(archive)), Instant::now());
+            let cut = loop {
+                match timeout(archive.settings().patience() * (STALL_PATIENCES - 2), &mut cut).await
+                {
+                    Ok(cut) => break cut,
+                    Err(_)
+                        if archive.is_uploading()
+                            && begun.elapsed() < archive.time_for_slow_uploads() => {}
+                    Err(_) => break Err(anyhow!("its uploads have not caught up")),
+                }
+            };
             Some(cut.map(|cut| wire::ShardCut { ages, ..cut }))
         };
         let mut response = wire::CutShardsResponse::default();
