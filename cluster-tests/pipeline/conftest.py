@@ -233,6 +233,7 @@ def postgresql(root):
         wait("PostgreSQL", lambda: server.is_alive() and "to accept" in server.log.read_text())
         tables = ["events", "pairs", "again", "chaos"]
         yield SimpleNamespace(
+            port=port,
             sql=lambda text: run(programs / "psql", url, "-XAtc", text).splitlines(),
             section=section("databases.warehouse", connection=url, tables=tables),
         )

@@ -1,11 +1,10 @@
 """Dynamic partitions, the built-in processors, KMS keys and nested Parquet columns."""
 
-import base64
 import gzip
 import json
 import threading
 
-from harness import ROLE, Cluster, ns, numbered, processors, run, section, to_s3, wait
+from harness import ROLE, Cluster, ns, numbered, parse, processors, run, section, to_s3, wait
 
 LINES = {"Type": "AppendDelimiterToRecord"}
 TRANSFORM = processors("transform")["Processors"][0]
@@ -92,19 +91,27 @@ def test_a_function_that_changes_its_partitions_loses_nothing(c, mock):
             record.update(result="Ok", metadata={"partitionKeys": {"k": k}})
         return 200, {"records": records}
 
-    mock.scripts["/fickle"] = partition
-    c.allow(section("functions.fickle", url=f"{mock.url}/fickle"))
-    # This file blocks the second partition, until new settings make the worker repeat the batch.
-    (c.buckets / "fickle").mkdir(parents=True)
-    (c.buckets / "fickle/b").touch()
+    def store(request):
+        """Blocks the second partition, until new settings make the worker repeat the batch."""
+        if "/b/" in request.path:
+            return 503, ""
+        stored.setdefault(request.path, request.body)
+        return 200, ""
+
+    stored, key = {}, {"access_key_id": "i", "secret_access_key": "s"}
+    mock.scripts.update({"/changing": partition, "/fickle/": store})
+    c.allow(
+        section("functions.fickle", url=f"{mock.url}/changing"),
+        section("buckets.fickle", endpoint=mock.url, **key),
+    )
     group = deliver(
         c, "fickle", "!{partitionKeyFromLambda:k}/", *processors("fickle")["Processors"]
     )
     put(c, "fickle", numbered(2))
-    c.rows("fickle", 1)
+    wait("the first partition", lambda: stored)
     c.allow()
     c.counts(group, delivered=2)
-    assert ns(c.rows("fickle", 1)) == [0, 0, 1]
+    assert ns(parse(b"".join(stored.values()))) == [0, 0, 1]
 
 
 def test_partition_values_stay_text_in_their_prefix(c):
@@ -117,13 +124,12 @@ def test_partition_values_stay_text_in_their_prefix(c):
     assert sorted(row["k"] for row in rows if row["k"] == row["v"]) == sorted(good)
 
 
-def test_the_partitions_of_a_batch_are_bounded(c):
+def test_a_batch_has_any_number_of_partitions(c):
     split = step("RecordDeAggregation", SubRecordType="JSON")
     group = deliver(c, "many-values", BY_K, split, jq("{k: (.n % 502)}"), LINES)
     put(c, "many-values", ["".join(map(json.dumps, numbered(503))).encode()])
-    c.counts(group, delivered=501, set_aside=2)
-    errors = c.rows("many-values", 2, "errors/metadata-extraction-failed/")
-    assert ns(json.loads(base64.b64decode(it["rawData"])) for it in errors) == [500, 501]
+    c.counts(group, delivered=503, set_aside=0)
+    assert ns(c.rows("many-values", 503, "t/")) == list(range(503))
 
 
 def test_a_query_harms_only_its_own_record(c):

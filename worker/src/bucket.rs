@@ -11,10 +11,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use rustix::io::Errno;
 use tristream_cli::durable;
 use tristream_jobs::prefix::is_key;
 
 pub(crate) use self::s3::S3;
+use crate::firehose::compute;
 use crate::progress::Trouble;
 
 /// The directory in which objects are written before they get their names.
@@ -57,6 +59,25 @@ impl Bucket {
         }
     }
 
+    /// Whether the put of `key` has failed with `trouble` because of the way in which it differs from `plain`.
+    pub(crate) async fn refuses(&self, key: &str, plain: &str, trouble: &Trouble) -> bool {
+        let (root, prefix) = match self {
+            Bucket::S3(bucket) => return bucket.refuses(key, plain, trouble).await,
+            Bucket::Directory { root, prefix, .. } => (root.clone(), prefix),
+        };
+        let shared = key.split_inclusive('/').zip(plain.split_inclusive('/'));
+        let shared: String = shared.take_while(|(a, b)| a == b).map(|it| it.0).collect();
+        let (shared, key) = (format!("{prefix}{shared}name"), format!("{prefix}{key}"));
+        let is_of_name = |error: io::Error| {
+            matches!(error.kind(), io::ErrorKind::InvalidFilename | io::ErrorKind::InvalidInput)
+                || Errno::from_io_error(&error) == Some(Errno::ILSEQ)
+        };
+        compute(move || {
+            parent(&root, &shared).is_ok() && parent(&root, &key).is_err_and(is_of_name)
+        })
+        .await
+    }
+
     /// Stores an object, unless its key exists.
     pub(crate) async fn put(&self, key: &str, body: Bytes) -> Result<(), Trouble> {
         match self.clone() {
@@ -76,14 +97,23 @@ impl Bucket {
     }
 }
 
-fn write_file(root: &Path, key: &str, body: &[u8], reserve_bytes: u64) -> io::Result<()> {
+/// Creates the directory of an object, and returns it with the object's name.
+fn parent<'a>(root: &Path, key: &'a str) -> io::Result<(PathBuf, &'a str)> {
     if !is_key(key) || key.starts_with(PARTIAL) {
-        return Err(io::Error::other("the key is not a path within the bucket"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidFilename,
+            "the key is not a path within the bucket",
+        ));
     }
     durable::create_dir_all(root, 0o777)?;
     let (parents, name) = key.rsplit_once('/').unwrap_or(("", key));
     let mut parents = parents.split('/').filter(|name| !name.is_empty());
     let dir = parents.try_fold(root.to_owned(), |dir, name| subdirectory(&dir, name))?;
+    Ok((dir, name))
+}
+
+fn write_file(root: &Path, key: &str, body: &[u8], reserve_bytes: u64) -> io::Result<()> {
+    let (dir, name) = parent(root, key)?;
     if dir.join(name).symlink_metadata().is_err() {
         let partial = subdirectory(root, PARTIAL)?;
         let is_old = |entry: &fs::DirEntry| {
@@ -120,7 +150,10 @@ fn subdirectory(parent: &Path, name: &str) -> io::Result<PathBuf> {
     match fs::create_dir(&dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ if dir.symlink_metadata()?.is_dir() => Ok(dir),
-        _ => Err(io::Error::other(format!("{name} is a symbolic link or a file"))),
+        _ => Err(io::Error::new(
+            io::ErrorKind::InvalidFilename,
+            format!("{name} is a symbolic link or a file"),
+        )),
     }
 }
 

@@ -9,11 +9,12 @@
 //!  runner      passes each batch to its work, and commits it     progress counts, errors and retries
 //!  firehose    transforms, converts and delivers a batch         mapping  invokes a handler on a batch
 //!  bucket      directories and S3                                function commands and Invoke URLs
-//!  query       runs a jq query in a child process
+//!  query       runs a jq query in a child process                doubt    whose fault a failure is
 //! ```
 
 mod bucket;
 mod consume;
+mod doubt;
 mod firehose;
 mod function;
 mod job;

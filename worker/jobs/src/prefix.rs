@@ -235,6 +235,8 @@ fn push_value(out: &mut String, value: &str) {
             '/' => is_named || !is_date,
             '=' | '?' => is_named,
             '.' => at == 0,
+            // MinIO accepts objects below a segment with this ending, but omits them from listings.
+            '_' => &value[at..] == "__XLDIR__",
             _ => c.is_control() || c == '%' || c == '\\',
         };
         match is_escaped {

@@ -21,6 +21,9 @@ use crate::progress::Trouble;
 use crate::settings::BucketEntry;
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// Parts of the codes with which stores refuse to write a key that they would look up.
+const OF_THE_KEY: [&str; 4] =
+    ["KeyTooLong", "InvalidObjectName", "ParentIsObject", "ExistsAsDirectory"];
 
 /// A bucket of an S3 server.
 #[derive(Clone)]
@@ -109,6 +112,28 @@ impl S3 {
             found => found.map(drop),
         };
         written.map_err(trouble)
+    }
+
+    /// Whether the put of `key` has failed with `trouble` because of the way in which it differs from `plain`.
+    pub(super) async fn refuses(&self, key: &str, plain: &str, trouble: &Trouble) -> bool {
+        if trouble.code != "S3.Refused" {
+            return trouble.code == "S3.InvalidKey" && Path::parse(plain).is_ok();
+        }
+        let before = self.status(plain).await;
+        if !matches!(before, Some(403 | 404)) {
+            return false;
+        }
+        let own = self.status(key).await.filter(|it| matches!(it, 400 | 403 | 414));
+        let is_singled_out = own.is_some()
+            && own != before
+            && self.status(plain).await == before
+            && self.status(key).await == own;
+        is_singled_out || OF_THE_KEY.iter().any(|code| trouble.message.contains(code))
+    }
+
+    /// The status of a HEAD request that fails.
+    async fn status(&self, key: &str) -> Option<u16> {
+        Failure::from(self.store.head(&Path::parse(key).ok()?).await.err()?).status
     }
 
     async fn upload(&self, path: &Path, body: Bytes, mode: PutMode) -> Result<(), Failure> {

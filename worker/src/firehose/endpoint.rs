@@ -1,6 +1,6 @@
 //! Posts records to an HTTP endpoint or to Splunk, at least once.
 //!
-//! Invariant: only responses use up `RetryOptions`. A server that cannot be reached is retried for ever.
+//! Invariant: an outage never uses up `RetryOptions`, and a record that the server refuses is set aside alone.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::request::Builder;
-use http::{Request, Response, StatusCode};
+use http::{Request, Response};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 use tristream_cli::http::{FetchError, Limits};
@@ -18,6 +18,7 @@ use tristream_jobs::delivery;
 use tristream_jobs::prefix::uuid;
 
 use super::{Rejected, compute, objects};
+use crate::doubt::{Doubt, is_outage};
 use crate::halves;
 use crate::progress::{Progress, Trouble, Turn};
 use crate::settings::Url;
@@ -29,7 +30,12 @@ const REQUEST_RECORDS_MAX: usize = 10_000;
 /// Why a request has not succeeded.
 pub(super) enum Refusal {
     Unreachable(Trouble),
+    /// Either the records or an outage may be the cause.
+    Unclear(Trouble),
+    /// The server does not follow the protocol, and may have stored the records.
     Failed(Trouble),
+    /// The server refuses the request, perhaps because of one record.
+    Refused(Trouble),
     TooLarge(Trouble),
     /// The records before this index are delivered, the one at it is invalid, and the rest were ignored.
     Invalid(usize, Trouble),
@@ -41,7 +47,7 @@ pub(super) enum Refusal {
 pub(super) trait Post: Sync {
     /// How long failures are retried.
     fn retry_time(&self) -> Duration;
-    /// Makes one attempt. `is_part` says that the records were split from a larger request.
+    /// Makes one attempt. `is_part` says that the records were split from a larger request. A probe has no records.
     fn post(
         &self,
         records: &[UserRecord],
@@ -62,13 +68,18 @@ pub(super) async fn write(
     };
     for run in crate::runs(records, REQUEST_BYTES_MAX, size) {
         // The next one is last.
-        let mut parts = vec![run];
+        let (mut parts, mut retry_time) = (vec![run], protocol.retry_time());
         while let Some(part) = parts.pop() {
-            let (outcome, attempts) = persist(protocol, part, part.len() < run.len(), turn).await;
+            let (outcome, attempts) =
+                persist(protocol, part, part.len() < run.len(), retry_time, turn).await;
             let reject = |record, trouble| Rejected { attempts, ..Rejected::new(record, trouble) };
             match outcome {
                 Ok(()) => {}
                 Err(Refusal::TooLarge(_)) if part.len() > 1 => parts.extend(halves(part)),
+                Err(Refusal::Refused(_)) if part.len() > 1 => {
+                    retry_time = Duration::ZERO;
+                    parts.extend(halves(part));
+                }
                 // The rest is halved, or many invalid records would cause quadratic traffic.
                 Err(Refusal::Invalid(at, trouble)) => {
                     rejected.push(reject(&part[at], trouble));
@@ -80,6 +91,8 @@ pub(super) async fn write(
                 }
                 Err(
                     Refusal::Failed(trouble)
+                    | Refusal::Refused(trouble)
+                    | Refusal::Unclear(trouble)
                     | Refusal::TooLarge(trouble)
                     | Refusal::Unreachable(trouble),
                 ) => {
@@ -97,19 +110,29 @@ async fn persist(
     protocol: &impl Post,
     records: &[UserRecord],
     is_part: bool,
+    retry_time: Duration,
     turn: &mut Turn,
 ) -> (Result<(), Refusal>, u32) {
-    let (mut first_failure, mut attempts) = (None, 0);
+    let (mut first_failure, mut attempts, mut doubt) = (None, 0, Doubt::default());
     loop {
         attempts += 1;
-        let trouble = match protocol.post(records, is_part, &turn.progress).await {
-            Err(Refusal::Unreachable(trouble)) => {
-                first_failure = None;
+        let send = || protocol.post(records, is_part, &turn.progress);
+        let probe = || async {
+            let outcome = protocol.post(&[], true, &turn.progress).await;
+            !matches!(outcome, Err(Refusal::Unreachable(_) | Refusal::Unclear(_)))
+        };
+        let is_unclear = |it: &Result<(), Refusal>| matches!(it, Err(Refusal::Unclear(_)));
+        let outcome = match doubt.attempt(None, send, is_unclear, probe).await {
+            (Err(Refusal::Unclear(trouble)), true) => Err(Refusal::Refused(trouble)),
+            (outcome, _) => outcome,
+        };
+        let trouble = match outcome {
+            Err(Refusal::Unreachable(trouble) | Refusal::Unclear(trouble)) => {
+                first_failure = first_failure.filter(|_| doubt.suspects_records());
                 trouble
             }
-            Err(Refusal::Failed(trouble))
-                if first_failure.get_or_insert_with(Instant::now).elapsed()
-                    < protocol.retry_time() =>
+            Err(Refusal::Failed(trouble) | Refusal::Refused(trouble))
+                if first_failure.get_or_insert_with(Instant::now).elapsed() < retry_time =>
             {
                 trouble
             }
@@ -130,17 +153,20 @@ pub(super) async fn exchange(
         head.body(()).map_err(|error| Refusal::Unreachable(Trouble::new(unreachable, error)))?;
     server.proxy.0.deliver(head.into_parts().0, body, LIMITS).await.map_err(|error| match error {
         FetchError::Unreachable(..) => Refusal::Unreachable(Trouble::new(unreachable, error)),
-        FetchError::Interrupted(..) => Refusal::Failed(Trouble::new(failed, error)),
+        FetchError::Interrupted(..) => Refusal::Unclear(Trouble::new(failed, error)),
     })
 }
 
 /// The JSON of a response with the status 200.
 pub(super) fn accepted(response: &Response<Bytes>, code: &'static str) -> Result<Value, Refusal> {
     let trouble = || Trouble::of_response(code, response);
-    match response.status() {
-        StatusCode::OK => Ok(crate::response::parse(response.body()).unwrap_or_default()),
-        StatusCode::PAYLOAD_TOO_LARGE => Err(Refusal::TooLarge(trouble())),
-        StatusCode::PROXY_AUTHENTICATION_REQUIRED => Err(Refusal::Unreachable(trouble())),
+    match response.status().as_u16() {
+        200 => Ok(crate::response::parse(response.body()).unwrap_or_default()),
+        413 => Err(Refusal::TooLarge(trouble())),
+        _ if is_outage(response.status()) => Err(Refusal::Unreachable(trouble())),
+        // These are the statuses of firewalls and gateways.
+        403 | 502.. => Err(Refusal::Unclear(trouble())),
+        400.. => Err(Refusal::Refused(trouble())),
         _ => Err(Refusal::Failed(trouble())),
     }
 }
@@ -165,13 +191,12 @@ impl Post for Http<'_> {
         _: &Progress,
     ) -> Result<(), Refusal> {
         const CODES: [&str; 2] = ["HttpEndpoint.Unreachable", "HttpEndpoint.InvalidResponse"];
-        let UserRecord { sequence_number, subsequence_number, .. } = &records[0];
+        let first =
+            records.first().map(|it| format!("{} {}", it.sequence_number, it.subsequence_number));
         // A receiver that has stored a part must not take the whole, or another part, for its repeat.
         let part = if is_part { format!(" {}", records.len()) } else { String::new() };
-        let id = uuid(crate::digest(&format!(
-            "{} {sequence_number} {subsequence_number}{part}",
-            self.batch.id
-        )));
+        let id =
+            uuid(crate::digest(&format!("{} {}{part}", self.batch.id, first.unwrap_or_default())));
         let mut head = Request::post(&self.http.url)
             .header("content-type", "application/json")
             .header("x-amz-firehose-protocol-version", "1.0")

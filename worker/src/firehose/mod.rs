@@ -15,9 +15,10 @@ mod search;
 mod splunk;
 mod transform;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -258,11 +259,12 @@ impl Firehose {
                 let (body, rejected) = turn.persist(at, convert).await;
                 let count =
                     self.set_aside(batch, "format-conversion-failed", &rejected, turn).await;
-                if count < records.len() {
-                    let key = objects.key(batch, place, ".parquet");
-                    turn.persist(at, || objects.bucket.put(&key, body.clone())).await;
-                }
-                count
+                let id = |it: &UserRecord| (it.sequence_number, it.subsequence_number);
+                let rejected = BTreeSet::from_iter(rejected.iter().map(|it| id(&it.record)));
+                let rest =
+                    Vec::from_iter(records.into_iter().filter(|it| !rejected.contains(&id(it))));
+                let object = (objects.key(batch, place, ".parquet"), body);
+                count + self.put(batch, place, object, &rest, turn).await
             }
             (Target::Search(index), Server::Url(server)) => {
                 let may_repeat = self.epochs.lock().get(&batch.shard) != Some(&batch.epoch);
@@ -289,11 +291,26 @@ impl Firehose {
                 self.set_aside(batch, "http-endpoint-failed", &rejected, turn).await
             }
             _ => {
-                let (key, body) = objects.joined(batch, place, records, &self.delimiter).await;
-                turn.persist(at, || objects.bucket.put(&key, body.clone())).await;
-                0
+                let object = objects.joined(batch, place, records.clone(), &self.delimiter).await;
+                self.put(batch, place, object, &records, turn).await
             }
         }
+    }
+
+    /// Writes the object that holds `records`, if there are any, and returns how many of them are set aside instead.
+    async fn put(
+        &self,
+        batch: &Batch,
+        place: &Place,
+        (key, body): (String, Bytes),
+        records: &[UserRecord],
+        turn: &mut Turn,
+    ) -> usize {
+        let Some(first) = records.first() else { return 0 };
+        let put = || self.objects.put(batch, place, &key, body.clone());
+        let Some(trouble) = turn.persist(first.sequence_number, put).await else { return 0 };
+        let rejected = Vec::from_iter(records.iter().map(|it| Rejected::new(it, trouble.clone())));
+        self.set_aside(batch, "metadata-extraction-failed", &rejected, turn).await
     }
 
     async fn set_aside(

@@ -85,6 +85,28 @@ impl Objects {
         (self.key(batch, place, if is_gzip { ".gz" } else { "" }), body.await.into())
     }
 
+    /// Writes an object, or returns why the bucket refuses its partition values.
+    pub(super) async fn put(
+        &self,
+        batch: &Batch,
+        place: &Place,
+        key: &str,
+        body: Bytes,
+    ) -> Result<Option<Trouble>, Trouble> {
+        let Err(trouble) = self.bucket.put(key, body).await else { return Ok(None) };
+        // Without values, a key has `_` in their places.
+        let plain =
+            self.key(batch, &Place { purpose: place.purpose.clone(), values: Vec::new() }, "");
+        if place.values.is_empty() || !Box::pin(self.bucket.refuses(key, &plain, &trouble)).await {
+            return Err(trouble);
+        }
+        let why = format!(
+            "the bucket refuses the partition values {:?}: {}",
+            place.values, trouble.message
+        );
+        Ok(Some(Trouble::new("DynamicPartitioning.MetadataExtractionFailed", why)))
+    }
+
     /// Writes an error object. A repeat that rejects the same records gives it the same key.
     pub(super) async fn put_errors(
         &self,

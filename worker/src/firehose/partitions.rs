@@ -1,6 +1,6 @@
 //! Divides records among the dynamic partitions of a prefix. Pure.
 //!
-//! Invariant: every record is in one partition or is rejected, and the outcome depends only on the records and their order.
+//! Invariant: every record is in one partition or is rejected, whatever else its batch contains.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,6 @@ use super::Rejected;
 use crate::progress::Trouble;
 use crate::query::Values;
 
-/// The partitions of one batch. AWS allows as many active ones.
-const PARTITIONS_MAX: usize = 500;
 const VALUE_BYTES_MAX: usize = 255;
 
 /// The names of the keys of a prefix that come from `source`.
@@ -66,15 +64,6 @@ pub(super) fn divide(
             let values = Vec::from_iter(values);
             if !partitions.contains_key(&values) {
                 prefix.check_partition(time, &values).map_err(|why| failed(why.0))?;
-                if partitions.len() == PARTITIONS_MAX {
-                    let why = format!(
-                        "a batch has at most {PARTITIONS_MAX} partitions: use coarser keys or a smaller buffer"
-                    );
-                    return Err(Trouble::new(
-                        "DynamicPartitioning.ActivePartitionsLimitExceeded",
-                        why,
-                    ));
-                }
             }
             Ok(values)
         };

@@ -18,6 +18,7 @@ use tristream_jobs::delivery::Search;
 use tristream_jobs::prefix::utc;
 
 use super::Rejected;
+use crate::doubt::{Doubt, is_outage};
 use crate::progress::{Trouble, Turn};
 use crate::settings::Url;
 
@@ -25,7 +26,7 @@ const BULK_BYTES_MAX: usize = 4 << 20;
 /// What a document counts beside its data. This also bounds the response.
 const DOCUMENT_OVERHEAD_BYTES: usize = 500;
 const LIMITS: Limits = Limits::while_moving(Duration::from_secs(180), 64 << 20);
-/// A larger request may have been cut off or throttled because of its size.
+/// A larger request may have been throttled because of its size.
 const SMALL_BYTES: usize = 64 << 10;
 /// Types of errors with the status 400 that concern the index, and not the document.
 const OF_THE_INDEX: [&str; 5] = [
@@ -67,6 +68,8 @@ enum Fault {
     /// The size of the request, or the state of the destination.
     Load(Trouble),
     State(Trouble),
+    /// The content of the request, or the state of the destination.
+    Unclear(Trouble),
 }
 
 /// Returns the records that are rejected. `may_repeat` says that another worker may have begun the batch.
@@ -116,10 +119,10 @@ async fn store(
     rejected: &mut Vec<Rejected>,
     turn: &mut Turn,
 ) {
-    let mut count_max = unsent.len();
+    let (mut count_max, mut doubt) = (unsent.len(), Doubt::default());
     while !unsent.is_empty() {
         let (count, mut obstacle) = (count_max.min(unsent.len()), None);
-        match bulk(server, &unsent[..count]).await {
+        match attempt(server, &unsent[..count], &mut doubt).await {
             Ok(faults) => {
                 let mut faults = faults.into_iter();
                 unsent.retain(|document| match faults.next() {
@@ -129,7 +132,9 @@ async fn store(
                         rejected.push(Rejected::new(document.record, trouble));
                         false
                     }
-                    Some(Some(Fault::Load(trouble) | Fault::State(trouble))) => {
+                    Some(Some(
+                        Fault::Load(trouble) | Fault::State(trouble) | Fault::Unclear(trouble),
+                    )) => {
                         obstacle.get_or_insert(trouble);
                         true
                     }
@@ -141,7 +146,9 @@ async fn store(
             Err(Fault::Size(trouble) | Fault::Record(trouble)) => {
                 rejected.push(Rejected::new(unsent.remove(0).record, trouble));
             }
-            Err(Fault::Load(trouble)) => (count_max, obstacle) = (count.div_ceil(2), Some(trouble)),
+            Err(Fault::Load(trouble) | Fault::Unclear(trouble)) => {
+                (count_max, obstacle) = (count.div_ceil(2), Some(trouble))
+            }
             Err(Fault::State(trouble)) => obstacle = Some(trouble),
         }
         if let Some(trouble) = obstacle {
@@ -150,13 +157,36 @@ async fn store(
     }
 }
 
+/// Like `bulk`, but finds out whether the documents have caused an unclear failure.
+async fn attempt(server: &Url, documents: &[Document<'_>], doubt: &mut Doubt) -> Outcome {
+    // The probe needs the same permissions and the same shard as the first document, but cannot be stored.
+    let probe = || async {
+        let Document { record, index, id } = &documents[0];
+        let mut record = UserRecord::clone(record);
+        record.data = Bytes::from_static(b"{");
+        let broken = [Document { record: &record, index: index.clone(), id: id.clone() }];
+        matches!(bulk(server, &broken).await.as_deref(), Ok([None | Some(Fault::Record(_))]))
+    };
+    let is_unclear = |it: &Outcome| matches!(it, Err(Fault::Unclear(_)));
+    let outcome = match doubt.attempt(None, || bulk(server, documents), is_unclear, probe).await {
+        (Err(Fault::Unclear(trouble)), true) => Err(Fault::Record(trouble)),
+        (outcome, _) => outcome,
+    };
+    if matches!(outcome, Ok(_) | Err(Fault::Record(_) | Fault::Size(_))) {
+        *doubt = Doubt::default();
+    }
+    outcome
+}
+
 fn is_object(data: &[u8]) -> bool {
     let is_json = |text| serde_json::from_str::<IgnoredAny>(text).is_ok();
     data.starts_with(b"{") && std::str::from_utf8(data).is_ok_and(is_json)
 }
 
 /// The outcome for each document, or the fault of the whole request.
-async fn bulk(server: &Url, documents: &[Document<'_>]) -> Result<Vec<Option<Fault>>, Fault> {
+type Outcome = Result<Vec<Option<Fault>>, Fault>;
+
+async fn bulk(server: &Url, documents: &[Document<'_>]) -> Outcome {
     let mut body = Vec::new();
     for Document { record, index, id } in documents {
         body.extend(
@@ -170,10 +200,9 @@ async fn bulk(server: &Url, documents: &[Document<'_>]) -> Result<Vec<Option<Fau
     let (path, is_large) =
         ("_bulk?filter_path=items.*.status,items.*.error", body.len() > SMALL_BYTES);
     let response = post(server, path, "application/x-ndjson", body).await.map_err(|error| {
-        let is_cut_off =
-            is_large && matches!(error.downcast_ref(), Some(FetchError::Interrupted(..)));
+        let is_cut_off = matches!(error.downcast_ref(), Some(FetchError::Interrupted(..)));
         let trouble = Trouble::new("OS.Unreachable", error);
-        if is_cut_off { Fault::Load(trouble) } else { Fault::State(trouble) }
+        if is_cut_off { Fault::Unclear(trouble) } else { Fault::State(trouble) }
     })?;
     let results = crate::response::parse(response.body()).unwrap_or_default();
     let trouble = |code| Trouble::of_response(code, &response);
@@ -181,7 +210,8 @@ async fn bulk(server: &Url, documents: &[Document<'_>]) -> Result<Vec<Option<Fau
         (Some(items), _) if items.len() == documents.len() => Ok(items.iter().map(fault).collect()),
         (_, 413) => Err(Fault::Size(trouble("OS.DocumentTooLarge"))),
         (_, 429) if is_large => Err(Fault::Load(trouble("OS.Refused"))),
-        _ => Err(Fault::State(trouble("OS.Refused"))),
+        _ if is_outage(response.status()) => Err(Fault::State(trouble("OS.Refused"))),
+        _ => Err(Fault::Unclear(trouble("OS.Refused"))),
     }
 }
 

@@ -64,7 +64,7 @@ impl Post for Splunk<'_> {
             None => Err(Refusal::Failed(Trouble::new(REFUSED, "the response is not Splunk's"))),
         };
         let is_none_taken = matches!(outcome, Err(Refusal::Invalid(0, _) | Refusal::Suspect(0)));
-        if let Some(ack) = ack.filter(|_| !is_none_taken) {
+        if let Some(ack) = ack.filter(|_| !is_none_taken && !records.is_empty()) {
             self.wait(ack, cookies, progress).await?;
         }
         outcome
@@ -79,22 +79,26 @@ impl Splunk<'_> {
         mut cookies: Cookies,
         progress: &Progress,
     ) -> Result<(), Refusal> {
-        let until = Instant::now() + self.splunk.ack_time;
+        let (until, mut outage) = (Instant::now() + self.splunk.ack_time, None);
         loop {
             let response =
                 self.send("ack", json!({"acks": [ack]}).to_string().into(), &mut cookies).await;
             let reply = response.and_then(|response| accepted(&response, REFUSED));
-            match (reply, Instant::now() >= until) {
-                (Ok(reply), _) if reply["acks"][ack.to_string()] == true => return Ok(()),
-                (Err(refusal @ Refusal::Unreachable(_)), true) => return Err(refusal),
-                (_, true) => {
-                    let why = "the events were not acknowledged";
-                    return Err(Refusal::Failed(Trouble::new("Splunk.AckTimeout", why)));
+            match reply {
+                Ok(reply) if reply["acks"][ack.to_string()] == true => return Ok(()),
+                Err(Refusal::Unreachable(trouble) | Refusal::Unclear(trouble)) => {
+                    progress.note(&trouble);
+                    outage = Some(Refusal::Unreachable(trouble));
                 }
-                (Err(Refusal::Unreachable(trouble) | Refusal::Failed(trouble)), _) => {
+                Err(Refusal::Failed(trouble) | Refusal::Refused(trouble)) => {
                     progress.note(&trouble)
                 }
                 _ => {}
+            }
+            if Instant::now() >= until {
+                // An indexer that has restarted has forgotten its acknowledgments.
+                let late = Trouble::new("Splunk.AckTimeout", "the events were not acknowledged");
+                return Err(outage.unwrap_or(Refusal::Failed(late)));
             }
             sleep(ACK_PAUSE).await;
         }
@@ -153,7 +157,7 @@ fn blame(records: &[&[u8]], number: usize, is_of_index: bool, trouble: Trouble) 
             }
         }
     }
-    Refusal::Failed(trouble)
+    Refusal::Refused(trouble)
 }
 
 #[cfg(test)]

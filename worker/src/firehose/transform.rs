@@ -16,12 +16,13 @@ use tristream_jobs::delivery::Transform;
 use tristream_jobs::prefix::uuid;
 
 use super::{Rejected, partitions};
+use crate::doubt::Doubt;
 use crate::function::{Failure, Function};
 use crate::progress::{Trouble, Turn};
 use crate::query::Values;
 
-/// How often the parts of one invocation are halved. A function that fails on everything must not be asked for each record.
-const HALVINGS_MAX: usize = 64;
+/// After this many halvings of one invocation, retries no longer pause, so that many bad records do not hold up a shard.
+const PATIENT_HALVINGS: usize = 16;
 /// What a record adds to an event beside its data.
 const RECORD_OVERHEAD_BYTES: usize = 300;
 
@@ -66,12 +67,16 @@ impl Transformer {
             while let Some(part) = parts.pop() {
                 let retries =
                     if halvings == 0 || part.len() == 1 { self.transform.retries } else { 0 };
-                match self.invoke(batch, part, retries, turn).await {
+                match self.invoke(batch, part, retries, halvings < PATIENT_HALVINGS, turn).await {
+                    // A handler that catches the exception of one record may return nothing for all of them.
+                    Ok(response) if part.len() > 1 && !response["records"].is_array() => {
+                        parts.extend(crate::halves(part))
+                    }
                     Ok(response) => apply(part, &response, &self.keys, &mut kept, &mut rejected),
                     Err(Failure::TooLarge(_)) if part.len() > 1 => {
                         parts.extend(crate::halves(part))
                     }
-                    Err(_) if part.len() > 1 && halvings < HALVINGS_MAX => {
+                    Err(_) if part.len() > 1 => {
                         halvings += 1;
                         parts.extend(crate::halves(part));
                     }
@@ -94,8 +99,9 @@ impl Transformer {
         batch: &Batch,
         records: &[UserRecord],
         mut retries: u32,
+        pauses: bool,
         turn: &mut Turn,
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<Value, Failure> {
         let record = |record: &UserRecord| {
             let mut json = json!({
                 "recordId": record_id(record),
@@ -119,18 +125,22 @@ impl Transformer {
         (event["invocationId"], event["records"]) =
             (uuid(id).into(), records.iter().map(record).collect());
         let event = Bytes::from(event.to_string());
+        let mut doubt = Doubt::default();
         loop {
-            let trouble =
-                match self.function.invoke(&self.function_arn, event.clone(), &turn.progress).await
-                {
-                    Ok(response) => return Ok(response),
-                    Err(Failure::Unavailable(trouble)) => trouble,
-                    Err(Failure::Error(trouble)) if retries > 0 => {
-                        retries -= 1;
-                        trouble
+            let invoked =
+                self.function.invoke(&self.function_arn, event.clone(), &mut doubt, &turn.progress);
+            let trouble = match invoked.await {
+                Ok(response) => return Ok(crate::response::parse(&response).unwrap_or_default()),
+                Err(Failure::Unavailable(trouble)) => trouble,
+                Err(Failure::Error(trouble)) if retries > 0 => {
+                    retries -= 1;
+                    if !pauses {
+                        continue;
                     }
-                    Err(failure) => return Err(failure),
-                };
+                    trouble
+                }
+                Err(failure) => return Err(failure),
+            };
             turn.back_off(records[0].sequence_number, &trouble).await;
         }
     }
@@ -143,12 +153,11 @@ fn record_id(record: &UserRecord) -> String {
 /// Sorts records by what a response says about them.
 fn apply(
     records: &[UserRecord],
-    response: &[u8],
+    response: &Value,
     keys: &[String],
     kept: &mut Vec<(UserRecord, Values)>,
     rejected: &mut Vec<Rejected>,
 ) {
-    let response = crate::response::parse(response).unwrap_or_default();
     let mut results = HashMap::<&str, Vec<&Value>>::new();
     for result in response["records"].as_array().into_iter().flatten() {
         results.entry(result["recordId"].as_str().unwrap_or_default()).or_default().push(result);

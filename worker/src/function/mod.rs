@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 
 use self::process::Process;
 pub(crate) use self::remote::Remote;
+use crate::doubt::Doubt;
 use crate::progress::{Progress, Trouble};
 
 /// The largest event and the largest response, as at AWS.
@@ -33,6 +34,7 @@ pub(crate) struct Function {
     concurrency: usize,
     turns: Semaphore,
     idle: Mutex<Vec<Process>>,
+    trials: tokio::sync::Mutex<()>,
 }
 
 /// How a function is reached.
@@ -54,7 +56,7 @@ pub(crate) struct Program {
 /// Why an invocation has no result.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The function has not received it, so it uses no retry.
+    /// The function is not known to have received it, so it uses no retry.
     Unavailable(Trouble),
     /// The function has failed.
     Error(Trouble),
@@ -65,7 +67,8 @@ pub(crate) enum Failure {
 impl Function {
     pub(crate) fn new(name: &str, reach: Reach, timeout: Duration, concurrency: usize) -> Function {
         let (turns, idle) = (Semaphore::new(concurrency), Mutex::default());
-        Function { name: name.to_owned(), reach, timeout, concurrency, turns, idle }
+        let trials = tokio::sync::Mutex::default();
+        Function { name: name.to_owned(), reach, timeout, concurrency, turns, idle, trials }
     }
 
     /// Starts a process, and waits until it asks for an event.
@@ -82,6 +85,7 @@ impl Function {
         &self,
         arn: &str,
         event: Bytes,
+        doubt: &mut Doubt,
         progress: &Progress,
     ) -> Result<Bytes, Failure> {
         let mut turn = std::pin::pin!(self.turns.acquire());
@@ -93,7 +97,9 @@ impl Function {
         };
         let program = match &self.reach {
             Reach::Program(program) => program,
-            Reach::Url(remote) => return remote.invoke(event, self.timeout).await,
+            Reach::Url(remote) => {
+                return remote.invoke(event, self.timeout, doubt, &self.trials).await;
+            }
         };
         let idle = std::iter::from_fn(|| self.idle.lock().pop()).find_map(Process::if_alive);
         let mut process = match idle {

@@ -99,6 +99,7 @@ impl Source {
         if has_payload {
             document["payload"] = Value::from(String::from_utf8_lossy(&self.event(chunk.records)));
         }
-        document.to_string().into()
+        // An error can quote a record. Of the characters that JSON leaves unescaped, SQS refuses these two.
+        document.to_string().replace('\u{fffe}', r"\ufffe").replace('\u{ffff}', r"\uffff").into()
     }
 }

@@ -20,6 +20,7 @@ pub(crate) use self::event::Source;
 pub(crate) use self::queue::Queue;
 use self::rules::{Chunk, Verdict};
 use crate::bucket::Bucket;
+use crate::doubt::Doubt;
 use crate::function::{Failure, Function, PAYLOAD_BYTES_MAX};
 use crate::progress::{Counts, Trouble, Turn};
 use crate::runner::Work;
@@ -94,15 +95,18 @@ impl Handler {
             .collect();
         // The next one is last.
         let mut chunks: Vec<Chunk<'_>> = events.into_iter().rev().map(Chunk::new).collect();
+        let mut doubt = Doubt::default();
         while let Some(chunk) = chunks.pop() {
             let (old, chunk) = chunk.without_old(&self.rules, when::now());
             if !old.records.is_empty() {
                 self.give_up(batch, &old, event::TOO_OLD, turn, &mut counts).await;
+                doubt = Doubt::default();
             }
             let Some(first) = chunk.records.first() else { continue };
             let invoked = self.function.invoke(
                 &self.source.function_arn,
                 self.source.event(chunk.records),
+                &mut doubt,
                 &turn.progress,
             );
             let failure = match invoked.await {

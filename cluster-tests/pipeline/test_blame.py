@@ -1,0 +1,60 @@
+"""A bad record costs only itself, however large its batch is and whatever it does to a server."""
+
+import json
+import random
+import threading
+
+import pytest
+
+from harness import ns, numbered, parse, processors, section, to_http
+from outages import Gate, Picky, decoded
+from test_processing import LINES, deliver, jq, put
+
+
+@pytest.mark.parametrize("kind", ["function", "http"])
+def test_a_record_that_takes_its_server_down_does_not_block_its_shard(c, kind):
+    def crash():
+        gate.outage = "closed"
+        threading.Timer(0.3, gate.repair).start()
+
+    with Picky() as server, Gate(server.port) as gate:
+        server.on_crash, name, url = crash, f"fatal-{kind}", f"{gate.url}/{kind}"
+        c.allow(section(f"functions.{name}", url=url), section(f"urls.{name}", url=f"{gate.url}/"))
+        if kind == "http":
+            group = c.deliver(name, to_http(name, url, RetryOptions={"DurationInSeconds": 0}))
+        else:
+            c.stream(name)
+            rules = {"MaximumRetryAttempts": 0, "BisectBatchOnFunctionError": True}
+            group = c.map(name, name, f"arn:aws:s3:::{name}", **rules)
+        put(c, name, numbered(2, crash=0))
+        c.counts(group, delivered=1, set_aside=1)
+        assert ns(map(json.loads, server.stored)) == [1]
+
+
+def test_a_transformation_isolates_any_number_of_bad_records(c, mock):
+    def transform(request):
+        records = json.loads(request.body)["records"]
+        if any(it["data"] == "YmFk" for it in records):
+            return 200, {"errorType": "ValueError"}
+        return 200, {"records": [it | {"result": "Ok"} for it in records]}
+
+    mock.scripts["/often"] = transform
+    c.allow(section("functions.often", url=f"{mock.url}/often"))
+    group = deliver(c, "often", "t/", *processors("often")["Processors"])
+    put(c, "often", [it if it["n"] % 10 else b"bad" for it in numbered(300)])
+    c.counts(group, delivered=270, set_aside=30)
+
+
+@pytest.mark.servers
+def test_no_generated_partition_value_blocks_minio(c, minio):
+    pieces = [*" ./\\%+?#*:\t\0\u00a0\u2003\uffff😀", "..", " .", "xl.meta", "__XLDIR__", "é" * 60]
+    draw = random.Random(1)
+    values = pieces + ["".join(draw.choices(pieces, k=draw.randint(2, 3))) for _ in range(300)]
+    c.allow(minio.bucket("any-value"))
+    group = deliver(c, "any-value", "t/!{partitionKeyFromQuery:k}/", jq("{k}"), LINES)
+    put(c, "any-value", [{"k": it} for it in values])
+    c.job(group, "the batch", lambda it: it.get("delivered"))
+    rows = parse(minio.text("any-value").encode())
+    rows = [json.loads(decoded([it], "rawData")[0]) if "rawData" in it else it for it in rows]
+    missing = set(values) - {it["k"] for it in rows}
+    assert len(rows) == len(values), str(missing)
