@@ -27,7 +27,23 @@ TABLES = {
     "quotes": ("t text", CSV, ['"Big" sale', '"open', r'"\N"'], [r"\N"]),
     "serials": ("id bigserial, n int", {}, [{"n": 7}, {"id": 9}, {"n": 8}], ["1|7", "9|", "2|8"]),
     "identities": ("id int GENERATED ALWAYS AS IDENTITY", {}, [{}, {"id": 9}], ["1", "9"]),
-    "counted": ("id serial, n int", CSV, ["7", "9,8", ",6"], ["1|7", "9|8", "2|6"]),
+    "counted": ("id serial, n int", CSV, ["9,8", ",6"], ["9|8", "1|6"]),
+    "shifted": ("id bigserial, sku text, note text", CSV, ["101,A-1,x", "102,A-2"], ["101|A-1|x"]),
+    "uncounted": ("id serial, n int", CSV | {"DataTableColumns": "n"}, ["7", "9,8"], ["1|7"]),
+    "compact": ("t timestamp", CSV, ["2017-02-07T1030-0500"], ["2017-02-07 15:30:00"]),
+    "ordered": ("d date", CSV, ["02/07/2017", "07.02.2017"], ["2017-02-07"]),
+    "eras": (
+        "t timestamp[]",
+        {},
+        [{"t": '{"March 15, 0044 BC",infinity}'}],
+        ['{"0044-03-15 00:00:00 BC",infinity}'],
+    ),
+    "restricted": (
+        "d interval day, s interval minute to second",
+        CSV,
+        ["5,10:30", "1 day 2 hours,0"],
+        ["5 days|00:10:30"],
+    ),
     "computed": (
         "n int DEFAULT 5, m int GENERATED ALWAYS AS (2 * n) STORED",
         {},
@@ -42,6 +58,12 @@ TABLES = {
         ['{1.25}|{"a,b"}', "{1.00,NULL}|"],
     ),
     "composite": ("p priced", {}, [{"p": {"c": 1.25}}, {"p": {"c": 1.255}}], ["(1.25)"]),
+    "written": (
+        "n noted",
+        {},
+        [{"n": '("a,b",2017-02-07T1030-0500)'}, {"n": "(a,now)"}, {"n": r"(\,,)"}],
+        ['("a,b","2017-02-07 15:30:00")', '(",",)'],
+    ),
     "spelled": (
         "t timestamp",
         {},
@@ -92,6 +114,7 @@ def db(c, postgresql):
     url = f"postgres://tristream@127.0.0.1:{port}/postgres"
     postgresql.sql("ALTER ROLE tristream SET TimeZone = 'UTC'")
     postgresql.sql("CREATE DOMAIN cents numeric(9, 2); CREATE TYPE priced AS (c cents)")
+    postgresql.sql("CREATE TYPE noted AS (note text, t timestamp)")
     postgresql.sql("CREATE SEQUENCE few MAXVALUE 2; CREATE TABLE plain (n int)")
     postgresql.sql("ALTER TABLE plain ADD later int DEFAULT 1")
     hasty = f"{url}?options=-cstatement_timeout%3D500"

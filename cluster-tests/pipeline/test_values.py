@@ -32,8 +32,8 @@ def fill(c, stream, records):
     c.put(stream, records)
 
 
-def query(c, stream, text, *columns):
-    flags = [f"--column={column}" for column in columns]
+def query(c, stream, text, *columns, flags=()):
+    flags = [*flags, *(f"--column={column}" for column in columns)]
     return exactly(c.cli("sql", stream, text, "--json", *flags, seconds=600))
 
 
@@ -48,12 +48,13 @@ def deliver(c, name, destination, records):
     return {base64.b64decode(it["rawData"]).decode(): it["errorMessage"] for it in errors}
 
 
-def through_parquet(c, name, records):
-    if "all.kinds" not in c.config.read_text():
+def through_parquet(c, name, records, **options):
+    table = name if options else "kinds"
+    if f"all.{table}" not in c.config.read_text():
         columns = ["n int", *map(" ".join, PARQUET.items())]
-        c.allow(section('tables."all.kinds"', columns=columns))
+        c.allow(section(f'tables."all.{table}"', columns=columns, **options))
     conversion = {
-        "SchemaConfiguration": {"RoleARN": ROLE, "DatabaseName": "all", "TableName": "kinds"},
+        "SchemaConfiguration": {"RoleARN": ROLE, "DatabaseName": "all", "TableName": table},
         "InputFormatConfiguration": {"Deserializer": {"OpenXJsonSerDe": {}}},
         "OutputFormatConfiguration": {"Serializer": {"ParquetSerDe": {}}},
         "Enabled": True,
@@ -150,6 +151,8 @@ def test_parquet_keeps(c, field, values, expected):
         ("card", None, [89014103211118510721], [89014103211118510721]),
         ("flag", None, [True, False, 1], [True, False, None]),
         ("offset", "TIMESTAMP", ["2026-01-01T10:00:00+02:00"], ["2026-01-01 08:00:00"]),
+        ("afternoon", "TIMESTAMP", ["2017-02-07 03:04:05 PM"], ["2017-02-07 15:04:05"]),
+        ("minutes", "TIMESTAMP", ["201702071513", 201702071513], [None, None]),
         ("list", "INT[]", [[1, None], [1.5], ["x"]], [[1, None], None, None]),
         ("bytes", "UTINYINT[]", [[255], [256]], [[255], None]),
         ("struct", "STRUCT(a INT, b TEXT)", [{"a": 1}, {"a": 1.5}], [{"a": 1, "b": None}, None]),

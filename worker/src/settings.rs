@@ -128,12 +128,16 @@ pub(crate) struct Url {
 struct DatabaseEntry {
     connection: String,
     tables: Vec<String>,
+    #[serde(default)]
+    truncate_times: bool,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TableEntry {
     columns: Vec<String>,
+    #[serde(default)]
+    truncate_times: bool,
 }
 
 impl Settings {
@@ -177,8 +181,12 @@ impl Settings {
             })?,
             functions: section("functions", file.functions, |name, it| it.open(name, home))?,
             urls: section("urls", file.urls, |_, url| url.check().map(|()| url))?,
-            databases: section("databases", file.databases, |_, it| Database::new(&it.connection))?,
-            schemas: section("tables", file.tables, |_, it| Column::parse_all(&it.columns))?,
+            databases: section("databases", file.databases, |_, it| {
+                Database::new(&it.connection, it.truncate_times)
+            })?,
+            schemas: section("tables", file.tables, |_, it| {
+                Column::parse_all(&it.columns, it.truncate_times)
+            })?,
             queues: section("queues", file.queues, |arn, it| {
                 ensure!(
                     it.directory.is_none() && !it.virtual_host,

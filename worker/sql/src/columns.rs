@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tristream_jobs::json::{Json, Kind, quote};
-use tristream_jobs::value::{Misfit, Type};
+use tristream_jobs::value::{Misfit, Reading, Type};
 
 use crate::types;
 
@@ -53,6 +53,8 @@ pub(crate) struct Column {
     is_kept: bool,
     #[serde(skip)]
     misfits: BTreeSet<Misfit>,
+    #[serde(skip)]
+    pub(crate) truncates_times: bool,
 }
 
 impl Column {
@@ -112,6 +114,7 @@ impl Column {
 
     /// The JSON string that DuckDB casts to the value.
     fn convert(&self, rule: &Type, value: Json<'_>) -> Result<String, Misfit> {
+        let reading = Reading { truncates_times: self.truncates_times, ..Reading::default() };
         match rule {
             // Nobody has said that text such as "007" is a number.
             Type::Integer(_) | Type::Double if !self.is_declared => {
@@ -122,8 +125,8 @@ impl Column {
                 Kind::String => Ok(quote(&json)),
                 _ => Type::Text.for_database(value),
             }),
-            _ if is_nested(rule) => rule.for_database(value).map(|json| quote(&json)),
-            _ => rule.for_database(value),
+            _ if is_nested(rule) => rule.for_database_with(value, reading).map(|json| quote(&json)),
+            _ => rule.for_database_with(value, reading),
         }
     }
 }

@@ -92,6 +92,9 @@ pub struct Args {
     /// it. Repeat the flag for several fields.
     #[arg(long, value_name = "'NAME TYPE'", value_parser = Column::declared)]
     column: Vec<Column>,
+    /// Cut the digits after the second that a declared column does not keep, instead of making the value NULL.
+    #[arg(long)]
+    truncate_times: bool,
     /// The DuckDB binary.
     #[arg(long, value_name = "PATH", env = "TRISTREAM_DUCKDB", default_value = "duckdb")]
     duckdb: PathBuf,
@@ -101,6 +104,8 @@ pub struct Args {
 #[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     anyhow::ensure!(!args.query.trim().is_empty(), "the query is empty");
+    let mut args = args;
+    args.column.iter_mut().for_each(|it| it.truncates_times = args.truncate_times);
     let mut signals = StopSignals::listen()?;
     let work = Box::pin(async {
         let duckdb = DuckDb::find(&args.duckdb).await?;

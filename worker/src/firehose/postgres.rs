@@ -52,15 +52,15 @@ const DROPPED: &str = "a trigger or rule of the table dropped it";
 const PARTLY_DROPPED: &str =
     "a trigger or rule of the table dropped some of its rows; the others are loaded";
 
-/// A database.
+/// A database, and whether the digits of a time that its column does not keep are cut.
 #[derive(Clone)]
-pub(crate) struct Database(Config, Option<tls::Tls>);
+pub(crate) struct Database(Config, Option<tls::Tls>, bool);
 
 impl Database {
-    pub(crate) fn new(connection: &str) -> anyhow::Result<Database> {
+    pub(crate) fn new(connection: &str, truncates_times: bool) -> anyhow::Result<Database> {
         let (mut config, tls) = tls::parse(connection)?;
         config.connect_timeout(Duration::from_secs(10)).application_name("tristream");
-        Ok(Database(config, tls))
+        Ok(Database(config, tls, truncates_times))
     }
 
     async fn connect(&self) -> anyhow::Result<(Client, BoxFuture<'static, Result<(), Error>>)> {
@@ -93,9 +93,10 @@ impl Database {
             let (client, mut connection) =
                 connected.map_err(|error| Trouble::new("Redshift.ConnectionFailed", error))?;
             let transaction = async {
-                let (rejected, warning) = insert(&client, command, batch, records, &progress)
-                    .await
-                    .map_err(refused_with)?;
+                let (rejected, warning) =
+                    insert(&client, command, self.2, batch, records, &progress)
+                        .await
+                        .map_err(refused_with)?;
                 if !rejected.is_empty() {
                     objects.put_errors(batch, "redshift-failed", &rejected).await?;
                 }
@@ -122,6 +123,7 @@ impl Database {
 async fn insert(
     client: &Client,
     command: &Command,
+    truncates_times: bool,
     batch: &Batch,
     records: &[UserRecord],
     progress: &Progress,
@@ -134,7 +136,7 @@ async fn insert(
     if client.execute_typed(ENTER, &[(&batch.id.to_string(), Type::TEXT)]).await? == 0 {
         return Ok((Vec::new(), None));
     }
-    let (table, mut rejected) = (Table::read(client, command).await?, Vec::new());
+    let (table, mut rejected) = (Table::read(client, command, truncates_times).await?, Vec::new());
     let (is_countable, mut unexplained) = (skips::is_countable(client, &table.name).await?, 0);
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));

@@ -1,5 +1,7 @@
 //! The rule by example, and its parsers against those of libraries. The pipeline tests ask the real readers.
 
+mod times;
+
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use serde_json::{Value, json};
@@ -29,15 +31,15 @@ fn a_value_is_converted_exactly_or_refused_with_the_reason() {
         (Type::Float, "1e39", Err(Misfit::Range)),
         (Type::Date, "20170207", Ok("2017-02-07")),
         (Type::Date, "86400", Ok("1970-01-02")),
-        (Type::Date, r#""Feb 7, 2017""#, Ok("Feb 7, 2017")),
+        (Type::Date, r#""Feb 7, 2017""#, Ok("2017-02-07")),
         (Type::Date, r#""Feb 7, 2017 10:00""#, Err(Misfit::TimeOfDay)),
         (Type::Timestamp(6), "20170207", Err(Misfit::Ambiguous)),
-        (Type::Timestamp(6), r#""2/7/2017 10:00 -02""#, Err(Misfit::Zone)),
+        (Type::Timestamp(6), r#""2/7/2017 10:00 -02""#, Err(Misfit::DayOrMonth)),
         (Type::Timestamp(6), r#""2017-02-07 10:00 PST""#, Err(Misfit::Form)),
-        (Type::Timestamp(0), r#""7.2.2017 10:00""#, Ok("7.2.2017 10:00")),
+        (Type::Timestamp(0), r#""7.2.2017 10:00""#, Err(Misfit::DayOrMonth)),
         (Type::ZonedTimestamp(6), r#""now""#, Err(Misfit::Form)),
         (Type::Time(6), r#""10:00+02""#, Err(Misfit::Zone)),
-        (Type::Fraction(2), r#""$1.005""#, Err(Misfit::Rounded)),
+        (Type::Fraction(2), r#""10:00:01.005""#, Err(Misfit::Rounded)),
         (list(Type::Decimal(4, 1)), "[[1.25]]", Err(Misfit::Rounded)),
         (list(Type::Other), r#""{a, \"b\"}""#, Ok(r#"{a, "b"}"#)),
         (list(Type::Timestamp(6)), r#""[2017-02-07 10:00+02,)""#, Ok("[2017-02-07 08:00:00,)")),

@@ -1,46 +1,93 @@
-//! Reads dates and times, and checks the forms that only a database can read.
+//! Fits dates and times to their columns, and writes them in the one form that databases get.
 //!
 //! Invariant: an offset is converted or refused, and never dropped.
 
-use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, Timelike};
+use chrono::{DateTime, Datelike, NaiveDateTime, NaiveTime, Timelike};
 
-use super::Misfit;
 use super::number::{Number, is_digits};
+use super::{Misfit, Reading, calendar};
 
-/// The forms of ISO 8601, and that of web server logs. Each may be followed by an offset.
-const FORMS: [&str; 6] =
-    ["%FT%T%.f", "%F %T%.f", "%FT%R", "%F %R", "%Y%m%dT%H%M%S%.f", "%d/%b/%Y:%T%.f"];
-/// The words of a time that name no zone other than UTC. They may be abbreviated to three letters or more.
-const WORDS: &str = "january february march april may june july august september october november \
-    december monday tuesday wednesday thursday friday saturday sunday am pm ad bc t z utc gmt \
-    infinity epoch";
+impl Reading {
+    /// The nanoseconds that a column with this many digits after the second gets.
+    pub(super) fn fit(self, nanos: i128, digits: u8) -> Result<i128, Misfit> {
+        let excess = nanos % tick(digits);
+        if excess == 0 || self.truncates_times { Ok(nanos - excess) } else { Err(Misfit::Rounded) }
+    }
 
-/// The time, and whether it had an offset, in which case it is now in UTC. `is_text` makes `20170207` a date.
-pub(super) fn parse(text: &str, is_text: bool) -> Result<(NaiveDateTime, bool), Misfit> {
-    let (time, is_utc) = match Number::parse(text) {
-        Some(number) => of_number(text, number, is_text)?,
-        None => {
-            check_fraction(text, 9)?;
-            of_text(text).ok_or(Misfit::Form)?
-        }
-    };
-    // No target has leap seconds.
-    if time.nanosecond() < 1_000_000_000 { Ok((time, is_utc)) } else { Err(Misfit::Range) }
+    pub(super) fn date(self, text: &str) -> Result<NaiveDateTime, Misfit> {
+        // No calendar date is also a whole number of days since 1970.
+        let is_day = text.parse::<i64>().is_ok_and(|seconds| seconds % 86_400 == 0);
+        let (time, _) = self.timestamp(text, !is_day, 9)?;
+        if time.time() == NaiveTime::MIN { Ok(time) } else { Err(Misfit::TimeOfDay) }
+    }
+
+    /// The time, and whether it had a zone, in which case it is now in UTC. `is_text` makes `20170207` a date.
+    pub(super) fn timestamp(
+        self,
+        text: &str,
+        is_text: bool,
+        digits: u8,
+    ) -> Result<(NaiveDateTime, bool), Misfit> {
+        let whole = text.split('.').next().unwrap_or_default();
+        let is_compact = is_text && is_digits(whole) && matches!(whole.len(), 8 | 14);
+        let (time, is_utc) = match Number::parse(text).filter(|_| !is_compact) {
+            Some(_) if could_be_calendar(text, is_text) => return Err(Misfit::Ambiguous),
+            // Text such as "2017" or "170207" is hardly a time in 1970.
+            Some(it) if is_text && it.is_below(8) && text != "0" => return Err(Misfit::Form),
+            Some(number) => (since_1970(number)?, true),
+            None if text.eq_ignore_ascii_case("epoch") => (NaiveDateTime::default(), true),
+            None => calendar::instant(&text.to_ascii_lowercase(), self.is_day_first)?,
+        };
+        let nanos = self.fit(time.nanosecond().into(), digits)?;
+        Ok((time.with_nanosecond(nanos as u32).ok_or(Misfit::Range)?, is_utc))
+    }
+
+    pub(super) fn time_of_day(
+        self,
+        text: &str,
+        digits: u8,
+        is_zoned: bool,
+    ) -> Result<String, Misfit> {
+        let clock = |it: i64| format!("{:02}:{:02}:{:02}", it / 3_600, it / 60 % 60, it % 60);
+        let (time, east) = calendar::time_of_day(&text.to_ascii_lowercase())?;
+        let zone = match east.map(i64::from) {
+            Some(east @ 0..) if is_zoned => format!("+{}", clock(east)),
+            Some(east) if is_zoned => format!("-{}", clock(-east)),
+            None | Some(0) => String::new(),
+            Some(_) => return Err(Misfit::Zone),
+        };
+        let nanos = self.fit(time.subsec_nanos().into(), digits)?;
+        Ok(format!("{}.{nanos:09}{zone}", clock(time.num_seconds())))
+    }
 }
 
-fn of_number(text: &str, number: Number, is_text: bool) -> Result<(NaiveDateTime, bool), Misfit> {
-    if is_digits(text) && matches!(text.len(), 8 | 14) {
-        match NaiveDateTime::parse_from_str(&format!("{text:0<14}"), "%Y%m%d%H%M%S") {
-            Ok(time) if is_text => return Ok((time, false)),
-            Ok(_) => return Err(Misfit::Ambiguous),
-            Err(_) if is_text => return Err(Misfit::Form),
-            Err(_) => {}
-        }
+/// The date as both PostgreSQL and DuckDB read it, and the time of day in the format `rest`.
+pub(super) fn show(time: NaiveDateTime, rest: &str) -> String {
+    let (is_ad, year) = time.year_ce();
+    let era = if is_ad { "" } else { " (BC)" };
+    format!("{year:04}-{:02}-{:02}{era}{}", time.month(), time.day(), time.format(rest))
+}
+
+/// The nanoseconds in the last of this many digits after the second.
+pub(super) fn tick(digits: u8) -> i128 {
+    10_i128.pow(9_u32.saturating_sub(digits.into()))
+}
+
+/// Whether a number is also a date, with or without a time of day.
+fn could_be_calendar(text: &str, is_text: bool) -> bool {
+    let is_valid = |digits: &str| calendar::instant(&format!("{digits:0<14}"), None).is_ok();
+    match text.find('.').unwrap_or(text.len()) {
+        14 => is_valid(text),
+        _ if !is_digits(text) => false,
+        8 => is_valid(text),
+        10 => is_text && text.starts_with("20") && is_valid(text),
+        12 if is_text && is_valid(&format!("20{text}")) => true,
+        12 => matches!(&text[..2], "19" | "20") && is_valid(text),
+        _ => false,
     }
-    // Text such as "2017" or "170207" is hardly a time in 1970.
-    if is_text && number.is_below(8) && text != "0" {
-        return Err(Misfit::Form);
-    }
+}
+
+fn since_1970(number: Number) -> Result<NaiveDateTime, Misfit> {
     if !number.is_below(14) {
         return Err(Misfit::Range);
     }
@@ -48,52 +95,5 @@ fn of_number(text: &str, number: Number, is_text: bool) -> Result<(NaiveDateTime
     let exponent = if number.is_below(11) { 9 } else { 6 };
     let nanos = number.scaled(exponent)?;
     let (seconds, nanos) = (nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000));
-    let time = DateTime::from_timestamp(seconds as i64, nanos as u32).ok_or(Misfit::Range)?;
-    Ok((time.naive_utc(), true))
-}
-
-fn of_text(text: &str) -> Option<(NaiveDateTime, bool)> {
-    if let Ok(time) = DateTime::parse_from_rfc3339(text) {
-        return Some((time.naive_utc(), true));
-    }
-    // The parser would read 01-02-03 as a day in the year 1.
-    if text.split_once('-').is_some_and(|(year, _)| year.len() < 4) {
-        return None;
-    }
-    let of_form = |form: &str| match NaiveDateTime::parse_and_remainder(text, form).ok()? {
-        (time, "") => Some((time, false)),
-        (time, " UTC" | " GMT") => Some((time, true)),
-        _ => Some((DateTime::parse_from_str(text, &format!("{form} %#z")).ok()?.naive_utc(), true)),
-    };
-    let of_date = || Some((text.parse::<NaiveDate>().ok()?.and_time(NaiveTime::MIN), false));
-    // The names of zones in RFC 2822 are ambiguous, so only a numeric offset counts.
-    let mail = || DateTime::parse_from_str(text, "%a, %d %b %Y %T %z").ok();
-    of_date()
-        .or_else(|| FORMS.into_iter().find_map(of_form))
-        .or_else(|| Some((mail()?.naive_utc(), true)))
-}
-
-/// Refuses text with more than `digits` digits after a decimal point. The points in a date such as 1.2.2017 do not count.
-pub(super) fn check_fraction(text: &str, digits: u8) -> Result<(), Misfit> {
-    let numbers = text.split(|it: char| it != '.' && !it.is_ascii_digit());
-    let mut fractions = numbers.filter_map(|it| Some(it.split_once('.')?.1.trim_end_matches('0')));
-    let is_long = fractions.any(|it| is_digits(it) && it.len() > usize::from(digits));
-    if is_long { Err(Misfit::Rounded) } else { Ok(()) }
-}
-
-/// Refuses text in which a database could find a time zone, or a word such as `now`.
-pub(super) fn check_no_zone(text: &str) -> Result<(), Misfit> {
-    let text = text.to_ascii_lowercase();
-    let text = ["+00:00", "+0000", "+00"]
-        .iter()
-        .fold(text, |text, utc| format!("{text} ").replace(&format!("{utc} "), " "));
-    let is_known = |word: &str| {
-        word.is_empty()
-            || WORDS.split(' ').any(|it| it == word || word.len() > 2 && it.starts_with(word))
-    };
-    if text.contains('+') || text.split_once(':').is_some_and(|(_, rest)| rest.contains('-')) {
-        return Err(Misfit::Zone);
-    }
-    let is_plain = text.split(|it: char| !it.is_alphabetic()).all(is_known);
-    if is_plain { Ok(()) } else { Err(Misfit::Form) }
+    Ok(DateTime::from_timestamp(seconds as i64, nanos as u32).ok_or(Misfit::Range)?.naive_utc())
 }

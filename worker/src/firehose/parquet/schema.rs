@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use parquet::basic::{ConvertedType, Repetition, Type as Physical};
 use parquet::errors::ParquetError;
 use parquet::schema::types::{Type, TypePtr};
-use tristream_jobs::value::Type as Rule;
+use tristream_jobs::value::{Reading, Type as Rule};
 
 const DEPTH_MAX: usize = 32;
 const TYPES: &str = "string, varchar(N), char(N), boolean, tinyint, smallint, int, bigint, float, double, \
@@ -18,11 +18,16 @@ pub(crate) struct Column {
     /// The type as it was written.
     pub(super) kind: String,
     pub(super) rule: Rule,
+    pub(super) reading: Reading,
 }
 
 impl Column {
     /// Reads columns of the form `NAME TYPE`.
-    pub(crate) fn parse_all(texts: &[String]) -> anyhow::Result<Arc<[Column]>> {
+    pub(crate) fn parse_all(
+        texts: &[String],
+        truncates_times: bool,
+    ) -> anyhow::Result<Arc<[Column]>> {
+        let reading = Reading { truncates_times, ..Reading::default() };
         let mut columns: Vec<Column> = Vec::new();
         for text in texts.iter().map(|text| text.trim()) {
             // Both the name and the type may have spaces.
@@ -30,7 +35,7 @@ impl Column {
                 let (name, kind) = (text[..at].to_owned(), text[at..].trim().to_owned());
                 // This is the end of an unclosed struct or map.
                 let is_cut = name.contains('<') && name.ends_with([':', ',']);
-                Some(Column { rule: parse(&kind, 0).filter(|_| !is_cut)?, name, kind })
+                Some(Column { rule: parse(&kind, 0).filter(|_| !is_cut)?, name, kind, reading })
             });
             let column = column.with_context(|| {
                 format!("the column {text:?} must be a name and one of {TYPES}")
@@ -188,11 +193,11 @@ mod tests {
 
         #[test]
         fn a_type_is_read_only_if_it_is_whole((text, rule) in types()) {
-            let columns = Column::parse_all(&[format!("a b {text}")]).unwrap();
+            let columns = Column::parse_all(&[format!("a b {text}")], false).unwrap();
             prop_assert_eq!((&*columns[0].name, &columns[0].rule), ("a b", &rule));
             prop_assert!(field("a", &rule, Repetition::OPTIONAL).is_ok());
             let cut = format!("a {}", &text[..text.len() - 1]);
-            prop_assert!(Column::parse_all(&[cut]).is_err());
+            prop_assert!(Column::parse_all(&[cut], false).is_err());
         }
     }
 }

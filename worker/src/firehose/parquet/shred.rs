@@ -139,7 +139,9 @@ impl<'a> Node<'a> {
     }
 
     fn cell(&self, value: Json<'_>) -> Result<Cell, String> {
-        self.rule.cell(value).map_err(|misfit| self.refusal(value, misfit))
+        self.rule
+            .cell_with(value, self.column.reading)
+            .map_err(|misfit| self.refusal(value, misfit))
     }
 
     fn refusal(&self, value: Json<'_>, misfit: Misfit) -> String {

@@ -7,7 +7,7 @@ use tokio_postgres::types::{Kind as Shape, Oid, Type};
 use tokio_postgres::{Client, Error};
 use tristream_jobs::copy::{Command, Format};
 use tristream_jobs::json::{Json, Kind, quote};
-use tristream_jobs::value::Type as Rule;
+use tristream_jobs::value::{Reading, Type as Rule};
 
 use crate::firehose::rows::{self, Field, Keys, refusal};
 
@@ -25,6 +25,7 @@ const TYPE: &str = "
     SELECT typcategory::text, typbasetype, typtypmod, coalesce(rngsubtype, typelem),
         typrelid::regclass::text
     FROM pg_type t LEFT JOIN pg_range ON rngtypid = t.oid WHERE t.oid = $1";
+const IS_DAY_FIRST: &str = "SELECT nullif(right(current_setting('DateStyle'), 3), 'YMD') = 'DMY'";
 
 /// The columns that a command loads.
 pub(super) struct Table<'a> {
@@ -32,6 +33,7 @@ pub(super) struct Table<'a> {
     pub(super) name: String,
     columns: Vec<Column>,
     keys: Keys,
+    reading: Reading,
 }
 
 #[derive(Clone)]
@@ -54,7 +56,11 @@ pub(super) struct Row {
 }
 
 impl<'a> Table<'a> {
-    pub(super) async fn read(client: &Client, command: &'a Command) -> anyhow::Result<Table<'a>> {
+    pub(super) async fn read(
+        client: &Client,
+        command: &'a Command,
+        truncates_times: bool,
+    ) -> anyhow::Result<Table<'a>> {
         let name = Vec::from_iter(command.table.split('.').map(identifier)).join(".");
         let all = columns(client, &name).await?;
         let find = |listed: &String| {
@@ -70,7 +76,9 @@ impl<'a> Table<'a> {
         let columns = if listed.is_empty() { all } else { listed };
         let ignores_case = command.format == Format::Json { ignores_case: true };
         let keys = Keys::new(columns.iter().map(|it| it.name.as_str()), ignores_case, false);
-        Ok(Table { command, name, columns, keys })
+        let is_day_first = client.query_typed_one(IS_DAY_FIRST, &[]).await?.try_get(0)?;
+        let reading = Reading { is_day_first, truncates_times };
+        Ok(Table { command, name, columns, keys, reading })
     }
 
     /// The query that converts a JSON array of rows, its parameter, to the columns' types.
@@ -110,17 +118,20 @@ impl<'a> Table<'a> {
         lines.iter().map(|line| self.row_of_line(line)).collect()
     }
 
-    /// A line has a field for every column, or for all but the counters.
+    /// A line has a field for every column, because a line that lacks one does not say which.
     fn row_of_line(&self, line: &[Field<'_>]) -> Result<Row, String> {
         let (count, all) = (line.len(), self.columns.len());
-        let given =
-            self.columns.iter().enumerate().filter(|(_, it)| count == all || !it.is_counter);
-        if given.clone().count() != count {
-            return Err(format!("the row has {count} fields for {all} columns"));
+        if count != all {
+            return Err(format!(
+                "the row has {count} fields for {all} columns: if all rows leave out a column, \
+                 such as a serial one, list the others in DataTableColumns"
+            ));
         }
         let strings = Vec::from_iter(line.iter().map(|field| quote(&field.text)));
-        let mut values = vec![None; all];
-        for (((at, column), Field { text, is_quoted }), string) in given.zip(line).zip(&strings) {
+        let mut values = Vec::with_capacity(all);
+        for ((column, Field { text, is_quoted }), string) in
+            self.columns.iter().zip(line).zip(&strings)
+        {
             let is_empty = text.is_empty() && (self.command.is_empty_null || !column.is_text());
             let json: &str = match column.rule {
                 _ if is_empty || !is_quoted && *text == self.command.null => "null",
@@ -129,7 +140,7 @@ impl<'a> Table<'a> {
             };
             let invalid =
                 |error| format!("the field for the column {} is not JSON: {error}", column.name);
-            values[at] = Some(Json::parse(json).map_err(invalid)?);
+            values.push(Some(Json::parse(json).map_err(invalid)?));
         }
         self.row(values)
     }
@@ -138,7 +149,9 @@ impl<'a> Table<'a> {
         let (mut members, mut omitted) = (Vec::new(), Vec::new());
         for (at, (column, value)) in self.columns.iter().zip(values).enumerate() {
             match value.filter(|it| !column.is_counter || it.kind() != Kind::Null) {
-                Some(value) => members.push(format!("\"{at}\":{}", column.convert(value)?)),
+                Some(value) => {
+                    members.push(format!("\"{at}\":{}", column.convert(value, self.reading)?))
+                }
                 None if column.has_default => omitted.push(at),
                 None => {}
             }
@@ -158,12 +171,12 @@ impl Column {
         matches!(self.rule, Rule::Text | Rule::Chars(_) | Rule::Bytes(_))
     }
 
-    fn convert(&self, value: Json<'_>) -> Result<String, String> {
+    fn convert(&self, value: Json<'_>, reading: Reading) -> Result<String, String> {
         if self.is_text() && matches!(value.kind(), Kind::Array | Kind::Object) {
             return Ok(quote(value.raw()));
         }
         self.rule
-            .for_database(value)
+            .for_database_with(value, reading)
             .map_err(|misfit| refusal(&self.name, &self.kind, value, misfit))
     }
 }
@@ -231,7 +244,16 @@ fn built_in(kind: &Type, modifier: i32) -> Rule {
         "timestamptz" => Rule::ZonedTimestamp(digits),
         "time" => Rule::Time(digits),
         "timetz" => Rule::Fraction(digits),
-        "interval" => Rule::Interval(digits),
+        "interval" => match modifier >> 16 {
+            // The bits are MONTH (2), YEAR (4), DAY (8), HOUR (0x400), MINUTE (0x800) and SECOND (0x1000).
+            2 | 6 => Rule::RestrictedInterval("month", digits),
+            4 => Rule::RestrictedInterval("year", digits),
+            8 => Rule::RestrictedInterval("day", digits),
+            0x400..0x800 => Rule::RestrictedInterval("hour", digits),
+            0x800..0x1000 => Rule::RestrictedInterval("minute", digits),
+            0x1800 => Rule::RestrictedInterval("minute to second", digits),
+            _ => Rule::Interval(digits),
+        },
         "json" | "jsonb" => Rule::Json,
         _ => Rule::Other,
     }
