@@ -3,12 +3,14 @@
 import json
 import random
 import threading
+from urllib.request import Request, urlopen
 
 import pytest
 
-from harness import ns, numbered, parse, processors, section, to_http
+from harness import ns, numbered, parse, processors, section, to_http, to_search
 from outages import Gate, Picky, decoded
 from test_processing import LINES, deliver, jq, put
+from test_servers import documents
 
 
 @pytest.mark.parametrize("kind", ["function", "http"])
@@ -58,3 +60,22 @@ def test_no_generated_partition_value_blocks_minio(c, minio):
     rows = [json.loads(decoded([it], "rawData")[0]) if "rawData" in it else it for it in rows]
     missing = set(values) - {it["k"] for it in rows}
     assert len(rows) == len(values), str(missing)
+
+
+@pytest.mark.servers
+def test_opensearch_behind_a_firewall_answers_probes_and_stores_none(c, mock, opensearch):
+    def firewall(request):
+        if b"virus" in request.body:
+            return 403, ""
+        url = opensearch.url + request.target.removeprefix("/guarded")
+        headers = {"Content-Type": request.headers["Content-Type"]}
+        with urlopen(Request(url, request.body, headers), timeout=60) as response:
+            return 200, response.read()
+
+    mock.scripts["/guarded/"] = firewall
+    c.allow(section("urls.guarded", url=f"{mock.url}/guarded/"))
+    settings = {"ClusterEndpoint": f"{mock.url}/guarded/", "IndexRotationPeriod": "NoRotation"}
+    group = c.deliver("guarded", to_search("guarded", "guarded", **settings))
+    put(c, "guarded", numbered(3, virus=1))
+    c.counts(group, delivered=2, set_aside=1)
+    assert ns(documents(opensearch, "guarded")) == [0, 2]
