@@ -18,18 +18,14 @@ pub(super) fn parse<'a>(text: &'a str, format: &str) -> Option<([i32; 8], &'a st
     let rest =
         scan(text, format, &mut fields).filter(|it| it.is_empty() || it.starts_with(SPACES))?;
     let get = |letter| fields.get(&letter).copied();
-    let year = match (get('C'), get('y')) {
-        (Some(century), year) => century * 100 + year.unwrap_or(0),
-        (None, Some(year)) => year + if year < 69 { 2000 } else { 1900 },
-        (None, None) => get('Y').unwrap_or(1900),
-    };
+    let century = get('C').or(get('y').map(|it| if it < 69 { 20 } else { 19 }));
+    let year = century.map_or(get('Y').unwrap_or(1900), |it| it * 100 + get('y').unwrap_or(0));
     let (mut month, mut day) = (get('m').unwrap_or(1), get('d').unwrap_or(0));
-    let first = NaiveDate::from_ymd_opt(year, month as u32, 1)?;
     if let Some(ordinal) = get('j').filter(|_| get('m').and(get('d')).is_none()) {
-        let date = first.with_ordinal(ordinal as u32)?;
+        let date = NaiveDate::from_yo_opt(year, ordinal as u32)?;
         (month, day) = (date.month() as i32, date.day() as i32);
     }
-    let first = first.with_month(month as u32)?;
+    let first = NaiveDate::from_ymd_opt(year, month as u32, 1)?;
     let weekday = (first + TimeDelta::days((day - 1).into())).weekday().num_days_from_sunday();
     let has_date = "CyYmd".chars().any(|it| get(it).is_some());
     let weekday = get('w').map_or(if has_date { weekday as i32 } else { 8 }, |it| it % 7);
@@ -77,15 +73,13 @@ fn directive<'a>(text: &'a str, letter: char, fields: &mut Fields) -> Option<&'a
         'n' | 't' => return Some(word),
         '%' => return text.strip_prefix('%'),
         'Z' => return Some(word.trim_start_matches(|it| !SPACES.contains(&it))),
-        'z' => match word.as_bytes() {
-            [b'Z', ..] => return word.get(1..),
-            [b'+' | b'-', b'0'..=b'9', b'0'..=b'9', minutes @ ..] => match minutes {
-                [b':', b'0'..=b'5', b'0'..=b'9', ..] => return word.get(6..),
-                [b'0'..=b'5', b'0'..=b'9', ..] => return word.get(5..),
-                [b'0'..=b'9', ..] | [b':', b'0'..=b'9', ..] => return None,
-                _ => return word.get(3..),
-            },
-            _ => return None,
+        'z' if word.starts_with('Z') => return word.get(1..),
+        'z' if !word.get(1..3)?.bytes().all(|it| it.is_ascii_digit()) => return None,
+        'z' if word.starts_with(['+', '-']) => match &word.as_bytes()[3..] {
+            [b':', b'0'..=b'5', b'0'..=b'9', ..] => return word.get(6..),
+            [b'0'..=b'5', b'0'..=b'9', ..] => return word.get(5..),
+            [b'0'..=b'9', ..] | [b':', b'0'..=b'9', ..] => return None,
+            _ => return word.get(3..),
         },
         's' => {
             let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());

@@ -197,12 +197,7 @@ fn advise(error: Error, name: &ServerName<'_>) -> Error {
 /// Whether connecting has failed because no trusted authority has issued the server's certificate.
 pub(super) fn is_unknown_issuer(error: &anyhow::Error) -> bool {
     let mut wrapped = error.chain().filter_map(|it| it.downcast_ref::<std::io::Error>()?.get_ref());
-    wrapped.any(|it| {
-        matches!(
-            it.downcast_ref(),
-            Some(Error::InvalidCertificate(CertificateError::UnknownIssuer))
-        )
-    })
+    wrapped.any(|it| it.downcast_ref() == Some(&Error::from(CertificateError::UnknownIssuer)))
 }
 
 /// Searches for the attribute 2.5.4.3, which is enough in a certificate that the operator has supplied.
