@@ -7,6 +7,7 @@ Usage: connector.py COMMAND... STREAM. The command gets the stream's name, print
 import contextlib
 import json
 import os
+import socket
 import subprocess
 import sys
 import time
@@ -19,6 +20,13 @@ STREAM = sys.argv[-1]
 LOG = Path(f"{STREAM}.log")
 KEYS = 20
 kinesis = boto3.client("kinesis", endpoint_url=os.environ["AWS_ENDPOINT_URL"])
+
+
+def require_isolation() -> None:
+    """Refuses to go on if any interface but loopback has a route."""
+    routes = "".join(table.read_text() for table in Path("/proc/net").glob("*route"))
+    if any(name in routes.split() for _, name in socket.if_nameindex() if name != "lo"):
+        sys.exit("this client runs only in a network namespace that has only loopback")
 
 
 def printed(word: str) -> list[str]:
@@ -44,9 +52,9 @@ def split(index: int) -> None:
 
 
 @contextlib.contextmanager
-def consumer() -> Iterator[subprocess.Popen[bytes]]:
+def consumer(command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
     with LOG.open("a") as log:
-        process = subprocess.Popen(sys.argv[1:], stdin=subprocess.PIPE, stdout=log, stderr=log)
+        process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log)
     try:
         yield process
         # Time for its periodic checkpoint, and for repeats to appear.
@@ -70,7 +78,7 @@ def main() -> None:
     kinesis.create_stream(StreamName=STREAM, ShardCount=3)
     wait_until_active()
     put(0, 200)
-    with consumer() as process:
+    with consumer(sys.argv[1:]) as process:
         expect(process, 200)
         print(f"version {printed('version')[0]}\nhalfway", flush=True)
         sys.stdin.readline()
@@ -82,7 +90,7 @@ def main() -> None:
     put(600, 750)
     split(1)
     put(750, 900)
-    with consumer() as process:
+    with consumer(sys.argv[1:]) as process:
         expect(process, 900)
     numbers = [json.loads(data)["n"] for data in printed("record")]
     if repeats := len(numbers) - len(set(numbers)):
@@ -94,4 +102,5 @@ def main() -> None:
     kinesis.delete_stream(StreamName=STREAM)
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -9,12 +9,14 @@
 //! | the clients, what each needs and how it is installed and run | `client_walks/catalog.rs` |
 //! | installing them below `target/clients` | `client_walks/kit.rs` |
 //! | the scenarios of the KCL workers, each on a cluster of its own | `client_walks/kcl.rs` |
+//! | the network namespace of clients that might call AWS | `client_walks/isolated.rs` |
 //! | one walk as a process | `client_walks/process.rs` |
 //! | what each client may do on a secured cluster | `client_walks/rights.rs` |
 //! | its user there, and the check of the audit logs | `client_walks/login.rs` |
 //! | the walk of the AWS SDK for Rust | `client_walks/rust_sdk.rs` |
 
 pub mod catalog;
+mod isolated;
 pub mod kcl;
 mod kit;
 mod login;
@@ -25,7 +27,7 @@ pub mod rust_sdk;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::clusters::processes::{Cluster, ZONES};
 use crate::clusters::{admin, secured};
@@ -48,7 +50,7 @@ pub struct Settings {
 }
 
 /// How one walk ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     /// All steps did what they should, but for those that the client does not have.
@@ -122,10 +124,20 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         progress(&format!("{} is being installed", client.name));
         let ways = ways(number, settings.quick);
         match kit::install_for(client).await {
+            Ok(None) if client.isolated && !isolated::is_inside() => {
+                progress(&format!(
+                    "{} runs in a network namespace, for a few minutes",
+                    client.name
+                ));
+                rows.extend(isolated::run(client, settings).await?);
+            }
             Ok(None) => ready.push((client, ways)),
             Ok(Some(missing)) => rows.push(not_tried(client, Outcome::Skipped, missing)),
             Err(error) => rows.push(not_tried(client, Outcome::Failed, format!("{error:#}"))),
         }
+    }
+    if ready.is_empty() {
+        return Ok(Report { rows });
     }
     let mut report = |row: Row| {
         let why = row.why.lines().next().unwrap_or_default();

@@ -15,7 +15,8 @@ the stream: through each of the three nodes, and once more while the leader of a
 OpenTofu instead creates, changes and destroys a stream with tags and a consumer. Each KCL worker \
 gets a cluster of its own, and must keep its leases through a split while the leader of the tables \
 is killed; kcl-restore continues from its checkpoints after a restore, and kcl-growth reads beside \
-a delivery while three nodes become six and three again. A client whose runtime is \
+a delivery while three nodes become six and three again. Debezium and Storm run in a network \
+namespace that has only loopback. A client whose runtime is \
 missing on this machine is skipped. The exit status is 0 if no walk failed.";
 
 #[derive(Args)]
@@ -24,7 +25,7 @@ pub(super) struct Arguments {
     /// Only this client; may be repeated.
     #[arg(long, value_name = "NAME")]
     client: Vec<String>,
-    /// Let each client walk once, through the nodes in turn, and omit the slower KCL runs unless they are named.
+    /// Let each client walk once, through the nodes in turn, and omit the connectors and the slower KCL runs unless they are named.
     #[arg(long)]
     quick: bool,
     /// Secure the cluster, and give each client TLS and a user with the least privilege. A refusal in the audit log fails

@@ -32,6 +32,8 @@ pub struct Client {
     pub quick: bool,
     /// Whether it speaks TLS only.
     pub tls: bool,
+    /// Whether it runs in a network namespace that has only loopback.
+    pub isolated: bool,
     /// What its user may do on a secured cluster.
     pub rights: Rights,
 }
@@ -67,6 +69,19 @@ const SPARK: Kit = Kit {
     install: &[PYTHON.install[0], PYTHON.install[1], JAVA.install[0]],
 };
 const SPRING: Kit = Kit { folder: "spring", ..SPARK };
+
+/// Debezium and Storm each need another version of Java, which `environment.yml` names.
+const CONDA: &[&str] = &["micromamba", "create", "-qy", "--prefix=./env", "--file=environment.yml"];
+const STORM: Kit = Kit {
+    folder: "storm",
+    needs: &["java", "mvn", "python3", "micromamba", "unshare", "ip"],
+    install: &[PYTHON.install[0], PYTHON.install[1], CONDA, JAVA.install[0]],
+};
+const DEBEZIUM: Kit = Kit {
+    folder: "debezium",
+    install: &[PYTHON.install[0], PYTHON.install[1], CONDA, &["bash", "install.sh"]],
+    ..STORM
+};
 
 const KCL_1: Kit = Kit { folder: "kcl-1", ..JAVA };
 const KCL_2: Kit = Kit { folder: "kcl-2", ..JAVA };
@@ -119,7 +134,16 @@ pub(super) const fn client(
     walk: &'static [&'static str],
 ) -> Client {
     let rights = Rights::Listed(rights::SDK);
-    Client { name, kit: Some(kit), walk, kcl: None, quick: true, tls: false, rights }
+    Client {
+        name,
+        kit: Some(kit),
+        walk,
+        kcl: None,
+        quick: true,
+        tls: false,
+        isolated: false,
+        rights,
+    }
 }
 
 impl Client {
@@ -162,6 +186,7 @@ pub const CLIENTS: &[Client] = &[
         kcl: None,
         quick: true,
         tls: false,
+        isolated: false,
         rights: Rights::Listed(rights::RUST),
     },
     Client {
@@ -184,6 +209,15 @@ pub const CLIENTS: &[Client] = &[
         &SPRING,
         &["venv/bin/python", "connector.py", "java", "-cp", CLASSES, "walk.Reader"],
     ),
+    Client {
+        isolated: true,
+        ..connector("debezium", &DEBEZIUM, &["venv/bin/python", "changes.py"])
+    },
+    Client {
+        isolated: true,
+        tls: true,
+        ..connector("storm", &STORM, &["venv/bin/python", "spout.py"])
+    },
     Client { quick: true, ..worker("kcl", &JAVA, POLLING) },
     Client { quick: true, ..worker("kcl-fan-out", &JAVA, FAN_OUT) },
     worker("kcl-2", &KCL_2, FAN_OUT),

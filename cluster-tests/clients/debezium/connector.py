@@ -1,0 +1,1 @@
+../async-kinesis/connector.py

@@ -1,0 +1,2 @@
+channels: [conda-forge, nodefaults]
+dependencies: [openjdk=8.0.472]
