@@ -16,7 +16,8 @@ use tristream_proto::domain::{PartitionKey, StreamName};
 use tristream_proto::sigv4::Credentials;
 
 use crate::batch::{self, BYTES_MAX, Keys, RECORD_BYTES_MAX, RECORDS_MAX};
-use crate::convert::{self, Delimiter, Step};
+use crate::convert::{Delimiter, Step};
+use crate::dialect::{self, Subject};
 use crate::split::Splitter;
 use crate::syntax;
 
@@ -169,7 +170,8 @@ impl Flow {
             ending: "\n",
             truncated_ending,
         };
-        let start = flow.text("multiLineStartPattern")?.map(|it| convert::regex(&it));
+        let start = flow.text("multiLineStartPattern")?;
+        let start = start.map(|it| dialect::compile(&it, Subject::Line, &mut warnings));
         let splitter = Splitter {
             start: start.transpose().context("multiLineStartPattern")?,
             header_lines: flow.number("skipHeaderLines", 0, 0..=1_000_000)?,
@@ -272,6 +274,7 @@ fn step(option: Value, warnings: &mut Vec<String>) -> anyhow::Result<Step> {
             option.text("matchPattern")?.as_deref(),
             field_names(&mut option, warnings)?,
             option.text("unmatchedFieldName")?,
+            warnings,
         )?,
         other => bail!(
             "optionName must be SINGLELINE, CSVTOJSON, LOGTOJSON or ADDMETADATA, not {other:?}"

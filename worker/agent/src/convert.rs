@@ -3,21 +3,32 @@
 //! Invariant: the caller learns of every row that is padded or cut, and the members of an object are in the order of
 //! their names.
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{bail, ensure};
 use regex_lite::Regex;
 use serde_json::json;
 use tristream_cli::when;
 use tristream_proto::domain::Timestamp;
 
-const ACCESS: &str = r#"^(\S+) (\S+) (.+?) \[([^\]]+)\] "((?:[^"\\]|\\.)*)" (\d{3}|-) (\d+|-)"#;
+use crate::dialect::{self, Subject};
+
+/// The host, identity and user of an access log. A user may have spaces, and other text may precede the host, only
+/// where that cannot be mistaken for further fields.
+const CLIENTS: [&str; 3] = [
+    r"^(\S+) (\S+) (\S+)",
+    r#"^(\S+) (-) ([^\s\["-]\S*(?: +[^\s\["-]\S*)+)"#,
+    r#" (\d+(?:\.\d+){3}|[\da-f]*:[\da-f]*:[\da-f:.]*) (-) (-|[^\s\["-]\S*(?: +[^\s\["-]\S*)*)"#,
+];
+const ACCESS: &str = r#" \[([^\]]+)\] "((?:[^"\\]|\\.)*)" (\d{3}|-) (\d+|-)"#;
 const ACCESS_NAMES: &str = "host ident authuser datetime request response bytes";
 const COMBINED: &str = r#" "((?:[^"\\]|\\.)*)" "((?:[^"\\]|\\.)*)""#;
 const ERROR: &str = concat!(
     r"(?s)^\[([^\]]+)\] \[(?:([^:\]]*):)?([^\]]+)\](?: \[pid (\d+)(?::tid (\d+))?\])?",
     r"(?: \[client:? (\S+)\])? (.*)"
 );
-const SYSLOG: &str =
-    r"(?s)^(\w{3} +\d+ \d\d:\d\d:\d\d|\d{4}-\d\d-\d\dT\S+) (\S+) ([^\s:\[]+)(?:\[(\d+)\])?: ?(.*)";
+const SYSLOG: &str = concat!(
+    r"(?s)^(\w{3,9}\s+\d+\s+\d\d?:\d\d:\d\d?(?:[:.,]\d+)?|\d{4}-\d\d-\d\dT\S+) (?:<\d+.\d+> )?",
+    r"(\S+) ([^\s:\[]+)(?:\[(\d+)\])?: ?(.*)"
+);
 
 pub(crate) const UNBALANCED: &str =
     "its quotes are unbalanced; a field with line breaks needs a multiLineStartPattern";
@@ -62,7 +73,8 @@ pub(crate) enum Delimiter {
 
 impl Delimiter {
     pub(crate) fn new(text: String, warnings: &mut Vec<String>) -> Delimiter {
-        match text.contains(['\\', '[']).then(|| regex(&text)) {
+        match text.contains(['\\', '[']).then(|| dialect::compile(&text, Subject::Record, warnings))
+        {
             Some(Ok(pattern)) => return Delimiter::Pattern(pattern),
             Some(Err(error)) => warnings.push(format!("the delimiter is taken literally: {error}")),
             None => {}
@@ -89,28 +101,36 @@ impl Step {
         pattern: Option<&str>,
         names: Option<Vec<String>>,
         unmatched: Option<String>,
+        warnings: &mut Vec<String>,
     ) -> anyhow::Result<Step> {
-        let (known, known_names): (String, String) = match format {
-            Some("COMMONAPACHELOG") => (ACCESS.into(), ACCESS_NAMES.into()),
+        let access = |rest| CLIENTS.map(|client| format!("{client}{ACCESS}{rest}")).into();
+        let (known, known_names): (Vec<String>, String) = match format {
+            Some("COMMONAPACHELOG") => (access(""), ACCESS_NAMES.into()),
             Some("COMBINEDAPACHELOG") => {
-                (format!("{ACCESS}{COMBINED}"), format!("{ACCESS_NAMES} referrer agent"))
+                (access(COMBINED), format!("{ACCESS_NAMES} referrer agent"))
             }
-            Some("APACHEERRORLOG") => {
-                (ERROR.into(), "timestamp module severity processid threadid client message".into())
-            }
+            Some("APACHEERRORLOG") => (
+                vec![ERROR.into()],
+                "timestamp module severity processid threadid client message".into(),
+            ),
             Some("SYSLOG" | "RFC3339SYSLOG") => {
-                (SYSLOG.into(), "timestamp hostname program processid message".into())
+                (vec![SYSLOG.into()], "timestamp hostname program processid message".into())
             }
             None if pattern.is_some() => Default::default(),
             _ => bail!(
                 "logFormat must be COMMONAPACHELOG, COMBINEDAPACHELOG, APACHEERRORLOG or SYSLOG"
             ),
         };
-        let whole = pattern.and_then(|it| regex(&format!(r"\A(?:{it})\z")).ok());
+        let patterns = match pattern {
+            Some(pattern) => {
+                let part = dialect::compile(pattern, Subject::Record, warnings)?;
+                vec![Regex::new(&format!(r"\A(?:{part})\z"))?, part]
+            }
+            None => known.iter().map(|it| Regex::new(it)).collect::<Result<_, _>>()?,
+        };
         let has_known_names = names.is_none();
-        let pattern = regex(pattern.unwrap_or(&known))?;
         let names = names.unwrap_or(known_names.split_whitespace().map(Into::into).collect());
-        let groups = pattern.captures_len() - 1;
+        let groups = patterns[0].captures_len() - 1;
         ensure!(groups == names.len(), "customFieldNames must have {groups} names, one per group");
         let mut names = Vec::from_iter(names.into_iter().zip(1..));
         if has_known_names && let Some(at) = names.iter().position(|it| it.0 == "referrer") {
@@ -119,7 +139,7 @@ impl Step {
         }
         let is_taken = names.iter().any(|it| Some(&it.0) == unmatched.as_ref());
         ensure!(!is_taken, "unmatchedFieldName must differ from the names of the other fields");
-        Ok(Step::Log { names, patterns: whole.into_iter().chain([pattern]).collect(), unmatched })
+        Ok(Step::Log { names, patterns, unmatched })
     }
 
     /// The converted record, or why it cannot be converted.
@@ -132,6 +152,9 @@ impl Step {
             Step::SingleLine => Ok((text.lines().map(str::trim).collect(), None)),
             Step::Csv { names, delimiter, trims } => {
                 let (values, is_trimmed) = fields(text, delimiter, *trims).ok_or(UNBALANCED)?;
+                if values.len() == 1 && names.len() > 1 && text.trim().is_empty() {
+                    return Err("it is blank");
+                }
                 let fit = if values.len() < names.len() { Fit::Padded } else { Fit::Cut };
                 let padded = (0..).map(|at: usize| values.get(at).map(String::as_str));
                 let fit = if values.len() == names.len() {
@@ -163,15 +186,6 @@ impl Step {
             }
         }
     }
-}
-
-/// Compiles a pattern of the configuration.
-pub(crate) fn regex(pattern: &str) -> anyhow::Result<Regex> {
-    // In Java, the hyphen of `[\w-.]` is literal. Escaped backslashes are matched only to be passed over.
-    let escaped = Regex::new(r"(\\\\)|((\\)[dswDSW])(-)")?.replace_all(pattern, "$1$2$3$4");
-    Regex::new(pattern)
-        .or_else(|_| Regex::new(&escaped))
-        .map_err(|error| anyhow!("invalid regular expression {pattern:?}: {error}"))
 }
 
 fn object<'a>(members: impl Iterator<Item = (&'a String, Option<&'a str>)>) -> String {
@@ -238,11 +252,11 @@ mod tests {
                 r#"{"timestamp":"Mar  2 12:00:01","hostname":"web","program":"kernel","processid":null,"message":"a: b"}"#,
             ),
         ] {
-            let step = Step::log(Some(format), None, None, None).unwrap();
+            let step = Step::log(Some(format), None, None, None, &mut vec![]).unwrap();
             assert_eq!(step.apply(line, 0).unwrap().0, expected);
             assert!(step.apply("something else", 0).is_err());
         }
-        assert!(Step::log(Some("SYSLOG"), Some("(a)"), None, None).is_err());
+        assert!(Step::log(Some("SYSLOG"), Some("(a)"), None, None, &mut vec![]).is_err());
     }
 
     #[test]
@@ -262,7 +276,7 @@ mod tests {
             delimiter in ",|\t| |\\|\\|",
         ) {
             let row: Vec<_> = values.iter().map(|it| format!("\"{}\"", it.replace('"', "\"\""))).collect();
-            let pattern = Delimiter::Pattern(regex(&regex_lite::escape(&delimiter)).unwrap());
+            let pattern = Delimiter::Pattern(Regex::new(&regex_lite::escape(&delimiter)).unwrap());
             for form in [pattern, Delimiter::Text(delimiter.clone())] {
                 prop_assert_eq!(fields(&row.join(&delimiter), &form, true), Some((values.clone(), false)));
             }
@@ -277,7 +291,7 @@ mod tests {
 
         #[test]
         fn any_message_gives_valid_json(message in "[^-].{0,20}") {
-            let step = Step::log(Some("SYSLOG"), None, None, None).unwrap();
+            let step = Step::log(Some("SYSLOG"), None, None, None, &mut vec![]).unwrap();
             let text = step.apply(&format!("Mar 2 12:00:01 h p[1]: {message}"), 0).unwrap().0;
             let object: serde_json::Value = serde_json::from_str(&text).unwrap();
             prop_assert_eq!(&object["message"], &json!(message));

@@ -3,7 +3,7 @@
 //! Invariant: a file gets its rank when it is first seen with content, and is read only after every older file has been
 //! read to its end since then. So the lines of a writer stay in order when it moves to a new file.
 
-mod start;
+mod rotations;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +61,7 @@ pub(crate) struct Files {
     /// The unread files that may be copies, with their originals once these are found.
     suspects: BTreeMap<Rank, Option<Rank>>,
     listing: Listing,
+    rotations: rotations::Rotations,
     /// A file was renamed or truncated after the listing.
     is_stale: bool,
     pub(crate) patience: Patience,
@@ -86,6 +87,7 @@ impl Files {
             touched: BTreeSet::new(),
             suspects: copies.map(|(rank, _)| (*rank, None)).collect(),
             listing: Listing::new(settings.globs.clone(), state.since, metrics.file_checks.clone()),
+            rotations: rotations::Rotations::default(),
             is_stale: true,
             patience: Patience { wait: settings.line_wait, writers: Writers::new() },
             errors: BTreeSet::new(),
@@ -151,6 +153,8 @@ impl Files {
     ) -> Pass {
         if self.is_stale {
             return Pass::Waiting;
+        } else if is_last {
+            self.rotations.pass_old_files(now);
         }
         let (mut from, mut windows, mut ending) = (0, 0, Pass::Done);
         while let Some(&rank) = self.active.range(from..).next() {
@@ -193,6 +197,13 @@ impl Files {
             }
             let just_rotated = tail.rotated.is_some_and(|it| now < it + ROTATED_WAIT_MILLIS);
             let read = tail.read((splitter, &mut self.patience), (now, is_last), take);
+            let nuls = std::mem::take(&mut tail.nuls);
+            if nuls > 0 && self.metrics.skipped_nul_bytes.inc_by(nuls) == 0 {
+                notice(format!(
+                    "{}: holes and NUL bytes between lines are skipped",
+                    tail.path.display()
+                ));
+            }
             if matches!(read, Ok(Read::Drained | Read::Unended | Read::Skipped(_))) {
                 self.active.remove(&rank);
             }
@@ -257,8 +268,8 @@ impl Files {
         // Only a listing from after a truncation is sure to show the copy. Files that never rest must not stop the
         // others, so the last round goes on regardless.
         for rounds_left in (0..8).rev() {
-            self.is_stale = false;
             self.listing.list(now);
+            self.is_stale = !self.list_rotations();
             let errors = std::mem::take(&mut self.listing.errors);
             errors.iter().for_each(|(path, error)| self.report(path, error));
             self.locate(now);
@@ -266,7 +277,9 @@ impl Files {
                 self.discover(at_end, earlier, now);
             }
             if !self.is_stale || rounds_left == 0 {
-                self.is_stale = false;
+                if !std::mem::take(&mut self.is_stale) {
+                    self.end_search(now);
+                }
                 self.hand_over(now);
                 self.recall_truncated();
                 self.forget(!errors.iter().all(|it| it.1.kind() == ErrorKind::NotFound), now);
@@ -362,6 +375,7 @@ impl Files {
                     if generation(&path) > 0 {
                         tail.rotate(now);
                     }
+                    self.adopt(&mut tail, now);
                     self.recall(&mut tail, now);
                     self.suspects.insert(self.next, None);
                     self.insert(self.next, tail);
@@ -509,6 +523,7 @@ impl Files {
             }
         }
         while self.departed.len() > DEPARTED_MAX {
+            self.rotations.pass_old_files(now);
             self.touched.extend(self.departed.pop_first().map(|it| it.0));
         }
     }

@@ -22,9 +22,9 @@ use crate::config::{self, Position};
 use crate::convert::{Fit, UNBALANCED};
 use crate::files::{Files, Pass};
 use crate::metrics::{self, Metrics};
+use crate::notice;
 use crate::sink::Sink;
 use crate::state::{Directory, State};
-use crate::{notice, tail};
 
 /// How far after an unclosed quote a CSV row is suspected of continuing that field.
 const QUOTED_BYTES_MAX: u64 = 64 << 10;
@@ -53,11 +53,9 @@ impl Flow {
         let is_first = loaded.is_none();
         let mut state = loaded.map_or_else(|| State::new(now), Ok)?;
         let mut files = Files::new(&settings, &state, metrics.clone(), now);
-        if is_first {
-            files.scan(settings.position == Position::End, now);
-        }
-        let saved = checkpoint.metadata().map_or(now, |it| tail::stamp(&it).1 / 1_000_000);
-        if is_first || files.catch_up(saved.max(state.since), now) {
+        let at_end = is_first && settings.position == Position::End;
+        if files.start(state.searched, at_end, now) || is_first {
+            state.searched = files.searched();
             state.save(&checkpoint, files.take_changes(&state), state.pending.clone())?;
         }
         Ok(Flow {
@@ -202,13 +200,17 @@ impl Flow {
     /// Fixes the bounds of the next batch. The one before it must be stored.
     fn seal(&mut self) -> anyhow::Result<()> {
         let batch = std::mem::take(&mut self.buffer).seal(&self.settings.batch, self.state.last);
+        self.state.searched = self.files.searched();
         self.state.save(&self.checkpoint, self.files.take_changes(&self.state), Some(batch))
     }
 
     /// Removes the batch, which must be stored, from the checkpoint, and notes progress that yielded no record.
     fn settle(&mut self) -> anyhow::Result<()> {
-        let changes =
-            if self.buffer.is_empty() { self.files.take_changes(&self.state) } else { vec![] };
+        let mut changes = vec![];
+        if self.buffer.is_empty() {
+            (changes, self.state.searched) =
+                (self.files.take_changes(&self.state), self.files.searched());
+        }
         if self.state.pending.is_some() || !changes.is_empty() {
             self.state.save(&self.checkpoint, changes, None)?;
         }

@@ -12,6 +12,7 @@ mod batch;
 mod config;
 mod convert;
 mod copies;
+mod dialect;
 mod files;
 mod flow;
 mod listing;
@@ -21,6 +22,7 @@ mod split;
 mod state;
 mod syntax;
 mod tail;
+mod walk;
 mod writers;
 
 use std::path::PathBuf;

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 use prometheus_client::metrics::counter::Counter;
 
-use crate::state;
 use crate::tail::{Identity, Stamp, stamp};
+use crate::{state, walk};
 
 /// The most recently modified files, which every poll checks.
 const RECENT_MAX: usize = 128;
@@ -26,8 +26,6 @@ const LINKS_MAX: usize = 40;
 #[derive(Default)]
 pub(crate) struct Listing {
     patterns: Vec<String>,
-    /// Files that are listed although no pattern matches them.
-    pub(crate) extra: Vec<PathBuf>,
     /// Rotated targets of links belong to the flow if they were modified after this time.
     since: u64,
     pub(crate) files: BTreeMap<Identity, (PathBuf, Stamp)>,
@@ -82,6 +80,10 @@ impl Listing {
         }
     }
 
+    pub(crate) fn matches(&self, path: &Path) -> bool {
+        self.patterns.iter().flat_map(|it| glob::Pattern::new(it)).any(|it| it.matches_path(path))
+    }
+
     fn has_same_directories(&self) -> bool {
         self.directories.iter().all(|(path, known)| modified(path) == *known)
     }
@@ -89,18 +91,12 @@ impl Listing {
     fn list_once(&mut self) {
         self.errors.clear();
         let (mut parents, mut targets) = (BTreeMap::new(), BTreeSet::<PathBuf>::new());
-        for found in self.patterns.clone().iter().flat_map(|it| glob::glob(it)).flatten() {
-            match found.map(|path| resolve(path, &mut parents)) {
-                Ok((path, file, is_link)) => {
-                    targets.extend(is_link.then(|| path.clone()));
-                    self.add(path, file);
-                }
-                Err(error) => self.errors.push((error.path().into(), error.into())),
+        for pattern in self.patterns.clone() {
+            for path in walk::matches(&pattern, &mut self.errors) {
+                let (path, file, is_link) = resolve(path, &mut parents);
+                targets.extend(is_link.then(|| path.clone()));
+                self.add(path, file);
             }
-        }
-        for path in self.extra.clone() {
-            let file = path.metadata();
-            self.add(path, file);
         }
         // A pattern that matches a link cannot also match the rotated files of its target.
         let directories = BTreeSet::from_iter(targets.iter().filter_map(|it| it.parent()));

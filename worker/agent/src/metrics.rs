@@ -77,7 +77,9 @@ metrics! {
     repeated_files: Counter = "Copies and replacements that were sent whole, and may repeat lines",
     unended_lines: Counter = "Last lines that were sent without a line ending, and may be incomplete",
     replaced_files: Counter = "Files that were continued in a copy or after a rewrite",
-    missing_files: Counter = "Files that disappeared while the agent was stopped",
+    missing_files: Counter = "Files that disappeared before the agent could see their end",
+    rotated_files: Counter = "Files that were first seen after their rotation out of the pattern",
+    skipped_nul_bytes: Counter = "Bytes of holes and NUL bytes between lines",
     file_checks: Counter = "Times that a file was checked for changes",
     skipped_files: Counter = "Files that are compressed or not text",
     truncated_files: Counter = "Files that were truncated without a recognized copy",
@@ -125,6 +127,7 @@ impl Metrics {
             ("lines without an ending", self.unended_lines.get()),
             ("files missing", self.missing_files.get()),
             ("files skipped", self.skipped_files.get()),
+            ("NUL bytes skipped", self.skipped_nul_bytes.get()),
             ("bytes lost", self.lost_bytes.get()),
         ] {
             if count > 0 {

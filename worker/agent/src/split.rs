@@ -131,7 +131,7 @@ pub(crate) struct Window<'a> {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Splitter {
-    /// Matches the first line of each record. Without it, each line is a record.
+    /// Matches the first line of each record, with its ending. Without it, each line is a record.
     pub(crate) start: Option<Regex>,
     pub(crate) header_lines: usize,
     pub(crate) record_bytes_max: usize,
@@ -168,7 +168,8 @@ impl Splitter {
                     line => line?,
                 };
                 let is_full = text.len() + line.len() + 2 > self.record_bytes_max;
-                let first = start.find(&String::from_utf8_lossy(&line)).map(|it| it.start());
+                let ended = window.encoding.decode(&window.bytes[used..used + bytes]);
+                let first = start.find(&String::from_utf8_lossy(&ended)).map(|it| it.start());
                 if is_full || first == Some(0) {
                     break;
                 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,9 @@ impl Directory {
 /// Whether a file is one that an agent writes, which a wide pattern may match.
 pub(crate) fn is_own(path: &Path) -> bool {
     path.extension().is_some_and(|it| it == "checkpoint" || it == "checkpoint-new")
+        && path.file_stem().is_some_and(|it| {
+            it.len() == 16 && it.as_encoded_bytes().iter().all(u8::is_ascii_hexdigit)
+        })
 }
 
 /// New and changed cursors, and `None` for each file that is forgotten.
@@ -76,6 +79,8 @@ pub(crate) struct State {
     pub(crate) pending: Option<Batch>,
     /// The time of the first start, in milliseconds. After release 0.7.0, that of its last checkpoint.
     pub(crate) since: u64,
+    /// The time up to which the cursors include all rotated files. It is stored as the file's modification time.
+    pub(crate) searched: u64,
     /// The second in which each of the stream's oldest known shards was created.
     shards: BTreeMap<u32, u64>,
     /// The stream was restored, and the user has not resent the files since.
@@ -109,6 +114,7 @@ impl State {
             cursors: BTreeMap::new(),
             pending: None,
             since: now,
+            searched: now,
             shards: BTreeMap::new(),
             is_restored: false,
             appended: None,
@@ -148,6 +154,7 @@ impl State {
             cursors: ranks.into_iter().zip(cursors).collect(),
             pending,
             since: since.unwrap_or(tail::stamp(&file).1 / 1_000_000),
+            searched: (tail::stamp(&file).1 / 1_000_000).max(since.unwrap_or(0)),
             shards,
             is_restored,
             appended: since.map(|_| rest.len()),
@@ -186,6 +193,7 @@ impl State {
         match appended {
             Some(bytes) if File::options().append(true).open(path).and_then(append).is_ok() => {
                 self.appended = Some(bytes + update.len());
+                self.date(path);
                 Ok(())
             }
             // A snapshot also repairs a failed update, or else reports the cause.
@@ -231,7 +239,14 @@ impl State {
         durable::write_via(&draft, path, &content, 0o600, |from, to| fs::rename(from, to))
             .with_context(|| format!("cannot write the checkpoint {}", path.display()))?;
         self.appended = Some(0);
+        self.date(path);
         Ok(())
+    }
+
+    /// If this fails, the time of writing stands in for that of the search, which was shortly before.
+    fn date(&self, path: &Path) {
+        let time = UNIX_EPOCH + Duration::from_millis(self.searched);
+        let _ = File::open(path).and_then(|file| file.set_modified(time));
     }
 
     fn apply(&mut self, changes: Changes, pending: Option<Batch>) {

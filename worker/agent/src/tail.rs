@@ -4,6 +4,7 @@
 //! before the cursor and before its known end. That reveals truncation and a reused inode. Must not
 //! know the other files.
 
+mod holes;
 mod truncation;
 
 use std::fs::{File, Metadata};
@@ -16,6 +17,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
+use self::holes::{data_start, written};
 pub(crate) use self::truncation::Rewrite;
 use crate::short_hash;
 use crate::split::{self, Place, Splitter, Window};
@@ -170,6 +172,8 @@ pub(crate) struct Tail {
     writer: Option<PathBuf>,
     /// A search since the last change found no writer.
     is_closed: bool,
+    /// The NUL bytes that were passed over and are not reported yet.
+    pub(crate) nuls: u64,
 }
 
 /// Decides when an unfinished line is taken.
@@ -195,6 +199,7 @@ impl Tail {
             is_unfinished: false,
             writer: None,
             is_closed: false,
+            nuls: 0,
             cursor,
         }
     }
@@ -275,7 +280,8 @@ impl Tail {
     /// Notes the present path of the file. A second name is not a rotation.
     pub(crate) fn move_to(&mut self, path: &Path, now: u64) {
         if self.path != path {
-            if !self.cursor.identity.is_at(&self.path) {
+            if self.cursor.name != path.to_string_lossy() && !self.cursor.identity.is_at(&self.path)
+            {
                 self.rotate(now);
             }
             (self.path, self.cursor.name) = (path.into(), path.to_string_lossy().into());
@@ -373,18 +379,19 @@ impl Tail {
         time: (u64, bool),
         take: Take,
     ) -> io::Result<Read> {
-        let (length, offset) = (self.cursor.length, self.cursor.place.offset);
+        let (length, from) = (self.cursor.length, self.cursor.place.offset);
         if self.is_truncated {
             return Ok(Read::Truncated);
         } else if self.is_unfinished && !self.is_finished(patience, time) {
             return Ok(Read::Incomplete);
         }
         let (file, mut size) = (self.file()?, WINDOW_BYTES_MIN);
+        let offset = data_start(&file, from..length);
         self.is_unfinished = false;
         loop {
             let start = offset.saturating_sub(BEFORE_BYTES);
             let bytes = read(&file, start..length.min(offset + size))?;
-            let detected = detect(&file, length, offset > 0)?;
+            let detected = detect(&file, length, from > 0)?;
             let opening = match &self.cursor.opening {
                 None => truncation::opening(&file, length, splitter.header_lines)?,
                 known => known.clone(),
@@ -408,6 +415,7 @@ impl Tail {
                 && written(&file, length..file.metadata()?.len())? == length;
             let at = |offset: u64| ((offset - start) as usize).min(bytes.len());
             let mut place = self.cursor.place;
+            self.nuls += offset - place.offset;
             place.offset = offset.max(mark.min(length));
             let mut is_refused = false;
             loop {
@@ -418,6 +426,9 @@ impl Tail {
                     record.is_some_and(|it| !take(it, &self.path, place.offset..next.offset));
                 if is_refused {
                     break;
+                }
+                if encoding == split::Encoding::Bytes && bytes.starts_with(&[0]) {
+                    self.nuls += next.offset - place.offset;
                 }
                 place = next;
             }
@@ -442,31 +453,16 @@ impl Tail {
 
 /// A file with an odd beginning is text all the same if it was before, or if its first or last bytes look like it.
 fn detect(file: &File, length: u64, was_text: bool) -> io::Result<split::Detected> {
-    let head = read(file, 0..length.min(DETECT_BYTES))?;
+    // After a hole, the data may begin at the very end of its first block.
+    let start = data_start(file, 0..length);
+    let end = start + if start > 0 { 2 * DETECT_BYTES } else { DETECT_BYTES };
+    let head = read(file, start.saturating_sub(1)..length.min(end))?;
     let detected = split::detect(&head, was_text);
     if detected.is_ok() {
         return Ok(detected);
     }
     let end = read(file, length.saturating_sub(DETECT_BYTES)..length)?;
     Ok(split::detect(&head, split::ends_in_text(&head) || split::ends_in_text(&end)))
-}
-
-/// The end of a range without the NUL bytes that pad a preallocated file. In UTF-16, they may belong to a character.
-fn written(file: &File, Range { start, mut end }: Range<u64>) -> io::Result<u64> {
-    if end <= start
-        || read(file, end - 1..end)? != [0]
-        || matches!(read(file, 0..2)?[..], [0xff, 0xfe] | [0xfe, 0xff])
-    {
-        return Ok(end);
-    }
-    while end > start {
-        let from = end.saturating_sub(WINDOW_BYTES_MIN).max(start);
-        if let Some(last) = read(file, from..end)?.iter().rposition(|it| *it != 0) {
-            return Ok(from + last as u64 + 1);
-        }
-        end = from;
-    }
-    Ok(end)
 }
 
 pub(crate) fn stamp(file: &Metadata) -> Stamp {

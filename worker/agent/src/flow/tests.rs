@@ -1,9 +1,11 @@
 //! Flows on real files, with a clock that the test sets and a destination that deduplicates as the cluster does.
 
 mod checkpoints;
+mod dialect;
 mod examples;
 mod formats;
 mod model;
+mod odd;
 mod rotations;
 
 use std::collections::BTreeSet;

@@ -46,6 +46,17 @@ impl Cursor {
         self.header.as_ref().is_some_and(differs) && self.place.skip_no_header()
     }
 
+    /// Whether a file has the same head and the same first record, as far as both have one.
+    pub(crate) fn begins_like(&self, file: &File, header_lines: usize) -> bool {
+        let is_same =
+            |other: Option<String>| other.zip(self.opening.clone()).is_none_or(|it| it.0 == it.1);
+        read(file, 0..self.head.len() as u64).is_ok_and(|it| self.head.starts_with(&it))
+            && file
+                .metadata()
+                .and_then(|it| opening(file, it.len(), header_lines))
+                .is_ok_and(is_same)
+    }
+
     /// The first line as far as the head has room for it, unless it is unfinished or follows a hole.
     fn first_line(&self) -> Option<String> {
         let line = self.head.split_inclusive(|it| *it == b'\n').next()?;
@@ -55,6 +66,12 @@ impl Cursor {
 }
 
 impl Tail {
+    /// Whether all that was seen of the file may be a header.
+    pub(crate) fn is_short(&self, header_lines: usize) -> bool {
+        self.cursor.opening.is_none()
+            && !self.has_lines_within(header_lines.max(1) + 1, self.cursor.length)
+    }
+
     /// Takes over what was remembered at the truncation of this file.
     pub(crate) fn succeed(&mut self, earlier: Cursor) {
         self.cursor.header = earlier.header;

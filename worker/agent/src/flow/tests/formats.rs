@@ -141,3 +141,52 @@ fn a_hyphen_after_a_class_is_literal_as_in_java() {
         "customFieldNames": ["a", "b"]});
     assert_eq!(convert(&option, "1-2 3:4,ee").0, json!([{"a": "1-2 3:4", "b": "ee"}]));
 }
+
+#[test]
+fn a_blank_line_is_not_a_row() {
+    let (records, summary) = convert(&csv("\t"), "\n \r\n\t");
+    assert_eq!(records, json!([{"a": "", "b": ""}]));
+    assert_eq!(summary, "records sent: 0, records skipped: 2");
+}
+
+#[test]
+fn syslog_has_the_forms_that_amazons_agent_accepts() {
+    let option = json!({"optionName": "LOGTOJSON", "logFormat": "SYSLOG"});
+    for time in ["Mar 12 12:01:02", "March\t2  1:01:2", "Mar 12 12:01:02,5", "2026-03-12T12:01:02Z"]
+    {
+        for facility in ["<4.6> ", ""] {
+            let expected = json!([{"timestamp": time, "hostname": "web", "program": "sshd",
+                "processid": "7", "message": "hello"}]);
+            assert_eq!(
+                convert(&option, &format!("{time} {facility}web sshd[7]: hello")).0,
+                expected
+            );
+        }
+    }
+}
+
+#[test]
+fn further_fields_of_an_access_log_are_reported_and_shift_nothing() {
+    let option = json!({"optionName": "LOGTOJSON", "logFormat": "COMBINEDAPACHELOG"});
+    for before in ["example.com:80 ", "", "- ", "192.0.2.9, ", "Mar 2 12:00:01 web nginx: "] {
+        for (host, user) in
+            [("192.0.2.1", "-"), ("::1", "al"), ("::1", "Al Li"), ("a.example", "-")]
+        {
+            for after in ["", " -", " [x]"] {
+                let line =
+                    format!(r#"{before}{host} - {user}{after} [t] "GET /" 200 0 "-" "curl""#);
+                let (records, summary) = convert(&option, &line);
+                let is_plain = before.is_empty() && after.is_empty();
+                assert_eq!(summary == "records sent: 0", is_plain, "{line}");
+                if records != json!([]) || (after.is_empty() && host != "a.example") {
+                    let field = |name| records[0][name].as_str().unwrap_or("-");
+                    assert_eq!(
+                        ["host", "ident", "authuser"].map(field),
+                        [host, "-", user],
+                        "{line}"
+                    );
+                }
+            }
+        }
+    }
+}

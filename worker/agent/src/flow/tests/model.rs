@@ -2,6 +2,7 @@
 //!
 //! The model knows only which lines were written and which were destroyed. Every line must arrive once, whole and in
 //! order. A destroyed line may be missing, but if the agent had the chance to see it, its bytes must be reported as lost.
+//! With some seeds, the pattern does not match the rotated files, or it also matches odd files.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -11,13 +12,13 @@ use super::*;
 /// The pattern reaches the last one only through a symbolic link.
 const LOGS: [&str; 3] = ["east.log", "west.log", "pods/0.log"];
 /// Seeds that have found rare faults.
-const PINNED: [u64; 2] = [2059, 2335];
+const PINNED: [u64; 7] = [101, 196, 211, 1091, 2007, 2059, 2335];
 
 #[test]
 fn every_line_arrives_once_and_whole_or_is_reported_as_lost() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let all = 0..number("TRISTREAM_AGENT_SEEDS").unwrap_or(100);
-    let seeds = number("TRISTREAM_SEED").map_or(all, |seed| seed..seed + 1);
+    let (first, count) = number("TRISTREAM_SEED").map_or((0, 100), |seed| (seed, 1));
+    let seeds = first..first + number("TRISTREAM_AGENT_SEEDS").unwrap_or(count);
     let fails = |seed: &u64| std::panic::catch_unwind(|| Model::new(*seed).run()).is_err();
     let failed: Vec<u64> = seeds.chain(PINNED).filter(fails).collect();
     assert!(failed.is_empty(), "repeat one of these with TRISTREAM_SEED: {failed:?}");
@@ -39,6 +40,11 @@ struct Model {
     header: String,
     /// Even seeds also rewrite files.
     actions: i32,
+    has_bursts: bool,
+    has_odd_files: bool,
+    /// The lines of the odd files, and how many of these files are yet to be reported as skipped.
+    odd_lines: Vec<String>,
+    unreported: u64,
     /// The open file of each log, and what its writer has not flushed yet.
     writers: [(Option<File>, String); 3],
     lines: Vec<Line>,
@@ -53,12 +59,19 @@ struct Model {
 
 impl Model {
     fn new(seed: u64) -> Model {
-        let (mut world, mut random) = (World::new("*.log*"), StdRng::seed_from_u64(seed));
+        let pattern = [
+            "*.log*",
+            "*.log",
+            "{east.log,west.log,pod.log,odd/**/*log}",
+            "{*.log*,odd/**/*log}",
+            "*.log*",
+        ][(seed % 5) as usize];
+        let (mut world, mut random) = (World::new(pattern), StdRng::seed_from_u64(seed));
         // The real clock never catches up, so it has no influence.
         world.now += 86_400_000;
         fs::create_dir(world.path("pods")).unwrap();
         symlink(LOGS[2], world.path("pod.log")).unwrap();
-        for number in 0..if seed % 25 == 24 { 130 } else { 0 } {
+        for number in 0..if matches!(seed % 50, 21 | 24 | 49) { 130 } else { 0 } {
             File::create(world.path(&format!("idle-{number}.log"))).unwrap();
         }
         let header = "h".repeat([0, 10, 300, 1100][random.random_range(0..4_usize)]);
@@ -67,6 +80,10 @@ impl Model {
         Model {
             header,
             actions: 13 + i32::from(seed.is_multiple_of(2)),
+            has_bursts: matches!(seed % 5, 1..=3),
+            has_odd_files: pattern.contains("odd"),
+            odd_lines: vec![],
+            unreported: 0,
             flow: Some(world.start()),
             world,
             random,
@@ -86,6 +103,16 @@ impl Model {
         for number in 0..self.random.random_range(5..30) {
             let log = self.random.random_range(0..LOGS.len());
             let rotated = format!("{}.{}", LOGS[log], 20_260_100 + number);
+            if self.has_bursts && self.random.random_bool(0.15) {
+                self.burst(log);
+            }
+            if self.has_odd_files && self.random.random_bool(0.1) {
+                let kind = self.random.random_range(0..odd::KINDS);
+                let (lines, is_skipped) = odd::make(&self.world, kind, number);
+                self.odd_lines.extend(lines);
+                self.unreported += u64::from(is_skipped);
+                self.history.push(format!("odd {kind}"));
+            }
             match self.random.random_range(0..self.actions) {
                 0..=4 => self.write(log),
                 5 => self.rename(log, &rotated),
@@ -119,6 +146,9 @@ impl Model {
 
     fn check(&self, mut stored: Vec<String>) {
         let (history, mut bytes_missing) = (self.history.join(", "), 0);
+        let mut odd = Vec::from_iter(stored.extract_if(.., |it| it.starts_with("odd")));
+        odd.sort_by_key(|text| self.odd_lines.iter().position(|it| it == text));
+        assert_eq!((&odd, self.unreported), (&self.odd_lines, 0), "{history}");
         let sends_headers =
             !self.header.is_empty() && self.world.settings.splitter.header_lines == 0;
         stored.retain(|text| !sends_headers || *text != self.header);
@@ -172,6 +202,7 @@ impl Model {
         self.history.push("stop".into());
         if let Some(flow) = self.flow.take() {
             self.bytes_lost += flow.metrics.lost_bytes.get();
+            self.unreported = self.unreported.saturating_sub(flow.metrics.skipped_files.get());
             self.unended += flow.metrics.unended_lines.get();
             self.repeated += flow.metrics.repeated_files.get();
         }
@@ -223,6 +254,20 @@ impl Model {
         self.let_agent_act();
         self.flush(log);
         self.begin(log);
+    }
+
+    /// Rotates several times between two polls, as Python's `RotatingFileHandler` does.
+    fn burst(&mut self, log: usize) {
+        for _ in 0..self.random.random_range(2..4) {
+            self.write(log);
+            self.flush(log);
+            let path = |number: usize| self.world.path(&format!("{}.{number}", LOGS[log]));
+            let kept = (1..100).take_while(|it| path(*it).exists()).count();
+            (1..=kept).rev().for_each(|it| fs::rename(path(it), path(it + 1)).unwrap());
+            fs::rename(self.world.path(LOGS[log]), path(1)).unwrap();
+            self.note("shift", log);
+            self.begin(log);
+        }
     }
 
     /// Copies a log in two parts, and returns the copy.

@@ -141,3 +141,61 @@ fn a_file_that_shares_no_record_is_not_reported_as_a_copy() {
         assert_eq!(flow.metrics.repeated_files.get(), 0);
     }
 }
+
+#[test]
+fn files_that_were_rotated_between_two_polls_are_sent() {
+    for (by_copy, first) in [(false, "a\n"), (true, "a\n"), (false, ""), (true, "")] {
+        let (mut world, mut flow) = after_reading("log", json!({}), first);
+        for round in 0..3 {
+            let lines = ["b", "c", "d"].map(|it| format!("{it}{round}"));
+            for line in &lines {
+                world.append("log", format!("{line}\n"));
+                world.rotate(by_copy);
+            }
+            // This dates the empty file by the test's clock.
+            world.append("log", "");
+            assert_eq!(world.drain(&mut flow, round * HOUR), lines, "{by_copy} {first:?}");
+        }
+        assert_eq!(flow.metrics.summary(), "records sent: 0");
+    }
+}
+
+#[test]
+fn a_file_that_was_last_seen_empty_is_found_after_its_rotation() {
+    for is_written_late in [false, true] {
+        let (mut world, mut flow) = after_reading("log", json!({}), "");
+        world.drain(&mut flow, HOUR);
+        fs::rename(world.path("log"), world.path("log.1")).unwrap();
+        if is_written_late {
+            world.append("log", "");
+            world.drain(&mut flow, HOUR);
+        }
+        world.append("log.1", "a\n");
+        let early = world.drain(&mut flow, HOUR);
+        world.append("log", "b\n");
+        assert_eq!([early, world.drain(&mut flow, 0)].concat(), ["a", "b"]);
+    }
+}
+
+#[test]
+fn rotations_that_outrun_the_kept_files_are_reported() {
+    let (mut world, mut flow) = after_reading("log", json!({}), "a\n");
+    for line in ["lost\n", "b\n", "c\n"] {
+        fs::rename(world.path("log"), world.path("log.1")).unwrap();
+        world.append("log", line);
+    }
+    assert_eq!(world.drain(&mut flow, 0), ["b", "c"]);
+    assert_eq!(flow.metrics.missing_files.get(), 1);
+}
+
+#[test]
+fn a_file_that_came_and_went_between_two_polls_is_sent_with_the_next() {
+    let (mut world, mut flow) = after_reading("log", json!({}), "a\n");
+    let mut stored = vec![];
+    for (name, line) in [("log-2026", "b\n"), ("log-2027", "c\n")] {
+        fs::rename(world.path("log"), world.path(name)).unwrap();
+        stored.extend(world.drain(&mut flow, HOUR));
+        world.append("log", line);
+    }
+    assert_eq!([stored, world.drain(&mut flow, 0)].concat(), ["b", "c"]);
+}

@@ -1,0 +1,243 @@
+//! Finds the files that were rotated out of the pattern before a scan saw them, and serves `--resend`.
+//!
+//! Invariant: every scan searches, whether or not the agent was stopped since the one before. A file outside the pattern
+//! is read only if it is named like a rotation of a file in the pattern, and was modified after a scan of the last
+//! minutes. Unless the user asks to resend, that file must be new, replaced or truncated, or too short to tell.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use super::{DEPARTED_MAX, Files, LINGER_MILLIS};
+use crate::listing::{Renames, unrotated};
+use crate::tail::{Cursor, Identity, Stamp, Tail, stamp};
+use crate::{copies, metrics};
+
+/// How far the modification time of a file may be behind the clock.
+const SLACK_MILLIS: u64 = 2_000;
+/// How long after a scan could have seen it a rotated file may turn out to be one, by a truncation or a new file.
+const ROTATION_MILLIS: u64 = 60_000;
+
+#[derive(Default)]
+pub(super) struct Rotations {
+    /// The times up to which all changes in the pattern, and all rotations, are known.
+    scanned: u64,
+    searched: u64,
+    /// The scan to which `searched` moves next.
+    next: u64,
+    /// The paths whose rotations the present scan wants.
+    wanted: BTreeMap<PathBuf, Evidence>,
+    /// The empty files of the last scan, which have no cursors.
+    empty: Vec<(Identity, PathBuf)>,
+    /// The paths that were left without content, and up to when their rotations are known.
+    vacant: BTreeMap<PathBuf, u64>,
+    /// For the [`form`] of each name that a file was seen to get, its former path.
+    forms: BTreeMap<PathBuf, PathBuf>,
+    /// The known and the new files that the present scan has found outside the pattern, with their former paths.
+    left: BTreeMap<Identity, PathBuf>,
+    found: BTreeMap<Identity, PathBuf>,
+}
+
+enum Evidence {
+    Replaced,
+    Deleted,
+    Truncated(Cursor),
+    /// No more than a header is known, so a truncation would leave no trace.
+    Short(Cursor),
+}
+
+impl Rotations {
+    /// Gives up on the files that are old enough to have departed, so that a forgotten one is not found as new.
+    pub(super) fn pass_old_files(&mut self, now: u64) {
+        for time in self.vacant.values_mut().chain([&mut self.searched]) {
+            *time = now.saturating_sub(LINGER_MILLIS - SLACK_MILLIS).max(*time);
+        }
+    }
+}
+
+impl Files {
+    /// The time up to which the cursors include all rotated files.
+    pub(crate) fn searched(&self) -> u64 {
+        self.rotations.searched
+    }
+
+    /// The first scan of a run. Returns whether it found rotations outside the pattern.
+    pub(crate) fn start(&mut self, searched: u64, at_end: bool, now: u64) -> bool {
+        self.rotations =
+            Rotations { scanned: searched, searched, next: now, ..Rotations::default() };
+        self.scan(at_end, now);
+        self.metrics.rotated_files.get() > 0
+    }
+
+    /// Reads the files that were modified after a time from their start again, oldest first.
+    pub(crate) fn resend(&mut self, since: u64, now: u64) {
+        let paths = self.listing.files.values().map(|it| (it.0.clone(), Evidence::Replaced));
+        self.rotations.wanted.extend(paths);
+        (self.rotations.searched, self.is_stale) = (since, true);
+        self.scan(false, now);
+        let chosen = BTreeSet::from_iter(self.tails.iter().filter_map(|(rank, tail)| {
+            let modified = stamp(&tail.file().ok()?.metadata().ok()?).1;
+            (modified / 1_000_000 > since).then_some((modified, *rank))
+        }));
+        for (_, rank) in chosen {
+            let Some(mut tail) = self.tails.remove(&rank) else { continue };
+            let what = "it is sent again, which repeats the lines that the stream still has";
+            metrics::report(&self.metrics.repeated_files, &tail.path, what);
+            tail.cursor.rewind();
+            self.touched.insert(rank);
+            self.insert(self.next, tail);
+            self.next += 1;
+        }
+        self.is_stale = true;
+    }
+
+    /// Adds the rotations that are not followed yet to the listing. Returns `false` if they were being renamed.
+    pub(super) fn list_rotations(&mut self) -> bool {
+        self.gather_evidence();
+        if self.rotations.wanted.is_empty() {
+            return true;
+        }
+        let [earlier, found] = [(); 2].map(|()| self.search());
+        let names = |it: &Found| Vec::from_iter(it.iter().map(|(id, it)| (*id, it.0.clone())));
+        let is_steady = names(&earlier) == names(&found);
+        for (identity, (path, seen, former)) in found {
+            if !self.listing.matches(&path) {
+                self.rotations.found.insert(identity, former);
+            }
+            self.listing.files.insert(identity, (path, seen));
+        }
+        is_steady
+    }
+
+    fn gather_evidence(&mut self) {
+        let Rotations { wanted, forms, empty, left, scanned, .. } = &mut self.rotations;
+        let changed = self.listing.files.iter().filter(|it| it.1.1.1 / 1_000_000 >= *scanned);
+        let (mut changed, mut renames) = (BTreeMap::from_iter(changed), Renames::default());
+        let mut follow = |path: &PathBuf, identity| {
+            let renamed = renames.find(path, identity).map(|it| form(&it));
+            forms.extend(renamed.clone().filter(|it| *it != form(path)).zip(Some(path.clone())));
+            renamed.is_some()
+        };
+        for tail in self.tails.values() {
+            let (cursor, mut path) = (&tail.cursor, &tail.path);
+            let has_changed = changed.remove(&cursor.identity).is_some();
+            let evidence = if tail.is_truncated {
+                path = left.get(&cursor.identity).unwrap_or(path);
+                Evidence::Truncated(cursor.clone())
+            } else if tail.rotated.or(tail.gone).is_some() {
+                continue;
+            } else if self.listing.files.contains_key(&cursor.identity) {
+                if has_changed && tail.is_short(self.header_lines) {
+                    wanted.entry(path.clone()).or_insert_with(|| Evidence::Short(cursor.clone()));
+                }
+                continue;
+            } else if follow(path, cursor.identity) {
+                left.insert(cursor.identity, path.clone());
+                Evidence::Replaced
+            } else {
+                Evidence::Deleted
+            };
+            wanted.insert(path.clone(), evidence);
+        }
+        for (identity, path) in empty.iter().filter(|it| !self.listing.files.contains_key(&it.0)) {
+            follow(path, *identity);
+            wanted.entry(path.clone()).or_insert(Evidence::Replaced);
+        }
+        for (path, _) in changed.into_values() {
+            wanted.entry(path.clone()).or_insert(Evidence::Replaced);
+        }
+    }
+
+    fn search(&self) -> Found {
+        let Rotations { wanted, forms, vacant, searched, .. } = &self.rotations;
+        let intact = self.tails.values().filter(|it| !it.is_truncated);
+        let tails = BTreeMap::from_iter(intact.map(|it| (it.cursor.identity, it)));
+        let departed =
+            self.departed.values().filter(|it| it.truncated.is_none() && it.unread() == 0);
+        let finished = BTreeSet::from_iter(departed.map(|it| (it.identity, it.length)));
+        let directories = BTreeSet::from_iter(wanted.keys().filter_map(|it| it.parent()));
+        let entries = directories.into_iter().flat_map(Path::read_dir).flatten().flatten();
+        Found::from_iter(entries.filter_map(|entry| {
+            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+            let (former, evidence) = unrotated(&name)
+                .filter(|it| {
+                    !name[it.len()..].trim_end_matches(".gz").contains(char::is_alphabetic)
+                })
+                .map(|it| path.with_file_name(it))
+                .chain(
+                    forms.get(&form(&path)).filter(|it| copies::is_named_after(&path, it)).cloned(),
+                )
+                .find_map(|it| wanted.get_key_value(&it))?;
+            let file = entry.metadata().ok().filter(|it| it.is_file() && it.len() > 0)?;
+            let (identity, modified) = (Identity::of(&file), stamp(&file).1 / 1_000_000);
+            if self.listing.files.get(&identity).is_some_and(|it| identity.is_at(&it.0)) {
+                return None;
+            }
+            let is_wanted = match (tails.get(&identity), evidence) {
+                // Only a listed copy can continue its original.
+                (Some(tail), _) => tail.is_unread() && tail.rotated.is_some(),
+                _ if modified <= *vacant.get(former).unwrap_or(searched) => false,
+                _ if finished.contains(&(identity, file.len())) => false,
+                (_, Evidence::Short(cursor)) => cursor.is_in(&File::open(&path).ok()?).ok()?,
+                _ => true,
+            };
+            is_wanted.then(|| (identity, (path, stamp(&file), former.clone())))
+        }))
+    }
+
+    /// Reports a new file if it is outside the pattern, and notes whose copy it is.
+    pub(super) fn adopt(&mut self, tail: &mut Tail, now: u64) {
+        let Some(former) = self.rotations.found.remove(&tail.cursor.identity) else { return };
+        let what = "it was rotated out of the pattern, and is read too";
+        metrics::report(&self.metrics.rotated_files, &tail.path, what);
+        tail.rotate(now);
+        match self.rotations.wanted.get_mut(&former) {
+            // The original may have been read beyond the end of this copy, and can no longer be compared with it.
+            Some(Evidence::Truncated(old))
+                if tail.cursor.identity != old.identity
+                    && tail.cursor.length < old.length
+                    && tail.file().is_ok_and(|it| old.begins_like(&it, self.header_lines)) =>
+            {
+                tail.cursor.copied = Some((old.identity, tail.cursor.length));
+            }
+            Some(evidence @ Evidence::Deleted) => {
+                *evidence = Evidence::Replaced;
+                let what =
+                    "it was rotated more often than files are kept, so whole files may be lost";
+                metrics::report(&self.metrics.missing_files, &former, what);
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes that a scan which began at `now` has found all rotations.
+    pub(super) fn end_search(&mut self, now: u64) {
+        let Rotations { wanted, empty, vacant, forms, left, found, scanned, searched, next } =
+            &mut self.rotations;
+        *scanned = now.saturating_sub(SLACK_MILLIS);
+        if now.abs_diff(*next) >= ROTATION_MILLIS {
+            (*searched, *next) = (next.saturating_sub(SLACK_MILLIS).max(*searched), now);
+        }
+        *searched = now.min(*searched);
+        for path in std::mem::take(wanted).into_keys() {
+            vacant.remove(&path);
+            let has_content = path.metadata().is_ok_and(|it| it.len() > 0);
+            vacant.extend((!has_content).then_some((path, *searched)));
+        }
+        let files = self.listing.files.iter().filter(|(_, (_, (length, _)))| *length == 0);
+        *empty = files.map(|(identity, it)| (*identity, it.0.clone())).collect();
+        left.clear();
+        found.clear();
+        while vacant.len() > DEPARTED_MAX && vacant.pop_first().is_some() {}
+        while forms.len() > DEPARTED_MAX && forms.pop_first().is_some() {}
+    }
+}
+
+/// Files with their paths, their stamps and their former paths.
+type Found = BTreeMap<Identity, (PathBuf, Stamp, PathBuf)>;
+
+/// The path without the digits in its name.
+fn form(path: &Path) -> PathBuf {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    path.with_file_name(name.replace(|it: char| it.is_ascii_digit(), ""))
+}

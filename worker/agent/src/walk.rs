@@ -1,0 +1,71 @@
+//! Finds the paths that a glob pattern matches.
+//!
+//! Invariant: `**` enters each directory once, however many links lead to it, and what cannot be read is an error.
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use glob::Pattern;
+use walkdir::{DirEntry, WalkDir};
+
+type Errors = Vec<(PathBuf, io::Error)>;
+
+/// The matches of a valid, absolute pattern, in order. A match may be a link that leads nowhere.
+pub(crate) fn matches(pattern: &str, errors: &mut Errors) -> Vec<PathBuf> {
+    let mut paths = vec![PathBuf::from("/")];
+    for part in pattern.split('/').filter(|it| !it.is_empty()) {
+        let wildcard = Pattern::new(part).ok().filter(|_| part.contains(['*', '?', '[']));
+        let mut entered = BTreeSet::new();
+        for parent in std::mem::take(&mut paths) {
+            let found = match &wildcard {
+                Some(_) if part == "**" => Ok(directories(&parent, &mut entered, errors)),
+                Some(wildcard) => children(&parent, wildcard),
+                None => parent.join(part).symlink_metadata().map(|_| vec![parent.join(part)]),
+            };
+            match found {
+                Ok(found) => paths.extend(found),
+                Err(error) => note(&parent, error, errors),
+            }
+        }
+    }
+    paths.sort_unstable();
+    paths
+}
+
+fn children(parent: &Path, wildcard: &Pattern) -> io::Result<Vec<PathBuf>> {
+    let names = parent.read_dir()?.map(|it| Ok(it?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    let matching = names.iter().filter(|it| wildcard.matches(&it.to_string_lossy()));
+    Ok(matching.map(|it| parent.join(it)).collect())
+}
+
+/// A directory and those below it, except for the ones that were `entered` before.
+fn directories(
+    root: &Path,
+    entered: &mut BTreeSet<(u64, u64)>,
+    errors: &mut Errors,
+) -> Vec<PathBuf> {
+    let is_new = |entry: &DirEntry| {
+        entry.file_type().is_dir()
+            && entry.metadata().map_or(true, |it| entered.insert((it.dev(), it.ino())))
+    };
+    let mut found = vec![];
+    for entry in WalkDir::new(root).follow_links(true).into_iter().filter_entry(is_new) {
+        match entry.map_err(|it| (it.path().unwrap_or(root).to_owned(), it.into_io_error())) {
+            Ok(entry) => found.push(entry.into_path()),
+            Err((path, Some(error))) => note(&path, error, errors),
+            // This is a link to a directory that is being walked.
+            Err((_, None)) => {}
+        }
+    }
+    found
+}
+
+/// Keeps an error that may hide files.
+fn note(path: &Path, error: io::Error, errors: &mut Errors) {
+    let is_absent = matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
+    if !is_absent && (path.is_dir() || !path.is_symlink()) {
+        errors.push((path.into(), error));
+    }
+}
