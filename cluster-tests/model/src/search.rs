@@ -187,6 +187,7 @@ pub fn replay(
 ) -> anyhow::Result<Result<Counterexample, String>> {
     let model = Resharding::new(bounds, plants, only)?;
     // Two steps can have the same sentence, so all of them are followed.
+    #[expect(clippy::mutable_key_type, reason = "a state is hashed by the numbers of its parts")]
     let mut paths = ahash::HashMap::from_iter([(model.world().first_state(), vec![])]);
     for (number, sentence) in (1..).zip(sentences) {
         for (before, steps) in std::mem::take(&mut paths) {

@@ -27,6 +27,8 @@ type Visit<'a> = &'a mut dyn FnMut(Action, State) -> ControlFlow<()>;
 type Steps<K, V> = Memo<K, Option<V>>;
 /// A shard after a call, and its response if the call is complete.
 type Served = (Ref<Group>, Option<Ref<Response>>);
+/// The metadata after a publication, and its response.
+type Published = (Ref<View>, Ref<Response>);
 /// A reader, the metadata, and the shard that it reads.
 type Reading = (Ref<Reader>, Ref<View>, Ref<Group>);
 
@@ -48,7 +50,7 @@ struct Known {
     new_readers: Memo<Ref<View>, Ref<Reader>>,
     waiting: Memo<(Ref<Attempt>, usize), Ref<Call>>,
     reshards: Steps<(Ref<View>, ShardId, ShardId), Ref<View>>,
-    publications: Steps<(Ref<View>, Ref<Call>), (Ref<View>, Ref<Response>)>,
+    publications: Steps<(Ref<View>, Ref<Call>), Published>,
     puts: Steps<(Ref<Group>, Records), (Ref<Group>, Records)>,
     commits: Steps<Ref<Group>, (Ref<Group>, Records, bool)>,
     failovers: Memo<(Ref<Group>, usize), Ref<Group>>,
