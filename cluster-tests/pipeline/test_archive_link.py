@@ -12,7 +12,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from archived import QUICK, RECORD, Archived
+from archived import QUICK, RECORD, Archived, attempt
 from harness import BINARY, refusal, section, to_s3, wait
 
 BACKLOG = int(os.environ.get("ARCHIVE_BACKLOG_MB", "2")) * 10**6
@@ -76,10 +76,18 @@ class Handler(BaseHTTPRequestHandler):
         last = min(last, len(body) - 1)
         return 206, body[first : last + 1], {"content-range": f"bytes {first}-{last}/{len(body)}"}
 
+    def is_troubled(self):
+        return self.server.troubles and "/points/" in urlsplit(self.path).path
+
     def do_GET(self):
         body = self.receive()
         with self.server.lock:
             status, body, headers = self.outcome(body)
+            trouble = self.server.troubles.pop(0) if self.is_troubled() else None
+        if trouble == "hang":
+            self.rfile.read()
+            return
+        status, body = trouble or (status, body)
         self.send_response(status)
         for name, value in {"content-length": len(body), **headers}.items():
             self.send_header(name, value)
@@ -98,7 +106,7 @@ class Store(ThreadingHTTPServer):
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Handler)
-        self.objects, self.lock = {}, threading.Lock()
+        self.objects, self.lock, self.troubles = {}, threading.Lock(), []
         self.connections = self.requests = self.received = self.busy = self.pause = 0
         self.is_offline, self.fails, self.rate = False, lambda _: False, RATE
         self.url = f"http://127.0.0.1:{self.server_port}"
@@ -159,6 +167,14 @@ def test_up_repeats_its_probe(place, store):
     store.fails = lambda request: request in (1, 3, 6, 8)
     with Archived(place, *store.flags) as c:
         c.cli("backup")
+
+
+def test_one_bad_response_does_not_condemn_a_restore_point(place, store):
+    with Archived(place, *store.flags) as c:
+        c.cli("backup")
+    store.troubles = [(200, b"garbage"), (404, b""), (400, b"<Code>ExpiredToken</Code>"), "hang"]
+    succeeded, said = attempt("restore", "--verify", *store.flags[1:])
+    assert succeeded and not store.troubles, said
 
 
 def test_status_names_an_offline_object_until_it_is_readable(place, store):

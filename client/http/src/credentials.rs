@@ -28,6 +28,8 @@ pub use self::sts::{Role, Sts};
 const PAUSE: Duration = Duration::from_secs(1);
 /// A session is renewed after half of its remaining life, and at the latest after this time.
 const RENEWAL: Duration = Duration::from_secs(1_800);
+/// How long a request waits for STS while the old session is still valid.
+const EARLY_WAIT: Duration = Duration::from_secs(2);
 
 /// An access key whose ID and token are valid in a header.
 #[derive(Clone, PartialEq, Eq)]
@@ -201,6 +203,16 @@ impl Source {
         if let Some(key) = self.cached() {
             return Ok(key);
         }
+        if self.state.lock().valid_key().is_some() {
+            let renewed = tokio::time::timeout(EARLY_WAIT, self.renew()).await.ok();
+            if let Some(result) = renewed.or_else(|| self.state.lock().valid_key().map(Ok)) {
+                return result;
+            }
+        }
+        self.renew().await
+    }
+
+    async fn renew(&self) -> Result<Key, NoKey> {
         let _turn = self.turn.lock().await;
         let recipe = {
             let state = self.state.lock();

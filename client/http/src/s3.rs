@@ -160,10 +160,14 @@ impl Transport {
     }
 
     /// A server may close an idle connection just as we use it, so a request that breaks at once is repeated on a new one.
+    /// So is a read that stalls briefly, because readers wait for it.
     async fn fetch(&self, parts: Parts, body: Bytes) -> Result<Response<Bytes>, FetchError> {
-        let begun = Instant::now();
-        match self.pooled.fetch(parts.clone(), body.clone(), self.limits).await {
-            Err(error @ FetchError::Interrupted(..)) if begun.elapsed() < self.limits.time / 12 => {
+        let (begun, is_read) = (Instant::now(), parts.method == Method::GET);
+        let first = Limits { time: self.limits.time / if is_read { 6 } else { 1 }, ..self.limits };
+        match self.pooled.fetch(parts.clone(), body.clone(), first).await {
+            Err(error @ FetchError::Interrupted(..))
+                if is_read || begun.elapsed() < self.limits.time / 12 =>
+            {
                 let response = self.fresh.fetch(parts, body, self.limits).await?;
                 // The first attempt may have created the object, so it is not known to have existed before.
                 if response.status() == 412 { Err(error) } else { Ok(response) }

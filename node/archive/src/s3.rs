@@ -155,6 +155,7 @@ fn transport(source: &Source, stall_time: Duration) -> Transport {
 }
 
 fn failed(failure: &Failure, operation: &str, key: &str) -> Error {
+    let key = if key.is_empty() { "the archive" } else { key };
     let why = format!("{operation} of {key}: {failure}");
     match failure.kind {
         Kind::Transient | Kind::NoCredentials { is_transient: true } => Error::Unavailable(why),

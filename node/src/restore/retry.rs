@@ -10,15 +10,21 @@ use tristream_cli::screen;
 const RETRY_TIME: Duration = Duration::from_secs(120);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// One bad response must not condemn an object, or a restore would pass over an intact point.
+const REREADS: usize = 2;
 
 /// The result of `request`. It tells the operator once if the failures last.
 pub(super) async fn patiently<T, F: Future<Output = Result<T>>>(
     request: impl Fn() -> F,
 ) -> Result<T> {
     let (mut first_failure, mut pause, mut has_told) = (None, PAUSE_MIN, false);
+    let mut rereads = 0..REREADS;
     loop {
         let error = match request().await {
             Err(error @ Error::Unavailable(_)) => error,
+            // The credentials file may be renewed a little late.
+            Err(Error::Refused(why)) if why.contains("ExpiredToken") => Error::Refused(why),
+            Err(Error::Missing(_) | Error::Damaged(..)) if rereads.next().is_some() => continue,
             result => return result,
         };
         let waited = first_failure.get_or_insert_with(Instant::now).elapsed();

@@ -80,6 +80,17 @@ async fn a_session_is_renewed_early_and_outlasts_an_outage_of_sts() {
     tokio::select! { () = serve => panic!("too many calls"), () = check => {} }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_valid_session_does_not_wait_for_a_renewal_that_hangs() {
+    let (key, now) = (Key::new("A".into(), "a".into(), None).unwrap(), Instant::now());
+    let sts = Sts::at(Some("http://127.0.0.1:0".into()), "r", crate::Web::default());
+    let source = Source::fixed(key.clone()).assuming(Role::default(), sts);
+    source.state.lock().session =
+        Some(Session { key, issued: now, renewal: now, end: now + RENEWAL });
+    let _hanging = source.turn.lock().await;
+    assert!(tokio::time::timeout(2 * EARLY_WAIT, source.key()).await.unwrap().is_ok());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         rng_seed: proptest::test_runner::RngSeed::Fixed(1),
