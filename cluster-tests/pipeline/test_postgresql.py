@@ -29,6 +29,7 @@ TABLES = {
     "identities": ("id int GENERATED ALWAYS AS IDENTITY", {}, [{}, {"id": 9}], ["1", "9"]),
     "counted": ("id serial, n int", CSV, ["9,8", ",6"], ["9|8", "1|6"]),
     "shifted": ("id bigserial, sku text, note text", CSV, ["101,A-1,x", "102,A-2"], ["101|A-1|x"]),
+    "short": ("id serial, n int", CSV, ["7", "9,8", "6"], ["1|7", "2|6"]),
     "uncounted": ("id serial, n int", CSV | {"DataTableColumns": "n"}, ["7", "9,8"], ["1|7"]),
     "compact": ("t timestamp", CSV, ["2017-02-07T1030-0500"], ["2017-02-07 15:30:00"]),
     "ordered": ("d date", CSV, ["02/07/2017", "07.02.2017"], ["2017-02-07"]),
@@ -171,6 +172,14 @@ def test_a_table_is_loaded(db, loads, table):
     job, (_, _, records, rows) = loads[table](), TABLES[table]
     assert db.sql(f"SELECT * FROM {table}") == rows, job.get("last_error")
     assert job["set_aside"] == len(records) - len(rows)
+
+
+@pytest.mark.parametrize(("table", "line"), [("shifted", "103,A-3"), ("short", "5,5")])
+def test_later_batches_keep_the_layout_of_the_first(c, db, loads, table, line):
+    loads[table]()
+    c.put(f"own-{table}", [line])
+    c.rows(f"own-{table}", 2, "errors/")
+    assert db.sql(f"SELECT * FROM {table}") == TABLES[table][3]
 
 
 def test_only_a_record_at_fault_is_set_aside(c, db, loads):

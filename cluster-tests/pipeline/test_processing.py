@@ -147,8 +147,8 @@ def test_a_query_harms_only_its_own_record(c):
     c.counts(group, delivered=1, set_aside=5)
     for why, error in zip(harms, c.rows("harmful", 5, "errors/"), strict=True):
         assert why in error["errorMessage"]
-    put(c, "harmful", [{"n": 1}] * 9)
-    assert sum("in a row" in it["errorMessage"] for it in c.rows("harmful", 14, "errors/")) == 1
+    put(c, "harmful", [{"n": 1}] * 9 + [{"n": 5}])
+    c.counts(group, delivered=2, set_aside=14)
     assert "tostirng is not defined" in c.counts(broken, state="failing")["last_error"]["message"]
     c.firehose.delete_delivery_stream(DeliveryStreamName="misspelled")
 

@@ -23,8 +23,6 @@ use crate::progress::Trouble;
 
 /// The child processes of one delivery.
 const PROCESSES_MAX: usize = 2;
-/// When this many consecutive records exceed a limit, the rest of their batch is not tried.
-const EXCESSES_MAX: usize = 8;
 /// The exit code of a Rust program after a panic.
 const PANIC: i32 = 101;
 
@@ -54,16 +52,12 @@ impl Query {
     /// One result for each record.
     pub(crate) async fn evaluate(&self, records: &[UserRecord]) -> Result<Vec<Values>, Trouble> {
         let _turn = self.turns.acquire().await;
-        let (mut results, mut excesses) = (Vec::new(), 0);
-        while results.len() < records.len() && excesses < EXCESSES_MAX {
+        let mut results = Vec::new();
+        while results.len() < records.len() {
             let run = self.run(&records[results.len()..]).await;
             let (done, excess) = run.map_err(|why| Trouble::new("Worker.QueryInterrupted", why))?;
-            excesses = if done.is_empty() { excesses + 1 } else { 1 };
             results.extend(done.into_iter().chain(excess.map(|why| Err(why.to_owned()))));
         }
-        let why =
-            format!("the query exceeded its limits on {EXCESSES_MAX} preceding records in a row");
-        results.resize(records.len(), Err(why));
         Ok(results)
     }
 

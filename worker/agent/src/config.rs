@@ -17,9 +17,8 @@ use tristream_proto::sigv4::Credentials;
 
 use crate::batch::{self, BYTES_MAX, Keys, RECORD_BYTES_MAX, RECORDS_MAX};
 use crate::convert::{Delimiter, Step};
-use crate::dialect::{self, Subject};
 use crate::split::Splitter;
-use crate::syntax;
+use crate::{dialect, syntax};
 
 /// The buffer age of the command line's flow.
 const SHORT_AGE_MILLIS: u64 = 200;
@@ -171,7 +170,7 @@ impl Flow {
             truncated_ending,
         };
         let start = flow.text("multiLineStartPattern")?;
-        let start = start.map(|it| dialect::compile(&it, Subject::Line, &mut warnings));
+        let start = start.map(|it| dialect::compile(&it, true, &mut warnings));
         let splitter = Splitter {
             start: start.transpose().context("multiLineStartPattern")?,
             header_lines: flow.number("skipHeaderLines", 0, 0..=1_000_000)?,

@@ -9,7 +9,7 @@ use serde_json::json;
 use tristream_cli::when;
 use tristream_proto::domain::Timestamp;
 
-use crate::dialect::{self, Subject};
+use crate::dialect;
 
 /// The host, identity and user of an access log. A user may have spaces, and other text may precede the host, only
 /// where that cannot be mistaken for further fields.
@@ -73,8 +73,7 @@ pub(crate) enum Delimiter {
 
 impl Delimiter {
     pub(crate) fn new(text: String, warnings: &mut Vec<String>) -> Delimiter {
-        match text.contains(['\\', '[']).then(|| dialect::compile(&text, Subject::Record, warnings))
-        {
+        match text.contains(['\\', '[']).then(|| dialect::compile(&text, false, warnings)) {
             Some(Ok(pattern)) => return Delimiter::Pattern(pattern),
             Some(Err(error)) => warnings.push(format!("the delimiter is taken literally: {error}")),
             None => {}
@@ -123,7 +122,7 @@ impl Step {
         };
         let patterns = match pattern {
             Some(pattern) => {
-                let part = dialect::compile(pattern, Subject::Record, warnings)?;
+                let part = dialect::compile(pattern, false, warnings)?;
                 vec![Regex::new(&format!(r"\A(?:{part})\z"))?, part]
             }
             None => known.iter().map(|it| Regex::new(it)).collect::<Result<_, _>>()?,

@@ -3,7 +3,7 @@
 //! Invariant: a construct has its meaning in Java, is refused, or gets a warning. The exception is `.`, which matches
 //! more, so that no record is skipped for the sake of a rare line separator.
 
-use anyhow::{anyhow, bail};
+use anyhow::{Result, anyhow, bail};
 use regex_lite::Regex;
 
 const TOKEN: &str = concat!(
@@ -13,25 +13,15 @@ const TOKEN: &str = concat!(
 const POSIX: &str =
     "Lower Upper ASCII Alpha Digit Alnum Punct Graph Print Blank Cntrl XDigit Space";
 const HORIZONTAL: &str = r"\t\x20\xA0\u1680\u180E\u2000-\u200A\u202F\u205F\u3000";
+/// `\R` before a count, where Java does not take CRLF for two line breaks.
+const WHOLE_BREAK: &str = r"(?:\r?\n|\r(?mR:^)|[\v\f\x85\u2028\u2029])";
 const VERTICAL: &str = r"\n-\r\x85\u2028\u2029";
 
-/// What a pattern is matched against.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Subject {
-    /// One line with its ending.
-    Line,
-    Record,
-}
-
-pub(crate) fn compile(
-    pattern: &str,
-    subject: Subject,
-    warnings: &mut Vec<String>,
-) -> anyhow::Result<Regex> {
+/// With `is_line`, the pattern is to be matched against one line with its ending.
+pub(crate) fn compile(pattern: &str, is_line: bool, warnings: &mut Vec<String>) -> Result<Regex> {
     let mut warn = |what: &str| warnings.push(format!("in {pattern:?}, unlike in Java, {what}"));
     let (tokens, flags) = (Regex::new(TOKEN)?, Regex::new(r"^\?([a-zA-Z]*)(-[a-zA-Z]*)?([:)])")?);
-    let (mut rest, mut out) =
-        (pattern, String::from(if subject == Subject::Line { "(?R)" } else { "" }));
+    let (mut rest, mut out) = (pattern, String::from(if is_line { "(?R)" } else { "" }));
     // Whether the flag `x` is set here, and around each open group.
     let (mut is_spaced, mut outer) = (false, vec![]);
     let (mut class, mut is_repeated) = (None::<Vec<&str>>, false);
@@ -52,9 +42,7 @@ pub(crate) fn compile(
                 items.push(name);
                 rest = after;
             }
-            ("[", Some(_)) => {
-                bail!("invalid regular expression {pattern:?}: classes cannot be nested")
-            }
+            ("[", Some(_)) => bail!("{pattern:?} has a nested class, which is not supported"),
             ("]", Some(items)) if !matches!(items[..], [] | ["^"]) => {
                 out += &format!("[{}]", members(items));
                 class = None;
@@ -65,13 +53,9 @@ pub(crate) fn compile(
                 out += token;
                 let Some(found) = flags.captures(rest) else { continue };
                 if found[1].contains(['u', 'U']) {
-                    warn(
-                        "classes and case are those of ASCII, and the flag U makes repetitions lazy",
-                    );
+                    warn("classes and case are ASCII only, and the flag U makes repetitions lazy");
                 }
-                if found[1].contains('i')
-                    && (rest.contains(r"\P{Upper") || rest.contains(r"\P{Lower"))
-                {
+                if found[1].contains('i') && (rest.contains(r"\P{U") || rest.contains(r"\P{L")) {
                     warn(r"the flag i lets \P{Upper} and \P{Lower} match every letter");
                 }
                 is_spaced = found[1].contains('x') || (is_spaced && !found[0].contains('x'));
@@ -82,17 +66,14 @@ pub(crate) fn compile(
                 out += if rest.starts_with('{') { "(?:)" } else { "" };
             }
             (")", _) => (is_spaced, out) = (outer.pop().unwrap_or(false), out + token),
-            ("$" | r"\Z" | r"\z", _) if subject == Subject::Line => {
+            ("$" | r"\Z" | r"\z", _) if is_line => {
                 if token == r"\z" {
                     warn(r"\z also matches before the line ending");
                 }
                 out += "(?m:$)";
             }
             (r"\Z", _) => out += r"\z",
-            // With a count, Java does not take CRLF for two line breaks.
-            (r"\R", _) if rest.starts_with('{') => {
-                out += r"(?:\r?\n|\r(?mR:^)|[\v\f\x85\u2028\u2029])"
-            }
+            (r"\R", _) if rest.starts_with('{') => out += WHOLE_BREAK,
             (r"\R", _) => out += &format!(r"(?:\r\n|[{VERTICAL}])"),
             (r"\H", _) => out += &format!("[^{HORIZONTAL}]"),
             (r"\V", _) => out += &format!("[^{VERTICAL}]"),
@@ -102,10 +83,7 @@ pub(crate) fn compile(
             }
             _ => out += &set(token).map_or_else(|| literal(token), |it| format!("[{it}]")),
         }
-        let ends_count = || {
-            out.rsplit_once('{')
-                .is_some_and(|it| it.1.bytes().all(|it| b"0123456789,}".contains(&it)))
-        };
+        let ends_count = || out.trim_end_matches(|it| "0123456789,}".contains(it)).ends_with('{');
         is_repeated = matches!(token, "*" | "+" | "?") || (token == "}" && ends_count());
     }
     out.extend(class.map(|_| '['));
@@ -116,8 +94,7 @@ pub(crate) fn compile(
 fn members(items: &[&str]) -> String {
     let mut rest = items.strip_prefix(&["^"]).unwrap_or(items);
     let mut out = "^".repeat(items.len() - rest.len());
-    let one =
-        |it: &str| if matches!(it, "-" | "~" | "]") { format!(r"\{it}") } else { literal(it) };
+    let one = |it: &str| if "-~]".contains(it) { format!(r"\{it}") } else { literal(it) };
     while let [first, after @ ..] = rest {
         rest = after;
         // At the start of a range, `\v` is the vertical tab.
@@ -152,9 +129,7 @@ fn literal(token: &str) -> String {
         [b'\\', b'0', _, ..] => code(u8::from_str_radix(&token[2..], 8).unwrap_or(0).into()),
         [b'\\', b'c', letter] => code((letter ^ 64).into()),
         br"\e" => code('\x1b'),
-        [b'\\', next, ..] if !next.is_ascii_alphanumeric() => {
-            token[1..].chars().map(code).collect()
-        }
+        [b'\\', it, ..] if !it.is_ascii_alphanumeric() => token[1..].chars().map(code).collect(),
         _ => token.into(),
     }
 }

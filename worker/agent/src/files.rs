@@ -154,7 +154,7 @@ impl Files {
         if self.is_stale {
             return Pass::Waiting;
         } else if is_last {
-            self.rotations.pass_old_files(now);
+            self.pass_old_files(now);
         }
         let (mut from, mut windows, mut ending) = (0, 0, Pass::Done);
         while let Some(&rank) = self.active.range(from..).next() {
@@ -523,7 +523,7 @@ impl Files {
             }
         }
         while self.departed.len() > DEPARTED_MAX {
-            self.rotations.pass_old_files(now);
+            self.pass_old_files(now);
             self.touched.extend(self.departed.pop_first().map(|it| it.0));
         }
     }

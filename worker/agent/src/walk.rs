@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use glob::Pattern;
 use walkdir::{DirEntry, WalkDir};
 
+type Inodes = BTreeSet<(u64, u64)>;
 type Errors = Vec<(PathBuf, io::Error)>;
 
 /// The matches of a valid, absolute pattern, in order. A match may be a link that leads nowhere.
@@ -41,11 +42,7 @@ fn children(parent: &Path, wildcard: &Pattern) -> io::Result<Vec<PathBuf>> {
 }
 
 /// A directory and those below it, except for the ones that were `entered` before.
-fn directories(
-    root: &Path,
-    entered: &mut BTreeSet<(u64, u64)>,
-    errors: &mut Errors,
-) -> Vec<PathBuf> {
+fn directories(root: &Path, entered: &mut Inodes, errors: &mut Errors) -> Vec<PathBuf> {
     let is_new = |entry: &DirEntry| {
         entry.file_type().is_dir()
             && entry.metadata().map_or(true, |it| entered.insert((it.dev(), it.ino())))

@@ -94,7 +94,7 @@ impl Database {
                 connected.map_err(|error| Trouble::new("Redshift.ConnectionFailed", error))?;
             let transaction = async {
                 let (rejected, warning) =
-                    insert(&client, command, self.2, batch, records, &progress)
+                    insert(&client, command, self.2, &objects.name, batch, records, &progress)
                         .await
                         .map_err(refused_with)?;
                 if !rejected.is_empty() {
@@ -124,6 +124,7 @@ async fn insert(
     client: &Client,
     command: &Command,
     truncates_times: bool,
+    delivery: &str,
     batch: &Batch,
     records: &[UserRecord],
     progress: &Progress,
@@ -136,7 +137,9 @@ async fn insert(
     if client.execute_typed(ENTER, &[(&batch.id.to_string(), Type::TEXT)]).await? == 0 {
         return Ok((Vec::new(), None));
     }
-    let (table, mut rejected) = (Table::read(client, command, truncates_times).await?, Vec::new());
+    let (mut table, mut rejected) =
+        (Table::read(client, command, truncates_times).await?, Vec::new());
+    table.choose_layout(client, delivery, records).await?;
     let (is_countable, mut unexplained) = (skips::is_countable(client, &table.name).await?, 0);
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));

@@ -46,16 +46,14 @@ enum Evidence {
     Short(Cursor),
 }
 
-impl Rotations {
+impl Files {
     /// Gives up on the files that are old enough to have departed, so that a forgotten one is not found as new.
     pub(super) fn pass_old_files(&mut self, now: u64) {
-        for time in self.vacant.values_mut().chain([&mut self.searched]) {
+        for time in self.rotations.vacant.values_mut().chain([&mut self.rotations.searched]) {
             *time = now.saturating_sub(LINGER_MILLIS - SLACK_MILLIS).max(*time);
         }
     }
-}
 
-impl Files {
     /// The time up to which the cursors include all rotated files.
     pub(crate) fn searched(&self) -> u64 {
         self.rotations.searched
@@ -63,8 +61,7 @@ impl Files {
 
     /// The first scan of a run. Returns whether it found rotations outside the pattern.
     pub(crate) fn start(&mut self, searched: u64, at_end: bool, now: u64) -> bool {
-        self.rotations =
-            Rotations { scanned: searched, searched, next: now, ..Rotations::default() };
+        self.rotations = Rotations { scanned: searched, searched, next: now, ..<_>::default() };
         self.scan(at_end, now);
         self.metrics.rotated_files.get() > 0
     }
@@ -139,11 +136,9 @@ impl Files {
             };
             wanted.insert(path.clone(), evidence);
         }
-        for (identity, path) in empty.iter().filter(|it| !self.listing.files.contains_key(&it.0)) {
-            follow(path, *identity);
-            wanted.entry(path.clone()).or_insert(Evidence::Replaced);
-        }
-        for (path, _) in changed.into_values() {
+        let gone = empty.iter().filter(|it| !self.listing.files.contains_key(&it.0));
+        let gone = gone.inspect(|(identity, path)| _ = follow(path, *identity));
+        for path in gone.map(|it| &it.1).chain(changed.into_values().map(|it| &it.0)) {
             wanted.entry(path.clone()).or_insert(Evidence::Replaced);
         }
     }
@@ -152,22 +147,17 @@ impl Files {
         let Rotations { wanted, forms, vacant, searched, .. } = &self.rotations;
         let intact = self.tails.values().filter(|it| !it.is_truncated);
         let tails = BTreeMap::from_iter(intact.map(|it| (it.cursor.identity, it)));
-        let departed =
-            self.departed.values().filter(|it| it.truncated.is_none() && it.unread() == 0);
-        let finished = BTreeSet::from_iter(departed.map(|it| (it.identity, it.length)));
+        let departed = self.departed.values().filter(|it| it.truncated.is_none());
+        let done = BTreeMap::from_iter(departed.map(|it| (it.identity, it.length - it.unread())));
         let directories = BTreeSet::from_iter(wanted.keys().filter_map(|it| it.parent()));
         let entries = directories.into_iter().flat_map(Path::read_dir).flatten().flatten();
         Found::from_iter(entries.filter_map(|entry| {
             let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
-            let (former, evidence) = unrotated(&name)
-                .filter(|it| {
-                    !name[it.len()..].trim_end_matches(".gz").contains(char::is_alphabetic)
-                })
-                .map(|it| path.with_file_name(it))
-                .chain(
-                    forms.get(&form(&path)).filter(|it| copies::is_named_after(&path, it)).cloned(),
-                )
-                .find_map(|it| wanted.get_key_value(&it))?;
+            let suffix = |base: &str| name[base.len()..].trim_end_matches(".gz");
+            let bases = unrotated(&name).filter(|it| !suffix(it).contains(char::is_alphabetic));
+            let learned = forms.get(&form(&path)).filter(|it| copies::is_named_after(&path, it));
+            let mut formers = bases.map(|it| path.with_file_name(it)).chain(learned.cloned());
+            let (former, evidence) = formers.find_map(|it| wanted.get_key_value(&it))?;
             let file = entry.metadata().ok().filter(|it| it.is_file() && it.len() > 0)?;
             let (identity, modified) = (Identity::of(&file), stamp(&file).1 / 1_000_000);
             if self.listing.files.get(&identity).is_some_and(|it| identity.is_at(&it.0)) {
@@ -177,7 +167,7 @@ impl Files {
                 // Only a listed copy can continue its original.
                 (Some(tail), _) => tail.is_unread() && tail.rotated.is_some(),
                 _ if modified <= *vacant.get(former).unwrap_or(searched) => false,
-                _ if finished.contains(&(identity, file.len())) => false,
+                _ if done.get(&identity) == Some(&file.len()) => false,
                 (_, Evidence::Short(cursor)) => cursor.is_in(&File::open(&path).ok()?).ok()?,
                 _ => true,
             };
@@ -192,9 +182,11 @@ impl Files {
         metrics::report(&self.metrics.rotated_files, &tail.path, what);
         tail.rotate(now);
         match self.rotations.wanted.get_mut(&former) {
+            // A file that is newer than the truncated one is not its copy.
+            Some(Evidence::Truncated(old)) if tail.cursor.identity == old.identity => old.rewind(),
             // The original may have been read beyond the end of this copy, and can no longer be compared with it.
             Some(Evidence::Truncated(old))
-                if tail.cursor.identity != old.identity
+                if old.place.offset > 0
                     && tail.cursor.length < old.length
                     && tail.file().is_ok_and(|it| old.begins_like(&it, self.header_lines)) =>
             {
@@ -202,8 +194,7 @@ impl Files {
             }
             Some(evidence @ Evidence::Deleted) => {
                 *evidence = Evidence::Replaced;
-                let what =
-                    "it was rotated more often than files are kept, so whole files may be lost";
+                let what = "its rotations outran the kept files, so whole files may be lost";
                 metrics::report(&self.metrics.missing_files, &former, what);
             }
             _ => {}
@@ -226,8 +217,7 @@ impl Files {
         }
         let files = self.listing.files.iter().filter(|(_, (_, (length, _)))| *length == 0);
         *empty = files.map(|(identity, it)| (*identity, it.0.clone())).collect();
-        left.clear();
-        found.clear();
+        (*left, *found) = Default::default();
         while vacant.len() > DEPARTED_MAX && vacant.pop_first().is_some() {}
         while forms.len() > DEPARTED_MAX && forms.pop_first().is_some() {}
     }

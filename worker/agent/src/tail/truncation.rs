@@ -48,13 +48,9 @@ impl Cursor {
 
     /// Whether a file has the same head and the same first record, as far as both have one.
     pub(crate) fn begins_like(&self, file: &File, header_lines: usize) -> bool {
-        let is_same =
-            |other: Option<String>| other.zip(self.opening.clone()).is_none_or(|it| it.0 == it.1);
+        let other = file.metadata().and_then(|it| opening(file, it.len(), header_lines));
         read(file, 0..self.head.len() as u64).is_ok_and(|it| self.head.starts_with(&it))
-            && file
-                .metadata()
-                .and_then(|it| opening(file, it.len(), header_lines))
-                .is_ok_and(is_same)
+            && other.is_ok_and(|it| it.is_none() || self.opening.is_none() || it == self.opening)
     }
 
     /// The first line as far as the head has room for it, unless it is unfinished or follows a hole.

@@ -5,6 +5,7 @@
 use futures::future::BoxFuture;
 use tokio_postgres::types::{Kind as Shape, Oid, Type};
 use tokio_postgres::{Client, Error};
+use tristream_client::UserRecord;
 use tristream_jobs::copy::{Command, Format};
 use tristream_jobs::json::{Json, Kind, quote};
 use tristream_jobs::value::{Reading, Type as Rule};
@@ -26,6 +27,9 @@ const TYPE: &str = "
         typrelid::regclass::text
     FROM pg_type t LEFT JOIN pg_range ON rngtypid = t.oid WHERE t.oid = $1";
 const IS_DAY_FIRST: &str = "SELECT nullif(right(current_setting('DateStyle'), 3), 'YMD') = 'DMY'";
+const FIND: &str = "SELECT FROM tristream_batches WHERE id = $1";
+const NOTE: &str =
+    "INSERT INTO tristream_batches (id, loaded) VALUES ($1, 'infinity') ON CONFLICT DO NOTHING";
 
 /// The columns that a command loads.
 pub(super) struct Table<'a> {
@@ -34,6 +38,8 @@ pub(super) struct Table<'a> {
     columns: Vec<Column>,
     keys: Keys,
     reading: Reading,
+    /// Whether lines of text leave out the serial and identity columns.
+    omits_counters: bool,
 }
 
 #[derive(Clone)]
@@ -78,7 +84,40 @@ impl<'a> Table<'a> {
         let keys = Keys::new(columns.iter().map(|it| it.name.as_str()), ignores_case, false);
         let is_day_first = client.query_typed_one(IS_DAY_FIRST, &[]).await?.try_get(0)?;
         let reading = Reading { is_day_first, truncates_times };
-        Ok(Table { command, name, columns, keys, reading })
+        Ok(Table { command, name, columns, keys, reading, omits_counters: false })
+    }
+
+    /// Decides whether the lines of a delivery leave out the counters, unless it lists its columns. A single line cannot
+    /// tell, so the first batch with valid lines decides by their majority, and the ledger keeps the result.
+    pub(super) async fn choose_layout(
+        &mut self,
+        client: &Client,
+        delivery: &str,
+        records: &[UserRecord],
+    ) -> Result<(), Error> {
+        let is_text = !matches!(self.command.format, Format::Json { .. });
+        if !is_text
+            || !self.command.columns.is_empty()
+            || !self.columns.iter().any(|it| it.is_counter)
+        {
+            return Ok(());
+        }
+        let chosen = format!("layout of {delivery} for {}", self.name);
+        let short = format!("{chosen} omits counters");
+        let run =
+            |sql, id: String| async move { client.execute_typed(sql, &[(&id, Type::TEXT)]).await };
+        if run(FIND, chosen.clone()).await? == 0 {
+            let [with, without] = [false, true].map(|omits_counters| {
+                self.omits_counters = omits_counters;
+                records.iter().filter(|record| self.rows(&record.data).is_ok()).count()
+            });
+            // The insert waits for a concurrent one, so all shards get the same layout.
+            if with + without > 0 && run(NOTE, chosen).await? == 1 && without > with {
+                run(NOTE, short.clone()).await?;
+            }
+        }
+        self.omits_counters = run(FIND, short).await? == 1;
+        Ok(())
     }
 
     /// The query that converts a JSON array of rows, its parameter, to the columns' types.
@@ -118,20 +157,22 @@ impl<'a> Table<'a> {
         lines.iter().map(|line| self.row_of_line(line)).collect()
     }
 
-    /// A line has a field for every column, because a line that lacks one does not say which.
     fn row_of_line(&self, line: &[Field<'_>]) -> Result<Row, String> {
-        let (count, all) = (line.len(), self.columns.len());
+        let given = self
+            .columns
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| !(self.omits_counters && it.is_counter));
+        let (count, all) = (line.len(), given.clone().count());
         if count != all {
             return Err(format!(
-                "the row has {count} fields for {all} columns: if all rows leave out a column, \
-                 such as a serial one, list the others in DataTableColumns"
+                "the row has {count} fields for {all} columns: if the rows have other columns, \
+                 list those in DataTableColumns"
             ));
         }
         let strings = Vec::from_iter(line.iter().map(|field| quote(&field.text)));
-        let mut values = Vec::with_capacity(all);
-        for ((column, Field { text, is_quoted }), string) in
-            self.columns.iter().zip(line).zip(&strings)
-        {
+        let mut values = vec![None; self.columns.len()];
+        for (((at, column), Field { text, is_quoted }), string) in given.zip(line).zip(&strings) {
             let is_empty = text.is_empty() && (self.command.is_empty_null || !column.is_text());
             let json: &str = match column.rule {
                 _ if is_empty || !is_quoted && *text == self.command.null => "null",
@@ -140,7 +181,7 @@ impl<'a> Table<'a> {
             };
             let invalid =
                 |error| format!("the field for the column {} is not JSON: {error}", column.name);
-            values.push(Some(Json::parse(json).map_err(invalid)?));
+            values[at] = Some(Json::parse(json).map_err(invalid)?);
         }
         self.row(values)
     }

@@ -12,7 +12,7 @@ use super::*;
 /// The pattern reaches the last one only through a symbolic link.
 const LOGS: [&str; 3] = ["east.log", "west.log", "pods/0.log"];
 /// Seeds that have found rare faults.
-const PINNED: [u64; 7] = [101, 196, 211, 1091, 2007, 2059, 2335];
+const PINNED: [u64; 8] = [101, 196, 211, 1091, 2007, 2059, 2181, 2335];
 
 #[test]
 fn every_line_arrives_once_and_whole_or_is_reported_as_lost() {
