@@ -178,7 +178,7 @@ def test_a_table_is_loaded(db, loads, table):
 def test_later_batches_keep_the_layout_of_the_first(c, db, loads, table, line):
     loads[table]()
     c.put(f"own-{table}", [line])
-    c.rows(f"own-{table}", 2, "errors/")
+    c.rows(f"own-{table}", 2)
     assert db.sql(f"SELECT * FROM {table}") == TABLES[table][3]
 
 

@@ -197,6 +197,10 @@ impl Files {
             }
             let just_rotated = tail.rotated.is_some_and(|it| now < it + ROTATED_WAIT_MILLIS);
             let read = tail.read((splitter, &mut self.patience), (now, is_last), take);
+            for at in tail.mixed.drain(..) {
+                let what = format!("the record at byte {at} is garbled: it mixes UTF-16 and ASCII");
+                metrics::report(&self.metrics.garbled_records, &tail.path, &what);
+            }
             let nuls = std::mem::take(&mut tail.nuls);
             if nuls > 0 && self.metrics.skipped_nul_bytes.inc_by(nuls) == 0 {
                 notice(format!(

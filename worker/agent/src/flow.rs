@@ -170,7 +170,7 @@ impl Flow {
                 report(&metrics.repaired_records, "is not UTF-8; the invalid bytes are replaced");
             }
             if is_taken && is_quoted {
-                report(&metrics.doubtful_rows, "may be part of a quoted field of a skipped row");
+                report(&metrics.doubtful_rows, "is sent, but may be part of a skipped row");
             }
             match fit.filter(|_| is_taken) {
                 Some(Fit::Padded) => {

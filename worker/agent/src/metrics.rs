@@ -68,6 +68,7 @@ metrics! {
     skipped_records: Counter = "Records that could not be converted",
     truncated_records: Counter = "Records that were too long",
     repaired_records: Counter = "Converted records in which invalid UTF-8 was replaced",
+    garbled_records: Counter = "Records of a UTF-16 file that contain a line in another encoding",
     padded_rows: Counter = "CSV rows with too few fields",
     cut_rows: Counter = "CSV rows with too many fields",
     trimmed_rows: Counter = "CSV rows in which spaces around an unquoted field were removed",
@@ -117,6 +118,7 @@ impl Metrics {
         for (what, count) in [
             ("records skipped", self.skipped_records.get()),
             ("records truncated", self.truncated_records.get()),
+            ("records garbled", self.garbled_records.get()),
             ("rows padded", self.padded_rows.get()),
             ("rows cut", self.cut_rows.get()),
             ("rows trimmed", self.trimmed_rows.get()),

@@ -67,6 +67,12 @@ impl Encoding {
         }
     }
 
+    /// Whether bytes that should be UTF-16 contain the end of a line of ASCII, as another Windows program may append.
+    pub(crate) fn is_mixed(self, bytes: &[u8]) -> bool {
+        let is_end = |it: &[u8]| matches!(it, [b' '..=b'~', b' '..=b'~', b'\r', b'\n']);
+        self != Encoding::Bytes && bytes.windows(4).any(is_end)
+    }
+
     fn decode(self, bytes: &[u8]) -> Vec<u8> {
         let unit = match self {
             Encoding::Bytes => return bytes.to_vec(),

@@ -174,6 +174,8 @@ pub(crate) struct Tail {
     is_closed: bool,
     /// The NUL bytes that were passed over and are not reported yet.
     pub(crate) nuls: u64,
+    /// The offsets of records with mixed encodings that are not reported yet.
+    pub(crate) mixed: Vec<u64>,
 }
 
 /// Decides when an unfinished line is taken.
@@ -200,6 +202,7 @@ impl Tail {
             writer: None,
             is_closed: false,
             nuls: 0,
+            mixed: Vec::new(),
             cursor,
         }
     }
@@ -429,6 +432,9 @@ impl Tail {
                 }
                 if encoding == split::Encoding::Bytes && bytes.starts_with(&[0]) {
                     self.nuls += next.offset - place.offset;
+                }
+                if encoding.is_mixed(&bytes[..(next.offset - place.offset) as usize]) {
+                    self.mixed.push(place.offset);
                 }
                 place = next;
             }

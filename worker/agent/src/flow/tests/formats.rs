@@ -190,3 +190,16 @@ fn further_fields_of_an_access_log_are_reported_and_shift_nothing() {
         }
     }
 }
+
+#[test]
+fn ascii_in_a_file_of_utf_16_is_reported() {
+    let wide = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    let mut world = World::with("log", json!({}));
+    world.append(
+        "log",
+        [wide("\u{feff}中文\r\nമലയാളം\n"), b"text\r\n".into(), wide("b\r\n")].concat(),
+    );
+    let mut flow = world.start();
+    assert_eq!(world.drain(&mut flow, 0).len(), 3);
+    assert_eq!(flow.metrics.summary(), "records sent: 0, records garbled: 1");
+}
