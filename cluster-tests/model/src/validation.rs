@@ -82,8 +82,8 @@ struct Shard {
 
 struct Reshard<'a> {
     first_attempt: Attempt,
-    /// The newest attempt of each node. The last one is that of the controller.
-    attempts: Vec<(NodeId, Attempt)>,
+    /// The newest attempt of each node, and the numbers of the calls that it was seen to make.
+    attempts: BTreeMap<NodeId, (Attempt, BTreeSet<usize>)>,
     /// Every call so far, since it may arrive late.
     calls: Vec<Made<'a>>,
 }
@@ -181,7 +181,7 @@ impl<'a> Run<'a> {
                     }
                     self.reshards.entry(id).or_insert_with(|| Reshard {
                         first_attempt: Attempt::begin(stream, id.1),
-                        attempts: vec![],
+                        attempts: BTreeMap::new(),
                         calls: vec![],
                     });
                 }
@@ -305,12 +305,15 @@ impl<'a> Run<'a> {
         let length = self.shards.get(&addressee(call)).map_or(0, |it| it.group.log.len());
         let Some(reshard) = self.reshard_of(call)? else { return Ok(()) };
         reshard.calls.push(Made { node, call, length, is_unheard: false });
-        let makes_it = |attempt: &Attempt| attempt.waiting.iter().any(|it| it.1 == *call);
-        if !reshard.attempts.iter().any(|(of, attempt)| *of == node && makes_it(attempt)) {
-            require(makes_it(&reshard.first_attempt), "the saga does not make this call now")?;
+        // An attempt makes each of its calls once, so a repeat begins a new attempt.
+        let make = |(attempt, made): &mut (Attempt, BTreeSet<usize>)| {
+            attempt.waiting.iter().any(|(number, it)| it == call && made.insert(*number))
+        };
+        if !reshard.attempts.get_mut(&node).is_some_and(make) {
+            let mut attempt = (reshard.first_attempt.clone(), BTreeSet::new());
+            require(make(&mut attempt), "the saga does not make this call now")?;
             let is_failover = !reshard.attempts.is_empty();
-            reshard.attempts.retain(|(of, _)| *of != node);
-            reshard.attempts.push((node, reshard.first_attempt.clone()));
+            reshard.attempts.insert(node, attempt);
             self.count("controller_failover", is_failover);
         }
         Ok(())
@@ -322,7 +325,7 @@ impl<'a> Run<'a> {
         let made = reshard.calls.iter_mut().rfind(|it| (it.node, it.call) == (node, call));
         let &mut Made { length, ref mut is_unheard, .. } = made.ok_or(UNASKED)?;
         *is_unheard = false;
-        let (_, attempt) = reshard.attempts.iter_mut().find(|it| it.0 == node).ok_or(UNASKED)?;
+        let (attempt, _) = reshard.attempts.get_mut(&node).ok_or(UNASKED)?;
         let (number, _) = attempt.waiting.iter().find(|it| it.1 == *call).ok_or(UNASKED)?;
         *attempt = attempt.after(*number, response.clone());
         let Some(Shard { group, stream, .. }) = self.shards.get(&addressee(call)) else {
