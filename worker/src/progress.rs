@@ -26,13 +26,15 @@ const RECENT_MS: u64 = 15 * 60_000;
 pub(crate) struct Trouble {
     pub(crate) code: &'static str,
     pub(crate) message: String,
+    /// A bucket has said that it does not accept the key of the object.
+    pub(crate) is_of_the_key: bool,
 }
 
 impl Trouble {
     pub(crate) fn new(code: &'static str, message: impl Display) -> Trouble {
         let mut message = format!("{message:#}");
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
-        Trouble { code, message }
+        Trouble { code, message, is_of_the_key: false }
     }
 
     /// An unwanted response, with the beginning of its body.
@@ -93,7 +95,7 @@ impl Progress {
         self.0.lock().report.is_failing = is_failing;
     }
 
-    pub(crate) fn note(&self, Trouble { code, message }: &Trouble) {
+    pub(crate) fn note(&self, Trouble { code, message, .. }: &Trouble) {
         let (mut state, time_ms) = (self.0.lock(), when::now().0);
         if state.logged.0 != *code || time_ms.abs_diff(state.logged.1) >= LOG_PERIOD_MS {
             state.logged = (code, time_ms);

@@ -44,6 +44,8 @@ pub struct Failure {
     pub kind: Kind,
     /// The status of S3's response, if there was one.
     pub status: Option<u16>,
+    /// The error code in that response, or nothing.
+    pub code: String,
     text: String,
 }
 
@@ -73,7 +75,12 @@ pub enum Kind {
 
 impl Failure {
     fn unanswered(error: impl ToString) -> Failure {
-        Failure { kind: Kind::Transient, status: None, text: error.to_string() }
+        Failure {
+            kind: Kind::Transient,
+            status: None,
+            code: String::new(),
+            text: error.to_string(),
+        }
     }
 
     /// Also tells `source` if its key was refused, so that a repeat has a new session.
@@ -83,7 +90,8 @@ impl Failure {
         let words = body.to_lowercase().replace([' ', '-'], "");
         let says = |signs: &[&str]| signs.iter().any(|sign| words.contains(sign));
         let element = |tag| Some(body.split_once(tag)?.1.split_once('<')?.0);
-        let kind = match (status.as_u16(), element("<Code>").unwrap_or_default()) {
+        let code = element("<Code>").unwrap_or_default();
+        let kind = match (status.as_u16(), code) {
             (412, _) => Kind::Exists,
             (416, _) => Kind::TooShort,
             (404, _) if !body.contains("NoSuchBucket") => Kind::Missing,
@@ -107,7 +115,7 @@ impl Failure {
         let note = if status.is_redirection() { " (redirects are not followed)" } else { "" };
         let text = format!("the server returned {status}{note}, {}", told.join(", "));
         let text = text.trim_end_matches(", ").chars().filter(|it| !it.is_control()).take(400);
-        Failure { kind, status: Some(status.as_u16()), text: text.collect() }
+        Failure { kind, status: Some(status.as_u16()), code: code.to_owned(), text: text.collect() }
     }
 }
 

@@ -49,8 +49,6 @@ const MARKER: Bytes =
 /// Readers that may wait for the store, so that an outage leaves the node's other slots to local reads.
 const READERS_MAX: usize = 256;
 const CHECK_RETRIES_MAX: u32 = 5;
-/// How the refusal to read such an object begins.
-const OFFLINE: &str = "an object is in an offline storage class";
 
 /// Why a call has failed. After `Unavailable`, a write may still take effect. Every call can be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,6 +66,9 @@ pub enum Error {
     /// The object with this key is not as it was written.
     #[error("the archive's object {0} is damaged: {1}")]
     Damaged(String, String),
+    /// The storage class of an object does not allow reads.
+    #[error("the archive cannot be used: an object is in an offline storage class: {0}")]
+    Offline(String),
 }
 
 /// The result of a call.
@@ -243,7 +244,7 @@ impl Archive {
         let read = self.in_time(key, self.store().read(key, range)).await;
         let mut offline = self.0.offline.lock();
         match &read {
-            Err(Error::Refused(why)) if why.starts_with(OFFLINE) => *offline = Some(key.to_owned()),
+            Err(Error::Offline(_)) => *offline = Some(key.to_owned()),
             Ok(_) | Err(Error::Missing(_)) => drop(offline.take_if(|known| known == key)),
             Err(_) => {}
         }

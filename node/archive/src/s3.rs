@@ -18,7 +18,7 @@ use tristream_http::credentials::{Key, Role, Source, Sts};
 use tristream_http::s3::{self, Failure, Kind, STALL_TIME, Transport};
 
 use crate::object::damaged;
-use crate::{Error, OFFLINE, Result, Store, stalled};
+use crate::{Error, Result, Store, stalled};
 
 /// This is above the size of any restore point.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
@@ -159,7 +159,9 @@ fn failed(failure: &Failure, operation: &str, key: &str) -> Error {
     let why = format!("{operation} of {key}: {failure}");
     match failure.kind {
         Kind::Transient | Kind::NoCredentials { is_transient: true } => Error::Unavailable(why),
-        Kind::Offline => Error::Refused(format!("{OFFLINE}: {why}")),
+        Kind::Offline => Error::Offline(why),
+        // The credentials file may be renewed a little late.
+        _ if failure.code == "ExpiredToken" => Error::Unavailable(why),
         _ => Error::Refused(why),
     }
 }

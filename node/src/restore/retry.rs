@@ -22,8 +22,6 @@ pub(super) async fn patiently<T, F: Future<Output = Result<T>>>(
     loop {
         let error = match request().await {
             Err(error @ Error::Unavailable(_)) => error,
-            // The credentials file may be renewed a little late.
-            Err(Error::Refused(why)) if why.contains("ExpiredToken") => Error::Refused(why),
             Err(Error::Missing(_) | Error::Damaged(..)) if rereads.next().is_some() => continue,
             result => return result,
         };

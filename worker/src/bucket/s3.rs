@@ -128,7 +128,7 @@ impl S3 {
             && own != before
             && self.status(plain).await == before
             && self.status(key).await == own;
-        is_singled_out || OF_THE_KEY.iter().any(|code| trouble.message.contains(code))
+        is_singled_out || trouble.is_of_the_key
     }
 
     /// The status of a HEAD request that fails.
@@ -165,5 +165,6 @@ fn trouble(failure: Failure) -> Trouble {
         (_, None) => "S3.Unreachable",
         (_, Some(_)) => "S3.Refused",
     };
-    Trouble::new(code, failure)
+    let is_of_the_key = OF_THE_KEY.iter().any(|it| failure.code.contains(it));
+    Trouble { is_of_the_key, ..Trouble::new(code, failure) }
 }

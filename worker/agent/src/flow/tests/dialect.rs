@@ -76,7 +76,7 @@ fn another_meaning_is_never_silent() {
 }
 
 #[test]
-#[ignore = "needs Java"]
+#[ignore = "needs Java: .ci/run pipeline"]
 fn generated_patterns_agree_with_java() {
     let tokens = r"a b A 1 é < > - - ~ & # , . ^ $ | * + ? {2} {1,} } [ [ [^ ] ] ] ( ) ) (?: (?<n> (?i) (?s) (?m) (?x)
         (?-i) (?i: [a-z] [^a] \< \> \{ \- \] \\ \. \_ \d \D \s \S \w \W \h \H \v \V \R \n \r \t \e \cI \011 \x41 \x{41}
