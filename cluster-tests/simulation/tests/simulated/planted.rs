@@ -96,6 +96,7 @@ pinned! {
     publish_before_open "publish-before-open",
     ack_before_fsync "ack-before-fsync",
     ignored_fsync_error "ignored-fsync-error",
+    // The debug assertions of the Raft library stop such a leader before it can break a promise.
     resumed_leadership "resumed-leadership",
     skipped_apply "skipped-apply",
     // The leader is cut off, and the syncs of a second node stall, so that this node votes for the third without having
