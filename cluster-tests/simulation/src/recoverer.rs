@@ -27,7 +27,7 @@ use super::{clients, fan_out, kinesis};
 pub(super) const NAME: &str = "recoverer";
 const PAUSE: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Why a recovery is refused if a move has just taken the lost nodes' only common group away.
+/// Why a recovery is refused if a move or a deletion has just taken the lost nodes' only common group away.
 const NEEDLESS: &str = "nothing needs to be recovered";
 
 /// How far a recovery has come.
@@ -49,6 +49,9 @@ pub(super) struct Call {
     pub(super) survivors: Vec<usize>,
     /// Whether a view has successors for all lost nodes.
     pub(super) is_fenced: bool,
+    /// Whether the operator was told to replace the nodes instead. Until the cluster has noticed their silence, it can
+    /// place a new group on them. It then refuses the replacements, and asks for a recovery after all.
+    pub(super) is_replacing: bool,
     /// Whether a lost node had newer metadata than all survivors.
     pub(super) may_fall_back: bool,
     /// The newest views before and after the recovery.
@@ -111,6 +114,7 @@ pub(super) async fn run(board: Arc<Board>) -> turmoil::Result {
         let Err(error) = recover(&board, turn, &mut plans).await else { break };
         tracing::info!(error = format!("{error:#}"), "not recovered yet");
         board.recovery().waits_for = format!("{error:#}");
+        board.recovery().is_replacing |= error.to_string().contains(NEEDLESS);
     }
     board.recovery().stage = Stage::Over;
     board.owe(NAME, "a put to every stream".to_owned());
@@ -154,15 +158,12 @@ async fn recover(
             let waits_for = ask(node, &[], false).await?.waits_for;
             ensure!(waits_for.is_empty(), "node {node} waits for {waits_for}");
         }
-        if is_fenced {
-            return Ok(());
-        }
+    }
+    if is_fenced {
+        return Ok(());
     }
     let node = *survivors.iter().cycle().nth(turn).context("no node has survived")?;
-    match ask(node, &lost, false).await {
-        Err(error) if stage == Stage::Lost && error.to_string().contains(NEEDLESS) => return Ok(()),
-        plan => plans.push(plan?),
-    }
+    plans.push(ask(node, &lost, false).await?);
     board.recovery().stage = Stage::Confirmed;
     plans.push(ask(node, &lost, true).await?);
     anyhow::bail!("it has just begun")

@@ -148,9 +148,15 @@ impl Cluster {
                 self.note_keepers(board);
                 board.secrecy().from.take_if(|_| call.may_fall_back);
             }
+            (Stage::Lost, Stage::Lost) if call.is_replacing => {
+                let left = lost.iter().filter(|it| self.recovery.view.in_place_of(it.1) == it.1);
+                let left = Vec::from_iter(left.map(|it| it.0));
+                call.lost = left.iter().map(|node| name(*node).to_owned()).collect();
+                left.into_iter().for_each(|node| self.start_empty(node));
+            }
             (Stage::Lost | Stage::Confirmed, Stage::Over) => {
                 for node in Vec::from_iter(lost.iter().map(|it| it.0)) {
-                    if !call.is_fenced || !self.has_node_in(node % 3) {
+                    if !self.has_node_in(node % 3) {
                         self.start_empty(node);
                     }
                 }
