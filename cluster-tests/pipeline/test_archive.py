@@ -272,8 +272,7 @@ def test_wrong_restores_are_corrected_and_their_prefixes_are_cleaned_up(place):
             fence, (owner, _) = archive / owner / "adopted", put(c, 9)
             wait("the adoption", fence.exists)
             if name == "d":
-                # The object that follows the restored ones stays until its shard expires.
-                kept = {archive / first / "1/0" / n for n in "012"}
+                kept = {archive / first / "1/0" / n for n in "01"}
 
                 def is_clean(stay=(owner, "marker", "adopted"), kept=kept):
                     files = {archive / at / it for at, _, names in os.walk(archive) for it in names}

@@ -5,6 +5,7 @@
 //! it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use futures::{StreamExt, TryStreamExt};
 use tristream_base::planted;
@@ -33,6 +34,12 @@ fn needed_from(point: &RestorePoint, prefix: &str, is_own: bool, group: u64) -> 
         None if is_own => 0,
         None => u64::MAX,
     }
+}
+
+/// The number after the last object of a group under a prefix that `point` lists.
+fn listed_until(point: &RestorePoint, prefix: &str, group: u64) -> Option<u64> {
+    let spans = &points::shard(point, GroupId(group))?.archived.as_ref()?.spans;
+    spans.iter().filter(|span| span.prefix == prefix).map(|span| span.next).max()
 }
 
 /// The ID of the cluster in a prefix. A recovery keeps it, and appends eight digits.
@@ -94,9 +101,17 @@ impl Archive {
             for group in self.numbers(within).await? {
                 let needed = |point| needed_from(point, within, within == prefix, group);
                 let first = needed(&oldest).min(needed(&newest));
-                let done = swept.entry((within.to_owned(), group)).or_default();
+                let place = (within.to_owned(), group);
+                // A span under another cluster's prefix never grows, so the objects after it were not restored.
+                if cluster_of(within) != cluster_of(prefix)
+                    && !swept.contains_key(&place)
+                    && let Some(next) = listed_until(&oldest, within, group)
+                {
+                    self.delete_objects(within, group, next..u64::MAX).await?;
+                }
+                let done = swept.entry(place).or_default();
                 if *done < first || first == u64::MAX {
-                    self.delete_before(within, group, first).await?;
+                    self.delete_objects(within, group, 0..first).await?;
                     *done = first;
                 }
             }
@@ -105,12 +120,13 @@ impl Archive {
         refusal
     }
 
-    async fn delete_before(&self, prefix: &str, group: u64, first: u64) -> Result<()> {
+    async fn delete_objects(&self, prefix: &str, group: u64, range: Range<u64>) -> Result<()> {
+        let dirs = range.start / OBJECTS_PER_DIRECTORY..=range.end / OBJECTS_PER_DIRECTORY;
         for dir in self.numbers(&format!("{prefix}/{group}")).await? {
-            if dir <= first / OBJECTS_PER_DIRECTORY {
+            if dirs.contains(&dir) {
                 let numbers = self.numbers(&format!("{prefix}/{group}/{dir}")).await?.into_iter();
                 let keys = numbers
-                    .filter(|it| *it < first)
+                    .filter(|it| range.contains(it))
                     .map(|it| object::key(prefix, GroupId(group), it))
                     .collect();
                 self.delete_all(keys).await?;
