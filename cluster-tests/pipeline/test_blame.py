@@ -1,14 +1,18 @@
 """A bad record costs only itself, however large its batch is and whatever it does to a server."""
 
+import base64
 import json
+import os
 import random
 import threading
 from urllib.request import Request, urlopen
 
 import pytest
 
-from harness import ns, numbered, parse, processors, section, to_http, to_search
+from harness import ns, numbered, parse, processors, section, to_http, to_s3, to_search, wait
 from outages import Gate, Picky, decoded
+from test_errors import KEY
+from test_firehose import aggregate
 from test_processing import LINES, deliver, jq, put
 from test_servers import documents
 
@@ -45,6 +49,45 @@ def test_a_transformation_isolates_any_number_of_bad_records(c, mock):
     group = deliver(c, "often", "t/", *processors("often")["Processors"])
     put(c, "often", [it if it["n"] % 10 else b"bad" for it in numbered(300)])
     c.counts(group, delivered=270, set_aside=30)
+
+
+def test_an_event_id_identifies_a_whole_aggregate_but_not_its_parts(c, mock):
+    def handle(request):
+        for it in json.loads(request.body)["Records"]:
+            events.append((it["eventID"], base64.b64decode(it["kinesis"]["data"])))
+        return 200, {}
+
+    events, data, mock.scripts["/ids"] = [], aggregate(numbered(5)), handle
+    c.allow(section("functions.ids", url=f"{mock.url}/ids"))
+    consumer = c.kinesis.register_stream_consumer(StreamARN=c.stream("ids"), ConsumerName="c")
+    put(c, "ids", [data, data])
+    c.map("ids", "ids")
+    wait("both aggregates", lambda: len(events) >= 2)
+    assert list(dict(events).values()) == [data, data]
+    events.clear()
+    c.map("ids", "ids", EventSourceArn=consumer["Consumer"]["ConsumerARN"])
+    wait("all user records", lambda: len(events) >= 10)
+    assert len(dict(events)) == 2
+    assert ns(json.loads(it) for _, it in events) == ns(numbered(5) * 2)
+
+
+def test_records_wait_for_the_size_limit_of_a_bucket_to_be_raised(c, mock):
+    mock.scripts["/narrow/"] = lambda _: (413, "")
+    c.allow(section("buckets.narrow", endpoint=mock.url, **KEY))
+    group = c.deliver("narrow", to_s3("narrow"))
+    put(c, "narrow", numbered(3))
+    job = c.job(group, "an error", lambda it: it.get("last_error"))
+    assert "raise the size limit" in job["last_error"]["message"]
+    del mock.scripts["/narrow/"]
+    c.counts(group, delivered=3, set_aside=0)
+
+
+def test_the_agent_reports_a_pipe_once(c, tmp_path):
+    c.stream("piped")
+    os.mkfifo(tmp_path / "a.log")
+    agent = c.spawn("piped", "agent", "piped", tmp_path / "*.log", "--once", cwd=tmp_path)
+    assert agent.child.wait(60) == 0
+    assert (c.root / "piped.log").read_text().count("a.log is skipped") == 1
 
 
 @pytest.mark.servers

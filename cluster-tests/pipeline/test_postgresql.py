@@ -59,6 +59,8 @@ TABLES = {
         ['{1.25}|{"a,b"}', "{1.00,NULL}|"],
     ),
     "composite": ("p priced", {}, [{"p": {"c": 1.25}}, {"p": {"c": 1.255}}], ["(1.25)"]),
+    "rounded": ("p priced", {}, [{"p": "(1.25)"}, {"p": "(1.255)"}], ["(1.25)"]),
+    "nested": ("n noted[]", {}, [{"n": '{"(a,now)"}'}, {"n": [{"note": "a"}]}], ['{"(a,)"}']),
     "written": (
         "n noted",
         {},
@@ -89,7 +91,7 @@ TABLES = {
     "spans": (
         "i interval",
         CSV,
-        ["1.01 years", "1.5 microseconds", "1.5 years", "PT1M0.5S"],
+        ["1M", "1.01 years", "1.5 microseconds", "1.5 years", "PT1M0.5S"],
         ["1 year 6 mons", "00:01:00.5"],
     ),
 }
@@ -121,7 +123,7 @@ def db(c, postgresql):
     hasty = f"{url}?options=-cstatement_timeout%3D500"
     c.allow(
         section("databases.own", connection=url, tables=[*TABLES, *TRIGGERS, *SKIPS]),
-        section("databases.hasty", connection=hasty, tables=["slow"]),
+        section("databases.hasty", connection=hasty, tables=["slow", "endless", "locked"]),
     )
     return SimpleNamespace(sql=postgresql.sql, port=int(port))
 
@@ -215,6 +217,24 @@ def test_a_statement_that_times_out_is_halved(c, db):
     load(c, "slow", numbered(4), "hasty")
     c.counts("firehose.hasty-slow", delivered=4, set_aside=0)
     assert db.sql("SELECT n FROM slow") == list("0123")
+
+
+def test_a_row_that_always_times_out_is_set_aside(c, db):
+    with_trigger(db, "endless", "PERFORM pg_sleep(60) WHERE NEW.n = 1", "ROW")
+    assert load(c, "endless", numbered(3), "hasty")()["set_aside"] == 1
+    assert db.sql("SELECT n FROM endless") == list("02")
+
+
+def test_a_row_that_times_out_on_a_lock_waits(c, db):
+    with_trigger(db, "locked", "PERFORM pg_advisory_xact_lock(NEW.n)", "ROW")
+    holder = "FROM pg_locks WHERE locktype = 'advisory' AND objid = 1 AND granted"
+    with ThreadPoolExecutor() as threads:
+        threads.submit(db.sql, "SELECT pg_advisory_lock(1), pg_sleep(60)")
+        wait("the lock", lambda: db.sql(f"SELECT pid {holder}"))
+        job = load(c, "locked", numbered(3), "hasty")()
+        db.sql(f"SELECT pg_terminate_backend(pid) {holder}")
+    assert job["last_error"]["code"] == "Redshift.Refused"
+    c.counts("firehose.hasty-locked", delivered=3, set_aside=0)
 
 
 def test_a_pooled_session_keeps_no_setting(c, db):

@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 /// The probes before each repeat. One would not reveal a load balancer that has lost some of its servers.
 const PROBES: usize = 8;
 /// How many repeats must fail although all of their probes were answered.
-const STRIKES: usize = 3;
+pub(crate) const STRIKES: usize = 3;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether a status describes the destination, whatever the request contains.

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use prometheus_client::metrics::counter::Counter;
 
 use crate::tail::{Identity, Stamp, stamp};
-use crate::{state, walk};
+use crate::{notice, state, walk};
 
 /// The most recently modified files, which every poll checks.
 const RECENT_MAX: usize = 128;
@@ -30,6 +30,8 @@ pub(crate) struct Listing {
     since: u64,
     pub(crate) files: BTreeMap<Identity, (PathBuf, Stamp)>,
     pub(crate) errors: Vec<(PathBuf, io::Error)>,
+    /// The matches that are pipes, sockets or devices.
+    special: BTreeSet<PathBuf>,
     pub(crate) recent: Vec<Identity>,
     /// The directories of the recent files, with their modification times from before the listing.
     directories: BTreeMap<PathBuf, u64>,
@@ -90,6 +92,7 @@ impl Listing {
 
     fn list_once(&mut self) {
         self.errors.clear();
+        let reported = std::mem::take(&mut self.special);
         let (mut parents, mut targets) = (BTreeMap::new(), BTreeSet::<PathBuf>::new());
         for pattern in self.patterns.clone() {
             for path in walk::matches(&pattern, &mut self.errors) {
@@ -110,6 +113,9 @@ impl Listing {
                 self.add(path, Ok(file));
             }
         }
+        for path in self.special.difference(&reported) {
+            notice(format!("{} is skipped: it is not a regular file", path.display()));
+        }
     }
 
     fn add(&mut self, path: PathBuf, file: io::Result<Metadata>) {
@@ -118,7 +124,8 @@ impl Listing {
             Ok(file) if file.is_file() && !state::is_own(&path) => {
                 self.files.entry(Identity::of(&file)).or_insert((path, stamp(&file)));
             }
-            Ok(_) => {}
+            Ok(file) if file.is_file() || file.is_dir() || file.is_symlink() => {}
+            Ok(_) => _ = self.special.insert(path),
             Err(error) => self.errors.push((path, error)),
         }
     }

@@ -261,7 +261,10 @@ impl Type {
                 interval::literal(text, fields, digits, reading)
             }
             Type::List(ref inner) if is_text => inner.literals(whole, reading),
-            Type::Struct(ref fields) if is_text => composite(text, fields, reading),
+            Type::Struct(ref fields) if is_text => {
+                let inner = text.strip_prefix('(').and_then(|it| it.strip_suffix(')'));
+                inner.map_or_else(|| self.unparsed(text), |it| composite(it, fields, reading))
+            }
             Type::Time(_) | Type::List(_) | Type::Struct(_) | Type::Map(_) => Err(Misfit::Form),
             _ => Ok(whole.to_owned()),
         }
@@ -271,7 +274,7 @@ impl Type {
     fn literals(&self, text: &str, reading: Reading) -> Result<String, Misfit> {
         const MARKS: [char; 8] = ['{', '}', '[', ']', '(', ')', ',', '"'];
         if matches!(self, Type::Chars(_) | Type::Bytes(_) | Type::Struct(_)) {
-            return Ok(text.to_owned());
+            return self.unparsed(text);
         }
         let convert = |part: &str| {
             let (item, mark) = part.split_at(part.strip_suffix(MARKS).unwrap_or(part).len());
@@ -288,14 +291,26 @@ impl Type {
         };
         text.split_inclusive(is_mark).map(convert).collect()
     }
+
+    /// Leaves a text to the database, unless the database would have to read a time in it.
+    fn unparsed(&self, text: &str) -> Result<String, Misfit> {
+        if self.has_time() { Err(Misfit::Form) } else { Ok(text.to_owned()) }
+    }
+
+    fn has_time(&self) -> bool {
+        match self {
+            Type::Date | Type::Timestamp(_) | Type::ZonedTimestamp(_) | Type::Time(_) => true,
+            Type::Fraction(_) | Type::Interval(_) | Type::RestrictedInterval(..) => true,
+            Type::List(inner) => inner.has_time(),
+            Type::Struct(fields) => fields.iter().any(|it| it.1.has_time()),
+            Type::Map(kinds) => kinds.0.has_time() || kinds.1.has_time(),
+            _ => false,
+        }
+    }
 }
 
-/// Converts the times in the text of a composite value, such as `(7,"Feb 7, 2017")`.
-fn composite(text: &str, fields: &[(String, Type)], reading: Reading) -> Result<String, Misfit> {
-    use Type::{Date, Fraction, Interval, RestrictedInterval, Time, Timestamp, ZonedTimestamp};
-    let Some(inner) = text.strip_prefix('(').and_then(|it| it.strip_suffix(')')) else {
-        return Ok(text.to_owned());
-    };
+/// Converts the times and decimals between the parentheses of a composite value, such as `(7,"Feb 7, 2017")`.
+fn composite(inner: &str, fields: &[(String, Type)], reading: Reading) -> Result<String, Misfit> {
     let (mut is_quoted, mut is_escaped) = (false, false);
     let parts = inner.split(|it: char| {
         let is_plain = !is_escaped;
@@ -304,18 +319,11 @@ fn composite(text: &str, fields: &[(String, Type)], reading: Reading) -> Result<
         is_plain && !is_quoted && it == ','
     });
     let parts = parts.enumerate().map(|(at, part)| match &fields.get(at).ok_or(Misfit::Form)?.1 {
-        kind @ (Date
-        | Timestamp(_)
-        | ZonedTimestamp(_)
-        | Time(_)
-        | Fraction(_)
-        | Interval(_)
-        | RestrictedInterval(..))
-            if !part.is_empty() =>
-        {
-            kind.literal(part.trim_matches([' ', '"', '\'']), Kind::String, reading)
-                .map(|it| quote(&it))
-        }
+        _ if part.is_empty() || part.trim().eq_ignore_ascii_case("null") => Ok(part.to_owned()),
+        kind @ (Type::List(_) | Type::Struct(_) | Type::Map(_)) => kind.unparsed(part),
+        kind if kind.has_time() || matches!(kind, Type::Decimal(..)) => kind
+            .literal(part.trim_matches([' ', '"', '\'']), Kind::String, reading)
+            .map(|it| quote(&it)),
         _ => Ok(part.to_owned()),
     });
     Ok(format!("({})", parts.collect::<Result<Vec<_>, _>>()?.join(",")))

@@ -163,6 +163,10 @@ fn trouble(failure: Failure) -> Trouble {
     let code = match (failure.kind, failure.status) {
         (Kind::NoCredentials { .. }, _) => "S3.NoCredentials",
         (_, None) => "S3.Unreachable",
+        (_, Some(413)) => {
+            let advice = "raise the size limit of the server or its proxy; the records wait";
+            return Trouble::new("S3.Refused", format!("{advice}: {failure}"));
+        }
         (_, Some(_)) => "S3.Refused",
     };
     let is_of_the_key = OF_THE_KEY.iter().any(|it| failure.code.contains(it));

@@ -25,9 +25,10 @@ use self::skips::Skipped;
 use self::table::{Row, Table};
 use super::Rejected;
 use super::objects::Objects;
+use crate::doubt::STRIKES;
 use crate::progress::Trouble;
 
-/// How long a load may take for each `INSERT_BYTES_MAX` of its records.
+/// How long a load may take for each part of its records.
 const STEP_TIME: Duration = Duration::from_secs(900);
 const INSERT_BYTES_MAX: usize = 1 << 20;
 /// How many statements are sent ahead of their responses.
@@ -44,6 +45,7 @@ const PREPARE: &str = "
         END IF;
     END $$";
 const ENTER: &str = "INSERT INTO tristream_batches (id) VALUES ($1) ON CONFLICT DO NOTHING";
+const LIMIT_LOCK_WAITS: &str = "SELECT set_config('lock_timeout', $1, true)";
 const KEEP: &str = "RELEASE part";
 const UNDO: &str = "ROLLBACK TO part; RELEASE part";
 /// No stream keeps a batch for longer.
@@ -144,7 +146,6 @@ async fn insert(
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));
     for run in crate::runs(records, INSERT_BYTES_MAX, |record| record.data.len() + 100) {
-        progress.advance();
         let mut rows = Vec::new();
         for record in run {
             match table.rows(&record.data) {
@@ -156,6 +157,7 @@ async fn insert(
         // Rows that the table refuses or drops are found by halving.
         let mut parts = vec![&rows[..]];
         while let Some(part) = parts.pop() {
+            progress.advance();
             let inserts = statements(part, |omitted| table.insert(omitted));
             let halves = [&part[part.len() / 2..], &part[..part.len() / 2]];
             let before =
@@ -259,6 +261,9 @@ async fn fault(
     // Values, constraints, the conditions of views, limits and triggers.
     const OF_RECORD: [&str; 5] = ["22", "23", "44", "54", "P0"];
     let is_in = |classes: &[&str]| classes.iter().any(|it| error.code().code().starts_with(it));
+    if *error.code() == SqlState::QUERY_CANCELED && is_too_slow(client, table, part).await? {
+        return Ok(Fault::Record);
+    }
     if [SqlState::QUERY_CANCELED, SqlState::OUT_OF_MEMORY].contains(error.code()) {
         return Ok(Fault::Size);
     }
@@ -286,6 +291,23 @@ async fn fault(
         }
     }
     Ok(Fault::Record)
+}
+
+/// Whether `part` is one record that keeps timing out without waiting for a lock, while the table takes empty inserts.
+async fn is_too_slow(client: &Client, table: &Table<'_>, part: &Part<'_>) -> Result<bool, Error> {
+    let [(_, rows)] = part else { return Ok(false) };
+    let probe = [(table.insert(&rows[0].omitted), "[]".to_owned())];
+    let mut repeat = vec![(LIMIT_LOCK_WAITS.to_owned(), "1ms".to_owned())];
+    repeat.extend(statements(part, |omitted| table.insert(omitted)));
+    let is_timeout = |error: DbError| *error.code() == SqlState::QUERY_CANCELED;
+    for _ in 0..STRIKES {
+        if attempt(client, &probe, Some(UNDO)).await?.is_err()
+            || !attempt(client, &repeat, Some(UNDO)).await?.is_err_and(is_timeout)
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn refused(error: Error) -> Trouble {

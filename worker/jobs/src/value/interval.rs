@@ -38,6 +38,11 @@ pub(super) fn literal(
     digits: u8,
     reading: Reading,
 ) -> Result<String, Misfit> {
+    // Outside ISO 8601, many tools write `1M` for a month, which the databases read as a minute.
+    let has = |word| text.split(|it: char| !it.is_alphabetic()).any(|it| it == word);
+    if has("M") && !has("H") && !has("S") && !text.contains(['P', 'p']) {
+        return Err(Misfit::Form);
+    }
     let (text, last) = (text.to_ascii_lowercase(), fields.rsplit(' ').next().unwrap_or(fields));
     let bare = Number::parse(&text).map(|_| vec![(1, &*text, last)]);
     let terms = bare.or_else(|| iso(Scan(&text))).or_else(|| spelled(Scan(&text), fields));

@@ -47,6 +47,7 @@ fn an_interval_is_understood_in_full_or_refused() {
     let read = |text| read(&Type::Interval(6), text);
     for (text, same) in [
         ("-1h 0m", "-1h"),
+        ("1H30M", "PT90M"),
         ("-1h30m", "-90 minutes"),
         ("-1.02:00:00", "-P1DT2H"),
         ("-1 day, 2:00:00", "P-1DT2H"),
@@ -58,6 +59,23 @@ fn an_interval_is_understood_in_full_or_refused() {
     for text in ["", "P", "h", "1h30", "-1h 30m", "-1 2:00", "1h 1h", "1:60", "1,500 s", "1:00 PM"]
     {
         assert_eq!(read(text), Err(Misfit::Form), "{text}");
+    }
+}
+
+#[test]
+fn no_nested_time_is_left_to_the_database() {
+    let row = |kind| Type::Struct(vec![("a".into(), kind)]);
+    let list = |kind| Type::List(Box::new(kind));
+    for (leaf, is_time) in [(Type::Date, true), (Type::Interval(6), true), (Type::Chars(9), false)]
+    {
+        for (kind, text) in [
+            (row(leaf.clone()), "{a: now}"),
+            (row(row(leaf.clone())), r#"("(now)")"#),
+            (row(list(leaf.clone())), "({now})"),
+            (list(row(leaf)), "{(now)}"),
+        ] {
+            assert_eq!(read(&kind, text).ok().as_deref(), (!is_time).then_some(text));
+        }
     }
 }
 
