@@ -100,7 +100,12 @@ fn damaged(bytes: &[u8], at: Index) -> [Vec<u8>; 2] {
 
 /// A point of a cluster that has had ten groups. Only `GROUP` is left, and needs its objects from `first` on.
 fn point(prefix: &str, first: u64) -> RestorePoint {
-    let spans = vec![ArchivedSpan { prefix: prefix.to_owned(), first, ..Default::default() }];
+    let spans = vec![ArchivedSpan {
+        prefix: prefix.to_owned(),
+        first,
+        next: first + 1,
+        ..Default::default()
+    }];
     let archived = Some(ArchivedShard { spans, ..Default::default() });
     let shards = vec![ShardCut { group: GROUP.0, archived, ..Default::default() }];
     RestorePoint { shards, groups: vec![GROUP.0], next_group: 10, ..Default::default() }
@@ -262,8 +267,10 @@ async fn a_sweep_deletes_only_what_no_point_of_the_history_needs() {
 
 #[tokio::test(start_paused = true)]
 async fn only_the_first_adopter_deletes_under_a_former_prefix() {
-    let ((archive, _), old, keys) = (archive(), state("p"), ["p/7/0/0", "p/11/0/0", "p/7/0/1"]);
-    for (prefix, adopts, deleted) in [("drill", false, 0), ("heir", true, 2), ("rival", true, 0)] {
+    let ((archive, _), old) = (archive(), state("p"));
+    // The points list only the last of these.
+    let keys = ["p/7/0/0", "p/11/0/0", "p/7/0/2", "p/7/0/1"];
+    for (prefix, adopts, deleted) in [("drill", false, 0), ("heir", true, 3), ("rival", true, 0)] {
         let mut state = State { prefix: Some(prefix.to_owned()), ..old.succeeded(adopts) };
         for _ in 0..2 {
             write(&archive, &mut state, 500, point("p", 1)).await;
