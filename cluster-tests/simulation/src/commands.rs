@@ -10,7 +10,7 @@ mod plants;
 mod run;
 mod shrinking;
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -120,12 +120,25 @@ pub fn say(words: &str) -> anyhow::Result<()> {
     Ok(writeln!(std::io::stdout(), "{words}")?)
 }
 
+/// The longest that a thread of this process has waited for a core in total. Only Linux reports it.
+fn time_without_a_core() -> Duration {
+    let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let waits = threads.filter_map(|thread| {
+        fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').nth(1)?.parse().ok()
+    });
+    Duration::from_nanos(waits.max().unwrap_or(0))
+}
+
 /// Runs one seed here.
 fn one_seed(arguments: &OneSeed) -> anyhow::Result<bool> {
     // A simulation step that never ends must be reported, so the process has a time limit.
     let patience = arguments.run.patience;
     thread::spawn(move || {
-        thread::sleep(Duration::from_secs(patience));
+        let (mut seconds, mut waited) = (0_u64, 0);
+        while seconds.saturating_sub(waited) < patience {
+            thread::sleep(Duration::from_secs(1));
+            (seconds, waited) = (seconds + 1, waited.max(time_without_a_core().as_secs()));
+        }
         complain(&format!("no end after {patience} s: a task runs on and on"));
         std::process::exit(3);
     });

@@ -32,7 +32,7 @@ pub struct Arguments {
     /// Processes at a time; by default one per core.
     #[arg(long)]
     jobs: Option<usize>,
-    /// How many real seconds one seed may take.
+    /// How many real seconds one seed may take, apart from waiting for a core.
     #[arg(long, default_value_t = 300)]
     patience: u64,
     /// Print one JSON object per bug instead of a table.

@@ -28,7 +28,7 @@ pub(super) struct Run {
     /// Only some of the faults, by their places in the list, from 0 on: `2,5`, or `none`.
     #[arg(long)]
     pub(super) only: Option<Only>,
-    /// How many real seconds one seed may take.
+    /// How many real seconds one seed may take, apart from waiting for a core.
     #[arg(long, default_value_t = PATIENCE)]
     pub(super) patience: u64,
     /// Log and hash every debug line, which takes several times as long.

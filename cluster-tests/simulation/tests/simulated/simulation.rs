@@ -155,6 +155,12 @@ fn a_move_does_not_end_before_the_successor_knows_that_it_votes() {
     assert_eq!(report.coverage["crashes_at_move.joint"], 1);
 }
 
+#[test]
+fn a_seed_that_exceeds_its_time_limit_is_reported() {
+    let output = lab(&["seed", "--seed", "1", "--seconds", "600", "--patience", "1"]);
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+}
+
 /// A leader pauses before it calls a dead follower again. Simulated time stands still in a loop without pauses, and the
 /// run then ends by `--patience`.
 #[test]
