@@ -266,6 +266,18 @@ async fn a_sweep_deletes_only_what_no_point_of_the_history_needs() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sweep_keeps_what_its_own_cluster_has_uploaded_since_the_last_point() {
+    let recovered = State { prefix: Some("p-00000001".to_owned()), ..state("p").succeeded(true) };
+    for mut state in [state("p"), recovered] {
+        let ((archive, _), keys) = (archive(), ["p/7/0/0", "p/7/0/2", "p/released"]);
+        for _ in 0..2 {
+            write(&archive, &mut state, 500, point("p", 1)).await;
+        }
+        assert_eq!(swept(&archive, &state, &keys).await, keys[..1]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_the_first_adopter_deletes_under_a_former_prefix() {
     let ((archive, _), old) = (archive(), state("p"));
     // The points list only the last of these.
