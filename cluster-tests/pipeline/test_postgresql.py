@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import random
 import socket
 import struct
 from concurrent.futures import ThreadPoolExecutor
@@ -122,7 +123,7 @@ def db(c, postgresql):
     postgresql.sql("ALTER TABLE plain ADD later int DEFAULT 1")
     hasty = f"{url}?options=-cstatement_timeout%3D500"
     c.allow(
-        section("databases.own", connection=url, tables=[*TABLES, *TRIGGERS, *SKIPS]),
+        section("databases.own", connection=url, tables=[*TABLES, *TRIGGERS, *SKIPS, "echo"]),
         section("databases.hasty", connection=hasty, tables=["slow", "endless", "locked"]),
     )
     return SimpleNamespace(sql=postgresql.sql, port=int(port))
@@ -210,6 +211,23 @@ def test_rows_that_a_trigger_skips(c, db, table):
     if aside:
         (error,) = c.rows(f"own-{table}", 1)
         assert json.loads(base64.b64decode(error["rawData"])) == {"n": 1}
+
+
+def test_nested_text_that_postgresql_writes_is_loaded_unchanged(c, db):
+    draw = random.Random(1)
+    notes = ["".join(draw.choices([*'a ,"\\(){}\né', "NULL"], k=n % 7)) for n in range(300)]
+    db.sql(f"""
+        CREATE TYPE deep AS (one noted, many noted[], days date[], span tsrange);
+        CREATE TABLE original AS
+            SELECT ARRAY[(x, (ARRAY[x, NULL])[:n % 3], ARRAY[t::date], tsrange(t, NULL))::deep] d
+            FROM json_array_elements_text('{json.dumps(notes)}') WITH ORDINALITY a (note, n),
+                LATERAL (SELECT to_timestamp(n * 1234567.5)::timestamp t) b,
+                LATERAL (SELECT (note, t)::noted x) c;
+        CREATE TABLE echo (LIKE original)""")
+    texts = "SELECT json_build_object('d', d::text) FROM "
+    job = load(c, "echo", db.sql(texts + "original"))()
+    assert job["delivered"] == len(notes), job
+    assert db.sql(texts + "echo") == db.sql(texts + "original")
 
 
 def test_a_statement_that_times_out_is_halved(c, db):

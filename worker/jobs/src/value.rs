@@ -263,7 +263,8 @@ impl Type {
             Type::List(ref inner) if is_text => inner.literals(whole, reading),
             Type::Struct(ref fields) if is_text => {
                 let inner = text.strip_prefix('(').and_then(|it| it.strip_suffix(')'));
-                inner.map_or_else(|| self.unparsed(text), |it| composite(it, fields, reading))
+                let Some(inner) = inner else { return self.unparsed(text) };
+                Ok(format!("({})", items(inner, fields.iter().map(|it| &it.1), reading)?))
             }
             Type::Time(_) | Type::List(_) | Type::Struct(_) | Type::Map(_) => Err(Misfit::Form),
             _ => Ok(whole.to_owned()),
@@ -274,7 +275,9 @@ impl Type {
     fn literals(&self, text: &str, reading: Reading) -> Result<String, Misfit> {
         const MARKS: [char; 8] = ['{', '}', '[', ']', '(', ')', ',', '"'];
         if matches!(self, Type::Chars(_) | Type::Bytes(_) | Type::Struct(_)) {
-            return self.unparsed(text);
+            let inner = text.trim_ascii().strip_prefix('{').and_then(|it| it.strip_suffix('}'));
+            let Some(inner) = inner.filter(|_| self.has_time()) else { return self.unparsed(text) };
+            return Ok(format!("{{{}}}", items(inner, std::iter::repeat(self), reading)?));
         }
         let convert = |part: &str| {
             let (item, mark) = part.split_at(part.strip_suffix(MARKS).unwrap_or(part).len());
@@ -294,7 +297,8 @@ impl Type {
 
     /// Leaves a text to the database, unless the database would have to read a time in it.
     fn unparsed(&self, text: &str) -> Result<String, Misfit> {
-        if self.has_time() { Err(Misfit::Form) } else { Ok(text.to_owned()) }
+        let may_have_time = self.has_time() && text.contains(char::is_alphanumeric);
+        if may_have_time { Err(Misfit::Form) } else { Ok(text.to_owned()) }
     }
 
     fn has_time(&self) -> bool {
@@ -309,8 +313,12 @@ impl Type {
     }
 }
 
-/// Converts the times and decimals between the parentheses of a composite value, such as `(7,"Feb 7, 2017")`.
-fn composite(inner: &str, fields: &[(String, Type)], reading: Reading) -> Result<String, Misfit> {
+/// Converts the times and decimals within the brackets of a composite value or an array, such as `7,"Feb 7, 2017"`.
+fn items<'a>(
+    inner: &str,
+    mut kinds: impl Iterator<Item = &'a Type>,
+    reading: Reading,
+) -> Result<String, Misfit> {
     let (mut is_quoted, mut is_escaped) = (false, false);
     let parts = inner.split(|it: char| {
         let is_plain = !is_escaped;
@@ -318,15 +326,31 @@ fn composite(inner: &str, fields: &[(String, Type)], reading: Reading) -> Result
         is_quoted ^= is_plain && it == '"';
         is_plain && !is_quoted && it == ','
     });
-    let parts = parts.enumerate().map(|(at, part)| match &fields.get(at).ok_or(Misfit::Form)?.1 {
+    let parts = parts.map(|part| match kinds.next().ok_or(Misfit::Form)? {
         _ if part.is_empty() || part.trim().eq_ignore_ascii_case("null") => Ok(part.to_owned()),
-        kind @ (Type::List(_) | Type::Struct(_) | Type::Map(_)) => kind.unparsed(part),
+        kind @ (Type::List(_) | Type::Struct(_) | Type::Map(_)) if kind.has_time() => {
+            let text = kind.literal(&unquote(part), Kind::String, reading)?;
+            Ok(format!("\"{}\"", text.replace('\\', r"\\").replace('"', r#"\""#)))
+        }
         kind if kind.has_time() || matches!(kind, Type::Decimal(..)) => kind
             .literal(part.trim_matches([' ', '"', '\'']), Kind::String, reading)
             .map(|it| quote(&it)),
         _ => Ok(part.to_owned()),
     });
-    Ok(format!("({})", parts.collect::<Result<Vec<_>, _>>()?.join(",")))
+    Ok(parts.collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+/// Removes one level of PostgreSQL's quotes and escapes.
+fn unquote(item: &str) -> String {
+    let (mut rest, mut text, mut is_quoted) = (item.chars().peekable(), String::new(), false);
+    while let Some(next) = rest.next() {
+        match next {
+            '\\' => text.extend(rest.next()),
+            '"' if !is_quoted || rest.next_if_eq(&'"').is_none() => is_quoted = !is_quoted,
+            _ => text.push(next),
+        }
+    }
+    text
 }
 
 fn boolean(text: &str) -> Result<bool, Misfit> {

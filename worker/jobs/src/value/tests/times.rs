@@ -68,6 +68,9 @@ fn no_nested_time_is_left_to_the_database() {
     let list = |kind| Type::List(Box::new(kind));
     for (leaf, is_time) in [(Type::Date, true), (Type::Interval(6), true), (Type::Chars(9), false)]
     {
+        for empty in ["{}", "[]", "{NULL}", r#"{"()",null}"#] {
+            assert_eq!(read(&list(row(leaf.clone())), empty).as_deref(), Ok(empty));
+        }
         for (kind, text) in [
             (row(leaf.clone()), "{a: now}"),
             (row(row(leaf.clone())), r#"("(now)")"#),
