@@ -48,6 +48,7 @@ x-environment: &environment
   # Every level but the default can lose acknowledged records: see docs/guides/durability.md.
   TRISTREAM_DURABILITY: "${TRISTREAM_DURABILITY:-}"
   TRISTREAM_QUOTAS: "${TRISTREAM_QUOTAS:-}"
+  TRISTREAM_DEDUPE_ALL_SDKS: "${TRISTREAM_DEDUPE_ALL_SDKS:-}"
   # s3://BUCKET/PREFIX, or /var/lib/tristream-archive for a volume. An archive cannot be turned off, so keep these in
   # `.env`: see docs/operating/archive.md.
   TRISTREAM_ARCHIVE: "${TRISTREAM_ARCHIVE:-}"

@@ -166,6 +166,7 @@ async fn put_once(
         records: records.iter().map(wire::Record::from).collect(),
         deadline_ms: u32::try_from(limits.deadline.as_millis()).unwrap_or(u32::MAX).max(1),
         takes_part: false,
+        throttles_new: false,
     };
     let response = match timeout(limits.answer, node.put(request)).await {
         Ok(response) => answer(response)?,

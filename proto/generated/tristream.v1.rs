@@ -333,6 +333,9 @@ pub struct PutRequest {
     /// The caller wants the first records stored when the shard's quota has no room for all.
     #[prost(bool, tag = "8")]
     pub takes_part: bool,
+    /// The leader throttles the put, unless it has seen an earlier attempt. Older releases ignore this.
+    #[prost(bool, tag = "9")]
+    pub throttles_new: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutResponse {

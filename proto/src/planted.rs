@@ -201,6 +201,10 @@ mod table {
             "A consumer reads a child before it has finished the parents.",
         EndBeforePublish "end-before-publish"
             "A reader is told that a sealed shard has ended before its children are published.",
+        StaleLagIsZero "stale-lag-is-zero"
+            "The Kinesis API reports a lag of 0 at a tip that no quorum has confirmed.",
+        RefusalBeforeDeduplication "refusal-before-deduplication"
+            "A retry is told that nothing was stored, although nobody has looked for its earlier attempts.",
     }
 
     thread_local! {

@@ -49,6 +49,7 @@ pub use tristream_control::founding::Stop;
 pub struct Options {
     reported: Option<watch::Receiver<Result<(), String>>>,
     core_only: bool,
+    trusts_all_sdks: bool,
     proxy_port: Option<(String, http::Proxies)>,
     keyed_proxy: Option<http::Proxies>,
     archive: Option<tristream_archive::Settings>,
@@ -73,6 +74,12 @@ impl Options {
     /// Keeps old records and restore points in an archive.
     pub fn with_archive(self, archive: Option<tristream_archive::Settings>) -> Options {
         Options { archive, ..self }
+    }
+
+    /// Whether to deduplicate by the IDs of SDKs that can repeat them.
+    #[doc(hidden)]
+    pub fn trusting_all_sdks(self, trusts_all_sdks: bool) -> Options {
+        Options { trusts_all_sdks, ..self }
     }
 
     /// For a simulated [`World`]: omits the audit log, which writes real files, and also the console, jobs and lag.
@@ -113,7 +120,8 @@ impl Node {
         mut world: World,
         options: Options,
     ) -> anyhow::Result<Node> {
-        let Options { reported, proxy_port, keyed_proxy, core_only, archive } = options;
+        let Options { reported, proxy_port, keyed_proxy, core_only, archive, trusts_all_sdks } =
+            options;
         config.validate()?;
         let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
         let own = config.own().clone();
@@ -198,6 +206,7 @@ impl Node {
         let reported = reported.unwrap_or_else(|| ready.clone());
         let mut server = http::Server::new(api, reported.clone(), metrics.clone(), entropy, limits)
             .with_descriptors(descriptors_max)
+            .trusting_all_sdks(trusts_all_sdks)
             .with_guard(guard.clone());
         if let Some(faults) = &faults {
             server = server.with_faults(faults.clone(), config.fault_token.clone());

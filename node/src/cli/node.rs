@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use clap::builder::FalseyValueParser;
+use clap::builder::BoolishValueParser;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::watch;
 use tristream_base::memory::{LIMIT_BYTES_MIN, cgroup};
@@ -79,7 +79,7 @@ pub(super) struct Args {
     /// If the data directory is empty and the cluster exists, replace the lost node of this name, or
     /// else add a node. Has no effect on a directory in use, so it can stay on. Also applies with
     /// --config.
-    #[arg(long, env = "TRISTREAM_JOIN", value_parser = FalseyValueParser::new())]
+    #[arg(long, env = "TRISTREAM_JOIN", value_parser = BoolishValueParser::new())]
     join: bool,
     /// Move the data into DIR/set-aside and join as a new node. For one start of a node whose
     /// directory is refused as stale or as a copy. Also applies with --config.
@@ -123,6 +123,10 @@ pub(super) struct Args {
     /// Number of nodes that share the default memory limit. Also applies with --config.
     #[arg(long, env = "TRISTREAM_NODES_ON_MACHINE", value_name = "N", default_value = "1")]
     nodes_on_machine: NonZeroU64,
+    /// Also deduplicate the calls of the C++ SDK. It repeats its call IDs after a fork, and a new
+    /// call with the same body is then acknowledged but not stored. Also applies with --config.
+    #[arg(long, env = "TRISTREAM_DEDUPE_ALL_SDKS", value_parser = clap::builder::BoolishValueParser::new())]
+    dedupe_all_sdks: bool,
     #[command(flatten)]
     security: SecurityFlags,
     #[command(flatten)]
@@ -163,6 +167,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let reported = (!streams.is_empty()).then_some(reported);
     let options = args.proxy.apply(Options::reporting(reported), args.config.as_deref())?;
     let options = options.with_archive(args.archive.of_node(args.config.as_deref())?);
+    let options = options.trusting_all_sdks(args.dedupe_all_sdks);
     let started = tokio::select! {
         started = Node::start_with(config, World::real(), options) => started,
         () = signals.next() => return Ok(ExitCode::SUCCESS),
@@ -440,6 +445,7 @@ mod tests {
             faults: FaultFlags::default(),
             memory_limit_mib: None,
             nodes_on_machine: NonZeroU64::MIN,
+            dedupe_all_sdks: false,
             action: None,
             name: None,
             advertise: None,

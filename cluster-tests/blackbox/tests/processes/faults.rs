@@ -3,6 +3,7 @@
 mod calls;
 mod power;
 mod remote;
+mod responses;
 
 use std::time::Duration;
 

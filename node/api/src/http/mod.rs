@@ -5,8 +5,8 @@
 //!
 //! ```text
 //!  server  accept, connections, drain -> service  one request: route, response, headers
-//!    `-> proxy  the client behind it       |-> standing when an isolated node gives up
-//!                                          |-> body     limits on size and memory
+//!    |-> proxy     the client behind it    |-> standing when an isolated node gives up
+//!    `-> shedding  while it is unhealthy   |-> body     limits on size and memory
 //!                                          |-> origins  which web pages may call
 //!                                          |-> `crate::services`, and event_streams for responses that continue
 //!                                          |-> access   who may see the node's own pages
@@ -26,6 +26,7 @@ mod proxy;
 mod reply;
 mod server;
 mod service;
+mod shedding;
 mod standing;
 
 #[cfg(test)]

@@ -83,10 +83,24 @@ pub(super) fn preflight(request: &HeaderMap) -> Answer {
     response
 }
 
-/// Adds `x-amz-id-2`, and the CORS headers if a web page asks.
+/// Whether an AWS service has responded, and not one of the node's own pages.
+pub(super) fn is_of_service(response: &Answer) -> bool {
+    response.headers().contains_key("x-amz-id-2")
+}
+
+/// Asks the client to wait for 1 to 1.5 s after a 5xx. By themselves, SDKs use up their attempts before a failover has
+/// ended, and they add no jitter to this value.
+pub(super) fn ask_to_wait(response: &mut Answer, entropy: &dyn Entropy) {
+    if response.status().is_server_error() {
+        response.headers_mut().insert("x-amz-retry-after", (1_000 + entropy.u64() % 500).into());
+    }
+}
+
+/// Adds `x-amz-id-2`, the pause before a retry, and the CORS headers if a web page asks.
 pub(super) fn finish(response: &mut Answer, request: &HeaderMap, entropy: &dyn Entropy) {
     let mut random = [0; 72];
     entropy.fill(&mut random);
+    ask_to_wait(response, entropy);
     let headers = response.headers_mut();
     if let Ok(id) = HeaderValue::from_str(&STANDARD.encode(random)) {
         headers.insert("x-amz-id-2", id);

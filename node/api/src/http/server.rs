@@ -33,6 +33,7 @@ use tristream_router::access::{Guard, Remote};
 use super::event_streams::EventStreams;
 use super::faults::FaultControl;
 use super::reply::counted;
+use super::shedding::{self, Shedding};
 use super::standing::{Relayed, Standing};
 use super::{Proxies, service};
 use crate::services::kinesis::{Api, LostResponse};
@@ -102,6 +103,9 @@ pub struct Server {
     /// Whether the node serves, or why not.
     pub(super) ready: watch::Receiver<Result<(), String>>,
     pub(super) standing: Box<dyn Fn() -> Standing + Send + Sync>,
+    /// Whether the node failed its health check a moment ago.
+    pub(super) is_unhealthy: watch::Sender<bool>,
+    pub(super) trusts_all_sdks: bool,
     pub(super) metrics: Arc<Metrics>,
     pub(super) entropy: Arc<dyn Entropy>,
     pub(super) guard: Arc<Guard>,
@@ -152,6 +156,8 @@ impl Server {
         Server {
             services: SERVICES,
             standing: Box::new(standing),
+            is_unhealthy: watch::Sender::new(true),
+            trusts_all_sdks: false,
             api,
             ready,
             metrics,
@@ -181,6 +187,12 @@ impl Server {
         }
     }
 
+    /// Whether to deduplicate by the IDs of SDKs that can repeat them.
+    #[doc(hidden)]
+    pub fn trusting_all_sdks(self, trusts_all_sdks: bool) -> Server {
+        Server { trusts_all_sdks, ..self }
+    }
+
     /// Admits requests by `guard`.
     pub fn with_guard(self, guard: Arc<Guard>) -> Server {
         Server { guard, ..self }
@@ -205,6 +217,7 @@ impl Server {
     ) {
         self.event_streams.stop = tasks.stopping();
         let server = Arc::new(self);
+        tasks.spawn(Kind::Helper, shedding::watch_health(server.clone(), tasks.clone()));
         for (door, tls, proxies) in doors {
             let greeter = Arc::new(Greeter { tls, proxies, signpost: door.signpost() });
             let accept = accept_all(server.clone(), door, greeter, tasks.clone());
@@ -288,13 +301,15 @@ async fn connection(
     let asked = Arc::new(AtomicBool::new(false));
     // Cloning the token itself would take its lock for each request.
     let stalled = Arc::new(CancellationToken::new());
-    let (seen, of_responses) = (asked.clone(), stalled.clone());
+    let shedding = Shedding::new(accepted);
+    let (seen, of_responses, shed) = (asked.clone(), stalled.clone(), shedding.clone());
     let service = service_fn(move |mut request: http::Request<_>| {
         if is_relayed {
             request.extensions_mut().insert(Relayed);
         }
         seen.store(true, Ordering::Relaxed);
         let (server, stalled) = (server.clone(), of_responses.clone());
+        let (shedding, version) = (shed.clone(), request.version());
         let advice = is_grpc(request.headers())
             .then(|| signpost.direct(Protocol::Grpc, Protocol::Http, Some(from)));
         async move {
@@ -305,6 +320,7 @@ async fn connection(
                         stalled.cancel();
                         std::future::pending::<()>().await;
                     }
+                    let response = shedding.apply(&server, version, response).await;
                     counted(response, &server.limits.responses, &stalled).map(Either::Left)
                 }
                 Some(advice) => grpc_error(advice).map(Either::Right),
@@ -327,14 +343,18 @@ async fn connection(
             true = is_unused => false,
         }
     }]);
-    let done = tokio::select! {
-        done = serving.as_mut() => Some(done),
-        must_drain = must_drain.next() => {
-            if must_drain != Some(true) {
-                return;
+    let mut is_shed = FuturesUnordered::from_iter([shedding.closing()]);
+    let done = loop {
+        tokio::select! {
+            done = serving.as_mut() => break Some(done),
+            Some(()) = is_shed.next() => serving.as_mut().graceful_shutdown(),
+            must_drain = must_drain.next() => {
+                if must_drain != Some(true) {
+                    return;
+                }
+                serving.as_mut().graceful_shutdown();
+                break timeout(limits.drain_wait, stalled.run_until_cancelled(serving)).await.ok().flatten();
             }
-            serving.as_mut().graceful_shutdown();
-            timeout(limits.drain_wait, stalled.run_until_cancelled(serving)).await.ok().flatten()
         }
     };
     if let Some(Err(error)) = done {

@@ -20,9 +20,9 @@ use tristream_router::access::Remote;
 
 use super::access::Head;
 use super::body::{self, Refusal};
-use super::reply::{Answer, answer, complete, finish, preflight};
+use super::reply::{Answer, answer, ask_to_wait, complete, finish, preflight};
 use super::{admin, faults, server::Server, standing};
-use crate::services::{Context, Destination, Done, NO_OPERATION, kinesis};
+use crate::services::{Context, Destination, Done, NO_OPERATION, TrustsAllSdks, kinesis};
 
 /// The largest body of a long poll, which waits outside the budget for bodies.
 const LONG_POLL_BYTES_MAX: usize = 4 << 10;
@@ -36,6 +36,9 @@ where
     let (mut parts, mut body) = request.into_parts();
     if let Some(faults) = &server.faults {
         faults.expose(&mut parts);
+    }
+    if server.trusts_all_sdks {
+        parts.extensions.insert(TrustsAllSdks);
     }
     let destination = Destination::of(server.services, &parts, &id);
     let body_end = Instant::now() + server.limits.body_wait;
@@ -69,7 +72,9 @@ where
 {
     let Head { server, parts, .. } = head;
     if server.limits.responses.refuses_requests() && !has_small_response(parts, destination) {
-        return no_body(server, destination, Refusal::Busy);
+        let mut response = no_body(server, destination, Refusal::Busy);
+        ask_to_wait(&mut response, server.entropy.as_ref());
+        return response;
     }
     // Before the node's pages, whose paths are also names of buckets.
     if let Some(refusal) = destination.foreign() {
@@ -97,7 +102,7 @@ where
     }
     let headers = &parts.headers;
     let mut response = if body::announces_more(headers, server.limits.body_bytes_max) {
-        answer(StatusCode::PAYLOAD_TOO_LARGE, None, Bytes::new())
+        no_body(server, destination, Refusal::TooLarge)
     } else if parts.method == Method::OPTIONS && headers.contains_key(ORIGIN) {
         return preflight(headers);
     } else if faults::is_for(parts.uri.path()) {
@@ -192,13 +197,22 @@ fn has_small_response(parts: &Parts, destination: Destination<'_>) -> bool {
 
 /// Counts and returns an error that no operation produced.
 fn refuse(server: &Server, destination: Destination<'_>, exception: &Exception) -> Answer {
+    let exception = &destination.refusal(exception.clone());
     server.metrics.observe_request(NO_OPERATION, exception.name, Duration::ZERO);
     complete(destination.error(exception))
 }
 
 fn no_body(server: &Server, destination: Destination<'_>, refusal: Refusal) -> Answer {
     match refusal {
-        Refusal::TooLarge => answer(StatusCode::PAYLOAD_TOO_LARGE, None, Bytes::new()),
+        Refusal::TooLarge => {
+            let is_poll = destination.is_long_poll();
+            let max = if is_poll { LONG_POLL_BYTES_MAX } else { server.limits.body_bytes_max };
+            let why = format!(
+                "The request has more than {max} bytes, and had no effect. Send smaller requests: \
+                 PutRecords takes at most 10 MiB of data and keys."
+            );
+            refuse(server, destination, &Exception::too_large().with_message(why))
+        }
         Refusal::TooSlow => answer(StatusCode::REQUEST_TIMEOUT, None, Bytes::new()),
         Refusal::Broken => answer(StatusCode::BAD_REQUEST, None, Bytes::new()),
         Refusal::Busy => {

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tristream_aws::Exception;
 
 use super::Server;
-use crate::services::Repeat;
+use crate::services::Attempts;
 
 /// A call is given up after so many checks in a row have found the node isolated. By then the load balancer has noticed, so
 /// the client does not use up its attempts on this node.
@@ -59,7 +59,7 @@ pub(super) async fn give_up(server: &Server, parts: &Parts) -> Exception {
     let is_proxied = parts.extensions.get::<Relayed>().is_some()
         || parts.headers.contains_key(FORWARDED)
         || parts.headers.contains_key("x-forwarded-for");
-    if !is_proxied || Repeat::of(&parts.headers).is_none() {
+    if !is_proxied || !Attempts::of(parts).will_repeat {
         return std::future::pending().await;
     }
     let mut checks = 0;

@@ -50,7 +50,7 @@ impl<'a> Caller<'a> {
             account: if is_account(key) { key } else { own_account },
             region: region.filter(|region| is_region(region)).unwrap_or(own_region),
             signer: if request::has_session_token(parts) { TEMPORARY } else { key },
-            call_id: request::invocation_id(&parts.headers),
+            call_id: super::retry::call_id(parts),
             arn: None,
             call: None,
             parts,

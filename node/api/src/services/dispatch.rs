@@ -15,8 +15,8 @@ use tristream_proto::sigv4::NATIVE_SERVICE;
 use tristream_router::access::{Call, Need, Resource};
 
 use super::{
-    Caller, Context, Done, Handler, NO_OPERATION, Operation, Permission, Request, Service, facts,
-    foreign, jobs, kinesis,
+    Attempts, Caller, Context, Done, Handler, NO_OPERATION, Operation, Permission, Request,
+    Service, facts, foreign, jobs, kinesis,
 };
 
 /// Stands for the service of a form until its body is read, and afterwards if no service claims it.
@@ -93,6 +93,15 @@ impl<'a> Destination<'a> {
     /// An error in the format of the service.
     pub fn error(&self, exception: &Exception) -> Response<Bytes> {
         self.service.model.error(self.protocol, exception, self.request_id)
+    }
+
+    /// The error for a request that is refused before its operation runs.
+    pub(crate) fn refusal(&self, exception: Exception) -> Exception {
+        let is_kinesis = std::ptr::eq(self.service, &kinesis::SERVICE);
+        match is_kinesis && self.operation.is_some_and(kinesis::is_put) {
+            true => Attempts::of(self.parts).refusal(exception),
+            false => exception,
+        }
     }
 
     /// Serves the request.

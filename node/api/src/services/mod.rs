@@ -28,7 +28,7 @@ pub mod sts;
 
 pub use caller::Caller;
 pub use dispatch::Destination;
-pub(crate) use retry::Repeat;
+pub(crate) use retry::{Attempts, TrustsAllSdks};
 pub use service::{
     Context, Done, Handler, NO_OPERATION, Operation, Outcome, Permission, Request, Service,
 };

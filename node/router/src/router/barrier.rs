@@ -99,17 +99,25 @@ impl Router {
     ) -> Result<u64, Error> {
         let search = Search::new(self.inner.me, replicas);
         let leader = || self.leader_of(group);
-        let attempt = |route, left: Duration| -> BoxFuture<'_, Result<u64, AttemptError>> {
-            let left = left.min(ATTEMPT_TIME);
-            Box::pin(async move {
-                match route {
-                    Route::Here => Ok(self.local_barrier(group, left).await?),
-                    Route::There(node) => self.inner.forward.read_barrier(node, group, left).await,
-                    Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
-                }
-            })
-        };
+        let attempt = |route, left| self.barrier_at(route, group, left);
         at_leader(search, leader, until, &*self.inner.entropy, attempt).await
+    }
+
+    /// Asks one node for a barrier, which it gives only if a quorum confirms it as the leader.
+    pub(super) fn barrier_at(
+        &self,
+        route: Route,
+        group: GroupId,
+        left: Duration,
+    ) -> BoxFuture<'_, Result<u64, AttemptError>> {
+        let left = left.min(ATTEMPT_TIME);
+        Box::pin(async move {
+            match route {
+                Route::Here => Ok(self.local_barrier(group, left).await?),
+                Route::There(node) => self.inner.forward.read_barrier(node, group, left).await,
+                Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
+            }
+        })
     }
 }
 

@@ -5,31 +5,24 @@
 //! and then names the children; a sealed shard whose children are not in the map yet counts as an open one at its tip.
 //! Must not know who listens, nor how events look.
 
-use std::pin::pin;
+mod lasting;
+mod tips;
+
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
-use tristream_boxed::boxed;
 use tristream_proto::domain::{MapVersion, RecordPosition, Shard, ShardId};
-use tristream_proto::wire;
 use tristream_raft::Reader;
 use tristream_state::metadata::{Stream, StreamStatus, View};
 use tristream_state::shard::{self, Page, ReadError};
 
-use super::remote_reads::Remote;
-use super::{Error, Router};
+pub(super) use self::tips::Tips;
+use super::Error;
 
 /// A portion ends at this many records, because small ones cost more in overhead than in bytes.
 const PORTION_RECORDS: usize = 10_000;
-/// How long a feed that goes on by itself looks for a replica that it can read.
-const BROKEN_TIME: Duration = Duration::from_secs(10);
-const BROKEN_PAUSE: Duration = Duration::from_millis(100);
-/// After two silences of this length without a leader in sight, records may flow past this node.
-const SIGHT_TIME: Duration = Duration::from_secs(5);
 
 /// Records that a feed gives at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,7 +33,7 @@ pub struct Portion {
     pub children: Vec<Shard>,
     /// A version of the shard map that has the children.
     pub map_version: MapVersion,
-    /// The replica had no leader in sight, so its tip may not be the shard's.
+    /// No leader was in sight, or no quorum has confirmed the tip, so newer records may exist.
     pub is_stale: bool,
 }
 
@@ -63,7 +56,7 @@ pub struct Feed {
 /// What a feed does next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    /// It gives its first portion, even if that has no records.
+    /// It gives its next portion, even if that has no records.
     Begins,
     Reads,
     /// It has given all that is applied.
@@ -164,155 +157,4 @@ fn current(view: &View, stream: &Stream) -> Result<Arc<Stream>, Error> {
     };
     let now = view.streams.get(&stream.name).filter(is_same);
     now.cloned().ok_or_else(|| Error::StreamNotFound(stream.name.clone()))
-}
-
-/// A feed that goes on with another replica when one closes.
-struct Lasting {
-    router: Router,
-    stream: Arc<Stream>,
-    shard: Shard,
-    position: RecordPosition,
-    bytes_max: usize,
-    feed: Option<Feed>,
-    broken_since: Option<Instant>,
-    has_begun: bool,
-    /// The last portion ended at a tip that was not stale. Until then, a portion without records is news too.
-    is_at_tip: bool,
-    /// The last page from another node ended at its tip, so the next read there waits for records.
-    was_at_tip: bool,
-    is_blind: bool,
-    ended: bool,
-}
-
-impl Router {
-    /// The records of a shard from `position` on, as they are committed, in portions of about `bytes_max` bytes. It goes
-    /// on through changes of the shard's leader. It ends after the last record of a closed shard, or with an error: this
-    /// node cannot read the shard, or has had no leader of it in sight, for 10 s.
-    pub fn feed(
-        &self,
-        stream: Arc<Stream>,
-        shard: Shard,
-        position: RecordPosition,
-        bytes_max: usize,
-    ) -> Portions {
-        let router = self.clone();
-        let lasting = Lasting {
-            router,
-            stream,
-            shard,
-            position,
-            bytes_max,
-            feed: None,
-            broken_since: None,
-            has_begun: false,
-            is_at_tip: false,
-            was_at_tip: false,
-            is_blind: false,
-            ended: false,
-        };
-        stream::unfold(lasting, |mut lasting| async {
-            let portion = lasting.next().await?;
-            Some((portion, lasting))
-        })
-        .boxed()
-    }
-}
-
-impl Lasting {
-    async fn next(&mut self) -> Option<Result<Portion, Error>> {
-        while !self.ended {
-            match self.attempt().await {
-                Ok(portion) => {
-                    (self.broken_since, self.has_begun) = (None, true);
-                    self.is_at_tip = portion.page.at_tip && !portion.is_stale;
-                    self.ended = !portion.children.is_empty();
-                    return Some(Ok(portion));
-                }
-                Err(Error::Unavailable(why) | Error::Damaged(why)) => {
-                    self.feed = None;
-                    let since = *self.broken_since.get_or_insert_with(Instant::now);
-                    if self.is_blind || since.elapsed() >= BROKEN_TIME {
-                        self.ended = true;
-                        return Some(Err(Error::Unavailable(why)));
-                    }
-                    sleep(BROKEN_PAUSE).await;
-                }
-                Err(error) => {
-                    self.ended = true;
-                    return Some(Err(error));
-                }
-            }
-        }
-        None
-    }
-
-    /// The next portion from another node's replica. `None` if there is nothing new yet.
-    #[boxed]
-    async fn attempt_there(&mut self) -> Result<Option<Portion>, Error> {
-        let size = (PORTION_RECORDS, self.bytes_max);
-        let now = current(&self.router.view(), &self.stream)?;
-        let how = wire::ReadShardRequest { waits: self.was_at_tip, ..Default::default() };
-        let read = match self.router.read_there(&self.shard, self.position, size, how).await {
-            // This node has had no memory for the page yet.
-            Err(Error::Throttled(_)) => return Ok(None),
-            read => read?,
-        };
-        let Remote { mut page, is_stale, .. } = read;
-        self.was_at_tip = page.at_tip;
-        page.next = self.position.max(page.next);
-        self.position = page.next;
-        let children = now.children_of(self.shard.id).filter(|_| page.at_end).cloned().collect();
-        let portion = Portion { page, children, map_version: now.map_version(), is_stale };
-        let is_news = !self.has_begun || (!self.is_at_tip && portion.page.at_tip && !is_stale);
-        if is_news || !portion.page.records.is_empty() || !portion.children.is_empty() {
-            return Ok(Some(portion));
-        }
-        if is_stale {
-            return Err(Error::Unavailable("the shard has no leader".to_owned()));
-        }
-        self.broken_since = None;
-        if portion.page.at_end {
-            sleep(BROKEN_PAUSE).await;
-        }
-        Ok(None)
-    }
-
-    /// Whether this node has a replica. The shard may have moved since the feed began.
-    fn is_here(&mut self) -> Result<bool, Error> {
-        if let Some(now) = current(&self.router.view(), &self.stream)?.map.get(self.shard.id) {
-            self.shard.replicas.clone_from(&now.replicas);
-        }
-        Ok(self.router.has_replica(&self.shard))
-    }
-
-    async fn attempt(&mut self) -> Result<Portion, Error> {
-        while self.feed.is_none() && !self.is_here()? {
-            if let Some(portion) = Box::pin(self.attempt_there()).await? {
-                return Ok(portion);
-            }
-        }
-        if self.feed.is_none() {
-            let handle = self.router.replica(self.shard.group).await?;
-            let (stream, views) = (self.stream.clone(), self.router.watch_view());
-            let (shard, position) = (self.shard.id, self.position);
-            self.feed = Some(Feed::new(stream, shard, handle, views, position, self.bytes_max));
-        }
-        let Some(feed) = &mut self.feed else { unreachable!("just opened") };
-        let handle = feed.handle.clone();
-        let mut next = pin!(feed.next());
-        let portion = loop {
-            match timeout(SIGHT_TIME, next.as_mut()).await {
-                Ok(portion) => break portion?,
-                Err(_) if handle.is_led() => self.is_blind = false,
-                Err(_) if self.is_blind => {
-                    let why = "this node has lost contact with the shard's leader";
-                    return Err(Error::Unavailable(why.to_owned()));
-                }
-                Err(_) => self.is_blind = true,
-            }
-        };
-        self.is_blind = false;
-        self.position = portion.page.next;
-        Ok(portion)
-    }
 }

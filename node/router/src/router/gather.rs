@@ -88,7 +88,8 @@ pub(super) struct Ticket {
 
 /// Whether a put goes with others: it is small, and has enough time.
 pub(super) fn is_shared(put: &wire::PutRequest, left: Duration) -> bool {
-    put.records.len() <= RECORDS_MAX && bytes(put) <= BYTES_MAX && left >= LEFT_MIN
+    let is_small = put.records.len() <= RECORDS_MAX && bytes(put) <= BYTES_MAX;
+    is_small && left >= LEFT_MIN && !put.throttles_new
 }
 
 fn bytes(put: &wire::PutRequest) -> usize {

@@ -199,6 +199,7 @@ struct Inner {
     ages: Ages,
     entropy: Arc<dyn Entropy>,
     barriers: Barriers,
+    tips: feed::Tips,
     /// The subscriptions to the shards that this node leads.
     holds: Holds,
     /// Who answered when the other nodes were last asked.
@@ -254,6 +255,7 @@ impl Router {
             ages,
             entropy,
             barriers,
+            tips: feed::Tips::new(tasks.clone()),
             holds: Holds::default(),
             outlook: Mutex::default(),
             limited,

@@ -11,6 +11,8 @@
 //! when nothing of it was stored, or when every record carries the id of its call, by which the shard recognises it.
 //! The outcome is "no effect" only when no attempt was in doubt. Must not know what opens or seals a shard.
 
+mod retried;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,8 +75,18 @@ impl Router {
         records: Vec<Record>,
         deadline: Duration,
     ) -> Vec<Result<SequenceNumber, Error>> {
+        self.put_through(self, stream, records, deadline).await
+    }
+
+    async fn put_through(
+        &self,
+        cluster: &dyn Cluster,
+        stream: &Stream,
+        records: Vec<Record>,
+        deadline: Duration,
+    ) -> Vec<Outcome> {
         let until = Instant::now() + deadline;
-        let mut outcomes = put(self, stream, records, until).await;
+        let mut outcomes = put(cluster, stream, records, until).await;
         let is_gone = |outcome: &Outcome| matches!(outcome, Err(Error::StreamNotFound(_)));
         if outcomes.iter().any(is_gone) {
             let left = until.saturating_duration_since(Instant::now());
@@ -123,17 +135,54 @@ impl Router {
         tokio::time::sleep(ANSWER_GRACE).await;
     }
 
+    /// Makes one attempt at one node.
+    async fn put_at(
+        &self,
+        route: Route,
+        stream: &Stream,
+        shard: &Shard,
+        records: &[Record],
+        left: Duration,
+        throttles_new: bool,
+    ) -> Result<PutAnswer, AttemptError> {
+        match route {
+            Route::Here => self.put_here(stream, shard.group, records, left, throttles_new).await,
+            Route::There(node) => {
+                let request =
+                    wire::PutRequest { throttles_new, ..put_request(stream, shard, records) };
+                let put = self.inner.forward.put(node, request, left);
+                match records.iter().all(|record| record.origin.is_some()) {
+                    false => put.await,
+                    true => tokio::select! {
+                        biased;
+                        answer = put => answer,
+                        () = self.deposed(shard.group, node) => {
+                            let why = "no response, and the leader has changed".to_owned();
+                            Err(AttemptError::Final(Error::Unknown(why)))
+                        }
+                    },
+                }
+            }
+            Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
+        }
+    }
+
     async fn put_here(
         &self,
         stream: &Stream,
         group: GroupId,
-        records: Vec<Record>,
+        records: &[Record],
         left: Duration,
+        throttles_new: bool,
     ) -> Result<PutAnswer, AttemptError> {
         let Some(shard) = self.local_shard(group) else {
             return Err(AttemptError::retry(format!("group {group} is not open here")));
         };
-        match shard.append_some(records, left).await {
+        let stored = match throttles_new.then(|| shard.throttle_if_new(records)) {
+            Some(Err(refusal)) => Err(refusal),
+            _ => shard.append_some(records.to_vec(), left).await,
+        };
+        match stored {
             Ok(numbers) => Ok(PutAnswer::Stored(numbers)),
             Err(AppendError::Sealed) => Ok(PutAnswer::Moved(next(stream.map_version()))),
             Err(error) => Err(error.into()),
@@ -191,27 +240,7 @@ impl Cluster for Router {
         records: &'a [Record],
         left: Duration,
     ) -> BoxFuture<'a, Result<PutAnswer, AttemptError>> {
-        Box::pin(async move {
-            match route {
-                Route::Here => self.put_here(stream, shard.group, records.to_vec(), left).await,
-                Route::There(node) => {
-                    let request = put_request(stream, shard, records);
-                    let put = self.inner.forward.put(node, request, left);
-                    match records.iter().all(|record| record.origin.is_some()) {
-                        false => put.await,
-                        true => tokio::select! {
-                            biased;
-                            answer = put => answer,
-                            () = self.deposed(shard.group, node) => {
-                                let why = "no response, and the leader has changed".to_owned();
-                                Err(AttemptError::Final(Error::Unknown(why)))
-                            }
-                        },
-                    }
-                }
-                Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
-            }
-        })
+        Box::pin(self.put_at(route, stream, shard, records, left, false))
     }
 }
 
@@ -466,6 +495,7 @@ fn put_request(stream: &Stream, shard: &Shard, records: &[Record]) -> wire::PutR
         // Set when it is sent.
         deadline_ms: 0,
         takes_part: true,
+        throttles_new: false,
     }
 }
 

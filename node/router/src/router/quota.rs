@@ -10,6 +10,7 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId, RecordPosition, Shard};
 use tristream_state::shard::{self, Page};
 
+use super::records::Local;
 use super::{Error, Router};
 
 /// How long the leader may take to answer.
@@ -28,10 +29,7 @@ impl Router {
         count_max: usize,
         bytes_max: usize,
     ) -> Result<(Page, bool), Error> {
-        if !self.has_replica(shard) {
-            return self.forward_read(shard, from, (count_max, bytes_max), true).await;
-        }
-        self.count_read(&self.replica(shard.group).await?, from, count_max, bytes_max).await
+        self.read_anywhere(shard, from, (count_max, bytes_max), true).await
     }
 
     /// The same from a replica of this node.
@@ -41,13 +39,16 @@ impl Router {
         from: RecordPosition,
         count_max: usize,
         bytes_max: usize,
-    ) -> Result<(Page, bool), Error> {
+    ) -> Result<Local, Error> {
         if replica.reads_are_closed() {
             replica.observe_refused_read();
             return Err(over_quota());
         }
         let shard = replica.shard();
-        let (page, is_stale) = self.read_here(shard, from, count_max, bytes_max).await?;
+        let (page, is_stale) = match self.read_here(shard, from, count_max, bytes_max).await? {
+            Local::Page(page, is_stale) => (page, is_stale),
+            behind => return Ok(behind),
+        };
         let records = page.records.iter();
         let bytes = records.map(|r| (r.data.len() + r.partition_key.as_str().len()) as u64).sum();
         if replica.limits_reads()
@@ -62,7 +63,7 @@ impl Router {
             None => page.at_tip.then_some(0),
         };
         replica.observe_read(page.records.len(), bytes, age);
-        Ok((page, is_stale))
+        Ok(Local::Page(page, is_stale))
     }
 
     /// Counts an answer at the leader, or here if there is none: a stale page means that no leader answers.

@@ -1,13 +1,14 @@
 //! Reads records from this node's own replica, and asks the leader for a barrier when a page ends at the tip.
 //!
 //! Invariant: an answer that is not marked stale has every record that was acked before the read began, and no such record
-//! follows the position of `Latest`. Must not know what the reader does with it.
+//! follows the position of `Latest`. A replica that is behind passes the read to another one. Must not know what the
+//! reader does with it.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tristream_boxed::boxed;
-use tristream_proto::domain::{GroupId, ReadFrom, RecordPosition, Shard};
+use tristream_proto::domain::{GroupId, ReadFrom, RecordPosition, Shard, Timestamp};
 use tristream_proto::wire;
 use tristream_state::shard::{self, Page, ReadError};
 
@@ -15,12 +16,22 @@ use super::{Error, Router};
 
 /// How long a read waits for a quorum to confirm the tip. After that its answer is marked stale.
 const CONFIRM_TIME: Duration = Duration::from_millis(500);
+/// How long a read waits for this replica to reach a confirmed tip, before another replica serves it.
+const CATCH_UP_TIME: Duration = Duration::from_millis(150);
 /// How long a search for the tip waits for a quorum. It outlasts a failover, but not the attempt of a forwarding node.
 const TIP_TIME: Duration = Duration::from_millis(1_500);
 /// How long a read waits for a replica that is about to open.
 const OPEN_TIME: Duration = Duration::from_millis(500);
 /// Reads at a time. They may wait for memory, and must leave some of the node's requests to puts.
 pub(super) const READS_MAX: usize = 768;
+
+/// The result of a read from this node's replica.
+pub(super) enum Local {
+    /// A page, and whether it may be stale.
+    Page(Page, bool),
+    /// The page is empty only because this replica lacks entries that a quorum has confirmed.
+    Behind(Page),
+}
 
 impl Router {
     /// Returns committed records from `from` on, and whether the answer may be stale. A quorum confirms a page that
@@ -35,13 +46,37 @@ impl Router {
         count_max: usize,
         bytes_max: usize,
     ) -> Result<(Page, bool), Error> {
-        if self.has_replica(shard) {
-            return self.read_here(shard, from, count_max, bytes_max).await;
-        }
-        self.forward_read(shard, from, (count_max, bytes_max), false).await
+        self.read_anywhere(shard, from, (count_max, bytes_max), false).await
     }
 
-    pub(super) async fn forward_read(
+    /// Reads this node's replica, or another one if this one is missing or behind.
+    pub(super) async fn read_anywhere(
+        &self,
+        shard: &Shard,
+        from: RecordPosition,
+        size: (usize, usize),
+        is_counted: bool,
+    ) -> Result<(Page, bool), Error> {
+        let mut fallback = None;
+        if self.has_replica(shard)
+            && let Ok(replica) = self.replica(shard.group).await
+        {
+            let local = match is_counted {
+                true => self.count_read(&replica, from, size.0, size.1).await?,
+                false => self.read_here(shard, from, size.0, size.1).await?,
+            };
+            match local {
+                Local::Page(page, is_stale) => return Ok((page, is_stale)),
+                Local::Behind(page) => fallback = Some(page),
+            }
+        }
+        match (self.forward_read(shard, from, size, is_counted).await, fallback) {
+            (Err(Error::Unavailable(_)), Some(page)) => Ok((page, true)),
+            (read, _) => read,
+        }
+    }
+
+    async fn forward_read(
         &self,
         shard: &Shard,
         from: RecordPosition,
@@ -60,32 +95,32 @@ impl Router {
         from: RecordPosition,
         count_max: usize,
         bytes_max: usize,
-    ) -> Result<(Page, bool), Error> {
+    ) -> Result<Local, Error> {
         let _reading = self.inner.reads.try_acquire().map_err(|_| ReadError::Busy)?;
         let replica = self.replica(shard.group).await?;
         let reader = replica.reader();
         let mut page = replica.read(from, count_max, bytes_max).await?;
         if is_certain(&mut page) {
-            return Ok((page, false));
+            return Ok(Local::Page(page, false));
         }
         let until = Instant::now() + CONFIRM_TIME;
         let Ok(confirmed) = self.barrier(shard.group, &shard.replicas, until).await else {
-            return Ok((page, true));
+            return Ok(Local::Page(page, true));
         };
-        match judge(&page, confirmed) {
-            Verdict::Whole => return Ok((page, false)),
-            // The first reader finds a replica that was not told of the last commit, and should get that record, too.
-            Verdict::Prefix if !reader.is_first => {
-                page.at_tip = false;
-                return Ok((page, false));
+        // The first reader finds a replica that was not told of the last commit, and should get that record, too.
+        let verdict = judge(&page, confirmed);
+        if verdict == Verdict::Behind || verdict == Verdict::Prefix && reader.is_first {
+            let has_caught_up = replica.wait_applied(confirmed, CATCH_UP_TIME).await;
+            page = replica.read(from, count_max, bytes_max).await?;
+            if is_certain(&mut page) || has_caught_up {
+                return Ok(Local::Page(page, false));
             }
-            Verdict::Prefix | Verdict::Behind => {}
         }
-        let left = until.saturating_duration_since(Instant::now());
-        let has_caught_up = replica.wait_applied(confirmed, left).await;
-        let mut page = replica.read(from, count_max, bytes_max).await?;
-        let is_certain = is_certain(&mut page);
-        Ok((page, !has_caught_up && !is_certain))
+        Ok(match judge(&page, confirmed) {
+            Verdict::Whole => Local::Page(page, false),
+            Verdict::Prefix => Local::Page(Page { at_tip: false, ..page }, false),
+            Verdict::Behind => Local::Behind(page),
+        })
     }
 
     /// The position at which a read of `from` begins.
@@ -96,46 +131,44 @@ impl Router {
     /// again, at any node. (A time in the future means the tip, although records with earlier stamps follow.)
     #[boxed]
     pub async fn seek(&self, shard: &Shard, from: ReadFrom) -> Result<RecordPosition, Error> {
-        match from {
-            ReadFrom::Latest if !self.has_replica(shard) => self.seek_there(shard, None).await,
-            ReadFrom::Time(at) if !self.has_replica(shard) => {
-                self.seek_there(shard, Some(at)).await
-            }
-            _ => self.seek_here(shard, from).await,
+        let time = match from {
+            ReadFrom::TrimHorizon => return Ok(RecordPosition::default()),
+            ReadFrom::At(position) => return Ok(position),
+            ReadFrom::Latest => None,
+            ReadFrom::Time(at) => Some(at),
+        };
+        if self.has_replica(shard)
+            && let Some(found) = self.seek_here(shard, time).await?
+        {
+            return Ok(found);
         }
+        self.seek_there(shard, time).await
     }
 
+    /// The position of the first record at or after `time`, or else the tip. `None` if this replica is too far behind.
     pub(super) async fn seek_here(
         &self,
         shard: &Shard,
-        from: ReadFrom,
-    ) -> Result<RecordPosition, Error> {
+        time: Option<Timestamp>,
+    ) -> Result<Option<RecordPosition>, Error> {
         let until = Instant::now() + CONFIRM_TIME;
-        match from {
-            ReadFrom::TrimHorizon => return Ok(RecordPosition::default()),
-            ReadFrom::At(position) => return Ok(position),
-            ReadFrom::Latest => {
-                // Whether this replica has caught up does not matter: reads wait for the rest.
-                let confirmed = self.confirmed_tip(shard, Instant::now() + TIP_TIME).await?;
-                return Ok(RecordPosition { index: confirmed.saturating_add(1), position: 0 });
-            }
-            ReadFrom::Time(_) => {}
-        }
+        let Some(from) = time.map(ReadFrom::Time) else {
+            // Whether this replica has caught up does not matter: reads wait for the rest.
+            let confirmed = self.confirmed_tip(shard, Instant::now() + TIP_TIME).await?;
+            return Ok(Some(RecordPosition { index: confirmed.saturating_add(1), position: 0 }));
+        };
         let replica = self.replica(shard.group).await?;
         // Read before the search, which may miss entries that are applied meanwhile.
         let known = *replica.watch_applied().borrow();
         let found = replica.seek(from).await?;
         if known.is_some_and(|at| found.index <= at) {
-            return Ok(found);
+            return Ok(Some(found));
         }
         let confirmed = self.confirmed_tip(shard, until).await?;
-        let left = until.saturating_duration_since(Instant::now());
-        if !replica.wait_applied(confirmed, left).await {
-            let why = "this replica is lagging, and may be missing records from before the requested \
-                 time";
-            return Err(Error::Unavailable(why.to_owned()));
+        if !replica.wait_applied(confirmed, CATCH_UP_TIME).await {
+            return Ok(None);
         }
-        Ok(replica.seek(from).await?)
+        Ok(Some(replica.seek(from).await?))
     }
 
     async fn confirmed_tip(&self, shard: &Shard, until: Instant) -> Result<u64, Error> {
@@ -191,7 +224,7 @@ impl From<ReadError> for Error {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use tristream_proto::domain::{PartitionKey, StoredRecord, Timestamp};
+    use tristream_proto::domain::{PartitionKey, StoredRecord};
 
     use super::*;
 

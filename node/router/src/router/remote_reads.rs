@@ -1,4 +1,4 @@
-//! Reads a shard through another node, while this one has no complete replica of it.
+//! Reads a shard through another node, while this one has no complete replica of it, or one that is behind.
 //!
 //! Invariant: a forwarded read gives what the same read at that node would give, and is never forwarded
 //! again. Must not know why the replica here is incomplete.
@@ -11,11 +11,12 @@ use tokio::time::Instant;
 use tristream_boxed::boxed;
 use tristream_log::EntryId;
 use tristream_proto::domain::limits::GET_RECORDS_BYTES_MAX;
-use tristream_proto::domain::{GroupId, NodeId, ReadFrom, RecordPosition, Shard, Timestamp};
+use tristream_proto::domain::{GroupId, NodeId, RecordPosition, Shard, Timestamp};
 use tristream_proto::wire;
 use tristream_state::shard::{self, Page, PageSize};
 
 use super::attempt::{AttemptError, at_leader};
+use super::records::Local;
 use super::route::{Route, Search};
 use super::{Error, Router};
 
@@ -32,6 +33,11 @@ pub(super) struct Remote {
     pub(super) is_stale: bool,
     /// The id of the entry at which the read began.
     pub(super) entry: Option<EntryId>,
+}
+
+/// Makes the forwarding node ask the next replica.
+fn behind() -> Error {
+    Error::Unavailable("a replica has not caught up with the shard's leader".to_owned())
 }
 
 fn to_wire(RecordPosition { index, position }: RecordPosition) -> Option<wire::ShardPosition> {
@@ -174,17 +180,21 @@ impl Router {
                 (replica.peek(from, last, count_max, usize::MAX).await?, false)
             }
             Some(last) => (replica.peek(from, last, count_max, bytes_max).await?, false),
-            // Like a feed at this node, it asks no quorum.
+            // The feed confirms its tip with other reads, which do not wait.
             None if request.waits => {
                 let mut page = replica.read(from, count_max, bytes_max).await?;
                 page.at_tip |= page.at_end;
                 let is_stale = page.at_tip && !page.at_end && !replica.is_led();
                 (page, is_stale)
             }
-            None if request.is_counted => {
-                self.count_read(&replica, from, count_max, bytes_max).await?
+            None => {
+                let local = match request.is_counted {
+                    true => self.count_read(&replica, from, count_max, bytes_max).await?,
+                    false => self.read_here(replica.shard(), from, count_max, bytes_max).await?,
+                };
+                let Local::Page(page, is_stale) = local else { return Err(behind()) };
+                (page, is_stale)
             }
-            None => self.read_here(replica.shard(), from, count_max, bytes_max).await?,
         };
         let id = |id: EntryId| wire::LogId { term: id.term, node: id.node.0, index: id.index };
         Ok(wire::ReadShardResponse {
@@ -207,8 +217,8 @@ impl Router {
         request: wire::SeekShardRequest,
     ) -> Result<wire::SeekShardResponse, Error> {
         let replica = self.complete_replica(GroupId(request.group))?;
-        let from = request.time_ms.map_or(ReadFrom::Latest, |ms| ReadFrom::Time(Timestamp(ms)));
-        let position = to_wire(self.seek_here(replica.shard(), from).await?);
+        let found = self.seek_here(replica.shard(), request.time_ms.map(Timestamp)).await?;
+        let position = to_wire(found.ok_or_else(behind)?);
         Ok(wire::SeekShardResponse { position, refusal: None })
     }
 }

@@ -176,6 +176,9 @@ impl ClientService {
         let records = check_records(&stream, shard, request.records)?;
         let handle = open_here(&router, shard)?;
         let (count, left) = (records.len(), until.saturating_duration_since(Instant::now()));
+        if request.throttles_new {
+            handle.throttle_if_new(&records).map_err(|error| not_stored(&stream, &error))?;
+        }
         let numbers = match request.takes_part {
             true => handle.append_some(records, left).await,
             false => handle.append(records, left).await,

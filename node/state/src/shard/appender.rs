@@ -13,12 +13,14 @@
 //! Invariant: an entry is proposed only in the term for which its stamp was chosen, and after everything of earlier
 //! terms was applied here. So stamps never fall, and no record is stored twice while the shard remembers it. Entries
 //! get their places in the order in which they were gathered. A put is answered with "no effect" only if it was never
-//! proposed, or if Raft says that the proposal had none. Must not know readers, streams, or what a record means.
+//! proposed, or if Raft says that the proposal had none. It is refused for lack of room, quota or a key only if no
+//! earlier attempt is stored or pending. Must not know readers, streams, or what a record means.
 
 mod control;
 mod early;
 mod in_flight;
 mod pacer;
+mod pending;
 mod quota;
 pub(super) mod rules;
 pub(super) mod task;
@@ -44,6 +46,7 @@ use self::control::{Step, Steps};
 use self::early::Early;
 use self::in_flight::Known;
 use self::pacer::Pacer;
+use self::pending::{PendingCalls, PendingPut};
 use self::task::Task;
 use super::checked::Event;
 use super::keys::ShardKeys;
@@ -193,11 +196,14 @@ struct Reply {
     answer: oneshot::Sender<Answer>,
     /// Whether it wants the first records stored when the quota has no room for all.
     takes_part: bool,
+    /// Passes to the put's entry, which can outlast an early acknowledgment.
+    pending: Option<PendingPut>,
 }
 
 impl Reply {
     /// Answers, unless the caller has stopped waiting.
     fn send(self, answer: Answer) {
+        drop(self.pending);
         let _ = self.answer.send(answer);
     }
 
@@ -278,6 +284,7 @@ pub(super) struct Appender {
     inbox: Arc<Inbox>,
     leader: watch::Receiver<Leadership>,
     target: Arc<dyn Target>,
+    pending: PendingCalls,
     me: NodeId,
 }
 
@@ -296,7 +303,7 @@ impl Appender {
         let leader = target.watch_leader();
         let target: Arc<dyn Target> = Arc::new(target);
         let task = Task::new(inbox.clone(), target.clone(), me, clock, figures, keys);
-        (Appender { inbox, leader, target, me }, task.run())
+        (Appender { inbox, leader, target, pending: PendingCalls::default(), me }, task.run())
     }
 
     /// Stores `records` in one entry, except those that were stored before. Dropping the future withdraws the put only
@@ -311,18 +318,58 @@ impl Appender {
         observe!((self.target.group(), Event::Put(records.clone())));
         let observed = planted::observer().map(|_| records.clone());
         self.check_leads()?;
-        self.inbox.depth.check_room()?;
         let (sender, answer) = oneshot::channel();
-        let reply = Reply { answer: sender, takes_part };
-        let id = self.inbox.with(|queue| queue.admit(records, deadline, reply))?;
-        let waiting = Waiting { withdraw: || self.inbox.with(|q| q.withdraw(id)).is_some() };
-        self.inbox.arrived.notify_one();
-        let numbers = waiting.outcome(answer, deadline).await?;
+        let admitted = self.inbox.with(|queue| {
+            if let Err(full) = self.inbox.depth.check_room().and(queue.check_room(&records)) {
+                return Err((full, records));
+            }
+            let pending = Some(self.pending.add(&records));
+            Ok(queue.admit(records, deadline, Reply { answer: sender, takes_part, pending }))
+        });
+        let numbers = match admitted {
+            Ok(id) => {
+                let id = id?;
+                let withdraw = || self.inbox.with(|queue| queue.withdraw(id)).is_some();
+                self.inbox.arrived.notify_one();
+                Waiting { withdraw }.outcome(answer, deadline).await?
+            }
+            Err((full, records)) => self.refuse_if_new(&records, full)?,
+        };
         observe!((
             self.target.group(),
             Event::Acknowledged(observed.unwrap_or_default(), numbers.clone())
         ));
         Ok(numbers)
+    }
+
+    /// The response to a put that is not admitted: its numbers if it was stored before, and `refusal` only if no earlier
+    /// attempt can have taken effect.
+    pub(super) fn refuse_if_new(&self, records: &[Record], refusal: AppendError) -> Answer {
+        if self.is_new(records)? {
+            return Err(refusal);
+        }
+        let known = self.target.known(records).filter(|it| rules::is_whole(Some(it)));
+        let known = known.ok_or_else(|| in_doubt(&refusal))?;
+        self.inbox.depth.metrics.observe_deduplicated(records.len());
+        Ok(known.into_iter().flatten().collect())
+    }
+
+    /// Whether none of the records is stored or pending.
+    ///
+    /// # Errors
+    /// This replica cannot know.
+    pub(super) fn is_new(&self, records: &[Record]) -> Result<bool, AppendError> {
+        if records.iter().all(|it| it.origin.is_none()) || planted!(RefusalBeforeDeduplication) {
+            return Ok(true);
+        }
+        self.check_leads()?;
+        if !self.leader.borrow().ready_here {
+            return Err(AppendError::Unavailable("the new leader is not ready yet".to_owned()));
+        }
+        match self.target.closed() {
+            Some(closed) => Err(closed.into()),
+            None => Ok(!self.pending.has_any(records) && self.target.known(records).is_none()),
+        }
     }
 
     /// Seals the shard. Does nothing if it is sealed.
@@ -401,6 +448,13 @@ impl<F: Fn() -> bool> Drop for Waiting<F> {
     fn drop(&mut self) {
         (self.withdraw)();
     }
+}
+
+/// Replaces a refusal that holds only for this attempt of a put.
+fn in_doubt(refusal: &AppendError) -> AppendError {
+    AppendError::Unknown(format!(
+        "an earlier attempt may have stored records, and this one was refused ({refusal})"
+    ))
 }
 
 fn too_late() -> AppendError {

@@ -143,6 +143,12 @@ impl Handle {
         self.store(records, true, deadline).await
     }
 
+    /// Throttles a put, unless an earlier attempt is stored or pending. Leader only.
+    #[doc(hidden)]
+    pub fn throttle_if_new(&self, records: &[Record]) -> Result<(), AppendError> {
+        if self.inner.appender.is_new(records)? { Err(AppendError::OverQuota) } else { Ok(()) }
+    }
+
     async fn store(
         &self,
         records: Vec<Record>,
@@ -155,7 +161,7 @@ impl Handle {
         let glance = load.glance(begun, &records);
         let result = match self.load_key(begun + deadline).await {
             Ok(()) => self.inner.appender.append(records, takes_part, begun + deadline).await,
-            Err(error) => Err(error),
+            Err(error) => self.inner.appender.refuse_if_new(&records, error),
         };
         if let Err(AppendError::NotLeader { .. }) = result {
             self.inner.group.want_leader();

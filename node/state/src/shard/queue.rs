@@ -62,6 +62,18 @@ impl<R> Queue<R> {
         Queue { waiting: VecDeque::new(), next_id: 0, held_bytes: 0, held_puts: 0, closed: false }
     }
 
+    /// Fails if the queue is too full for `records`.
+    pub(super) fn check_room(&self, records: &[Record]) -> Result<(), AppendError> {
+        self.check_cost(check(records)? + records.len() * RECORD_OVERHEAD_BYTES_MAX)
+    }
+
+    fn check_cost(&self, cost_bytes: usize) -> Result<(), AppendError> {
+        let has_room = self.held_bytes + cost_bytes <= SHARD_WAITING_BYTES_MAX
+            && self.waiting.len() < WAITING_PUTS_MAX
+            && self.held_puts < HELD_PUTS_MAX;
+        has_room.then_some(()).ok_or(AppendError::Throttled { waiting_bytes: self.held_bytes })
+    }
+
     /// Queues a put and returns its id, or refuses it.
     pub(super) fn admit(
         &mut self,
@@ -74,12 +86,7 @@ impl<R> Queue<R> {
         }
         let payload_bytes = check(&records)?;
         let cost_bytes = payload_bytes + records.len() * RECORD_OVERHEAD_BYTES_MAX;
-        let has_room = self.held_bytes + cost_bytes <= SHARD_WAITING_BYTES_MAX
-            && self.waiting.len() < WAITING_PUTS_MAX
-            && self.held_puts < HELD_PUTS_MAX;
-        if !has_room {
-            return Err(AppendError::Throttled { waiting_bytes: self.held_bytes });
-        }
+        self.check_cost(cost_bytes)?;
         let id = self.next_id;
         self.next_id += 1;
         self.held_bytes += cost_bytes;

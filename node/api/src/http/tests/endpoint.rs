@@ -24,7 +24,7 @@ async fn put(server: &TestServer, headers: &[Header]) -> Got {
 }
 
 #[tokio::test]
-async fn a_record_in_doubt_fails_the_call_only_if_its_retry_is_deduplicated() {
+async fn a_partial_outage_fails_the_call_only_if_its_retry_is_deduplicated() {
     let server = TestServer::with_stream("s", 2).await;
     let [first, second, last] = ["attempt=1; max=3", "attempt=2; max=3", "attempt=3; max=3"]
         .map(|it| ("amz-sdk-request", it));
@@ -33,7 +33,9 @@ async fn a_record_in_doubt_fails_the_call_only_if_its_retry_is_deduplicated() {
         (unknown, &[ID][..], 500),
         (unknown, &[ID, first], 500),
         (Error::Unavailable, &[ID, second], 500),
-        (Error::Unavailable, &[ID, first], 200),
+        (Error::Unavailable, &[ID, first], 500),
+        (Error::Unavailable, &[], 200),
+        (Error::StorageFull, &[ID, first], 200),
         (Error::Throttled, &[ID, second], 200),
         (unknown, &[ID, last], 200),
         (unknown, &[ID, KPL], 200),
@@ -83,4 +85,65 @@ async fn an_isolated_node_gives_up_only_calls_that_will_be_retried_elsewhere() {
     for got in tokio::join!(kept, given_up).0 {
         assert_eq!(got.ok()["FailedRecordCount"], 0);
     }
+}
+
+#[tokio::test]
+async fn an_outage_that_lets_nothing_be_stored_fails_the_call() {
+    let server = TestServer::with_stream("s", 2).await;
+    let unknown: fn(String) -> Error = Error::Unknown;
+    // The first of these that a shard reports decides.
+    let ranked = [
+        (unknown, 500),
+        (Error::Unavailable, 503),
+        (Error::StorageFull, 200),
+        (Error::Throttled, 200),
+    ];
+    for (one, other) in (0..16).map(|pair| (pair / 4, pair % 4)) {
+        server.fake.fail_puts(0, ranked[one].0("the cause".into()));
+        server.fake.fail_puts(1, ranked[other].0("the cause".into()));
+        for headers in [&[][..], &[ID, KPL], &[ID, ("amz-sdk-request", "attempt=1; max=1")]] {
+            let got = put(&server, headers).await;
+            assert_eq!(got.status, ranked[one.min(other)].1, "{headers:?}: {got:?}");
+            assert_eq!(got.header("x-amz-retry-after").is_some(), got.status != 200);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_retry_that_reaches_no_shard_is_not_told_that_nothing_was_stored() {
+    let busy = TestServer::with(Limits { requests_max: 0, ..Limits::default() }).await;
+    let starting = TestServer::new().await;
+    starting.api.send_replace(None);
+    for server in [busy, starting] {
+        for (attempt, status) in [("attempt=1", 503), ("attempt=2", 500), ("attempt=3; max=3", 500)]
+        {
+            assert_eq!(put(&server, &[ID, ("amz-sdk-request", attempt)]).await.status, status);
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_unhealthy_node_finishes_its_calls_and_then_closes_their_connections() {
+    let (standing, seen) = watch::channel(Standing::Serving);
+    let server = TestServer::prepared(|it| it.with_standing(move || *seen.borrow())).await;
+    server.create("s", 2).await;
+    assert_eq!(put(&server, &[]).await.header("connection"), None);
+    let io = TokioIo::new(TcpStream::connect(&server.address).await.unwrap());
+    let (mut sender, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await.unwrap();
+    let calls = async {
+        let held = server.fake.hold_puts();
+        let record = json!({"StreamName": "s", "PartitionKey": "k", "Data": ""});
+        let in_flight = sender.send_request(post("PutRecord", record.to_string()));
+        standing.send_replace(Standing::Stalled);
+        // This ends with the GOAWAY.
+        while sender.send_request(post("ListStreams", "{}")).await.is_ok() {}
+        held.add_permits(100);
+        assert_eq!(in_flight.await.unwrap().status(), 200);
+    };
+    let both = async { tokio::join!(calls, connection).0 };
+    tokio::time::timeout(std::time::Duration::from_secs(30), both).await.unwrap();
+    let began = tokio::time::Instant::now();
+    assert_eq!(put(&server, &[]).await.header("connection"), Some("close"));
+    assert!(began.elapsed() >= crate::http::shedding::CONNECTION_LIFE_MIN);
 }

@@ -102,8 +102,8 @@ impl Got {
     /// Status and headers. The date differs each time, and so do ids: their lengths stand for them.
     fn head(&self) -> String {
         let shown = |name: &str, value: &str| match name {
-            "date" => None,
-            "x-amzn-requestid" | "x-amz-id-2" => {
+            "date" | "connection" => None,
+            "x-amzn-requestid" | "x-amz-id-2" | "x-amz-retry-after" => {
                 Some(format!("{name}: {} characters", value.len()))
             }
             _ => Some(format!("{name}: {value}")),
@@ -156,7 +156,8 @@ impl Expected {
 /// What `Got::head` gives for an answer of Kinesis.
 fn head(status: u16, content_type: Option<&str>, length: usize) -> String {
     let content_type = content_type.map(|it| format!("content-type: {it}, ")).unwrap_or_default();
-    let ids = "x-amz-id-2: 96 characters, x-amzn-requestid: 36 characters";
+    let pause = if status >= 500 { "x-amz-retry-after: 4 characters, " } else { "" };
+    let ids = format!("x-amz-id-2: 96 characters, {pause}x-amzn-requestid: 36 characters");
     format!("{status} content-length: {length}, {content_type}{ids}")
 }
 

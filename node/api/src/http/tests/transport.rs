@@ -80,7 +80,7 @@ async fn a_body_too_large_is_refused_before_anything_else() {
     let server = TestServer::with(limits).await;
     for method in ["POST", "PUT"] {
         let got = server.send(server.request(method, "/", vec![b'x'; 1_001])).await;
-        assert_eq!((got.status, got.body.len()), (413, 0), "{method}");
+        assert!(got.status == 413 && got.text().contains("more than 1000 bytes"), "{got:?}");
     }
     assert_eq!(server.send(server.request("POST", "/", vec![b'x'; 1_000])).await.status, 403);
 }

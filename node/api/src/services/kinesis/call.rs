@@ -41,9 +41,10 @@ impl Call {
     /// The call's id: the same on every node and in every attempt. Random when the client sends no
     /// invocation id, or `deduplicate` is off.
     async fn id(self, api: &Api, operation: &str, stream: Incarnation) -> CallId {
+        let is_deduplicated = self.is_deduplicated(api);
         let Call { caller, invocation, body } = self;
         let mint = || CallId::minted(api.entropy.u64(), api.entropy.u64());
-        let Some(invocation) = invocation.filter(|id| api.deduplicate && is_invocation(id)) else {
+        let Some(invocation) = invocation.filter(|_| is_deduplicated) else {
             return mint();
         };
         // No operation's name has a slash, so no other pair gives the same text.
@@ -69,9 +70,10 @@ impl Call {
             record.origin = Some(Origin { call, ordinal });
         }
     }
-}
 
-/// Whether a client's ID can identify its call.
-pub(super) fn is_invocation(id: &str) -> bool {
-    (1..=INVOCATION_BYTES_MAX).contains(&id.len())
+    /// Whether the shards recognize another attempt of this call.
+    pub(super) fn is_deduplicated(&self, api: &Api) -> bool {
+        let is_valid = |id: &String| (1..=INVOCATION_BYTES_MAX).contains(&id.len());
+        api.deduplicate && self.invocation.as_ref().is_some_and(is_valid)
+    }
 }

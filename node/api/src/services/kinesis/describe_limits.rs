@@ -1,6 +1,7 @@
 //! DescribeLimits: how many shards and streams on demand the caller has, and may have.
 
 use tristream_proto::domain::limits::SHARDS_DEFAULT;
+use tristream_router::consumer_groups::jobs::JOBS_MAX;
 use tristream_state::metadata::StreamMode;
 
 use super::{Api, Error, Members, Reply, Stream};
@@ -17,5 +18,6 @@ pub(super) async fn run(api: &Api, _: Members) -> Result<Reply, Error> {
         .with("OnDemandStreamCount", of(StreamMode::OnDemand).count())
         // A stream on demand begins with that many shards, so no more streams find room.
         .with("OnDemandStreamCountLimit", view.shards_max() / SHARDS_DEFAULT as usize)
+        .with("ChannelCountLimit", JOBS_MAX)
         .into())
 }

@@ -1,11 +1,12 @@
 //! GetRecords: a page of records, and where the reader goes on (docs/reference/kinesis-api.md, "Reading").
 //!
 //! Invariant: an answer has `NextShardIterator` or `ChildShards`, never both: KCL refuses both and
-//! neither. `MillisBehindLatest` is 0 when the answer ends at the tip; otherwise it is the age of
+//! neither. `MillisBehindLatest` is 0 at a confirmed tip, and 1 at any other; otherwise it is the age of
 //! the last record in the answer, or, of an answer without records, of the shard's newest record.
 //! The reader is at least that far back.
 
 use tokio::time::Instant;
+use tristream_base::planted;
 use tristream_proto::domain::limits::{GET_RECORDS_BYTES_MAX, GET_RECORDS_COUNT_MAX};
 use tristream_proto::domain::{IteratorError, Shard, ShardIterator, StoredRecord, Timestamp};
 use tristream_router::router;
@@ -64,7 +65,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         }
         other => other.into(),
     })?;
-    let behind = millis_behind(&page, api.clock.now());
+    let behind = millis_behind(&page, stale, api.clock.now());
     api.count_read(shard, begun, &page, behind);
     // Some consumers drop or repeat the records of a response that ends the shard.
     let children = match page.at_end && page.records.is_empty() {
@@ -102,9 +103,9 @@ fn open(api: &Api, token: &str) -> Result<ShardIterator, Error> {
 }
 
 /// `MillisBehindLatest` of an answer with this page.
-pub(super) fn millis_behind(page: &Page, now: Timestamp) -> u64 {
+pub(super) fn millis_behind(page: &Page, is_stale: bool, now: Timestamp) -> u64 {
     if page.at_tip || page.at_end {
-        return 0;
+        return (is_stale && !page.at_end && !planted!(StaleLagIsZero)).into();
     }
     let given = page.records.last().map(|record| record.arrival);
     millis_since(given.or(page.newest_arrival).unwrap_or(now), now)

@@ -1,15 +1,16 @@
 //! The injected faults that an application sees: errors, a PutRecords that fails in part, and lost responses.
 //!
 //! Invariants: only calls that are permitted meet a fault; a call or record that gets an injected error was not carried
-//! out by that attempt. Must not know who injects faults.
+//! out by that attempt, and a throttled record by no attempt. Must not know who injects faults.
 
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tristream_base::faults::{Faults, LocalKind};
-use tristream_proto::domain::{HashKey, Record, SequenceNumber, Timestamp};
+use tristream_proto::domain::{HashKey, Record, Timestamp};
 
 use super::access::Named;
+use super::attempt::{Attempt, Outcomes, is_put};
 use super::{Api, Error, Operation, Reply, Stream};
 use crate::services::Request;
 
@@ -45,20 +46,24 @@ impl<'a> Injected<'a> {
         Some(Injected { faults, api, operation: operation.name(), stream })
     }
 
-    /// Runs the operation, unless an error takes its place.
+    /// The error that takes the place of the operation. Only the shards can throttle a retried put.
+    pub(super) fn refusal(&self, attempt: &mut Attempt) -> Option<Error> {
+        let error = self.error()?;
+        attempt.is_throttled = attempt.others.is_retry && matches!(error, Error::Throttled { .. });
+        (!attempt.is_throttled).then_some(error)
+    }
+
+    /// Runs the operation.
     pub(super) async fn run(
         &self,
         work: BoxFuture<'_, Result<Reply, Error>>,
     ) -> Result<Reply, Error> {
-        match self.error() {
-            Some(error) => Err(error),
-            None => FAULTS.scope(self.faults.clone(), work).await,
-        }
+        FAULTS.scope(self.faults.clone(), work).await
     }
 
     /// Whether the response to this successful call is lost.
     pub(super) fn loses_response(&self) -> bool {
-        matches!(self.operation, "PutRecord" | "PutRecords") && self.meets(LocalKind::LostResponse)
+        is_put(self.operation) && self.meets(LocalKind::LostResponse)
     }
 
     fn meets(&self, kind: LocalKind) -> bool {
@@ -92,38 +97,30 @@ impl<'a> Injected<'a> {
     }
 }
 
-/// The errors of the records that a fault has taken out of a PutRecords.
-pub(super) struct Withheld(Vec<Error>);
+/// Whether a fault makes a PutRecords fail in part. The call's ID decides, so that its attempts agree.
+pub(super) fn fails_in_part(stream: &Stream, records: &[Record]) -> bool {
+    let meets = |faults: &Faults| {
+        let draw = HashKey::spread(records.get(1)?.origin?).0 as u32;
+        let draw = f64::from(draw) / (f64::from(u32::MAX) + 1.0);
+        Some(stream.name.meets(faults, LocalKind::PartialPut, Some(draw)))
+    };
+    FAULTS.try_with(meets) == Ok(Some(true))
+}
 
-impl Withheld {
-    /// Takes out every second record, if a fault hits the call. The call's ID decides, so that a retry does not report
-    /// a record as failed that an earlier attempt has stored.
-    pub(super) fn take(api: &Api, stream: &Stream, records: &mut Vec<Record>) -> Withheld {
-        let meets = |faults: &Faults| {
-            let draw = HashKey::spread(records.get(1)?.origin?).0 as u32;
-            let draw = f64::from(draw) / (f64::from(u32::MAX) + 1.0);
-            Some(stream.name.meets(faults, LocalKind::PartialPut, Some(draw)))
-        };
-        if FAULTS.try_with(meets) != Ok(Some(true)) {
-            return Withheld(Vec::new());
-        }
-        let is_odd = |record: &mut Record| record.origin.is_some_and(|it| it.ordinal % 2 == 1);
-        let throttled = |record: Record| Error::Throttled {
-            shard: stream.map.owner(record.hash_key()).id,
-            stream: stream.name.clone(),
-            account: api.account.clone(),
-        };
-        Withheld(records.extract_if(.., is_odd).map(throttled).collect())
+/// Throttles every second record, and puts the others.
+pub(super) async fn put_half(
+    api: &Api,
+    stream: &Stream,
+    mut records: Vec<Record>,
+    attempt: &mut Attempt,
+) -> Outcomes {
+    let is_odd = |record: &mut Record| record.origin.is_some_and(|it| it.ordinal % 2 == 1);
+    let withheld = records.extract_if(.., is_odd).collect();
+    let mut outcomes = attempt.put(api, stream, records).await;
+    attempt.is_throttled = true;
+    for (at, outcome) in attempt.put(api, stream, withheld).await.into_iter().enumerate() {
+        outcomes.insert(2 * at + 1, outcome);
     }
-
-    /// Puts the errors in their places among the outcomes of the other records.
-    pub(super) fn merge(
-        self,
-        mut outcomes: Vec<Result<SequenceNumber, Error>>,
-    ) -> Vec<Result<SequenceNumber, Error>> {
-        for (at, error) in self.0.into_iter().enumerate() {
-            outcomes.insert(2 * at + 1, Err(error));
-        }
-        outcomes
-    }
+    attempt.is_throttled = false;
+    outcomes
 }

@@ -31,6 +31,7 @@
 
 mod access;
 mod address;
+mod attempt;
 mod aws_sequence_number;
 mod call;
 mod channels;
@@ -121,10 +122,12 @@ use tristream_state::metadata::StreamStatus;
 
 use self::Work::{OfCall, Plain};
 use self::access::Target;
+use self::attempt::Attempt;
 use self::named::Stream;
 use self::queues::{Side, Verb};
-use super::{Handler, Service};
+use super::{Attempts, Handler, Service};
 
+pub(crate) use attempt::is_put;
 pub use call::Call;
 pub use error::Error;
 pub(crate) use injected::LostResponse;
@@ -211,7 +214,7 @@ impl From<Members> for Reply {
 }
 
 type Run = for<'a> fn(&'a Api, Members) -> BoxFuture<'a, Result<Reply, Error>>;
-type RunCall = for<'a> fn(&'a Api, Members, Call) -> BoxFuture<'a, Result<Reply, Error>>;
+type RunCall = for<'a> fn(&'a Api, Members, &'a mut Attempt) -> BoxFuture<'a, Result<Reply, Error>>;
 
 /// An operation of the Kinesis model.
 #[derive(Clone, Copy)]
@@ -307,14 +310,23 @@ impl Operation {
 
     /// Carries it out for a request that is an attempt of `call`.
     pub async fn run(self, api: &Api, input: Members, call: Call) -> Result<Reply, Error> {
+        self.attempt(api, input, &mut Attempt::new(api, call, Attempts::default())).await
+    }
+
+    async fn attempt(
+        self,
+        api: &Api,
+        input: Members,
+        attempt: &mut Attempt,
+    ) -> Result<Reply, Error> {
         rates::check(api, self.name, &input)?;
         match self.work {
             Plain(run) => {
                 // The body's text lives on in the input: no need to hold it twice.
-                drop(call);
+                attempt.call = Call::default();
                 run(api, input).await
             }
-            OfCall(run) => run(api, input, call).await,
+            OfCall(run) => run(api, input, attempt).await,
             Work::Channel => Err(Error::NotYet(self.name)),
         }
     }

@@ -14,7 +14,7 @@ use tristream_state::metadata::Distribution;
 use super::access::Named;
 use super::address::Address;
 use super::validate::{Checks, HASH_KEY, Text};
-use super::{Api, Call, Error, Members, Reply, Stream, put_record, put_records};
+use super::{Api, Attempt, Attempts, Call, Error, Members, Reply, Stream, put_record, put_records};
 
 const PARTITION_KEY: Text = Text::new(1, 256);
 
@@ -66,17 +66,21 @@ impl Put {
 
     /// Stores the records, and answers as the operation does.
     pub async fn run(self, api: &Api, call: Call) -> Result<Reply, Error> {
+        self.attempt(api, &mut Attempt::new(api, call, Attempts::default())).await
+    }
+
+    pub(super) async fn attempt(self, api: &Api, attempt: &mut Attempt) -> Result<Reply, Error> {
         let stream = stream(api, self.address, None).await?;
         match self.records {
             Records::One(record) => {
                 let stream = with_room(api, stream, std::slice::from_ref(&record)).await?;
                 check_size(&stream, &record, String::new)?;
-                put_record::store(api, &stream, record, call).await
+                put_record::store(api, &stream, record, attempt).await
             }
             Records::Many(records) => {
                 let stream = with_room(api, stream, &records).await?;
                 put_records::check_sizes(&stream, &records)?;
-                Box::pin(put_records::store(api, &stream, records, call)).await
+                Box::pin(put_records::store(api, &stream, records, attempt)).await
             }
         }
     }

@@ -8,12 +8,16 @@ use super::address::Address;
 use super::aws_sequence_number::AwsSequenceNumber;
 use super::put::{self, RecordInput};
 use super::validate::{Checks, SEQUENCE_NUMBER};
-use super::{Api, Call, Error, Members, Reply, Stream, encryption};
+use super::{Api, Attempt, Error, Members, Reply, Stream, encryption};
 
 const NO_ORDER: &str = "SequenceNumberForOrdering cannot be used with a stream whose RecordDistributionStrategy is AUTO.";
 
 /// Stores one record.
-pub(super) async fn run(api: &Api, mut input: Members, call: Call) -> Result<Reply, Error> {
+pub(super) async fn run(
+    api: &Api,
+    mut input: Members,
+    attempt: &mut Attempt,
+) -> Result<Reply, Error> {
     let address = Address::take(&mut input)?;
     let record = RecordInput::take(&mut input)?;
     let above = input.text("SequenceNumberForOrdering")?;
@@ -37,7 +41,7 @@ pub(super) async fn run(api: &Api, mut input: Members, call: Call) -> Result<Rep
     if dry_run {
         return Err(Error::DryRun);
     }
-    store(api, &stream, record, call).await
+    store(api, &stream, record, attempt).await
 }
 
 /// Stores the record, after all checks.
@@ -45,14 +49,13 @@ pub(super) async fn store(
     api: &Api,
     stream: &Stream,
     record: Record,
-    call: Call,
+    attempt: &mut Attempt,
 ) -> Result<Reply, Error> {
     let (begun, bytes) = (Instant::now(), record.bytes());
     let mut records = vec![record];
-    call.mark(api, "PutRecord", stream.incarnation, &mut records).await;
-    put::distribute(stream, &mut records);
+    attempt.mark(api, "PutRecord", stream, &mut records).await;
     let shard = stream.map.owner(records[0].hash_key()).id;
-    let mut outcomes = api.streams.put(stream, records, api.put_deadline).await;
+    let mut outcomes = attempt.put(api, stream, records).await;
     api.count_put(stream, begun, matches!(outcomes[..], [Ok(_)]).then_some(bytes));
     let number = outcomes
         .pop()

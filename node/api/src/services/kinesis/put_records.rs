@@ -1,23 +1,20 @@
 //! PutRecords: stores up to 500 records, and answers for each of them.
 //!
 //! Invariant: the records of one shard go there in one put, in the order of the request, and the
-//! answer has an entry for each record, in that order too.
+//! answer has an entry for each record, in that order too. SDKs do not retry a 200, so a
+//! failure that their retry would cure fails the call as a whole.
 
-use http::HeaderMap;
 use tokio::time::Instant;
-use tristream_aws::request::invocation_id;
 use tristream_proto::domain::limits::{PUT_RECORDS_BYTES_MAX, PUT_RECORDS_COUNT_MAX};
 use tristream_proto::domain::{Record, SequenceNumber};
 use tristream_router::router;
 
 use super::address::Address;
-use super::call::is_invocation;
-use super::injected::Withheld;
+use super::injected;
 use super::put::{self, RecordInput};
 use super::record_lists::Outcomes;
 use super::validate::Checks;
-use super::{Api, Call, Error, Members, Reply, Stream, Value, encryption};
-use crate::services::Repeat;
+use super::{Api, Attempt, Error, Members, Reply, Stream, Value, encryption};
 
 /// AWS's text for a record in an error: Java's, with a hash that is always the same.
 const SHOWN_RECORD: &str = "com.amazonaws.kinesis.v20131202.PutRecordsRequestEntry@c965e310";
@@ -25,7 +22,11 @@ const SHOWN_RECORD: &str = "com.amazonaws.kinesis.v20131202.PutRecordsRequestEnt
 type Outcome = Result<SequenceNumber, Error>;
 
 /// Stores up to 500 records.
-pub(super) async fn run(api: &Api, mut input: Members, call: Call) -> Result<Reply, Error> {
+pub(super) async fn run(
+    api: &Api,
+    mut input: Members,
+    attempt: &mut Attempt,
+) -> Result<Reply, Error> {
     let address = Address::take(&mut input)?;
     let records = input.list("Records")?.map(take_records).transpose()?;
     let dry_run = input.boolean("DryRun")?.unwrap_or(false);
@@ -46,7 +47,7 @@ pub(super) async fn run(api: &Api, mut input: Members, call: Call) -> Result<Rep
     if dry_run {
         return Err(Error::DryRun);
     }
-    store(api, &stream, records, call).await
+    store(api, &stream, records, attempt).await
 }
 
 /// Refuses records that are too large, one by one or together.
@@ -65,12 +66,24 @@ pub(super) async fn store(
     api: &Api,
     stream: &Stream,
     mut records: Vec<Record>,
-    call: Call,
+    attempt: &mut Attempt,
 ) -> Result<Reply, Error> {
-    call.mark(api, "PutRecords", stream.incarnation, &mut records).await;
-    put::distribute(stream, &mut records);
-    let withheld = Withheld::take(api, stream, &mut records);
-    answer(api, stream, withheld.merge(put_all(api, stream, records).await))
+    attempt.mark(api, "PutRecords", stream, &mut records).await;
+    // Copies share the memory of keys and data.
+    let (sent, begun) = (records.clone(), Instant::now());
+    let outcomes = match !attempt.is_throttled && injected::fails_in_part(stream, &records) {
+        true => Box::pin(injected::put_half(api, stream, records, attempt)).await,
+        false => attempt.put(api, stream, records).await,
+    };
+    api.count_batch(stream, begun, &sent, &outcomes);
+    if let Some(error) = outage(&outcomes, attempt.others.will_repeat) {
+        return Err(error);
+    }
+    let told = |(record, outcome): (&Record, Result<SequenceNumber, router::Error>)| {
+        let owner = || stream.map.owner(record.hash_key()).id;
+        outcome.map_err(|error| put::refusal(api, stream, owner(), error))
+    };
+    answer(api, stream, sent.iter().zip(outcomes).map(told).collect(), attempt.is_throttled)
 }
 
 fn take_records(items: Vec<Value>) -> Result<Vec<Option<RecordInput>>, Error> {
@@ -95,27 +108,40 @@ fn check_records(checks: &mut Checks, records: &[Option<RecordInput>]) {
     }
 }
 
-/// Puts the records; within a shard their order is kept.
-async fn put_all(api: &Api, stream: &Stream, records: Vec<Record>) -> Vec<Outcome> {
-    // Copies share the memory of keys and data.
-    let (sent, begun) = (records.clone(), Instant::now());
-    let outcomes = api.streams.put(stream, records, api.put_deadline).await;
-    api.count_batch(stream, begun, &sent, &outcomes);
-    let told = |(record, outcome): (&Record, Result<SequenceNumber, router::Error>)| {
-        let owner = || stream.map.owner(record.hash_key()).id;
-        outcome.map_err(|error| put::refusal(api, stream, owner(), error))
-    };
-    sent.iter().zip(outcomes).map(told).collect()
+/// The error of the whole call, if a shard was unavailable or its outcome is unknown. A call that has stored records
+/// fails only if the client `will_repeat` it under its ID, because a new call would store those again.
+fn outage(outcomes: &[Result<SequenceNumber, router::Error>], will_repeat: bool) -> Option<Error> {
+    let errors = || outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+    let unknown = errors().find(|it| matches!(it, router::Error::Unknown(_)));
+    let cause = unknown.or_else(|| errors().find(|it| matches!(it, router::Error::Unavailable(_))));
+    let cause = Error::from(cause?.clone());
+    if outcomes.iter().all(Result::is_err) {
+        return Some(cause);
+    }
+    will_repeat.then(|| {
+        Error::Unknown(format!(
+            "Some records were stored. Retry the same call, which stores none twice. One shard \
+             reported for its records: {cause}"
+        ))
+    })
 }
 
-/// AWS answers 200 however many records failed. Only a stream that was deleted meanwhile fails the
-/// call, or a key that KMS refuses for all records.
-fn answer(api: &Api, stream: &Stream, outcomes: Vec<Outcome>) -> Result<Reply, Error> {
+/// A result for each record. The call fails only if its stream was deleted meanwhile, or if KMS or an injected fault
+/// (`is_throttled`) has refused all records.
+fn answer(
+    api: &Api,
+    stream: &Stream,
+    outcomes: Vec<Outcome>,
+    is_throttled: bool,
+) -> Result<Reply, Error> {
     let gone = |outcome: &Outcome| matches!(outcome, Err(Error::StreamNotFound { .. }));
     if outcomes.iter().all(gone) {
         return Err(api.no_such_stream(&stream.name));
     }
-    let is_refused = |outcome: &Outcome| matches!(outcome, Err(Error::KeyRefused(_)));
+    let is_refused = |outcome: &Outcome| match outcome {
+        Err(Error::Throttled { .. }) => is_throttled,
+        other => matches!(other, Err(Error::KeyRefused(_))),
+    };
     if let Some(Err(error)) = outcomes.first().filter(|_| outcomes.iter().all(is_refused)) {
         return Err(error.clone());
     }
@@ -126,28 +152,4 @@ fn answer(api: &Api, stream: &Stream, outcomes: Vec<Outcome>) -> Result<Reply, E
         .with("Records", Value::direct(Outcomes(outcomes)))
         .with_some("EncryptionType", encryption)
         .into())
-}
-
-/// Fails the whole call if `reply` reports a record as failed that may be stored, and the client will repeat the call. That
-/// retry is deduplicated, whereas a new call with the failed records would store them twice.
-pub(super) fn fail_in_doubt(api: &Api, headers: &HeaderMap, reply: Reply) -> Result<Reply, Error> {
-    let doubt = || {
-        let Outcomes(outcomes) =
-            reply.output.as_ref()?.iter().find_map(|(_, it)| it.as_direct())?;
-        let mut errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).peekable();
-        errors.peek()?;
-        invocation_id(headers).filter(|id| api.deduplicate && is_invocation(id))?;
-        let Repeat { is_retry } = Repeat::of(headers)?;
-        // A shard that is unavailable cannot tell what an earlier attempt has stored.
-        errors.find(|it| {
-            matches!((it, is_retry), (Error::Unknown(_), _) | (Error::Unavailable(_), true))
-        })
-    };
-    match doubt() {
-        None => Ok(reply),
-        Some(why) => Err(Error::Unknown(format!(
-            "Some records may have been stored. Retry the same call, which stores none twice. \
-             One shard reported: {why}"
-        ))),
-    }
 }

@@ -13,8 +13,8 @@ use tristream_aws::{Exception, Members, Protocol, event_stream};
 
 use super::access::Named;
 use super::injected::{Injected, LostResponse};
-use super::{Call, Error, MODEL, Operation, Put, Reply, channels, put_body, put_records};
-use crate::services::{Done, NO_OPERATION, Request};
+use super::{Attempt, Call, Error, MODEL, Operation, Put, Reply, channels, is_put, put_body};
+use crate::services::{Attempts, Done, NO_OPERATION, Request};
 
 const DENIED: &str = "<AccessDeniedException>\n  <Message>Unable to determine service/operation \
                       name to be authorized</Message>\n</AccessDeniedException>\n";
@@ -55,24 +55,29 @@ pub async fn serve(request: Request<'_>) -> Done {
         let (api, needs) = named.permit(operation, &admitted, cluster, own).await?;
         Ok((admitted, api, needs))
     };
+    let others = if is_put(name) { Attempts::of(request.parts) } else { Attempts::default() };
     let (admitted, api, needs) = match permit.await {
         Ok(permitted) => permitted,
-        Err(exception) => return Refused::Exception(exception, protocol).done(name),
+        Err(refused) => return Refused::Exception(others.refusal(refused), protocol).done(name),
     };
     let injected = Injected::of(&request, &api, operation, &named);
     let running = admitted.begin(|| named.parameters());
-    let call = Call::new(request.caller, request.body);
-    let work = std::pin::pin!(async {
-        match input {
-            Input::Members(members) => Box::pin(operation.run(&api, members, call)).await,
-            Input::Put(put) => put.run(&api, call).await,
+    let mut attempt = Attempt::new(&api, Call::new(request.caller, request.body), others);
+    let reply = if let Some(error) = injected.as_ref().and_then(|it| it.refusal(&mut attempt)) {
+        Err(error)
+    } else {
+        let work = std::pin::pin!(async {
+            match input {
+                Input::Members(it) => Box::pin(operation.attempt(&api, it, &mut attempt)).await,
+                Input::Put(put) => put.attempt(&api, &mut attempt).await,
+            }
+        });
+        match &injected {
+            None => work.await,
+            Some(injected) => injected.run(Box::pin(work)).await,
         }
-    });
-    let reply = match &injected {
-        None => work.await,
-        Some(injected) => injected.run(Box::pin(work)).await,
     };
-    let reply = reply.and_then(|it| put_records::fail_in_doubt(&api, &request.parts.headers, it));
+    let exception = |error: &Error| attempt.failure(operation.exception(error));
     // The caller may have lost its key or its permission while it waited.
     if super::is_receive(name)
         && admitted.is_enforced()
@@ -81,7 +86,7 @@ pub async fn serve(request: Request<'_>) -> Done {
         running.finish(Some(denied.name));
         return Refused::Exception(denied, protocol).done(name);
     }
-    running.finish(reply.as_ref().err().map(|it| operation.exception(it).name));
+    running.finish(reply.as_ref().err().map(|it| exception(it).name));
     match reply {
         Ok(Reply { events: Some(events), .. }) => {
             let head = response(StatusCode::OK, Some(event_stream::CONTENT_TYPE), Bytes::new());
@@ -111,7 +116,7 @@ pub async fn serve(request: Request<'_>) -> Done {
             {
                 tracing::warn!("{text}");
             }
-            let exception = operation.exception(&error);
+            let exception = exception(&error);
             if exception.status.is_server_error() {
                 tracing::info!(request_id = %request.id, operation = name, %error, "request failed");
             }

@@ -35,8 +35,8 @@ const EVENT_BYTES: usize = 128 << 10;
 /// How long the first event waits until the shard's leader has decided between subscriptions. Without a leader the
 /// records of this node are sent all the same.
 const DECISION_TIME: Duration = Duration::from_secs(2);
-/// How long a heartbeat looks for unsent records before it reports what it knew before.
-const PEEK_TIME: Duration = Duration::from_millis(500);
+/// How long a heartbeat looks for unsent records and a confirmed tip before it reports a lag.
+const PEEK_TIME: Duration = Duration::from_millis(800);
 
 /// What a subscription sends.
 #[derive(Debug)]
@@ -178,25 +178,22 @@ impl Subscription {
         }
     }
 
-    /// The arrival time of the oldest record that is not sent yet. A subscription that waits at the tip has none. One that
-    /// waits for its pace or for memory does not follow the feed, so it looks at the shard.
+    /// The arrival time of the oldest record that is not sent yet. It is `None` only at a tip that a quorum confirms now,
+    /// which takes a new feed.
     async fn oldest_unsent(&mut self) -> Option<Timestamp> {
         let Subscriber { stream, shard, .. } = &self.subscriber;
-        let is_behind = self.api.streams.has_records_from(shard, self.position);
-        if self.reached.is_none() && !self.pace.holds_back() && !is_behind {
-            return None;
-        }
         let mut feed = self.api.streams.feed(Arc::clone(stream), shard.clone(), self.position, 1);
-        match timeout(PEEK_TIME, feed.next()).await {
-            Ok(Some(Ok(portion))) => portion.page.records.first().map(|record| record.arrival),
-            _ => self.reached.or(is_behind.then(|| self.api.clock.now())),
-        }
+        let (peeked, now) = (timeout(PEEK_TIME, feed.next()).await, self.api.clock.now());
+        let unknown = self.reached.or(Some(now));
+        let Ok(Some(Ok(Portion { page, is_stale, .. }))) = peeked else { return unknown };
+        let first = page.records.first().map(|record| record.arrival);
+        first.or(unknown.filter(|_| millis_behind(&page, is_stale, now) > 0))
     }
 
     fn tell(&mut self, portion: Portion) -> Members {
-        let Portion { page, children, .. } = portion;
+        let Portion { page, children, is_stale, .. } = portion;
         let now = self.api.clock.now();
-        let behind = millis_behind(&page, now);
+        let behind = millis_behind(&page, is_stale, now);
         self.reached = (behind > 0).then(|| now.before(Duration::from_millis(behind)));
         self.position = page.next;
         self.pace.count(page_bytes(&page));

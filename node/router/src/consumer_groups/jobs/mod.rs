@@ -37,7 +37,9 @@ const SCOPE: &str = "cluster";
 const REVISION: &str = "revision";
 /// How long a write competes with others.
 const WRITE_TIME: Duration = Duration::from_secs(10);
-const JOBS_MAX: usize = 1_000;
+/// The most channels, deliveries and mappings of a cluster.
+#[doc(hidden)]
+pub const JOBS_MAX: usize = 1_000;
 const JOB_BYTES_MAX: usize = 64 << 10;
 const JOBS_BYTES_MAX: usize = 4 << 20;
 /// How long a name that no worker has listed is waited for. A worker reads its file, and reports, once a second.

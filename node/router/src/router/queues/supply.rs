@@ -260,7 +260,7 @@ impl Reader {
         if !shard.parents.is_empty() && from.index == 0 && planted!(ChildStartsAtLatest) {
             from = router.seek(&shard, ReadFrom::Latest).await.ok()?;
         }
-        let open = |from| router.feed(stream.clone(), shard.clone(), from, PAGE_BYTES);
+        let open = |from| router.feed_for_queue(stream.clone(), shard.clone(), from, PAGE_BYTES);
         let (mut feed, mut is_behind) = (open(from), true);
         while cursor().is_some() {
             // A shard waits for its next record without a slot.

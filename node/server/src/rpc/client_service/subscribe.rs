@@ -22,7 +22,7 @@ use tristream_proto::domain::{
 };
 use tristream_proto::wire::{self, refusal::Kind, subscribe_request::From as WireFrom};
 use tristream_router::access::Need;
-use tristream_router::router::{Feed, Portion, Portions, Router};
+use tristream_router::router::{Portion, Portions, Router};
 use tristream_state::metadata::{Stream, StreamStatus, View};
 use tristream_state::shard;
 
@@ -82,11 +82,9 @@ impl ClientService {
             ReadFrom::At(asked) => position.max(asked),
             _ => position,
         };
-        let (shard, clock, views) = (shard.clone(), self.clock.clone(), router.watch_view());
+        let (shard, clock) = (shard.clone(), self.clock.clone());
         let feed = match handle.clone() {
-            Some(handle) => {
-                Feed::new(stream, shard.id, handle, views, position, PORTION_BYTES).into_stream()
-            }
+            Some(handle) => router.feed_of(handle, stream, shard.clone(), position, PORTION_BYTES),
             None => router.feed(stream, shard.clone(), position, PORTION_BYTES),
         };
         let pusher = Pusher { shard, handle, router: Some(router.clone()), clock };
@@ -166,9 +164,10 @@ impl Pusher {
                     Ok(Some(portion)) => break portion.map_err(|e| status::of_router(&e))?,
                     // Only a subscriber at the tip may be told that it is not behind.
                     Err(_) => {
+                        let (mut is_behind, mut is_stale) = (is_behind, is_stale);
                         if let Some(handle) = &self.handle {
-                            (is_behind, is_stale) =
-                                (handle.has_records_from(position), !handle.is_led());
+                            is_behind |= handle.has_records_from(position);
+                            is_stale |= !handle.is_led();
                         }
                         let mut heartbeat =
                             self.event(vec![], is_behind.into(), position, is_stale);

@@ -11,6 +11,7 @@ use tristream_proto::domain::{Batch, Origin, Record, SequenceNumber, Timestamp};
 
 use super::control::{Step, StepReply};
 use super::early::Early;
+use super::pending::PendingPut;
 use super::{Answer, Reply};
 use crate::shard::keys::Cipher;
 use crate::shard::queue::Put;
@@ -92,6 +93,7 @@ impl PutInEntry {
 pub(super) struct RecordsInFlight {
     records: HashMap<Origin, (u64, u32)>,
     by_entry: BTreeMap<u64, Vec<Origin>>,
+    pending: BTreeMap<u64, Vec<PendingPut>>,
     /// Entries whose outcome is unknown: they may still be committed, as long as the term lasts.
     lost: HashSet<u64>,
 }
@@ -110,6 +112,7 @@ impl RecordsInFlight {
 
     /// Removes the records of an entry that has an outcome.
     pub(super) fn remove(&mut self, entry_id: u64) {
+        self.pending.remove(&entry_id);
         let Some(origins) = self.by_entry.remove(&entry_id) else { return };
         if self.by_entry.is_empty() {
             // Also frees the table, which a shard at rest would keep in the size of its largest entries.
@@ -181,7 +184,8 @@ impl EntryBuilder<'_> {
     }
 
     /// Adds the new records of a put none of whose records is in flight.
-    pub(super) fn add(&mut self, put: Put<Reply>, known: Known) {
+    pub(super) fn add(&mut self, mut put: Put<Reply>, known: Known) {
+        self.in_flight.pending.entry(self.entry_id).or_default().extend(put.reply.pending.take());
         self.entry.cost_bytes += put.cost_bytes();
         let mut put_in_entry =
             PutInEntry { reply: put.reply, positions: vec![], known: None, repeated: 0 };

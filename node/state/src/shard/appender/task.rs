@@ -297,6 +297,8 @@ impl Task {
             let known = self.target.known(&put.records);
             let choice =
                 rules::choose(None, known.as_deref(), || builder.find_in_flight(&put, &known));
+            let is_new = known.is_none();
+            let refusal = |error| if is_new { error } else { super::in_doubt(&error) };
             match (choice, &no_room, &cipher) {
                 (Choice::Answer, ..) => self.inbox.answer_known(put, known),
                 (Choice::Park(id), ..) if builder.is_lost(id) => {
@@ -305,9 +307,11 @@ impl Task {
                 (Choice::Park(id), ..) => self.parked.entry(id).or_default().push(put),
                 (Choice::Refuse(closed), ..) => self.inbox.refuse(put, closed.into()),
                 (Choice::Append, Some(why), _) => {
-                    self.inbox.refuse(put, AppendError::StorageFull(why.clone()))
+                    self.inbox.refuse(put, refusal(AppendError::StorageFull(why.clone())))
                 }
-                (Choice::Append, _, Err(error)) => self.inbox.refuse(put, error.clone().into()),
+                (Choice::Append, _, Err(error)) => {
+                    self.inbox.refuse(put, refusal(error.clone().into()))
+                }
                 (Choice::Append, ..) => match quota::admit(quota.as_mut(), put, known, now) {
                     Admitted::New(put, known) => builder.add(put, known),
                     Admitted::Known(put, known) => self.inbox.answer_known(put, known),

@@ -122,3 +122,21 @@ async fn a_heartbeat_reports_the_age_of_the_records_that_the_quota_holds_back() 
     assert_eq!(next().await, (1, 0));
     assert_eq!(next().await, (0, 0));
 }
+
+#[tokio::test]
+async fn an_unhealthy_node_reports_a_lag_and_then_ends_the_subscription() {
+    let isolated = || crate::http::Standing::Isolated;
+    let server = TestServer::prepared(|it| it.with_standing(isolated)).await;
+    server.create("s", 1).await;
+    server.fake.read_stale();
+    let listen = async |h2: bool| {
+        let (consumer, began) = (server.register(&h2.to_string()).await, Instant::now());
+        let mut events =
+            server.subscribe_over(&consumer, json!({"Type": "TRIM_HORIZON"}), h2).await;
+        while let Some((_, event)) = events.next().await {
+            assert!(event["MillisBehindLatest"].as_u64() > Some(0), "{event}");
+        }
+        assert!(began.elapsed() >= crate::http::shedding::SUBSCRIPTION_LIFE_MIN);
+    };
+    timeout(PATIENCE, futures::future::join(listen(false), listen(true))).await.unwrap();
+}

@@ -56,7 +56,7 @@ impl Feed {
         let page = state.read(&self.shard, self.position, usize::MAX);
         let now = &state.view.streams[&self.stream.name];
         let children = now.children_of(self.shard.id).cloned().collect();
-        Portion { page, children, map_version: now.map_version(), is_stale: false }
+        Portion { page, children, map_version: now.map_version(), is_stale: state.stale }
     }
 }
 

@@ -36,7 +36,7 @@ impl Pace {
     }
 
     /// Whether nothing may be sent now.
-    pub(super) fn holds_back(&self) -> bool {
+    fn holds_back(&self) -> bool {
         self.sent_until.saturating_duration_since(Instant::now()) > BURST
     }
 

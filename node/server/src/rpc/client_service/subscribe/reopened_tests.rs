@@ -2,6 +2,8 @@
 
 use tristream_control::replicas::testing::{StillClock, bench, stop};
 
+use tristream_router::router::Feed;
+
 use super::*;
 
 const LONG: Duration = Duration::from_secs(60);

@@ -181,3 +181,41 @@ async fn nobody_waits_for_an_entry_of_an_earlier_term() {
     assert_eq!(places(again).await, [(9, 0)]);
     drop(never_answered);
 }
+
+#[tokio::test]
+async fn a_full_queue_throttles_only_calls_that_are_neither_stored_nor_pending() {
+    let bench = bench(leading(1, true));
+    let stored = bench.send(sent(1, &[0])).await;
+    bench.proposed().await.land(3);
+    places(stored).await;
+    // Calls 2 and 3 are in flight, call 4 waits, and call 5 is new.
+    let mut in_flight = Vec::new();
+    for call in [2, 3] {
+        in_flight.push((bench.send(sent(call, &[0])).await, bench.proposed().await));
+    }
+    let waiting = bench.send(sent(4, &[0])).await;
+    bench.appender.inbox.depth.moved(0, 1 << 30);
+    for subset in 1..32 {
+        let calls = (1..=5).filter(|call| subset >> (call - 1) & 1 == 1);
+        let put = calls.flat_map(|call| sent(call, &[0])).collect();
+        match (subset, bench.send_within(put, LONG).await.expect("no panic")) {
+            (1, answer) => assert_eq!(answer.map(|it| positions(&it)), Ok(vec![(3, 0)])),
+            (16, answer) => assert!(matches!(answer, Err(AppendError::Throttled { .. }))),
+            (_, answer) => assert!(matches!(answer, Err(AppendError::Unknown(_))), "{subset:b}"),
+        }
+    }
+    waiting.abort();
+    bench.settle().await;
+    assert_eq!(bench.appender.is_new(&sent(4, &[0])), Ok(true));
+    bench.group.leader.send_replace(leading(2, false));
+    assert!(bench.appender.is_new(&sent(5, &[0])).is_err());
+}
+
+#[tokio::test]
+async fn a_full_disk_does_not_deny_the_stored_part_of_a_put() {
+    let bench = bench(leading(1, true));
+    bench.applied(3, &stored(1, sent(7, &[0])));
+    bench.group.script.lock().no_room = true;
+    let answer = bench.send_within(sent(7, &[0, 1]), LONG).await.expect("no panic");
+    assert!(matches!(answer, Err(AppendError::Unknown(_))), "{answer:?}");
+}

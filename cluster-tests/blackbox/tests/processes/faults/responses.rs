@@ -1,0 +1,151 @@
+//! What an SDK is told under faults is true, without any private header.
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tristream_blackbox::clients::raw_http::{self, Answer};
+use tristream_blackbox::clusters::admin;
+use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
+
+use super::{LIMIT, run, start};
+
+const FLAGS: [&str; 3] = ["--enable-faults", "--no-worker", "--stream=s:1"];
+const THROTTLED: &str = "ProvisionedThroughputExceededException";
+
+/// An attempt of the call `id`, which puts two records.
+async fn put(address: &str, agent: &str, id: &str, attempt: u32) -> anyhow::Result<Answer> {
+    let records = ["a", "b"].map(|key| json!({"PartitionKey": key, "Data": "eA=="}));
+    let body = json!({"StreamName": "s", "Records": records}).to_string();
+    let headers = [
+        ("content-type", "application/x-amz-json-1.1"),
+        ("x-amz-target", "Kinesis_20131202.PutRecords"),
+        ("user-agent", agent),
+        ("amz-sdk-invocation-id", id),
+        ("amz-sdk-request", &format!("attempt={attempt}; max=3")),
+    ];
+    raw_http::send(address, "POST", "/", &headers, body.as_bytes(), LIMIT).await
+}
+
+async fn call(address: &str, operation: &str, body: &Value) -> anyhow::Result<Value> {
+    let response = raw_http::kinesis(address, operation, body, LIMIT).await?;
+    ensure!(response.status == 200, "{operation}: {}", response.json()?);
+    response.json()
+}
+
+async fn oldest(address: &str) -> anyhow::Result<Value> {
+    let from = json!({"StreamName": "s", "ShardId": "0", "ShardIteratorType": "TRIM_HORIZON"});
+    call(address, "GetShardIterator", &from).await
+}
+
+/// How many records a job reads that stops at a lag of 0.
+async fn count(address: &str) -> anyhow::Result<usize> {
+    let (mut read, mut count) = (oldest(address).await?, 0);
+    admin::wait("a lag of 0", LIMIT, async || {
+        let page = call(address, "GetRecords", &read).await?;
+        count += page["Records"].as_array().map_or(0, Vec::len);
+        read["ShardIterator"] = page["NextShardIterator"].clone();
+        Ok((page["MillisBehindLatest"] == 0).then_some(count))
+    })
+    .await
+}
+
+async fn wait_unhealthy(address: &str) -> anyhow::Result<()> {
+    admin::wait("a failing health check", LIMIT, async || {
+        Ok((raw_http::get(address, "/readyz?node", LIMIT).await?.status == 503).then_some(()))
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lag_of_zero_means_that_every_acknowledged_record_was_read() -> anyhow::Result<()> {
+    let cluster = start(&FLAGS).await?;
+    let (healthy, behind) = (cluster.kinesis("az-a")?, cluster.kinesis("az-c")?);
+    run(&cluster, "fault stalled-disk --az az-c --for 5m").await?;
+    for id in 0..50 {
+        admin::wait("a put", LIMIT, async || {
+            let response = put(&healthy, "", &id.to_string(), 2).await?.json()?;
+            Ok((response["FailedRecordCount"] == 0).then_some(()))
+        })
+        .await?;
+    }
+    assert_eq!(count(&behind).await?, 100);
+    run(&cluster, "fault partition --az az-c --for 5m").await?;
+    let page = call(&behind, "GetRecords", &oldest(&behind).await?).await?;
+    ensure!(page["MillisBehindLatest"].as_u64() > Some(0), "{page}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_calls_of_an_sdk_that_repeats_its_ids_are_stored() -> anyhow::Result<()> {
+    for (setting, calls_of_cpp) in [("", 4), ("on", 1)] {
+        let variables = vec![("TRISTREAM_DEDUPE_ALL_SDKS", setting)];
+        let up_arguments = FLAGS.map(Into::into).into();
+        let cluster =
+            Cluster::start(Options { variables, up_arguments, ..Options::default() }).await?;
+        let address = cluster.kinesis("az-a")?;
+        for agent in ["aws-sdk-cpp/1.11.600 ua/2.1 lang/c++", "Boto3/1.45.11"].repeat(4) {
+            assert_eq!(put(&address, agent, agent, 1).await?.json()?["FailedRecordCount"], 0);
+        }
+        assert_eq!(count(&address).await?, 2 * (calls_of_cpp + 1));
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_retry_of_a_stored_call_is_never_told_that_nothing_was_stored() -> anyhow::Result<()> {
+    let cluster = start(&FLAGS).await?;
+    let stored = put(&cluster.kinesis("az-a")?, "", "stored", 1).await?.json()?;
+    for fault in ["throttle", "partial-put", "unavailable"] {
+        run(&cluster, &format!("fault {fault} --stream s --for 5m")).await?;
+        for zone in ZONES {
+            let address = cluster.kinesis(zone)?;
+            let retry = put(&address, "", "stored", 3).await?.json()?;
+            if fault == "unavailable" {
+                assert_eq!(retry["__type"], "InternalFailure");
+                continue;
+            }
+            assert_eq!(retry, stored, "{fault} at {zone}");
+            let new = put(&address, "", &format!("{fault} {zone}"), 3).await?.json()?;
+            ensure!(new.to_string().contains(THROTTLED), "{fault} at {zone}: {new}");
+        }
+        run(&cluster, "fault heal").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_majority_a_batch_fails_as_a_whole() -> anyhow::Result<()> {
+    let mut cluster = start(&FLAGS).await?;
+    let address = cluster.kinesis("az-c")?;
+    cluster.kill("az-a").await?;
+    cluster.kill("az-b").await?;
+    admin::wait("the loss of the leaders", LIMIT, async || {
+        Ok((raw_http::get(&address, "/readyz", LIMIT).await?.status == 503).then_some(()))
+    })
+    .await?;
+    let (first, last) = tokio::try_join!(put(&address, "", "1", 1), put(&address, "", "2", 3))?;
+    assert_eq!((first.status, last.status), (503, 500));
+    ensure!(first.header("x-amz-retry-after").is_some());
+    ensure!(!last.json()?.to_string().contains("nothing was stored"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_isolated_node_closes_its_connections() -> anyhow::Result<()> {
+    let cluster = start(&FLAGS).await?;
+    let address = cluster.kinesis("az-c")?;
+    let mut connection = TcpStream::connect(&address).await?;
+    run(&cluster, "fault partition --az az-c --for 5m").await?;
+    wait_unhealthy(&address).await?;
+    let request = raw_http::kinesis_request(&address, "ListStreams", &[], "{}");
+    connection.write_all(request.as_bytes()).await?;
+    let mut response = String::new();
+    timeout(LIMIT, connection.read_to_string(&mut response)).await??;
+    ensure!(
+        response.contains("connection: close") && response.contains("StreamNames"),
+        "{response}"
+    );
+    Ok(())
+}

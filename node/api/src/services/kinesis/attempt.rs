@@ -1,0 +1,74 @@
+//! One attempt of a call on its way to the shards.
+//!
+//! Invariant: a retried put is told that nothing was stored only by shards that have looked for its earlier attempts.
+//! Must not know how they look.
+
+use tristream_aws::Exception;
+use tristream_proto::domain::{Record, SequenceNumber};
+use tristream_router::router;
+
+use super::{Api, Call, Stream, put};
+use crate::services::Attempts;
+
+/// Whether this operation of Kinesis stores records.
+pub(crate) fn is_put(operation: &str) -> bool {
+    matches!(operation, "PutRecord" | "PutRecords")
+}
+
+/// What the shards have responded for each record.
+pub(super) type Outcomes = Vec<Result<SequenceNumber, router::Error>>;
+
+/// One attempt of a call.
+pub(super) struct Attempt {
+    pub(super) call: Call,
+    pub(super) others: Attempts,
+    /// An injected fault throttles the records that no earlier attempt has stored.
+    pub(super) is_throttled: bool,
+    has_reached_shards: bool,
+}
+
+impl Attempt {
+    pub(super) fn new(api: &Api, call: Call, others: Attempts) -> Attempt {
+        let others = if call.is_deduplicated(api) { others } else { Attempts::default() };
+        Attempt { call, others, is_throttled: false, has_reached_shards: false }
+    }
+
+    /// Gives the records their call's ID, and their shards if the stream distributes them.
+    pub(super) async fn mark(
+        &mut self,
+        api: &Api,
+        operation: &str,
+        stream: &Stream,
+        records: &mut [Record],
+    ) {
+        std::mem::take(&mut self.call).mark(api, operation, stream.incarnation, records).await;
+        put::distribute(stream, records);
+    }
+
+    /// Sends records to their shards.
+    pub(super) async fn put(
+        &mut self,
+        api: &Api,
+        stream: &Stream,
+        records: Vec<Record>,
+    ) -> Outcomes {
+        self.has_reached_shards = true;
+        match api.streams.router().filter(|_| self.others.is_retry) {
+            Some(router) => {
+                router.put_again(stream, records, api.put_deadline, self.is_throttled).await
+            }
+            None if self.is_throttled => {
+                vec![
+                    Err(router::Error::Throttled("by an injected fault".to_owned()));
+                    records.len()
+                ]
+            }
+            None => api.streams.put(stream, records, api.put_deadline).await,
+        }
+    }
+
+    /// The error of the call, if this attempt has ended with `exception`.
+    pub(super) fn failure(&self, exception: Exception) -> Exception {
+        if self.has_reached_shards { exception } else { self.others.refusal(exception) }
+    }
+}

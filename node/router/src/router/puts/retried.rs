@@ -1,0 +1,92 @@
+//! The put of a call whose client has made earlier attempts, which may have been stored through any node.
+//!
+//! Invariant: its outcome is "no effect" only if a leader has refused it after deduplication, and a quorum has then
+//! confirmed that leader. Must not know how a client counts its attempts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use tristream_base::entropy::Entropy;
+use tristream_boxed::boxed;
+use tristream_proto::domain::{GroupId, NodeId, Record, Shard};
+use tristream_state::metadata::{Stream, View};
+
+use super::{AttemptError, Cluster, Error, Outcome, PutAnswer, Route, Router};
+
+struct Retried<'a> {
+    router: &'a Router,
+    throttles_new: bool,
+}
+
+impl Router {
+    /// Like [`Router::put`], for a client's retry. With `throttles_new`, a shard that has seen no earlier attempt
+    /// throttles the records.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn put_again(
+        &self,
+        stream: &Stream,
+        records: Vec<Record>,
+        deadline: Duration,
+        throttles_new: bool,
+    ) -> Vec<Outcome> {
+        self.put_through(&Retried { router: self, throttles_new }, stream, records, deadline).await
+    }
+}
+
+impl Cluster for Retried<'_> {
+    fn me(&self) -> NodeId {
+        self.router.inner.me
+    }
+
+    fn views(&self) -> watch::Receiver<Arc<View>> {
+        self.router.watch_view()
+    }
+
+    fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        self.router.leader_of(group)
+    }
+
+    fn entropy(&self) -> &dyn Entropy {
+        &*self.router.inner.entropy
+    }
+
+    fn with_cause(&self, group: GroupId, error: Error) -> Error {
+        let error = match error {
+            Error::Unavailable(why) => Error::Unknown(format!(
+                "an earlier attempt may have been stored, and this one failed ({why})"
+            )),
+            other => other,
+        };
+        self.router.with_cause(group, error)
+    }
+
+    fn attempt<'a>(
+        &'a self,
+        route: Route,
+        stream: &'a Stream,
+        shard: &'a Shard,
+        records: &'a [Record],
+        left: Duration,
+    ) -> BoxFuture<'a, Result<PutAnswer, AttemptError>> {
+        let Retried { router, throttles_new } = *self;
+        Box::pin(async move {
+            let answer = router.put_at(route, stream, shard, records, left, throttles_new).await;
+            // A deposed leader does not know what its successor has stored.
+            let is_refused = match &answer {
+                Ok(PutAnswer::Stored(numbers)) => numbers.len() < records.len(),
+                Err(AttemptError::Final(error)) => matches!(
+                    error,
+                    Error::Throttled(_) | Error::StorageFull(_) | Error::KeyRefused(_)
+                ),
+                _ => false,
+            };
+            if is_refused {
+                router.barrier_at(route, shard.group, left).await?;
+            }
+            answer
+        })
+    }
+}
