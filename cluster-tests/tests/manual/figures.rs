@@ -7,19 +7,14 @@ use tristream_api::http;
 use tristream_base::faults;
 use tristream_base::quotas::{Calls, Figures};
 use tristream_client::domain::limits;
-use tristream_cluster_tests::clusters::binary::workspace_root;
 use tristream_raft as raft;
 use tristream_server::rpc;
 
-use super::page::{Page, pages};
+use super::page::{Page, pages, read};
 
 fn page(name: &str) -> Page {
     let found = pages().into_iter().find(|page| page.path.ends_with(name));
     found.unwrap_or_else(|| panic!("the manual has no {name}"))
-}
-
-fn read(path: &str) -> String {
-    std::fs::read_to_string(workspace_root().join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
 /// As the manual writes a number: `10,000`.
@@ -178,6 +173,17 @@ fn other_figures_are_those_of_the_code() {
         ("faults.md", format!("{} at most)", faults::LAST_MAX.as_secs() / 60)),
     ] {
         assert!(states(&page(name).text, &words), "{name} does not say {words:?}");
+    }
+}
+
+#[test]
+fn the_states_of_the_model_are_those_of_its_list() {
+    let (list, tables) =
+        (read("cluster-tests/tests/manual/model-bounds.txt"), page("model.md").tables());
+    let rows =
+        tables.iter().find_map(|it| it.columns(["Flags of `tristream-lab model`", "States"]));
+    for [flags, states] in rows.expect("model.md has results") {
+        assert!(list.contains(&format!("| {flags} | {states} |")), "{flags}");
     }
 }
 

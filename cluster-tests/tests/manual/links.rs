@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use tristream_cluster_tests::clusters::binary::workspace_root;
 
-use super::page::Page;
+use super::page::{Page, read};
 
 /// What a path within code begins with, if it is one of this repository.
 const FOLDERS: [&str; 7] =
@@ -52,7 +52,7 @@ fn within(path: &Path) -> PathBuf {
     plain
 }
 
-/// Paths within code that lead to nothing, from the repository or from the sources of a package. One with a
+/// Paths within code that lead to nothing, from the repository or from `node/`. One with a
 /// placeholder, such as `docs/NAME.md`, is not judged.
 pub(super) fn missing_files(page: &Page) -> Vec<String> {
     let is_path = |span: &str| {
@@ -65,22 +65,24 @@ pub(super) fn missing_files(page: &Page) -> Vec<String> {
             && !span.split(['/', '.']).any(placeholder)
     };
     let exists = |span: &str| {
-        let roots = [
-            "",
-            "node",
-            "node/src",
-            "client/src",
-            "proto/src",
-            "cluster-tests/src",
-            "cluster-tests/blackbox",
-            "cluster-tests/simulation",
-            "cluster-tests",
-        ];
+        let roots = ["", "node"];
         roots.iter().any(|root| workspace_root().join(root).join(span).exists())
     };
     let named = page.code_spans().into_iter().filter(|(_, span)| is_path(span));
     let missing = named.filter(|(_, span)| !exists(span));
     missing.map(|(line, span)| format!("{}:{line}: no {span}", page.path.display())).collect()
+}
+
+#[test]
+fn every_alert_has_an_action_whose_links_lead_somewhere() {
+    let rules = read("docs/monitoring/alerts.yml");
+    assert!(rules.contains("- alert: "));
+    for rule in rules.split("- alert: ").skip(1) {
+        let action = rule.lines().find_map(|line| line.trim().strip_prefix("action: "));
+        let text =
+            action.unwrap_or_else(|| panic!("no action in {rule}")).replace("(docs/", "](docs/");
+        assert_eq!(faults(&Page { path: "alerts.yml".into(), text }), [""; 0]);
+    }
 }
 
 #[cfg(test)]
@@ -103,11 +105,11 @@ mod tests {
     #[test]
     fn files_that_are_not_there_are_faults() {
         assert_eq!(
-            missing_files(&page("`node/src/lib.rs`, `docs/NAME.md`, `cli/mod.rs`, `and/or`")),
+            missing_files(&page("`node/src/lib.rs`, `docs/NAME.md`, `log/src/lib.rs`, `and/or`")),
             [""; 0]
         );
         assert_eq!(
-            missing_files(&page("`node/src/no_such.rs`, `cli/no_such.rs`, `docs/no.md`")).len(),
+            missing_files(&page("`node/src/no_such.rs`, `cli/mod.rs`, `docs/no.md`")).len(),
             3
         );
     }

@@ -34,10 +34,16 @@ pub(super) struct Table {
     pub(super) rows: Vec<Vec<String>>,
 }
 
-/// README.md and every page below docs/, in the order of their names.
+/// The text of a file below the workspace root.
+pub(super) fn read(path: &str) -> String {
+    fs::read_to_string(workspace_root().join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
+}
+
+/// The pages of the top level, and every page below docs/, in the order of their names.
 pub(super) fn pages() -> Vec<Page> {
     let root = workspace_root();
-    let mut paths = vec![root.join("README.md")];
+    let top = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"];
+    let mut paths = Vec::from(top.map(|name| root.join(name)));
     collect(&root.join("docs"), &mut paths);
     let page = |path: &PathBuf| Page {
         path: path.strip_prefix(&root).unwrap_or(path).to_path_buf(),

@@ -221,27 +221,42 @@ fn key_faults(page: &Page) -> Vec<String> {
 }
 
 /// What is wrong with a flag's variable and default, as a row has them.
-fn flag_fault(arg: &Arg, [_, _, variable, default, meaning]: &[String; 5]) -> Option<String> {
+fn flag_fault(arg: &Arg, [_, _, variable, default, key]: &[String; 5]) -> Option<String> {
     let env = arg.get_env().map(|name| name.to_string_lossy());
     if literal(variable) != env.as_deref() {
         return Some(format!("the variable is {env:?}, not {variable}"));
     }
-    let key = meaning.strip_prefix("Sets ").map(subject);
     let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
     let right = match (fixed_default(arg), literal(default)) {
+        // The default of a key is checked with the key, so the flag must not have another one.
+        (fixed, _) if !key.is_empty() => fixed.is_none() && is_key(subject(key)),
         (Some(fixed), told) => told == Some(fixed.as_str()),
         // What the program decides later stands in its help.
         (None, Some(told)) => help.contains(told),
         (None, None) if matches!(arg.get_action(), ArgAction::SetTrue) => default == "off",
-        (None, None) if key.is_some_and(is_key) => default.is_empty(),
         (None, None) => default == "none",
     };
     (!right).then(|| format!("the default is not {default:?}"))
 }
 
-/// Also of `nodes`, whose own keys begin with `nodes[]`.
 fn is_key(name: &str) -> bool {
-    keys().keys().any(|key| key.split('[').next() == Some(name))
+    keys().contains_key(name)
+}
+
+/// Each flag with the head of its column, which names its commands, and its variable, default and optional key.
+fn flag_rows(page: &Page) -> Vec<[String; 5]> {
+    let mut found = Vec::new();
+    for table in page.tables() {
+        let Some(head) = table.head.iter().find(|it| it.starts_with("flag of ")) else { continue };
+        let mut keys = table.columns(["key"]).into_iter().flatten();
+        for [flag, variable, default] in
+            table.columns([head.as_str(), "variable", "default"]).unwrap_or_default()
+        {
+            let [key] = keys.next().unwrap_or_default();
+            found.push([flag, head.as_str(), variable, default, key].map(str::to_owned));
+        }
+    }
+    found
 }
 
 fn fixed_default(arg: &Arg) -> Option<String> {
@@ -252,7 +267,7 @@ fn fixed_default(arg: &Arg) -> Option<String> {
 
 /// Flags of `node` and `up` that are missing on the page, that the program does not have, or that are told wrong.
 fn flag_faults(page: &Page) -> Vec<String> {
-    let rows = rows(&page.tables(), ["flag", "command", "variable", "default", "meaning"]);
+    let rows = flag_rows(page);
     let program = cli::command();
     let mut faults = Vec::new();
     let mut known = BTreeSet::new();
@@ -332,11 +347,10 @@ fn variable_faults(page: &Page, sources: &str) -> Vec<String> {
     faults
 }
 
+/// The page, followed by the one that has the variables of the tests.
 fn configuration() -> Page {
-    let mut pages = pages().into_iter();
-    pages
-        .find(|page| page.path.ends_with("configuration.md"))
-        .expect("docs/reference/configuration.md")
+    let path = "docs/reference/configuration.md";
+    Page { path: path.into(), text: [path, "CONTRIBUTING.md"].map(super::page::read).join("\n") }
 }
 
 #[test]
@@ -388,8 +402,8 @@ mod faults_are_found {
             ("| `iterator_seconds` | `300`", "| `iterator_seconds` | `301`"),
             ("| `iterator_seconds` | `300`", "| `iterator_seconds` | none"),
             ("| `iterator_seconds`", "| `iterator_minutes`"),
-            ("| `data_dir` | required", "| `data_dir` | `\".\"`"),
-            ("| `fault_token` | none", "| `fault_token` | required"),
+            ("`TRISTREAM_DATA_DIR` | required", "`TRISTREAM_DATA_DIR` | `\".\"`"),
+            ("`TRISTREAM_FAULT_TOKEN` | none", "`TRISTREAM_FAULT_TOKEN` | required"),
             ("| `raft.heartbeat_ms`", "| `heartbeat_ms`"),
         ] {
             assert!(!key_faults(&changed(old, new)).is_empty(), "{new}");
@@ -400,10 +414,10 @@ mod faults_are_found {
     fn of_flags() {
         for (old, new) in [
             ("| `--respawn` |", "| `--restart` |"),
-            ("| `--respawn` | `up`", "| `--respawn` | `up`, `node`"),
-            ("`up` | | `4567`", "`up` | | `4568`"),
-            ("`up` | `TRISTREAM_UP_DIR`", "`up` | `TRISTREAM_DATA_DIR`"),
-            ("Sets `quotas`", "Sets `quota`"),
+            ("| flag of `up` |", "| flag of `node` and `up` |"),
+            ("| | `4567`", "| | `4568`"),
+            ("| `TRISTREAM_UP_DIR`", "| `TRISTREAM_DATA_DIR`"),
+            ("| `quotas` |", "| `quota` |"),
         ] {
             assert!(!flag_faults(&changed(old, new)).is_empty(), "{new}");
         }

@@ -12,10 +12,10 @@ fn check(bounds: Bounds, plants: &[Plant], only: Option<&str>) -> Verdict {
     search(bounds, plants, only, &mut |_| true).expect("the bounds are valid")
 }
 
-/// The numbers of states are those of docs/internals/model.md, so a step that the model loses does not go unnoticed.
+/// The numbers of states are those that the manual lists, so a step that the model loses does not go unnoticed.
 #[test]
 fn every_order_within_the_small_bounds_keeps_every_promise() {
-    let page = include_str!("../../../../docs/internals/model.md");
+    let page = include_str!("../../../tests/manual/model-bounds.txt");
     let rows = Vec::from_iter(page.lines().filter(|line| line.ends_with("| yes |")));
     assert_eq!(rows.len(), 9);
     for row in rows {

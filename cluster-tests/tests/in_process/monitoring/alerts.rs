@@ -32,20 +32,14 @@ const JOB: &str = r#"job="tristream""#;
 const GIB: u64 = 1 << 30;
 
 #[test]
-fn every_rule_has_a_test_and_a_row_in_the_manual() {
+fn every_rule_has_a_test() {
     let tests: String =
         concat!(include_str!("alerts.rs"), include_str!("queues.rs")).split_whitespace().collect();
-    let manual = std::fs::read_to_string(
-        tristream_cluster_tests::clusters::binary::workspace_root()
-            .join("docs/operating/monitoring.md"),
-    )
-    .unwrap();
     let names = ALERTS.split("- alert:").skip(1).filter_map(|rule| rule.split_whitespace().next());
     let names: Vec<&str> = names.collect();
     assert!(!names.is_empty());
     for name in names {
         assert!(tests.contains(&format!("Fires({name:?},")), "no test causes {name}");
-        assert!(manual.contains(&format!("| `{name}` |")), "monitoring.md lacks {name}");
     }
 }
 
