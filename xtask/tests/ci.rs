@@ -46,6 +46,16 @@ impl Repository {
         let steps = text.lines().map(|line| line.split_once(' ').unwrap());
         steps.filter(|(_, reason)| reasons.contains(reason)).map(|(name, _)| name.into()).collect()
     }
+
+    /// Runs CI as if it had begun `age` seconds ago. The steps do nothing but what these arms of a `case` say.
+    fn run(&self, age: u32, arms: &str) -> (bool, String) {
+        let functions = steps().into_iter().map(|row| format!("step_{}() {{ :; }}\n", row[0]));
+        let functions = String::from_iter(functions).replace('-', "_");
+        let script = format!("#!/bin/sh\n{functions}case $1 in {arms} esac\n");
+        fs::write(self.directory.path().join(".ci/step"), script).unwrap();
+        let output = self.bash(&format!("env CI=true SECONDS={age} .ci/run"));
+        (output.status.success(), String::from_utf8(output.stdout).unwrap())
+    }
 }
 
 /// The rows of `.ci/steps`.
@@ -75,6 +85,72 @@ fn a_recent_change_runs_the_step_of_its_subject() {
     assert!(repository.plan("", &["touched"]).contains("helm"));
     repository.commit("true");
     assert_eq!(repository.plan("", &["touched"]), BTreeSet::new());
+}
+
+#[test]
+fn after_a_change_to_the_core_the_simulation_takes_every_turn() {
+    let (mut changed, mut unchanged) = (Repository::new(), Repository::new());
+    // Each path comes twice, because the simulation runs anyway in one of the turns.
+    for path in ["node/raft", "node/server", "node/api", "client/src", "proto"].repeat(2) {
+        changed.commit(&format!("mkdir -p {path}; echo >>{path}/file"));
+        unchanged.commit("true");
+        let (required, turn) = (changed.plan("", &["core", "turn"]), unchanged.plan("", &["turn"]));
+        if turn.contains("simulation") {
+            assert_eq!(required, turn, "{path}");
+        } else {
+            assert_eq!(Vec::from_iter(required), ["simulation"], "{path}");
+            assert_eq!(changed.plan("", &["displaced"]), turn, "{path}");
+        }
+    }
+    assert_eq!(changed.plan("all", &["displaced", "touched"]), BTreeSet::new());
+}
+
+#[test]
+fn a_late_run_skips_optional_steps_but_not_the_simulation() {
+    let mut repository = Repository::new();
+    repository.commit("mkdir -p node/raft; touch node/raft/file");
+    let (has_passed, output) = repository.run(3000, "simulation) exit 1;;");
+    assert!(!has_passed && output.contains("FAILED   simulation"), "{output}");
+    for name in ["clients", "processes"] {
+        assert!(output.contains(&format!("skipped  {name}: the run is out of time")), "{output}");
+    }
+}
+
+#[test]
+fn optional_steps_run_after_the_simulation() {
+    let mut repository = Repository::new();
+    repository.commit("mkdir -p node/raft; touch node/raft/file");
+    let arms = "simulation) sleep 3; touch ended;; clients|processes) test -e ended;;";
+    let (has_passed, output) = repository.run(0, arms);
+    assert!(has_passed && output.contains("passed   clients (displaced"), "{output}");
+    assert!(output.contains("passed   processes (touched"), "{output}");
+}
+
+#[test]
+fn an_optional_step_is_stopped_at_the_end_of_the_run_and_keeps_its_failures() {
+    let mut repository = Repository::new();
+    // Each lane's clock jumps to five seconds before the end when it reaches its optional step.
+    repository.commit(
+        r"mkdir -p deploy/helm docs/monitoring; touch deploy/helm/file docs/monitoring/file
+        sed -i 's/^optional_begin=[0-9]*/optional_begin=9999/
+            s/started=$SECONDS$/SECONDS=$((is_optional ? optional_end - 5 : 0)); &/' .ci/run",
+    );
+    let (_, output) =
+        repository.run(0, "helm) sleep 60;; alerts) echo 'test a ... FAILED'; sleep 60;;");
+    assert!(output.contains("skipped  helm: the run is out of time, and stopped"), "{output}");
+    assert!(output.contains("FAILED   alerts"), "{output}");
+}
+
+#[test]
+fn determinism_and_a_missing_fsync_are_tested_in_every_run() {
+    let directory = Path::new(ROOT).join("cluster-tests/simulation/tests/simulated");
+    let read = |name| fs::read_to_string(directory.join(name)).unwrap();
+    let (simulation, planted) = (read("simulation.rs"), read("planted.rs"));
+    let before = simulation.split_once("fn a_seed_is_one_run_in_every_process").unwrap().0;
+    assert!(!before.rsplit_once("\n\n").unwrap().1.contains("#[ignore"));
+    // The macro ignores all bugs but those in its brackets.
+    let sample = planted.split_once("\npinned! {").unwrap().1.split_once(']').unwrap().0;
+    assert!(sample.contains("\"ack-before-fsync\""), "{sample}");
 }
 
 #[test]

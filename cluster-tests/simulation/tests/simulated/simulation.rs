@@ -19,7 +19,6 @@ const SEEDS_OF_COMMIT: &str = "2";
 
 /// The second run is watched for a recording, which must not change it either.
 #[test]
-#[ignore = "slow: .ci/run simulation"]
 fn a_seed_is_one_run_in_every_process() {
     let run = ["--from", "2", "--seconds", "5", "--full", "--archive=false"];
     let (first, (second, page)) = (report(&run), with_page(&run));
