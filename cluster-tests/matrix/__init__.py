@@ -1,0 +1,1 @@
+"""Runs boto3 through two load balancers under every fault, and checks what it is told."""

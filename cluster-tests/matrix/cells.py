@@ -1,0 +1,125 @@
+"""The cells of the matrix: each has a fault, and says what applications may expect during it."""
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+
+from .faults import EXITS, Fault, Injected, backlog, cut
+
+
+@dataclass
+class Cell:
+    name: str
+    fault: Fault
+    # No call or record may fail through these balancers.
+    flawless: tuple[str, ...] = ("haproxy",)
+    # Every client of these balancers must be served during the fault, and leave an unhealthy node.
+    serving: tuple[str, ...] = ("haproxy", "keeping")
+    # See `Judge`.
+    excused: tuple[str, ...] = ()
+    seconds: float = 5
+    nodes: int = 3
+    # `{shared}` is an empty directory.
+    node_flags: tuple[str, ...] = ()
+    # The calls per second of each operation through each balancer, at most.
+    rate: float = 2
+    record_bytes: int = 100
+    # How many clients of each balancer keep opening new connections.
+    visitors: int = 1
+    # For how many random links the fault is repeated. With 0, it is aimed at a zone.
+    links: int = 0
+    may_exit: bool = False
+
+
+# The subcommands of `tristream fault` that inject nothing.
+NO_FAULTS = {"resume", "heal", "list", "token", "help"}
+OF_ZONES = {
+    "partition": "partition",
+    "delay": "delay --by 300ms --jitter 50ms",
+    "loss": "loss --share 5%",
+    "pause": "pause",
+    "kill": "kill",
+    "power-loss": "power-loss",
+    "stop": "stop",
+    "slow-disk": "slow-disk --by 500ms",
+    "stalled-disk": "stalled-disk",
+    "full-disk": "full-disk",
+}
+OF_CALLS = [
+    "throttle",
+    "internal-error",
+    "unavailable",
+    "expired-iterator",
+    "partial-put",
+    "lost-response",
+    # These refuse the retries of calls that are already stored.
+    "lost-response+throttle",
+    "lost-response+unavailable",
+    "lost-response+partial-put",
+]
+SAMPLE = [
+    "link/both",
+    "link/*-of-6",
+    "one/partition",
+    "one/backlog",
+    "two/kill",
+    "api/lost-response+throttle",
+]
+
+
+def links() -> Iterator[Cell]:
+    for way in ("both", "to", "from", "flapping"):
+        yield Cell(f"link/{way}", partial(cut, way), seconds=3, links=3 if way == "both" else 1)
+    for way in ("to", "flapping"):
+        yield Cell(f"link/{way}-of-6", partial(cut, way), nodes=6, links=3)
+    yield Cell("link/partition", Injected("partition --az {one} --from {other}"))
+
+
+def one_zone() -> Iterator[Cell]:
+    for name, command in OF_ZONES.items():
+        cell = Cell(f"one/{name}", Injected(command + " --az {one}"), may_exit=name in EXITS)
+        if name == "pause":
+            # A paused node cannot close its connections.
+            cell.serving = ("haproxy",)
+        yield cell
+    for way in ("to", "from"):
+        yield Cell(f"one/partition-{way}", Injected("partition --az {one} --direction " + way))
+    yield Cell("one/wipe", Injected("wipe {node}"), may_exit=True)
+    yield Cell("one/flip-bit", Injected("flip-bit {node} --stream {stream}"), seconds=3)
+    yield Cell("one/backlog", backlog, seconds=8, visitors=3, may_exit=True)
+
+
+def others() -> Iterator[Cell]:
+    only_true = partial(Cell, flawless=(), serving=())
+    for name, command in OF_ZONES.items():
+        cell = only_true(f"two/{name}", Injected(command + " --az {two}"), may_exit=name in EXITS)
+        if name == "full-disk":
+            cell.excused = ("InternalFailure",)
+        elif name in ("partition", "kill", "pause", "stalled-disk"):
+            # Calls must run out of attempts.
+            cell.seconds = 20
+        yield cell
+    for name in OF_CALLS:
+        fault = Injected(*(kind + " --stream {stream} --share 50%" for kind in name.split("+")))
+        excused = ("ExpiredIteratorException",) if name == "expired-iterator" else ()
+        yield only_true(
+            f"api/{name}", fault, excused=excused, seconds=8 if "+" in name else 3, rate=5
+        )
+    flags = ("--archive={shared}", "--archive-interval=2s")
+    yield Cell("all/archive-outage", Injected("archive-outage"), node_flags=flags)
+
+
+CELLS = {cell.name: cell for cell in (*links(), *one_zone(), *others())}
+
+
+def check_coverage(usage: str) -> None:
+    """Fails unless the cells inject exactly the faults that `tristream fault --help` lists."""
+    commands = usage.partition("Commands:\n")[2].partition("\nOptions:")[0]
+    listed = set(re.findall(r"(?m)^  (\S+)", commands)) - NO_FAULTS
+    faults = (cell.fault for cell in CELLS.values())
+    covered = {kind for fault in faults if isinstance(fault, Injected) for kind in fault.kinds}
+    if listed - covered:
+        raise SystemExit(f"These faults have no cell in cells.py: {sorted(listed - covered)}")
+    if covered - listed:
+        raise SystemExit(f"The binary does not list these faults: {sorted(covered - listed)}")
