@@ -64,6 +64,13 @@ pub fn is_retryable(status: u16, code: &str) -> bool {
     status >= 500 || matches!(code, "ProvisionedThroughputExceededException" | "InternalFailure")
 }
 
+/// Whether an error of the Kinesis API tells an application that no attempt of its call has stored anything. `text` includes
+/// the name of the exception, which a load balancer's own 503 lacks.
+#[doc(hidden)]
+pub fn says_nothing_stored(status: u16, text: &str) -> bool {
+    (400..500).contains(&status) || status == 503 && text.contains("ServiceUnavailableException")
+}
+
 /// The same failure for each of `count` records.
 pub fn all(count: usize, failure: &Failure) -> Vec<Outcome> {
     vec![Err(failure.clone()); count]

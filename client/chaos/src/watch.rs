@@ -156,7 +156,7 @@ impl Watch {
                 tally.note_record((zone, &node.name), record, arrival_ms.round() as u64);
             }
             last = records.last().map(|it| it.position.number.to_string()).or(last);
-            let is_at_tip = response.body["MillisBehindLatest"] == 0 && !response.is_stale;
+            let is_at_tip = response.body["MillisBehindLatest"] == 0;
             if is_at_tip || next.is_none() {
                 tally.note_tip((zone, &node.name), &shard, known);
             } else if !records.is_empty() {

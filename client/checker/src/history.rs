@@ -5,6 +5,9 @@
 //! most once: `Acked`, `Refused` (this attempt stored nothing) or `Unknown` (it may have stored the record). Must not
 //! judge: `promises/` does.
 //!
+//! A client of the Kinesis API notes only the last outcome of a call, which is all that an application sees. A `Refused`
+//! that follows no `Unknown` therefore covers every attempt of its call.
+//!
 //! A history made from recordings (`recording.rs`) has several sources. Only events of the same source have a reliable
 //! order.
 
@@ -32,6 +35,9 @@ pub use liveness::Hope;
 pub use notes::{Aside, CLIENTS, LAB};
 pub use recovery::Recovery;
 pub use replicas::{Census, Promotion, Replica, Replicas};
+
+/// A node may report a lag of 0 to a subscriber for this long after it has last confirmed the end of the shard.
+const PUSHED_TIP_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// A history that several clients write to. Its lock is never held across an await.
 pub type Shared = Arc<Mutex<History>>;
@@ -385,6 +391,15 @@ impl History {
     pub fn note_tip(&mut self, tip: Tip) {
         let latest = self.latest_now();
         self.tips.push((tip, latest));
+    }
+
+    /// A subscription has delivered an event with a lag of 0, at most `transit` after the node made it. The event covers
+    /// the acknowledgments before `tip.asked`, when the subscription was requested, and all later ones but the most recent.
+    #[doc(hidden)]
+    pub fn note_pushed_tip(&mut self, tip: Tip, transit: Duration) {
+        let covered = self.age().saturating_sub(PUSHED_TIP_AGE_MAX + transit);
+        let asked = self.events.partition_point(|noted| noted.at < covered).max(tip.asked);
+        self.note_tip(Tip { asked, ..tip });
     }
 
     /// These answers, each with what [`History::latest_at`] was then.

@@ -65,10 +65,21 @@ pub async fn kinesis_over(
     body: &Value,
     invocation: Option<&str>,
 ) -> anyhow::Result<Answer> {
+    let id = invocation.map(|id| ("amz-sdk-invocation-id", id));
+    kinesis_with(connection, address, operation, body, id.as_slice()).await
+}
+
+/// The same with any further headers.
+pub async fn kinesis_with(
+    connection: impl AsyncRead + AsyncWrite + Unpin,
+    address: &str,
+    operation: &str,
+    body: &Value,
+    extra: &[(&str, &str)],
+) -> anyhow::Result<Answer> {
     let target = target(operation);
     let body = serde_json::to_vec(body)?;
-    let mut headers = kinesis_headers(&target).to_vec();
-    headers.extend(invocation.map(|id| ("amz-sdk-invocation-id", id)));
+    let headers = [&kinesis_headers(&target), extra].concat();
     parse(&exchange(connection, address, "POST", "/", &headers, &body).await?)
 }
 

@@ -15,7 +15,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
-use tristream_checker::history::{Event, Stored};
+use tristream_checker::history::{Event, Stored, Tip};
 use tristream_raw_http::event_stream::{Answer, EventStream, Message, subscribe};
 use turmoil::net::TcpStream;
 
@@ -28,6 +28,8 @@ pub(super) const READER: &str = "fan_out";
 const PAUSE: Duration = Duration::from_millis(150);
 /// Time limit for the next event: idle subscriptions get one every 5 s.
 const SILENCE: Duration = Duration::from_secs(6);
+/// No fault delays a message for longer. After a lost message, a connection delivers nothing more.
+const TRANSIT_MAX: Duration = Duration::from_secs(1);
 
 /// A shard as the stream's list or its parent names it.
 struct Named {
@@ -105,7 +107,9 @@ async fn follow(
 ) -> anyhow::Result<(String, Vec<Named>)> {
     let mut random = SmallRng::seed_from_u64(seed);
     let mut from = json!({ "Type": "TRIM_HORIZON" });
+    let mut tip = Tip { reader: READER, shard: shard.clone(), asked: 0, upto: None };
     while board.phase() < Phase::Done {
+        tip.asked = board.with_history(|history| history.events().len());
         let node = random.random_range(0..3);
         let Some(mut events) = begin(node, consumer, &shard, &from).await? else {
             sleep(PAUSE).await;
@@ -118,7 +122,7 @@ async fn follow(
                 board.count("fan_out_exceptions", 1);
                 break;
             }
-            if let Some(children) = take(board, &shard, &message.payload, &mut from)? {
+            if let Some(children) = take(board, &mut tip, &message.payload, &mut from)? {
                 board.push(Event::ReadAll(READER, shard.clone()));
                 board.count("fan_out_shards_ended", 1);
                 return Ok((shard, children));
@@ -163,21 +167,26 @@ fn check_exception(message: &Message) -> anyhow::Result<()> {
     }
 }
 
-/// Notes the records of an event, and where the next subscription begins. Returns the children at the shard's end.
+/// Notes the records and the lag of an event, and where the next subscription begins. Returns the children at the shard's end.
 fn take(
     board: &Board,
-    shard: &str,
+    tip: &mut Tip,
     event: &Value,
     from: &mut Value,
 ) -> anyhow::Result<Option<Vec<Named>>> {
     let records = event["Records"].as_array().context("an event without records")?;
     for record in records {
-        let position = position(Some(shard), record)?;
+        let position = position(Some(&tip.shard), record)?;
+        tip.upto = Some(position.number.clone());
         let key = record["PartitionKey"].as_str().context("a record without a key")?.to_owned();
         let data = STANDARD.decode(record["Data"].as_str().context("a record without data")?)?;
         board.push(Event::Read(READER, Stored { position, key, data: data.into() }));
     }
     board.count("records_read_by_fan_out", records.len() as u64);
+    if event["MillisBehindLatest"] == 0 {
+        board.change_history(|history| history.note_pushed_tip(tip.clone(), TRANSIT_MAX));
+        board.count("fan_out_tips_told", 1);
+    }
     match (event["ContinuationSequenceNumber"].as_str(), event["ChildShards"].as_array()) {
         (Some(next), None) => {
             // Both begin at the same place.

@@ -1,4 +1,4 @@
-//! A producer and a reader that speak Kinesis over HTTP and send each call to any node, as an AWS client does.
+//! Calls of the Kinesis API over HTTP, and a reader that sends each one to any node, as an AWS client does.
 //!
 //! Must not know faults.
 
@@ -9,22 +9,18 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 pub(super) use tristream_chaos::workloads::Silence;
-use tristream_checker::history::{Event, Position, RecordId, SequenceNumber, Stored, Tip};
-use tristream_raw_http::{Answer, kinesis_over};
+use tristream_checker::history::{Event, Position, SequenceNumber, Stored, Tip};
+use tristream_raw_http::{Answer, kinesis_with};
 use turmoil::net::TcpStream;
 
-use super::board::{Board, Outcome, Phase, explicit_hash};
-use super::clients::PUT_PAUSE_MAX_MS;
+use super::board::{Board, Phase};
 use super::names::{kinesis_address, next_in};
 
-/// Most records of one PutRecords.
-const BATCH_MAX: usize = 8;
 /// How long one call may take: nodes answer a put within 5 s.
 const PATIENCE: Duration = Duration::from_secs(7);
 const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
@@ -36,156 +32,23 @@ const LISTING_ROUNDS: u64 = 10;
 pub(super) const STALE: &str = "x-tristream-stale";
 /// The refusal of an iterator that is too old by the clock of its node.
 pub(super) const EXPIRED: &str = "ExpiredIteratorException";
-/// The refusal of a `SequenceNumberForOrdering`.
-const NOT_ORDERED: &str = "ExclusiveMinimumSequenceNumber";
 /// The name of the reader.
 pub(super) const READER: &str = "kinesis";
-
-/// Attempts of one call.
-const ATTEMPTS: u32 = 3;
 
 /// Calls one of the nodes of a zone.
 pub(super) async fn call(
     zone: usize,
     operation: &str,
     body: &Value,
-    invocation: Option<&str>,
+    headers: Option<&[(&str, &str)]>,
 ) -> Result<Answer, Silence> {
     let address = kinesis_address(next_in(zone));
     let connected = timeout(CONNECT_PATIENCE, TcpStream::connect(address.as_str())).await;
     let Ok(Ok(connection)) = connected else { return Err(Silence::NotConnected) };
-    match timeout(PATIENCE, kinesis_over(connection, &address, operation, body, invocation)).await {
+    let exchange = kinesis_with(connection, &address, operation, body, headers.unwrap_or_default());
+    match timeout(PATIENCE, exchange).await {
         Ok(Ok(answer)) => Ok(answer),
         Ok(Err(_)) | Err(_) => Err(Silence::Broken),
-    }
-}
-
-/// Puts records at any node until the audit.
-pub(super) async fn producer(seed: u64, board: Arc<Board>) -> turmoil::Result {
-    let mut random = SmallRng::seed_from_u64(seed ^ 0x4b69);
-    board.reached(Phase::Storm).await;
-    let (mut made, mut last) = (0, None);
-    while board.phase() < Phase::Audit {
-        let batch = board.send_batch("http", &mut made, &mut random, BATCH_MAX);
-        let outcomes = put(&board, &batch, last.as_ref(), &mut random).await?;
-        let mut acked = outcomes.iter().filter_map(|outcome| match outcome {
-            Outcome::Acked(position) => Some(position.number.clone()),
-            _ => None,
-        });
-        last = acked.next_back().or(last);
-        board.note_put(batch, outcomes);
-        sleep(Duration::from_millis(random.random_range(0..PUT_PAUSE_MAX_MS))).await;
-    }
-    Ok(())
-}
-
-/// One call as an SDK makes it: repeated at any node under the same invocation id until its outcome is known. A single
-/// record is to be ordered behind `last`, which any node's clock may have stamped.
-async fn put(
-    board: &Board,
-    batch: &[(RecordId, String, Bytes)],
-    last: Option<&SequenceNumber>,
-    random: &mut SmallRng,
-) -> anyhow::Result<Vec<Outcome>> {
-    let entry = |key: &str, data: &[u8]| {
-        let mut entry = json!({ "PartitionKey": key, "Data": STANDARD.encode(data) });
-        if let Some(hash) = explicit_hash(key) {
-            entry["ExplicitHashKey"] = json!(hash.to_string());
-        }
-        entry
-    };
-    let (operation, body) = match batch {
-        [(_, key, data)] => {
-            let mut body = entry(key, data);
-            body["StreamName"] = json!(board.stream.as_str());
-            if let Some(last) = last {
-                body["SequenceNumberForOrdering"] = json!(last.to_string());
-            }
-            ("PutRecord", body)
-        }
-        several => {
-            let entries: Vec<Value> =
-                several.iter().map(|(_, key, data)| entry(key, data)).collect();
-            ("PutRecords", json!({ "StreamName": board.stream.as_str(), "Records": entries }))
-        }
-    };
-    let records = |answer: &Value| match operation {
-        "PutRecord" => vec![answer.clone()],
-        _ => answer["Records"].as_array().cloned().unwrap_or_default(),
-    };
-    let invocation = format!("{:032x}", random.random::<u128>());
-    for attempt in 1.. {
-        if attempt > 1 {
-            board.send_again(batch);
-        }
-        let node = random.random_range(0..3);
-        let answer = call(node, operation, &body, Some(&invocation)).await;
-        let doubtful = match &answer {
-            Ok(answer) => answer.status == 500,
-            Err(Silence::Broken) => true,
-            Err(Silence::NotConnected) => attempt > 1,
-        };
-        if !doubtful || attempt == ATTEMPTS {
-            let json = answer.as_ref().ok().and_then(|answer| answer.json().ok());
-            let mut outcomes = outcomes(answer, batch.len(), records)?;
-            if json.is_some_and(|json| json["EncryptionType"] == "KMS") {
-                let all = batch.iter().zip(&outcomes);
-                let acked = all.filter(|(_, outcome)| matches!(outcome, Outcome::Acked(_)));
-                board.secrecy().claimed.extend(acked.map(|((id, ..), _)| *id));
-            }
-            // An earlier attempt may have stored the records, even if this one did not.
-            if attempt > 1 {
-                for outcome in &mut outcomes {
-                    if let Outcome::Refused(why) = outcome {
-                        *outcome = Outcome::Unknown(std::mem::take(why));
-                    }
-                }
-            }
-            return Ok(outcomes);
-        }
-        board.count("calls_sent_again", 1);
-        sleep(Duration::from_millis(random.random_range(20..200))).await;
-    }
-    bail!("a call without attempts")
-}
-
-/// One outcome per record of the call; `entries` finds them in an answer of success.
-fn outcomes(
-    answer: Result<Answer, Silence>,
-    count: usize,
-    entries: impl Fn(&Value) -> Vec<Value>,
-) -> anyhow::Result<Vec<Outcome>> {
-    let all = |outcome: Outcome| vec![outcome; count];
-    let answer = match answer {
-        Ok(answer) => answer,
-        Err(Silence::NotConnected) => return Ok(all(Outcome::Refused("no connection".into()))),
-        Err(Silence::Broken) => return Ok(all(Outcome::Unknown("no answer".into()))),
-    };
-    let why = || format!("HTTP {}: {}", answer.status, String::from_utf8_lossy(&answer.body));
-    match answer.status {
-        200 => {}
-        400 if names(&answer, NOT_ORDERED) => {
-            bail!(
-                "a number that was given out is refused: {}",
-                String::from_utf8_lossy(&answer.body)
-            )
-        }
-        500 => return Ok(all(Outcome::Unknown(why()))),
-        400 | 503 => return Ok(all(Outcome::Refused(why()))),
-        status => bail!("{status} is no status of a put"),
-    }
-    let entries = entries(&answer.json()?);
-    if entries.len() != count {
-        bail!("{} outcomes for {count} records", entries.len());
-    }
-    entries.iter().map(outcome).collect()
-}
-
-fn outcome(entry: &Value) -> anyhow::Result<Outcome> {
-    match entry["ErrorCode"].as_str() {
-        None => Ok(Outcome::Acked(position(entry["ShardId"].as_str(), entry)?)),
-        Some(code @ "ProvisionedThroughputExceededException") => Ok(Outcome::Refused(code.into())),
-        Some(code) => Ok(Outcome::Unknown(code.into())),
     }
 }
 
@@ -331,6 +194,7 @@ impl Place {
         let asked = board.with_history(|history| history.events().len());
         let answer = call(node, "GetRecords", &body, None).await;
         let stale = matches!(&answer, Ok(answer) if answer.header(STALE).is_some());
+        board.count("stale_pages", u64::from(stale));
         if board.clocks_were_set() && matches!(&answer, Ok(answer) if names(answer, EXPIRED)) {
             // Goes on with a new iterator behind the last record, as every client must.
             board.count("iterators_expired", 1);
@@ -355,7 +219,7 @@ impl Place {
         if self.iterator.is_some() == (children > 0) {
             bail!("{children} children, and the next iterator {:?}", self.iterator);
         }
-        if answer["MillisBehindLatest"] == 0 && !stale {
+        if answer["MillisBehindLatest"] == 0 {
             let (shard, upto) = (self.shard.clone(), self.last.clone());
             board.note_tip(Tip { reader: READER, shard, asked, upto });
             board.count("tips_told", 1);
@@ -369,7 +233,7 @@ impl Place {
 }
 
 /// Whether the answer refuses a request in these words.
-fn names(answer: &Answer, words: &str) -> bool {
+pub(super) fn names(answer: &Answer, words: &str) -> bool {
     answer.status == 400 && String::from_utf8_lossy(&answer.body).contains(words)
 }
 

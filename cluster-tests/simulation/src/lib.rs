@@ -35,7 +35,8 @@
 //! | the blocks of a log | `blocks.rs` |
 //! | the phase and the history, shared by clients and run | `board.rs` |
 //! | native producers and readers, and the last reading of every replica | `clients.rs` |
-//! | a producer and a reader that speak Kinesis | `kinesis.rs` |
+//! | calls of the Kinesis API, and a reader that makes them | `kinesis.rs` |
+//! | producers that use the Kinesis API, and their retries | `sdk_producers.rs`, `sdk_call.rs` |
 //! | a registered consumer that subscribes over HTTP | `fan_out.rs` |
 //! | the clients of iterators, tables and consumer groups, from `tristream-chaos` | `testbed.rs` |
 //! | the receivers of a queue | `receivers.rs` |
@@ -85,6 +86,8 @@ mod reshards;
 mod rot;
 mod run;
 mod script;
+mod sdk_call;
+mod sdk_producers;
 mod shrink;
 mod surveyor;
 mod testbed;

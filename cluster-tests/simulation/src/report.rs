@@ -35,13 +35,16 @@ pub struct Report {
 }
 
 /// Events that a sweep must show, besides a fault of each kind and a crash at each step of a reshard.
-const MUST_HAPPEN: [&str; 74] = [
+const MUST_HAPPEN: [&str; 77] = [
     "nodes_served_during_faults",
     "acked_records",
     "terms",
     "elections",
     "torn_tails",
     "tips_told",
+    "fan_out_tips_told",
+    "stale_pages",
+    "stored_calls_ended_with_errors",
     "restarts",
     "writes_torn",
     "records_read_live",

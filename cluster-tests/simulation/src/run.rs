@@ -156,13 +156,14 @@ pub fn older_nodes(seed: u64) -> Vec<usize> {
     }
 }
 
-/// The clients of a seed besides those of streams: a table and the check of availability in every seed, a consumer group and a queue each in one of two,
-/// and encryption in one of three.
+/// The clients of a seed besides those of streams: a table, lost responses and the check of availability in every seed, a
+/// consumer group and a queue each in one of two, and encryption in one of three.
 pub fn workloads(seed: u64) -> Vec<Workload> {
     let has_group = SmallRng::seed_from_u64(seed ^ 0x6209).random();
     let all = [
         (Workload::Table, true),
         (Workload::Availability, true),
+        (Workload::LostResponses, true),
         (Workload::Group, has_group),
         (Workload::Queue, SmallRng::seed_from_u64(seed ^ 0x90e1).random()),
         (Workload::Encryption, seed.is_multiple_of(3)),

@@ -88,6 +88,10 @@ pub enum Workload {
     LateArchive,
     /// A client of each node, which must be served while the last faults stay.
     Availability,
+    /// Producers that lose responses, and so retry calls that are stored.
+    LostResponses,
+    /// A producer that fills the queue of a shard once, and meanwhile retries a call that is stored.
+    Flood,
 }
 
 impl Script {

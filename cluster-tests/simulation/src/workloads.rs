@@ -16,7 +16,7 @@ use super::run::Settings;
 use super::script::Workload;
 use super::{
     clients, crowd, encryption, fan_out, kinesis, operator, receivers, resharder, reshards,
-    surveyor, tuner,
+    sdk_producers, surveyor, tuner,
 };
 
 const PRODUCERS: u64 = 2;
@@ -38,7 +38,10 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
     for number in 0..PRODUCERS {
         all.push(clients::producer(number, seed, board.clone()).boxed_local());
     }
-    all.push(kinesis::producer(seed, board.clone()).boxed_local());
+    let lossy = if settings.workloads.contains(&Workload::LostResponses) { PRODUCERS } else { 0 };
+    for number in 0..=lossy {
+        all.push(sdk_producers::producer(number, seed, board.clone()).boxed_local());
+    }
     if settings
         .script
         .iter()
@@ -72,9 +75,12 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
         Workload::Table => Some(shared(board, async move |it| leases::run(seed, it).await)),
         Workload::Group => Some(shared(board, async move |it| members::run(seed, it).await)),
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
-        Workload::Renewal | Workload::Archive | Workload::LateArchive | Workload::Availability => {
-            None
-        }
+        Workload::Flood => Some(sdk_producers::flood(seed, board.clone()).boxed_local()),
+        Workload::LostResponses
+        | Workload::Renewal
+        | Workload::Archive
+        | Workload::LateArchive
+        | Workload::Availability => None,
     }));
     all
 }
@@ -104,6 +110,8 @@ fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
         Workload::Queue
         | Workload::Table
+        | Workload::LostResponses
+        | Workload::Flood
         | Workload::Renewal
         | Workload::Archive
         | Workload::LateArchive

@@ -115,7 +115,7 @@ impl Poller {
                 let events = records.iter().map(|record| Event::Read(LIVE, record.clone()));
                 with(&self.history, |history| events.for_each(|event| history.push(event)));
                 upto = records.last().map(|record| record.position.number.clone()).or(upto);
-                if response.body["MillisBehindLatest"] == 0 && !response.is_stale {
+                if response.body["MillisBehindLatest"] == 0 {
                     let tip = Tip { reader: LIVE, shard: shard.clone(), asked, upto: upto.clone() };
                     with(&self.history, |history| history.note_tip(tip));
                 }

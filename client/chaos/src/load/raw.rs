@@ -1,4 +1,6 @@
 //! Puts over the Kinesis API. Like an SDK, it retries a call under the same invocation id, at the next of its ports.
+//!
+//! Like an application, it believes the last response of a call, whatever happened to the earlier attempts.
 
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use tristream_http::Connection;
 
-use super::{Failure, Outcome, Put, PutClient, is_retryable};
+use super::{Failure, Outcome, Put, PutClient, is_retryable, says_nothing_stored};
 use crate::port::{self, Port};
 
 /// Between two attempts.
@@ -55,7 +57,6 @@ impl Raw {
     async fn call(&mut self, stream: &str, records: &[Put]) -> anyhow::Result<Vec<Outcome>> {
         let (operation, body) = request(stream, records);
         let invocation = invocation();
-        let mut nothing_stored = true;
         let mut last = Failure::unknown("no attempt");
         for attempt in 1..=self.attempts {
             let counted = format!("attempt={attempt}; max={}", self.attempts);
@@ -69,32 +70,18 @@ impl Raw {
             };
             last = match sent {
                 Ok(answer) if answer.status == 200 => {
-                    let mut outcomes = outcomes(&answer.body, records)?;
+                    let outcomes = outcomes(&answer.body, records)?;
                     match outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
                         Some(failure) if self.repeats_parts => Failure::unknown(&failure.why),
-                        _ => {
-                            // An earlier attempt may have stored a record that this one rejects.
-                            let failures = outcomes.iter_mut().filter_map(|it| it.as_mut().err());
-                            failures.for_each(|it| it.nothing_stored &= nothing_stored);
-                            return Ok(outcomes);
-                        }
+                        _ => return Ok(outcomes),
                     }
                 }
-                Ok(answer) => {
-                    let text = answer.body.to_string();
-                    let failure = refused(answer.status, &text);
-                    if !failure.retryable {
-                        let nothing_stored = nothing_stored && failure.nothing_stored;
-                        return Ok(super::all(
-                            records.len(),
-                            &Failure { nothing_stored, ..failure },
-                        ));
-                    }
-                    failure
-                }
+                Ok(answer) => refused(answer.status, &answer.body.to_string()),
                 Err(error) => Failure::unknown(format!("{error:#}")),
             };
-            nothing_stored &= last.nothing_stored;
+            if !last.retryable {
+                break;
+            }
             self.turn += 1;
             let pause = match self.is_like_an_sdk && attempt < self.attempts {
                 true => (SDK_BACKOFF * (1 << (attempt - 1))).mul_f64(rand::random()),
@@ -102,7 +89,7 @@ impl Raw {
             };
             tokio::time::sleep(pause).await;
         }
-        Ok(super::all(records.len(), &Failure { nothing_stored, ..last }))
+        Ok(super::all(records.len(), &last))
     }
 }
 
@@ -161,11 +148,11 @@ pub fn of_entry(code: &str, message: &str) -> Failure {
     }
 }
 
-/// A refused call. It certainly stored nothing only if the refusal is final or throttling.
+/// A call that has failed as a whole.
 fn refused(status: u16, text: &str) -> Failure {
     let throttled = text.contains("ProvisionedThroughputExceededException");
     Failure {
-        nothing_stored: status < 500,
+        nothing_stored: says_nothing_stored(status, text),
         retryable: status >= 500 || throttled,
         why: format!("{status} {text}"),
     }
@@ -173,6 +160,9 @@ fn refused(status: u16, text: &str) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
     use super::*;
 
     #[test]
@@ -190,5 +180,35 @@ mod tests {
         assert!(!refused(400, "ResourceNotFoundException").retryable);
         assert!(refused(400, "ProvisionedThroughputExceededException").retryable);
         assert!(!of_entry("InternalFailure", "").nothing_stored);
+        assert!(refused(503, "ServiceUnavailableException").nothing_stored);
+        assert!(!refused(503, "No server is available.").nothing_stored);
+    }
+
+    #[tokio::test]
+    async fn the_last_response_of_a_call_is_believed() {
+        let throttled = r#"{"ErrorCode": "ProvisionedThroughputExceededException"}"#;
+        for (status, body, nothing_stored) in [
+            (200, throttled, true),
+            (400, throttled, true),
+            (400, "ResourceNotFoundException", true),
+            (503, "ServiceUnavailableException", true),
+            (500, "InternalFailure", false),
+        ] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let mut client = Raw::new([&listener.local_addr().unwrap().to_string()], 0, 2);
+            let last =
+                format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            tokio::spawn(async move {
+                // The first response is lost.
+                for response in ["", &last] {
+                    let mut connection = BufReader::new(listener.accept().await.unwrap().0);
+                    connection.read_until(b'}', &mut Vec::new()).await.unwrap();
+                    connection.write_all(response.as_bytes()).await.unwrap();
+                }
+            });
+            let outcomes = client.call("s", &[Put { key: "k".into(), data: "a".into() }]).await;
+            let failure = outcomes.unwrap().remove(0).unwrap_err();
+            assert_eq!(failure.nothing_stored, nothing_stored, "{failure:?}");
+        }
     }
 }

@@ -194,6 +194,7 @@ async fn read_shard(
         iterator = next;
         if empty > 0 {
             let behind = &response.body["MillisBehindLatest"];
+            // This reading decides what is lost, so a false lag must not end it. The live readers judge the lag.
             if shard.open && behind == 0 && !response.is_stale {
                 return Ok(records);
             }

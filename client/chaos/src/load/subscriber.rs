@@ -8,8 +8,8 @@ use anyhow::{Context, ensure};
 use bytes::{Buf, BytesMut};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
-use tristream_checker::history::{Event, Shared, with};
+use tokio::time::{Instant, sleep, timeout};
+use tristream_checker::history::{Event, SequenceNumber, Shared, Tip, with};
 
 use super::reading::{Children, Page, call, follow_all, shards};
 use crate::cluster::eventually;
@@ -52,9 +52,9 @@ impl Subscriber<'_> {
     }
 
     async fn follow(&self, shard: String, history: &Shared) -> anyhow::Result<Children> {
-        let mut from = json!({"Type": "TRIM_HORIZON"});
+        let (mut from, mut upto) = (json!({"Type": "TRIM_HORIZON"}), None);
         loop {
-            if let Some(children) = self.subscribe(&shard, &mut from, history).await? {
+            if let Some(children) = self.subscribe(&shard, &mut from, &mut upto, history).await? {
                 return Ok(children);
             }
             sleep(PAUSE).await;
@@ -66,12 +66,14 @@ impl Subscriber<'_> {
         &self,
         shard: &str,
         from: &mut Value,
+        upto: &mut Option<SequenceNumber>,
         history: &Shared,
     ) -> anyhow::Result<Option<Children>> {
         let input =
             json!({"ConsumerARN": self.consumer, "ShardId": shard, "StartingPosition": from});
         let Ok(mut connection) = self.port.connect().await else { return Ok(None) };
         let (head, scope) = (operation("SubscribeToShard"), Service::Kinesis.scope());
+        let (asked, mut heard) = (with(history, |it| it.events().len()), Instant::now());
         let begun = self.port.begin(&mut connection, head, scope, input.to_string());
         let Ok(Ok(response)) = timeout(SILENCE, begun).await else { return Ok(None) };
         if !response.status().is_success() {
@@ -82,6 +84,10 @@ impl Subscriber<'_> {
         }
         let (mut body, mut buffer) = (response.into_body(), BytesMut::new());
         while let Ok(Some(Ok(frame))) = timeout(SILENCE, body.frame()).await {
+            // If this process was suspended, the events that have waited for it are too old to be judged.
+            if std::mem::replace(&mut heard, Instant::now()).elapsed() > SILENCE {
+                break;
+            }
             buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
             while let Some(payload) = next_payload(&mut buffer)? {
                 let event: Value = serde_json::from_slice(&payload).unwrap_or_default();
@@ -90,8 +96,14 @@ impl Subscriber<'_> {
                     continue;
                 }
                 let Page { records, children, .. } = Page::parse(shard, &event)?;
+                *upto = records.last().map(|it| it.position.number.clone()).or(upto.take());
                 with(history, |it| {
-                    records.into_iter().for_each(|read| it.push(Event::Read(NAME, read)))
+                    records.into_iter().for_each(|read| it.push(Event::Read(NAME, read)));
+                    if event["MillisBehindLatest"] == 0 {
+                        let (shard, upto) = (shard.to_owned(), upto.clone());
+                        // A paused node can hold an event back for as long as this reader waits.
+                        it.note_pushed_tip(Tip { reader: NAME, shard, asked, upto }, SILENCE);
+                    }
                 });
                 match event["ContinuationSequenceNumber"].as_str() {
                     Some(next) => {

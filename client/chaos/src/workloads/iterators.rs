@@ -273,13 +273,12 @@ async fn iterate(
     while Instant::now() < until && testbed.phase() < Phase::Audit {
         let body = json!({ "ShardIterator": from, "Limit": 1 });
         let answer = call(random, testbed, "GetRecords", &body).await;
-        let stale = matches!(&answer, Ok(answer) if answer.is_stale);
         if let Some(answer) = served(answer, testbed)? {
             let record = answer["Records"].get(0);
             let first = record.map(number_of).transpose()?;
             let next = answer["NextShardIterator"].as_str();
             // At the end of the shard only newer records may follow.
-            let at_tip = answer["MillisBehindLatest"] == 0 && !stale && place.due.is_some();
+            let at_tip = answer["MillisBehindLatest"] == 0 && place.due.is_some();
             if first.is_some() || next.is_none() || at_tip {
                 note(testbed, "iterators", shard, &place, (asked, told), first);
                 return Ok(());

@@ -3,6 +3,8 @@
 //!
 //! A record that several calls send may be there once for each call. `acked_records_survive` checks that an
 //! acknowledged record is there at all. A recovery from a lost majority forgets the calls before it.
+//!
+//! A call that ends with "nothing was stored" has no copy, because its application will put the record again.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,6 +16,8 @@ use crate::history::{Event, History, Position, RecordId};
 struct Calls<'a> {
     /// How many may have stored it.
     may_store: u64,
+    /// How many were told that they had stored nothing.
+    refused: u64,
     /// An attempt of the newest call has an unknown outcome.
     unsure: bool,
     /// Where the newest call was acked.
@@ -28,13 +32,14 @@ pub fn check(history: &History) -> Verdict {
     for event in history.events() {
         match event {
             Event::Sent(id) => {
-                let may_store = calls[id.0].may_store + 1;
-                calls[id.0] = Calls { may_store, ..Calls::default() };
+                let Calls { may_store, refused, .. } = calls[id.0];
+                calls[id.0] = Calls { may_store: may_store + 1, refused, ..Calls::default() };
             }
             Event::Unknown(id) => calls[id.0].unsure = true,
-            // A refusal is about its own attempt only. An earlier attempt of the call may have stored the record.
+            // A refusal covers the whole call, unless its client has noted that an earlier attempt remains in doubt.
             Event::Refused(id) if !calls[id.0].unsure => {
                 calls[id.0].may_store = calls[id.0].may_store.saturating_sub(1);
+                calls[id.0].refused += 1;
             }
             Event::Acked(id, position) => {
                 let is_repeated = calls[id.0].acked.is_some();
@@ -57,14 +62,17 @@ pub fn check(history: &History) -> Verdict {
         }
     }
     for ((reader, id, _), positions) in copies {
-        let allowed = calls[id.0].may_store;
+        let Calls { may_store: allowed, refused, .. } = calls[id.0];
         verdict.check_about(positions.len() as u64 <= allowed, || {
             let places: Vec<String> = positions.iter().map(ToString::to_string).collect();
-            let words = format!(
+            let mut words = format!(
                 "{reader} read {} at {}; {allowed} calls may have stored it",
                 short(&history.intent(id).data),
                 places.join(" and ")
             );
+            if refused > 0 {
+                words += &format!(", and {refused} ended with a response that nothing was stored");
+            }
             let about = About::record(id).by(reader);
             (positions.iter().fold(about, |about, place| about.at(place)), words)
         });
@@ -151,6 +159,26 @@ mod tests {
         story.tell(Event::Refused(a));
         story.read_all("one", &[(1, "k", "a")]);
         assert_eq!(check(&story.0).broken, 1);
+    }
+
+    #[test]
+    fn the_refusal_that_ends_a_call_covers_all_of_its_attempts() {
+        for (is_put_again, copies, broken) in
+            [(false, 0, 0), (false, 1, 1), (true, 1, 0), (true, 2, 1)]
+        {
+            let mut story = Story::new();
+            let a = story.send("k", "a");
+            story.tell(Event::SentAgain(a));
+            story.tell(Event::Refused(a));
+            if is_put_again {
+                story.tell(Event::Sent(a));
+                story.ack(a, copies as u64);
+            }
+            story.read_all("one", &[(1, "k", "a"), (2, "k", "a")][..copies]);
+            let verdict = check(&story.0);
+            assert_eq!(verdict.broken, broken, "{verdict}");
+            assert!(verdict.told.iter().all(|it| it.ends_with("nothing was stored")), "{verdict}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! A reader that is told that no record follows has got every record that was acknowledged before it asked, unless the
-//! answer says that it may be stale, or the record may have expired. A reader that begins at `LATEST` gets no record that
-//! was acknowledged before it asked.
+//! record may have expired. In the Kinesis API, a lag of 0 says so whatever the headers are. A subscriber also has every
+//! record that was acknowledged more than a few seconds before such an event. A reader that begins at `LATEST` gets no
+//! record that was acknowledged before it asked.
 
 use std::collections::HashMap;
 
@@ -58,6 +59,8 @@ pub fn check(history: &History) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::promises::liars::Story;
 
@@ -92,6 +95,24 @@ mod tests {
         assert_eq!(check(&story.0).broken, 1);
         tip(&mut story, asked, Some(2));
         assert_eq!(check(&story.0).broken, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pushed_tip_may_lack_only_recent_acks_that_followed_the_subscription() {
+        // The second record is acknowledged by the fourth event.
+        for (asked, seconds, upto, broken) in
+            [(4, 0, "1", 1), (3, 0, "1", 0), (0, 6, "1", 0), (0, 7, "1", 1), (4, 7, "2", 0)]
+        {
+            let mut story = Story::new();
+            story.put_numbers("s", 1..=2);
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            story.put_numbers("s", 3..=3);
+            let (shard, upto) = ("s".to_owned(), SequenceNumber::parse(upto));
+            story
+                .0
+                .note_pushed_tip(Tip { reader: "one", shard, asked, upto }, Duration::from_secs(1));
+            assert_eq!(check(&story.0).broken, broken, "asked at {asked}, {seconds} s ago");
+        }
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub(super) const PROMISES: [Words; 17] = [
         promise: "nothing_stored_twice",
         name: "No record is doubled",
         checked: "[check|checks] that a record is in one place only",
-        broken: "[check|checks] found a record in two places",
+        broken: "[check|checks] found a record in two places, or one that was refused",
     },
     Words {
         promise: "order_per_key",

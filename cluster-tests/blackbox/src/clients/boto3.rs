@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tristream_chaos::load::says_nothing_stored;
 
 use super::{Failure, Outcome, Put, PutClient, is_retryable};
 use crate::clients::aws_cli;
@@ -106,15 +107,16 @@ fn outcome(result: &Value) -> anyhow::Result<Outcome> {
     })
 }
 
-/// An attempt before the last may have stored the records, whatever the last answer says.
+/// The last response of a call speaks for all of its attempts.
 fn failure(answer: &Value) -> anyhow::Result<Failure> {
     let why = answer["error"].as_str().with_context(|| format!("boto3 says {answer}"))?;
-    let status = answer["status"].as_u64();
+    let status = answer["status"].as_u64().map(u16::try_from).transpose()?;
     let retryable = status.is_none_or(|status| {
         let throttled = why.contains("ProvisionedThroughputExceededException");
-        throttled || is_retryable(u16::try_from(status).unwrap_or_default(), "")
+        throttled || is_retryable(status, "")
     });
-    Ok(Failure { nothing_stored: false, retryable, why: why.to_owned() })
+    let nothing_stored = status.is_some_and(|status| says_nothing_stored(status, why));
+    Ok(Failure { nothing_stored, retryable, why: why.to_owned() })
 }
 
 #[cfg(test)]
@@ -130,5 +132,6 @@ mod tests {
         assert!(failure("InternalFailure", Some(500)).retryable);
         assert!(!failure("ResourceNotFoundException", Some(400)).retryable);
         assert!(!failure("InternalFailure", Some(500)).nothing_stored);
+        assert!(failure("ProvisionedThroughputExceededException", Some(400)).nothing_stored);
     }
 }

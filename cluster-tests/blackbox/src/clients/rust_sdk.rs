@@ -5,6 +5,7 @@ use aws_sdk_kinesis::error::{DisplayErrorContext, ProvideErrorMetadata, SdkError
 use aws_sdk_kinesis::primitives::Blob;
 use aws_sdk_kinesis::types::PutRecordsRequestEntry;
 use futures::future::BoxFuture;
+use tristream_chaos::load::says_nothing_stored;
 
 use super::{Failure, Outcome, Put, PutClient, is_retryable};
 use crate::clients::{aws_cli, sdk};
@@ -13,14 +14,13 @@ use crate::clients::{aws_cli, sdk};
 pub struct RustSdk {
     clients: Vec<Client>,
     turn: usize,
-    attempts: u32,
 }
 
 impl RustSdk {
     /// One that begins at the node `first` of those at `addresses` (host:port), and sends a call up to `attempts` times.
     pub fn new(addresses: &[String], first: usize, attempts: u32) -> RustSdk {
         let clients = addresses.iter().map(|address| sdk::client(address, attempts)).collect();
-        RustSdk { clients, turn: first, attempts }
+        RustSdk { clients, turn: first }
     }
 
     async fn call(&self, stream: &str, records: &[Put]) -> anyhow::Result<Vec<Outcome>> {
@@ -29,7 +29,7 @@ impl RustSdk {
             let put = client.put_record().stream_name(stream).partition_key(&record.key);
             return match put.data(Blob::new(record.data.to_vec())).send().await {
                 Ok(put) => Ok(vec![Ok(aws_cli::position(put.shard_id(), put.sequence_number())?)]),
-                Err(error) => Ok(vec![Err(failure(error, self.attempts))]),
+                Err(error) => Ok(vec![Err(failure(error))]),
             };
         }
         let entries = records.iter().map(|record| {
@@ -40,7 +40,7 @@ impl RustSdk {
         let put = client.put_records().stream_name(stream).set_records(Some(entries));
         let answer = match put.send().await {
             Ok(answer) => answer,
-            Err(error) => return Ok(super::all(records.len(), &failure(error, self.attempts))),
+            Err(error) => return Ok(super::all(records.len(), &failure(error))),
         };
         let outcome = |entry: &aws_sdk_kinesis::types::PutRecordsResultEntry| match (
             entry.shard_id(),
@@ -70,22 +70,18 @@ impl PutClient for RustSdk {
     }
 }
 
-/// An attempt before the last may have stored the records, whatever the last answer says. An only attempt stored nothing
-/// if it was never sent or was refused as a whole.
-fn failure<E, R>(error: SdkError<E, R>, attempts: u32) -> Failure
+/// The last response of a call speaks for all of its attempts.
+fn failure<E>(error: SdkError<E>) -> Failure
 where
     E: ProvideErrorMetadata + std::error::Error + 'static,
-    R: std::fmt::Debug,
 {
-    let refused = match &error {
+    let nothing_stored = match &error {
         SdkError::ConstructionFailure(_) => true,
-        SdkError::ServiceError(_) => matches!(
-            sdk::code(&error),
-            Some("ProvisionedThroughputExceededException" | "ServiceUnavailableException")
-        ),
+        SdkError::ServiceError(refusal) => {
+            says_nothing_stored(refusal.raw().status().as_u16(), error.code().unwrap_or_default())
+        }
         _ => false,
     };
-    let nothing_stored = attempts == 1 && refused;
     let retryable = match &error {
         SdkError::ConstructionFailure(_) => false,
         SdkError::ServiceError(_) => sdk::code(&error)

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use tristream_simulation::pinned;
 use tristream_simulation::{Plant, Report, Script, broken};
 
-use crate::lab::lab;
+use crate::lab::{count, lab, scripted, stdout};
 
 fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../scripts/planted")
@@ -85,6 +85,10 @@ pinned! {
     // The sample that `cargo test` runs.
     [
         ack_before_quorum "ack-before-quorum",
+        ack_before_fsync "ack-before-fsync",
+        // In this script and the next, clients still reach a node that is cut off from the others.
+        stale_lag_is_zero "stale-lag-is-zero",
+        refusal_before_deduplication "refusal-before-deduplication",
         stale_leader_read "stale-leader-read",
         no_dedupe "no-dedupe",
         split_without_seal "split-without-seal",
@@ -94,7 +98,6 @@ pinned! {
     leader_not_ready "leader-not-ready",
     // `tristream-lab model --save` wrote this script.
     publish_before_open "publish-before-open",
-    ack_before_fsync "ack-before-fsync",
     ignored_fsync_error "ignored-fsync-error",
     // The debug assertions of the Raft library stop such a leader before it can break a promise.
     resumed_leadership "resumed-leadership",
@@ -147,6 +150,17 @@ pinned! {
     forgotten_call "forgotten-call",
     old_epoch_accepted "old-epoch-accepted",
     effect_before_bounds "effect-before-bounds",
+}
+
+/// The pinned script of this bug reaches a node without a leader. This one reaches a leader whose queue is full.
+#[test]
+#[ignore = "slow: .ci/run simulation"]
+fn a_stored_call_that_a_full_queue_throttles_is_found() {
+    let script = crate::lab::script("full_queue.json");
+    let plant = "refusal-before-deduplication";
+    let text = stdout(&lab(&["simulate", "--tries", "0", "--script", &script, "--plant", plant]));
+    assert!(text.contains("flood-0-") && text.contains("nothing was stored"), "{text}");
+    assert!(count([&scripted("full_queue.json")], "throttled_records") > 0);
 }
 
 /// Bugs that another test than their script's catches: its file in `tests`, and its name.
