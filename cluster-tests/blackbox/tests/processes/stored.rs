@@ -80,9 +80,14 @@ async fn data_of_502ab28_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_577767f_opens_whole() -> anyhow::Result<()> {
+    opens_whole("577767f").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_directory_of_each_release_restores_whole() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
-    for commit in ["19e5a39", "0cdde0a", "84a29e9", "502ab28"] {
+    for commit in ["19e5a39", "0cdde0a", "84a29e9", "502ab28", "577767f"] {
         let (folder, expected) = unpack(commit)?;
         cluster.stop().await?;
         fs::remove_dir_all(cluster.data_dir())?;

@@ -1,6 +1,6 @@
-//! A cluster of release 0.8.0 with an archive, a queue and a channel opens whole, and its archive restores.
+//! The clusters of releases 0.8.0 and 0.9.0 with an archive, a queue and a channel open whole, and their archives restore.
 //!
-//! The stored file holds `data`, `archive` and `expected.json`. The nodes keep archived records for only three seconds, so
+//! Each stored file holds `data`, `archive` and `expected.json`. The nodes keep archived records for only three seconds, so
 //! reads come from the archive. The queue `mail` and the channel read the stream `tasks`, whose records are numbers.
 
 use anyhow::{Context, ensure};
@@ -11,8 +11,6 @@ use tristream_blackbox::clusters::processes::{Cluster, PROCESS_LIMIT, ZONES};
 use tristream_blackbox::command;
 
 use super::{call, digest, extract, move_in, objects, without_data};
-
-const STORED: &str = "502ab28-archive";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -28,7 +26,26 @@ struct Expected {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_502ab28_opens_whole() -> anyhow::Result<()> {
-    let (stored, expected) = extract(STORED)?;
+    opens_whole("502ab28-archive").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_577767f_opens_whole() -> anyhow::Result<()> {
+    opens_whole("577767f-archive").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archive_of_502ab28_restores_whole() -> anyhow::Result<()> {
+    restores_whole("502ab28-archive").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archive_of_577767f_restores_whole() -> anyhow::Result<()> {
+    restores_whole("577767f-archive").await
+}
+
+async fn opens_whole(name: &str) -> anyhow::Result<()> {
+    let (stored, expected) = extract(name)?;
     let mut cluster = without_data().await?;
     move_in(stored.path(), &cluster, &ZONES)?;
     // The stored settings name the directory in which the archive was written.
@@ -42,9 +59,8 @@ async fn data_of_502ab28_opens_whole() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn archive_of_502ab28_restores_whole() -> anyhow::Result<()> {
-    let (stored, expected) = extract(STORED)?;
+async fn restores_whole(name: &str) -> anyhow::Result<()> {
+    let (stored, expected) = extract(name)?;
     let mut cluster = without_data().await?;
     let archive = stored.path().join("archive");
     command::stdout(cluster.tristream("restore --verify").arg(&archive), PROCESS_LIMIT).await?;

@@ -1,4 +1,4 @@
-//! The secured clusters of releases 0.7.0 and 0.8.0 open whole, and their backups restore.
+//! The secured clusters of releases 0.7.0 to 0.9.0 open whole, and their backups restore.
 //!
 //! Each archive holds `data` with four nodes, `backup`, the key of the user `shop`, and `expected.json`. Its secret and
 //! keys are public test values. Its jobs reach no network: the bucket is a directory, and the function runs `false`.
@@ -49,6 +49,11 @@ async fn data_of_502ab28_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_577767f_opens_whole() -> anyhow::Result<()> {
+    opens_whole("577767f-secured").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn backup_of_84a29e9_restores_whole() -> anyhow::Result<()> {
     restores_whole("84a29e9-secured").await
 }
@@ -56,6 +61,11 @@ async fn backup_of_84a29e9_restores_whole() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_of_502ab28_restores_whole() -> anyhow::Result<()> {
     restores_whole("502ab28-secured").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_of_577767f_restores_whole() -> anyhow::Result<()> {
+    restores_whole("577767f-secured").await
 }
 
 async fn opens_whole(name: &str) -> anyhow::Result<()> {
@@ -204,12 +214,12 @@ async fn list_mappings(cluster: &Cluster, zone: &str) -> anyhow::Result<Value> {
     raw_http::send(&address, "GET", path, &headers, &[], LIMIT).await?.json()
 }
 
-/// The worker delivers a new record with the stored role, and does not repeat the one that is in the bucket.
+/// The worker delivers a new record with the stored role, and the bucket then has the stored record once. Release 0.9.0
+/// was stopped before it had delivered that record, so the two may share an object.
 async fn delivery_continues(cluster: &Cluster, expected: &Expected) -> anyhow::Result<()> {
     let dir = cluster.data_dir().join("buckets/lake").join(&expected.prefix);
-    let mut wanted = objects(&dir)?;
-    wanted.push(b"new".to_vec());
-    wanted.sort();
+    let (old, new) = (&b"not delivered yet\n"[..], &b"new"[..]);
+    let wanted = [[old, new].concat(), [new, old].concat()];
     let unbuffered = json!({
         "DeliveryStreamName": "archive",
         "CurrentDeliveryStreamVersionId": "1",
@@ -228,7 +238,7 @@ async fn delivery_continues(cluster: &Cluster, expected: &Expected) -> anyhow::R
     secured::call(cluster, ZONES[0], "firehose", "Firehose_20150804.PutRecord", &input).await?;
     admin::wait("the delivery", PROCESS_LIMIT, async || {
         let found = objects(&dir)?;
-        ensure!(found == wanted, "the bucket holds {found:?}");
+        ensure!(wanted.contains(&found.concat()), "the bucket holds {found:?}");
         Ok(Some(()))
     })
     .await
