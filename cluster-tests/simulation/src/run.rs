@@ -39,7 +39,7 @@ use super::report::Report;
 use super::script::Workload;
 use super::trace::Trace;
 use super::workloads::all_clients;
-use super::{availability, encryption, receivers};
+use super::{availability, backlog, encryption, receivers};
 
 /// The cluster forms, and the stream is active, within this time.
 const FORMING_MAX_MS: u64 = 60_000;
@@ -117,8 +117,10 @@ impl Settings {
 
     /// Whether the run has the phase with lasting faults. Other planted bugs and lost records would only confuse it.
     fn checks_availability(&self) -> bool {
-        let is_sound = self.plant.is_none_or(|plant| plant == Plant::Node(planted::Plant::NoRelay))
-            && self.durability.is_none();
+        use planted::Plant::{BacklogBlocks, NoRelay, ProgressUnchecked};
+        let sought = [NoRelay, ProgressUnchecked, BacklogBlocks].map(Plant::Node);
+        let is_sound =
+            self.plant.is_none_or(|plant| sought.contains(&plant)) && self.durability.is_none();
         self.workloads.contains(&Workload::Availability) && is_sound && !self.recovers()
     }
 
@@ -157,13 +159,14 @@ pub fn older_nodes(seed: u64) -> Vec<usize> {
 }
 
 /// The clients of a seed besides those of streams: a table, lost responses and the check of availability in every seed, a
-/// consumer group and a queue each in one of two, and encryption in one of three.
+/// consumer group and a queue each in one of two, encryption in one of three, and a flood in a few.
 pub fn workloads(seed: u64) -> Vec<Workload> {
     let has_group = SmallRng::seed_from_u64(seed ^ 0x6209).random();
     let all = [
         (Workload::Table, true),
         (Workload::Availability, true),
         (Workload::LostResponses, true),
+        (Workload::Flood, seed % 16 == 9 && !super::has_archive(seed)),
         (Workload::Group, has_group),
         (Workload::Queue, SmallRng::seed_from_u64(seed ^ 0x90e1).random()),
         (Workload::Encryption, seed.is_multiple_of(3)),
@@ -362,6 +365,9 @@ fn phases(
             }
             let hit = cluster.inflict(&fault, board);
             cluster.look_at(&fault, hit, board);
+            let paused = cluster.now();
+            backlog::build(cluster, &fault, board, |cluster| step(cluster, board))?;
+            begin += cluster.now() - paused;
         }
         step(cluster, board)?;
     }
