@@ -94,6 +94,25 @@ enum What {
         #[arg(long, value_name = "SHARE", value_parser = share)]
         share: f64,
     },
+    /// Limit the bandwidth between these nodes and the other zones.
+    #[command(after_help = "Example:\n  tristream fault narrow-link --az az-b --kbits 2000")]
+    NarrowLink {
+        #[command(flatten)]
+        between: Between,
+        /// Kilobits per second in each direction, which all connections to one zone share.
+        #[arg(long, value_name = "RATE")]
+        kbits: u64,
+    },
+    /// Pass only small messages between these nodes and the other zones, as a wrong MTU does. A
+    /// connection hangs at its first large message.
+    #[command(after_help = "Example:\n  tristream fault gray-link --az az-b --from az-a")]
+    GrayLink {
+        #[command(flatten)]
+        between: Between,
+        /// Size of the largest message that passes. At most 16000.
+        #[arg(long, value_name = "BYTES", default_value_t = 1_400)]
+        bytes_max: u64,
+    },
     /// Pause the processes of these nodes (SIGSTOP). Their connections stay open.
     #[command(after_help = "Example:\n  tristream fault pause --az az-b --for 5s")]
     Pause(Nodes),
@@ -376,6 +395,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         What::Partition(between) => transport::partition(&admin, between).await?,
         What::Delay { between, by, jitter } => {
             transport::delay(&admin, between, by, jitter).await?
+        }
+        What::NarrowLink { between, kbits } => transport::narrow(&admin, between, kbits).await?,
+        What::GrayLink { between, bytes_max } => {
+            transport::gray(&admin, between, bytes_max).await?
         }
         What::Loss { between, share } => transport::loss(&admin, between, share).await?,
         What::Pause(nodes) => return process::pause(nodes, json).await,

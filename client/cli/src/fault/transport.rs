@@ -31,6 +31,22 @@ pub(super) async fn loss(
     impose(admin, between, json!({ "fault": "loss", "share": share })).await
 }
 
+pub(super) async fn narrow(
+    admin: &Admin<'_>,
+    between: Between,
+    kbits: u64,
+) -> anyhow::Result<Vec<Done>> {
+    impose(admin, between, json!({ "fault": "narrow_link", "kbits": kbits })).await
+}
+
+pub(super) async fn gray(
+    admin: &Admin<'_>,
+    between: Between,
+    bytes_max: u64,
+) -> anyhow::Result<Vec<Done>> {
+    impose(admin, between, json!({ "fault": "gray_link", "bytes_max": bytes_max })).await
+}
+
 /// Imposes the fault on one node after the other. If a node refuses, the earlier ones keep theirs, which end by
 /// themselves.
 async fn impose(

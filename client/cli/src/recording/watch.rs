@@ -137,8 +137,8 @@ fn begins(id: String, name: &str, fault: &Value) -> Note {
         Some("kill" | "stop" | "wipe" | "power_loss") => FaultKind::Down,
         Some("pause") => FaultKind::Paused,
         Some("partition") => FaultKind::Cut,
-        Some("delay") => FaultKind::Slow,
-        Some("loss") => FaultKind::Lossy,
+        Some("delay" | "narrow_link") => FaultKind::Slow,
+        Some("loss" | "gray_link") => FaultKind::Lossy,
         _ => FaultKind::Other,
     };
     let what = format!("{name}: {}", fault["words"].as_str().unwrap_or("a fault"));

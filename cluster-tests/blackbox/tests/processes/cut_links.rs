@@ -1,10 +1,10 @@
-//! Every node of a secured cluster serves its clients while one link is cut. `cluster-tests/cut_links.py` cuts each link
-//! in the kernel, also with six nodes.
+//! Every node of a secured cluster serves its clients while one link is cut or gray, and a gray node gives way.
+//! `cluster-tests/matrix` cuts each link in the kernel, also with six nodes.
 
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use tristream_blackbox::clients::sdk;
+use tristream_blackbox::clients::{raw_http, sdk};
 use tristream_blackbox::clusters::processes::{Cluster, ZONES};
 use tristream_blackbox::clusters::{admin, secured};
 use tristream_blackbox::command;
@@ -28,11 +28,15 @@ async fn wait_relays(cluster: &Cluster, count: usize) -> anyhow::Result<()> {
     .await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_node_serves_while_one_link_is_cut() -> anyhow::Result<()> {
+async fn start() -> anyhow::Result<Cluster> {
     let mut options = secured::options(true);
     options.up_arguments.extend(["--enable-faults", "--stream", "orders:3"].map(Into::into));
-    let cluster = Cluster::start(options).await?;
+    Cluster::start(options).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_serves_while_one_link_is_cut() -> anyhow::Result<()> {
+    let cluster = start().await?;
     serves(&cluster).await.with_context(|| cluster.last_words())
 }
 
@@ -69,4 +73,65 @@ async fn serves(cluster: &Cluster) -> anyhow::Result<()> {
     }
     run(cluster, "fault heal").await?;
     wait_relays(cluster, 0).await
+}
+
+/// Waits until every shard has taken records that exceed a packet, at each of these zones.
+async fn put_large(cluster: &Cluster, zones: &[&str]) -> anyhow::Result<()> {
+    for zone in zones {
+        let client = secured::sdk(cluster, zone)?;
+        for key in 0..KEYS {
+            admin::wait(&format!("a put at {zone}"), LIMIT, async || {
+                let put = client.put_record().stream_name(STREAM).partition_key(key.to_string());
+                put.data(vec![7; 4_000].into()).send().await?;
+                Ok(Some(()))
+            })
+            .await?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits until az-c leads groups and passes its health check, or does neither.
+async fn wait_in_service(cluster: &Cluster, is_wanted: bool) -> anyhow::Result<()> {
+    admin::wait(if is_wanted { "az-c to serve" } else { "az-c to give way" }, LIMIT, async || {
+        let check = raw_http::get(&cluster.kinesis("az-c")?, "/readyz?node", LIMIT).await?.status;
+        let leaders = secured::view(cluster, "az-a").await?.leaders(STREAM);
+        let leads = leaders.iter().any(|(_, zone)| zone.as_deref() == Some("az-c"));
+        ensure!([check == 200, leads] == [is_wanted; 2], "{check}, {leaders:?}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gray_link_is_relayed_and_used_again_after_the_heal() -> anyhow::Result<()> {
+    let cluster = start().await?;
+    let test = async {
+        wait_in_service(&cluster, true).await?;
+        run(&cluster, "fault gray-link --az az-a --from az-c --for 10m").await?;
+        put_large(&cluster, &ZONES).await?;
+        wait_relays(&cluster, 2).await?;
+        let list = run(&cluster, "fault list").await?;
+        ensure!(list.contains("az-a: no message of more than 1400 bytes to and from az-c;"), list);
+        wait_in_service(&cluster, true).await?;
+        run(&cluster, "fault heal").await?;
+        wait_relays(&cluster, 0).await?;
+        put_large(&cluster, &ZONES).await
+    };
+    test.await.with_context(|| cluster.last_words())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gray_node_gives_way_fails_its_check_and_returns() -> anyhow::Result<()> {
+    let cluster = start().await?;
+    let test = async {
+        wait_in_service(&cluster, true).await?;
+        run(&cluster, "fault gray-link --az az-c --for 10m").await?;
+        put_large(&cluster, &["az-a", "az-b"]).await?;
+        wait_in_service(&cluster, false).await?;
+        run(&cluster, "fault heal").await?;
+        wait_in_service(&cluster, true).await?;
+        put_large(&cluster, &ZONES).await
+    };
+    test.await.with_context(|| cluster.last_words())
 }

@@ -6,11 +6,11 @@
 //! most for [`END_HELD_MAX`], so that cut connections do not pile up. Must not know which faults
 //! are active.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -20,8 +20,12 @@ use crate::tasks::Kind;
 
 /// Size of the largest message.
 const MESSAGE_BYTES_MAX: usize = 16 << 10;
-/// Most messages that are held at a time in one direction; the sender waits with further ones.
-const MESSAGES_MAX: usize = 64;
+/// Most bytes that are under way in one direction, like TCP's window; the sender waits with further ones.
+const WINDOW_BYTES: usize = 4 << 20;
+/// Most messages that are under way in one direction.
+const MESSAGES_MAX: usize = 16 << 10;
+/// A connection is closed when it has hung on a gray link for this long, so that abandoned ones do not pile up.
+const HANG_MAX: Duration = Duration::from_secs(60);
 /// How long a partition hides the end of a connection: about as long as keep-alive takes to notice
 /// it.
 const END_HELD_MAX: Duration = Duration::from_secs(5);
@@ -29,7 +33,15 @@ const END_HELD_MAX: Duration = Duration::from_secs(5);
 /// One message, and when it is due to arrive.
 struct Message {
     due: Instant,
-    bytes: BytesMut,
+    bytes: Vec<u8>,
+    _room: OwnedSemaphorePermit,
+}
+
+/// The sizes of one or more messages, in bytes.
+#[derive(Clone, Copy, Default)]
+struct Sizes {
+    total: usize,
+    largest: usize,
 }
 
 /// Puts the faults between a connection and the node. Messages meet faults once `caller` names the
@@ -39,7 +51,8 @@ pub(super) fn behind_faults(faults: &Faults, outside: Stream, caller: Caller) ->
     let (work, known) = (faults.clone(), caller.clone());
     faults.inner.tasks.spawn(Kind::Connection, async move {
         let over = CancellationToken::new();
-        let link = Link { faults: work, caller: known, over: over.clone() };
+        let link =
+            Link { faults: work, caller: known, over: over.clone(), early: Mutex::default() };
         let (from_peer, to_peer) = split(outside);
         let (from_node, to_node) = split(handle);
         let both = async {
@@ -63,6 +76,8 @@ struct Link {
     caller: Caller,
     /// The connection has ended, or a message was lost.
     over: CancellationToken,
+    /// What arrived before the caller was known, and has yet to meet a narrow or gray link.
+    early: Mutex<Option<Sizes>>,
 }
 
 impl Link {
@@ -80,11 +95,14 @@ impl Link {
         messages: mpsc::Sender<Message>,
         flow: Flow,
     ) {
-        loop {
-            let mut bytes = BytesMut::with_capacity(MESSAGE_BYTES_MAX);
-            match from.read_buf(&mut bytes).await {
-                Ok(0) | Err(_) => return,
-                Ok(_) => {}
+        let window = Arc::new(Semaphore::new(WINDOW_BYTES));
+        let mut buffer = vec![0; MESSAGE_BYTES_MAX];
+        while let Ok(size @ 1..) = from.read(&mut buffer).await {
+            // An unknown caller's messages pass one at a time, so that few of them are early.
+            let room = if self.caller.zone().is_some() { size } else { WINDOW_BYTES };
+            let Ok(_room) = window.clone().acquire_many_owned(room as u32).await else { return };
+            if self.admit(flow, size).await.is_none() {
+                return self.over.cancel();
             }
             // The peer is unknown until the connection's first request is read.
             let delay = match self.caller.zone() {
@@ -93,10 +111,37 @@ impl Link {
             };
             let Some(delay) = delay else { return self.over.cancel() };
             let due = Instant::now() + delay;
-            if messages.send(Message { due, bytes }).await.is_err() {
+            if messages.send(Message { due, bytes: buffer[..size].to_vec(), _room }).await.is_err()
+            {
                 return;
             }
         }
+    }
+
+    /// Waits until the link has carried a message, and before it the early ones. `None` if it hung for too long.
+    async fn admit(&self, flow: Flow, size: usize) -> Option<()> {
+        let mut early = self.early.lock().await;
+        let Some(zone) = self.caller.zone() else {
+            if flow == Flow::From {
+                let Sizes { total, largest } = early.unwrap_or_default();
+                *early =
+                    Some(Sizes { total: total.saturating_add(size), largest: largest.max(size) });
+            }
+            return Some(());
+        };
+        // The lock holds both directions, so that an early request gets no early response.
+        if let Some(sizes) = *early {
+            self.carry(zone, Flow::From, sizes).await?;
+            *early = None;
+        }
+        drop(early);
+        self.carry(zone, flow, Sizes { total: size, largest: size }).await
+    }
+
+    async fn carry(&self, zone: &str, flow: Flow, sizes: Sizes) -> Option<()> {
+        timeout(HANG_MAX, self.faults.wait_fits(zone, flow, sizes.largest)).await.ok()?;
+        self.faults.wait_sent(zone, flow, sizes.total).await;
+        Some(())
     }
 
     async fn give(
@@ -105,7 +150,7 @@ impl Link {
         mut to: impl AsyncWrite + Unpin,
         flow: Flow,
     ) {
-        while let Some(Message { due, bytes }) = messages.recv().await {
+        while let Some(Message { due, bytes, _room }) = messages.recv().await {
             if due > Instant::now() {
                 sleep_until(due).await;
             }

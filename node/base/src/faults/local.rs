@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tristream_boxed::boxed;
 use tristream_proto::domain::StreamName;
 
+use super::width::Queues;
 use super::{FAULTS_MAX, Faults, Halt, Kind, LocalKind, LocalOrder, Order, Refused};
 use crate::tasks;
 
@@ -84,6 +85,7 @@ pub(super) struct Active {
     until: Instant,
     hits: AtomicU64,
     pub(super) healed: CancellationToken,
+    pub(super) queues: Queues,
 }
 
 impl Faults {
@@ -122,7 +124,7 @@ impl Faults {
             let all_kinds = "of `partition`, `delay`, `loss`, `kill`";
             Declined::invalid(error.to_string().replace("of `kill`", all_kinds))
         })?;
-        order.check().map_err(Declined::invalid)?;
+        order.check(&self.inner.others).map_err(Declined::invalid)?;
         let (faults, (respond, response)) = (self.clone(), oneshot::channel());
         // In a task, so that a caller who disconnects leaves no fault half done.
         self.inner.tasks.spawn(tasks::Kind::Helper, async move {
@@ -166,7 +168,7 @@ impl Faults {
         let seconds = order.last().as_secs_f64();
         tracing::warn!(id, seconds, "FAULT injected: {}", order.words());
         let (hits, healed) = (u64::from(is_flip).into(), CancellationToken::new());
-        let active = Arc::new(Active { id, order, until, hits, healed });
+        let active = Arc::new(Active { id, order, until, hits, healed, queues: Queues::default() });
         all.push(active.clone());
         self.inner.metrics.observe_fault(kind.name());
         self.count_local(&all, kind);
@@ -272,12 +274,12 @@ fn check_room(all: &[Arc<Active>], kind: LocalKind) -> Result<(), Declined> {
 }
 
 impl Active {
-    /// Like a [`super::Status`] that affects no other zone.
+    /// Like a [`super::Status`]. Only the fault of a link names other zones.
     fn status(&self) -> Value {
         let left = self.until.saturating_duration_since(Instant::now());
         let mut status = json!(self.order);
         status["id"] = self.id.into();
-        status["az"] = json!([]);
+        status["az"] = json!(self.order.zones());
         status["heals_in_ms"] = (left.as_millis() as u64).into();
         status["hits"] = self.hits.load(Ordering::Relaxed).into();
         status["words"] = self.order.words().into();

@@ -1,4 +1,5 @@
-//! The rules of a *local* fault, which affects one node's process, its disk, or the calls that it serves.
+//! The rules of a *local* fault, which affects one node's process, its disk, the calls that it serves, or what its
+//! links can carry.
 //!
 //! Pure. Invariant: a checked order has exactly the members that its kind needs, each within its bounds.
 
@@ -7,7 +8,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tristream_proto::domain::StreamName;
 
-use super::{DELAY_MAX, LAST_DEFAULT, LAST_MAX};
+use super::rule::check_zones;
+use super::{DELAY_MAX, Direction, Flow, LAST_DEFAULT, LAST_MAX};
 
 /// What a local fault does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +48,10 @@ pub enum LocalKind {
     ArchiveOutage,
     /// A kill with the loss of all unsynced writes. No sync completes between the order and the kill.
     PowerLoss,
+    /// The links to other zones have a limited bandwidth.
+    NarrowLink,
+    /// The links to other zones pass only small messages.
+    GrayLink,
 }
 
 impl LocalKind {
@@ -68,6 +74,8 @@ impl LocalKind {
             Self::LostResponse => "lost_response",
             Self::ArchiveOutage => "archive_outage",
             Self::PowerLoss => "power_loss",
+            Self::NarrowLink => "narrow_link",
+            Self::GrayLink => "gray_link",
         }
     }
 
@@ -81,8 +89,13 @@ impl LocalKind {
         matches!(self, Self::Wipe | Self::FlipBit)
     }
 
+    fn affects_links(self) -> bool {
+        matches!(self, Self::NarrowLink | Self::GrayLink)
+    }
+
     fn affects_calls(self) -> bool {
         !self.halts()
+            && !self.affects_links()
             && self != Self::ArchiveOutage
             && !matches!(self, Self::SlowDisk | Self::StalledDisk | Self::FullDisk | Self::FlipBit)
     }
@@ -106,20 +119,36 @@ pub struct LocalOrder {
     pub(super) delay_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     share: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    az: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    direction: Option<Direction>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) kbits: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes_max: Option<u64>,
 }
 
 /// The least time before a halt, in which the response reaches the caller.
 const RESPONSE_MS: u64 = 100;
+const KBITS_MAX: u128 = 10_000_000;
+const GRAY_BYTES_DEFAULT: u64 = 1_400;
+/// Less than the largest message of a connection, so that every gray link can hold one.
+const GRAY_BYTES_MAX: u128 = 16_000;
 
 impl LocalOrder {
-    /// Says what is wrong with the order, if anything.
-    pub(super) fn check(&self) -> Result<(), String> {
+    /// Says what is wrong with the order, if anything. The peers of the node are in the zones `others`.
+    pub(super) fn check(&self, others: &[String]) -> Result<(), String> {
         let (kind, name) = (self.fault, self.fault.name());
         let has_stream = kind.affects_calls() || kind == LocalKind::FlipBit;
         for (member, is_given, applies, is_required) in [
             ("stream", self.stream.is_some(), has_stream, true),
             ("delay_ms", self.delay_ms.is_some(), kind == LocalKind::SlowDisk, true),
             ("share", self.share.is_some(), kind.affects_calls(), false),
+            ("az", self.az.is_some(), kind.affects_links(), true),
+            ("direction", self.direction.is_some(), kind.affects_links(), false),
+            ("kbits", self.kbits.is_some(), kind == LocalKind::NarrowLink, true),
+            ("bytes_max", self.bytes_max.is_some(), kind == LocalKind::GrayLink, false),
             // A wipe must follow its guard at once.
             ("after_ms", self.after_ms.is_some(), kind.halts() && !kind.destroys(), false),
         ] {
@@ -133,11 +162,14 @@ impl LocalOrder {
             ("for_ms", self.for_ms, 1, LAST_MAX.as_millis()),
             ("delay_ms", self.delay_ms, 1, DELAY_MAX.as_millis()),
             ("after_ms", self.after_ms, 0, DELAY_MAX.as_millis()),
+            ("kbits", self.kbits, 1, KBITS_MAX),
+            ("bytes_max", self.bytes_max, 1, GRAY_BYTES_MAX),
         ] {
             if value.is_some_and(|value| !(min..=max).contains(&value.into())) {
                 return Err(format!("{member} must be between {min} and {max}"));
             }
         }
+        self.az.iter().try_for_each(|zones| check_zones(zones, others))?;
         match self.share() > 0.0 && self.share() <= 1.0 {
             true => Ok(()),
             false => Err("share must be more than 0 and at most 1".to_owned()),
@@ -158,7 +190,21 @@ impl LocalOrder {
         self.share.unwrap_or(1.0)
     }
 
+    pub(super) fn bytes_max(&self) -> u64 {
+        self.bytes_max.unwrap_or(GRAY_BYTES_DEFAULT)
+    }
+
+    pub(super) fn zones(&self) -> &[String] {
+        self.az.as_deref().unwrap_or_default()
+    }
+
+    /// Whether it affects messages between this node and `zone` in this direction.
+    pub(super) fn covers(&self, zone: &str, flow: Flow) -> bool {
+        self.direction.unwrap_or_default().covers(flow) && self.zones().iter().any(|it| it == zone)
+    }
+
     pub(super) fn words(&self) -> String {
+        let (way, zones) = (self.direction.unwrap_or_default().words(), self.zones().join(", "));
         let stream = self.stream.as_ref().map(ToString::to_string).unwrap_or_default();
         let percent = (self.share() * 100.0) as f32;
         let calls = |which, fate| format!("{percent} % of {which} to {stream} {fate}");
@@ -181,6 +227,12 @@ impl LocalOrder {
             LocalKind::LostResponse => calls("puts", "are stored, but get no response"),
             LocalKind::ArchiveOutage => "the archive is unreachable".to_owned(),
             LocalKind::PowerLoss => "the node loses power, and its unsynced writes".to_owned(),
+            LocalKind::NarrowLink => {
+                format!("the bandwidth {way} {zones} is {} kbit/s", self.kbits.unwrap_or_default())
+            }
+            LocalKind::GrayLink => {
+                format!("no message of more than {} bytes {way} {zones}", self.bytes_max())
+            }
         }
     }
 }
@@ -224,7 +276,30 @@ mod tests {
                     | ("flip_bit", Some(_), None, None, None)
                     | ("throttle", Some(_), None, None, None | Some(0.5..=1.0))
             );
-            prop_assert_eq!((order.check().is_ok(), order.fault.name()), (is_valid, fault));
+            prop_assert_eq!((order.check(&[]).is_ok(), order.fault.name()), (is_valid, fault));
+        }
+
+        #[test]
+        fn the_fault_of_a_link_needs_peer_zones_and_its_own_limit(
+            fault in sample::select(&["narrow_link", "gray_link", "kill"][..]),
+            az in option::of(sample::subsequence(vec!["b", "x"], 0..=2)),
+            direction in option::of(Just("to")),
+            [kbits, bytes_max] in proptest::array::uniform2(option::of(
+                sample::select(&[0, 1, 16_000, 16_001, 10_000_000, 10_000_001, u64::MAX][..]),
+            )),
+        ) {
+            let order = json!({
+                "fault": fault, "az": az, "direction": direction, "kbits": kbits, "bytes_max": bytes_max,
+            });
+            let order: LocalOrder = serde_json::from_value(order).unwrap();
+            let is_valid = matches!(
+                (fault, az.as_deref(), direction, kbits, bytes_max),
+                ("narrow_link", Some(["b"]), _, Some(1..=10_000_000), None)
+                    | ("gray_link", Some(["b"]), _, None, None | Some(1..=16_000))
+                    | ("kill", None, None, None, None)
+            );
+            let is_accepted = order.check(&["b".to_owned()]).is_ok();
+            prop_assert_eq!((is_accepted, order.fault.name()), (is_valid, fault));
         }
     }
 }

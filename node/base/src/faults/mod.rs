@@ -16,6 +16,7 @@ mod faulty_net;
 mod local;
 mod local_rule;
 mod rule;
+mod width;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -63,7 +63,15 @@ pub enum Flow {
 }
 
 impl Direction {
-    fn covers(self, flow: Flow) -> bool {
+    pub(super) fn words(self) -> &'static str {
+        match self {
+            Direction::Both => "to and from",
+            Direction::To => "to",
+            Direction::From => "from",
+        }
+    }
+
+    pub(super) fn covers(self, flow: Flow) -> bool {
         matches!(
             (self, flow),
             (Direction::Both, _) | (Direction::To, Flow::To) | (Direction::From, Flow::From)
@@ -96,6 +104,20 @@ pub struct Order {
     pub share: Option<f64>,
 }
 
+/// Fails unless `zones` are one or more of `others`.
+pub(super) fn check_zones(zones: &[String], others: &[String]) -> Result<(), String> {
+    if zones.is_empty() {
+        return Err(format!("specify the affected zones: {}", others.join(", ")));
+    }
+    if let Some(strange) = zones.iter().find(|zone| !others.contains(zone)) {
+        let others = others.join(", ");
+        return Err(format!(
+            "{strange:?} is not one of this node's peer zones, which are {others}"
+        ));
+    }
+    Ok(())
+}
+
 /// A checked fault.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault {
@@ -113,15 +135,7 @@ impl Fault {
     /// wrong.
     pub fn of(order: Order, others: &[String]) -> Result<Fault, String> {
         let Order { fault: kind, az: zones, direction, for_ms, delay_ms, random_ms, share } = order;
-        if zones.is_empty() {
-            return Err(format!("specify the affected zones: {}", others.join(", ")));
-        }
-        if let Some(strange) = zones.iter().find(|zone| !others.contains(zone)) {
-            let others = others.join(", ");
-            return Err(format!(
-                "{strange:?} is not one of this node's peer zones, which are {others}"
-            ));
-        }
+        check_zones(&zones, others)?;
         let last = for_ms.map_or(LAST_DEFAULT, Duration::from_millis);
         if last.is_zero() || last > LAST_MAX {
             return Err(format!("for_ms must be between 1 and {}", LAST_MAX.as_millis()));
@@ -156,11 +170,7 @@ impl Fault {
     /// The fault in words: `no message to and from az-b, az-c`.
     pub fn words(&self) -> String {
         let zones = self.zones.join(", ");
-        let way = match self.direction {
-            Direction::Both => "to and from",
-            Direction::To => "to",
-            Direction::From => "from",
-        };
+        let way = self.direction.words();
         match self.kind {
             Kind::Partition => format!("no message {way} {zones}"),
             Kind::Delay if self.random.is_zero() => {

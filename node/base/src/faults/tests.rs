@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// How long to wait for what must not happen: many times as long as a message takes.
 const NEVER: Duration = Duration::from_millis(150);
 
-fn faults_of(peer: &str) -> (Faults, Arc<Metrics>) {
+pub(super) fn faults_of(peer: &str) -> (Faults, Arc<Metrics>) {
     let metrics = Arc::new(Metrics::new());
     let peers =
         [(peer.to_owned(), "az-b".to_owned()), ("127.0.0.1:1".to_owned(), "az-c".to_owned())];

@@ -27,8 +27,10 @@ const buttons = [[0], [1], [2], ...LINKS].map((ends) => {
 function ofLink(one, other) {
   const ways = [[one, other], [other, one]];
   const faults = ways.flatMap(([from, to]) => from.faults.filter(({ az }) => az.includes(to.az)));
-  const [cut, slow, lossy] = ['partition', 'delay', 'loss'].map((kind) => faults.find(({ fault }) => fault === kind));
+  const [cut, slow, lossy, gray, narrow] = ['partition', 'delay', 'loss', 'gray_link', 'narrow_link'].map((kind) => faults.find(({ fault }) => fault === kind));
   if (cut) return ['cut', 'partition'];
+  if (gray) return ['gray', 'loss'];
+  if (narrow) return [`${narrow.kbits / 1000} Mbit/s`, 'delay'];
   if (slow) return [`+${millis(slow.delay_ms)}`, 'delay'];
   if (lossy) return [`${percent(100 * lossy.share)} lost`, 'loss'];
   const links = ways.flatMap(([from, to]) => from.health?.links[to.index] ?? []);
