@@ -49,6 +49,10 @@ pub enum Kind {
     ArchiveOutage,
     /// SIGKILL, which also takes the writes that were not synced.
     PowerLoss,
+    /// Links have a limited bandwidth.
+    NarrowLink,
+    /// Links pass only small messages.
+    GrayLink,
 }
 
 impl Kind {
@@ -59,8 +63,8 @@ impl Kind {
             }
             Kind::Pause => FaultKind::Paused,
             Kind::Isolate | Kind::OneWay | Kind::Bridge => FaultKind::Cut,
-            Kind::Delay => FaultKind::Slow,
-            Kind::Loss => FaultKind::Lossy,
+            Kind::Delay | Kind::NarrowLink => FaultKind::Slow,
+            Kind::Loss | Kind::GrayLink => FaultKind::Lossy,
             Kind::SlowDisk | Kind::StalledDisk => FaultKind::SlowDisk,
             Kind::FullDisk | Kind::FlipBit => FaultKind::BadDisk,
             Kind::Split | Kind::ArchiveOutage => FaultKind::Other,
@@ -108,7 +112,7 @@ pub(crate) struct Fault {
     pub(crate) at: Duration,
     /// Whom it hits, and for how long.
     pub(crate) targets: Vec<(Target, Duration)>,
-    /// The other end of a cut link; by default both other zones.
+    /// The other end of the link; by default both other zones.
     pub(crate) peer: Option<Target>,
     /// Whether a one-way cut blocks what the node receives, instead of what it sends.
     pub(crate) is_inbound: bool,
@@ -116,6 +120,8 @@ pub(crate) struct Fault {
     pub(crate) delay_ms: (u64, u64),
     /// How many of a thousand messages are lost.
     pub(crate) permille: u64,
+    /// The kilobits per second of a narrow link, or the bytes of the largest message on a gray one.
+    pub(crate) limit: u64,
     pub(crate) expect: Expect,
 }
 
@@ -130,8 +136,8 @@ pub(crate) struct Part<'a> {
 
 impl Fault {
     pub(crate) fn new(kind: Kind, targets: Vec<(Target, Duration)>) -> Fault {
-        let (at, peer, is_inbound, delay_ms, permille, expect) = Default::default();
-        Fault { kind, at, targets, peer, is_inbound, delay_ms, permille, expect }
+        let (at, peer, is_inbound, delay_ms, permille, limit, expect) = Default::default();
+        Fault { kind, at, targets, peer, is_inbound, delay_ms, permille, limit, expect }
     }
 
     pub(crate) fn archive_outage(lasts: Duration) -> Fault {
@@ -181,6 +187,8 @@ impl Fault {
             Kind::Loss => {
                 json!({"fault": "loss", "az": peers, "share": self.permille as f64 / 1000.0})
             }
+            Kind::NarrowLink => json!({"fault": "narrow_link", "az": peers, "kbits": self.limit}),
+            Kind::GrayLink => json!({"fault": "gray_link", "az": peers, "bytes_max": self.limit}),
             Kind::SlowDisk => json!({"fault": "slow_disk", "delay_ms": most}),
             Kind::FlipBit => json!({"fault": "flip_bit", "stream": stream}),
             kind => json!({"fault": kind}),
@@ -203,6 +211,10 @@ impl Fault {
             Kind::Loss => {
                 format!("{}% of the messages of {who} dropped", self.permille as f64 / 10.0)
             }
+            Kind::NarrowLink => {
+                format!("link of {who} to {peers} limited to {} kbit/s", self.limit)
+            }
+            Kind::GrayLink => format!("link of {who} to {peers} gray above {} bytes", self.limit),
             Kind::Wipe => format!("disk of {who} wiped"),
             Kind::SlowDisk => format!("disk of {who} slowed by {most} ms"),
             Kind::StalledDisk => format!("disk of {who} stalled"),

@@ -26,7 +26,7 @@ use crate::cluster::{Cluster, Node, RECOVERY_LIMIT, eventually};
 use crate::inject::Injected;
 use crate::leaders::{self, Leaders};
 use crate::load::live::Live;
-use crate::load::producers::{Pace, Producers};
+use crate::load::producers::{PADDING_LARGE, PADDING_SMALL, Pace, Producers};
 use crate::load::subscriber::{self, Subscriber};
 use crate::load::{PutClient, phases, reading, reshards};
 use crate::monitor::Monitor;
@@ -188,7 +188,12 @@ impl<'a> Run<'a> {
             .await?;
         let mut live = Live::start(cluster.ports(), &name, history).await?;
         live.add_native(&cluster.new_client()?, &load.stream, history).await?;
-        let mut producers = Producers::start(clients, &name, *seed, load.pace, history);
+        let padding = match &self.plan {
+            Plan::Script(script) if script.needs_large_records() => PADDING_LARGE,
+            _ => PADDING_SMALL,
+        };
+        let mut producers =
+            Producers::start_padded(clients, &name, *seed, load.pace, padding, history);
         phases::warm_up(&mut producers).await?;
         let subscriber = Subscriber::register(cluster.subscribers_port().0, &name).await;
         self.say(&format!(

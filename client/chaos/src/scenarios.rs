@@ -14,7 +14,7 @@ impl Scenario {
     }
 }
 
-pub(crate) const SCENARIOS: [Scenario; 13] = [
+pub(crate) const SCENARIOS: [Scenario; 15] = [
     Scenario {
         name: "leader-crash",
         shows: "A leader is killed. Followers take over, and retried puts are stored once.",
@@ -57,6 +57,25 @@ pub(crate) const SCENARIOS: [Scenario; 13] = [
         shows: "Two zones lose their link, and the third reaches both. All clients are served.",
         expect: r#"{"longest_wait": 15000}"#,
         script: r#"[{"at": 2000, "fault": "bridge", "a": 0, "b": 2, "lasts": 25000}]"#,
+    },
+    Scenario {
+        name: "gray-link",
+        shows: "One link, and then a leader, passes only small messages. Puts continue.",
+        expect: r#"{"longest_wait": 15000}"#,
+        script: r#"[
+            {"at": 2000, "fault": "gray_link", "node": 0, "peer": 2, "bytes_max": 1400, "lasts": 20000},
+            {"at": 22000, "fault": "wait", "until": "whole"},
+            {"at": 24000, "fault": "gray_link", "node": "leader", "bytes_max": 1400, "lasts": 20000}]"#,
+    },
+    Scenario {
+        name: "long-outage",
+        shows: "A node returns with a backlog over narrow links. Puts continue meanwhile.",
+        expect: r#"{"longest_wait": 9000, "holds": ["three_copies_again"]}"#,
+        // A restart ends the faults of a node, so the other ends narrow its links.
+        script: r#"[
+            {"at": 1000, "fault": "process_crash", "node": 2, "back_after": 35000},
+            {"at": 35000, "fault": "narrow_link", "node": 0, "peer": 2, "kbits": 10000, "lasts": 20000},
+            {"at": 35000, "fault": "narrow_link", "node": 1, "peer": 2, "kbits": 10000, "lasts": 20000}]"#,
     },
     Scenario {
         name: "paused-leader",

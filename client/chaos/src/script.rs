@@ -23,8 +23,8 @@ const DELAY_MS: RangeInclusive<u64> = 1..=10_000;
 const IGNORED: [&str; 8] =
     ["plant", "breaks", "seeds", "seconds", "retention_seconds", "nodes", "older", "workloads"];
 const EVENTS: &str = "process_crash, stop, pause, power_loss, power_loss_everywhere, isolate, \
-    one_way, bridge, delay, slow_zone, loss, slow_sync, stalled_sync, stalled_disk, \
-    nearly_full_disk, rot, lost_disk, archive_outage, split and wait";
+    one_way, bridge, delay, slow_zone, loss, narrow_link, gray_link, slow_sync, stalled_sync, \
+    stalled_disk, nearly_full_disk, rot, lost_disk, archive_outage, split and wait";
 
 /// Faults at fixed times.
 #[derive(Clone, Debug, PartialEq)]
@@ -90,6 +90,11 @@ impl Script {
 
     pub(crate) fn needs_power_loss(&self) -> bool {
         self.steps.iter().flatten().any(|fault| fault.kind == Kind::PowerLoss)
+    }
+
+    /// Whether it has a fault that small records would not notice.
+    pub(crate) fn needs_large_records(&self) -> bool {
+        self.steps.iter().flatten().any(|it| matches!(it.kind, Kind::NarrowLink | Kind::GrayLink))
     }
 
     pub(crate) fn needs_archive(&self) -> bool {
@@ -164,6 +169,8 @@ fn fault(name: &Value, fields: &mut Fields) -> anyhow::Result<Fault> {
         "loss" => {
             Fault { permille: fields.number("permille", 1..=1_000)?, ..fields.lasting(Kind::Loss)? }
         }
+        "narrow_link" => fields.link(Kind::NarrowLink, "kbits", 1..=10_000_000)?,
+        "gray_link" => fields.link(Kind::GrayLink, "bytes_max", 1..=16_000)?,
         "stalled_sync" | "stalled_disk" => fields.lasting(Kind::StalledDisk)?,
         "nearly_full_disk" => fields.lasting(Kind::FullDisk)?,
         "rot" => {
@@ -203,6 +210,17 @@ impl Fields {
             Some(Value::Bool(false)) | None => Ok(Kind::Kill),
             Some(_) => bail!("\"drop_unsynced\" must be true or false"),
         }
+    }
+
+    fn link(
+        &mut self,
+        kind: Kind,
+        limit: &str,
+        range: RangeInclusive<u64>,
+    ) -> anyhow::Result<Fault> {
+        let peer = self.0.remove("peer").filter(|it| !it.is_null());
+        let peer = peer.as_ref().map(target).transpose()?;
+        Ok(Fault { peer, limit: self.number(limit, range)?, ..self.lasting(kind)? })
     }
 
     fn lasting(&mut self, kind: Kind) -> anyhow::Result<Fault> {
@@ -283,6 +301,8 @@ mod tests {
             (r#""isolate", "node": 0, "clients": true"#, "cuts off clients"),
             (r#""bridge", "a": 1, "b": 4"#, "within az-b"),
             (r#""loss", "node": 0, "permille": 1001"#, "from 1 to 1000"),
+            (r#""narrow_link", "node": 0, "peer": null, "kbits": 0"#, "from 1 to 10000000"),
+            (r#""gray_link", "node": 1, "peer": 4, "bytes_max": 1400"#, "within az-b"),
             (r#""pause", "node": 0, "expect": {"failed": 0}"#, "unknown field `failed`"),
             (r#""pause", "node": 0, "expect": {"reshards": 1}"#, "the whole script"),
         ] {

@@ -23,6 +23,11 @@ const KEYS: u32 = 8;
 /// After a call of which no record was acked.
 const FAILURE_PAUSE: Duration = Duration::from_millis(50);
 
+/// A record is padded with fewer bytes than this.
+pub(crate) const PADDING_SMALL: usize = 100;
+/// The same where links are narrow or gray. Most such records exceed a packet.
+pub(crate) const PADDING_LARGE: usize = 4_000;
+
 /// How producers go about it.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
@@ -68,6 +73,18 @@ impl Producers {
         pace: Pace,
         history: &Shared,
     ) -> Producers {
+        Producers::start_padded(clients, stream, seed, pace, PADDING_SMALL, history)
+    }
+
+    /// The same with up to `padding` further bytes in each record.
+    pub(crate) fn start_padded(
+        clients: Vec<(String, Box<dyn PutClient>)>,
+        stream: &str,
+        seed: u64,
+        pace: Pace,
+        padding: usize,
+        history: &Shared,
+    ) -> Producers {
         let mut producers = Producers {
             stop: Arc::default(),
             acks: Arc::default(),
@@ -83,6 +100,7 @@ impl Producers {
                 stream: stream.to_owned(),
                 rng: SmallRng::seed_from_u64(seed.wrapping_add(number)),
                 pace,
+                padding,
                 history: history.clone(),
                 acks: producers.acks.clone(),
                 complaints: producers.complaints.clone(),
@@ -177,6 +195,7 @@ struct Producer {
     stream: String,
     rng: SmallRng,
     pace: Pace,
+    padding: usize,
     history: Shared,
     acks: Arc<AtomicUsize>,
     complaints: Arc<Mutex<Vec<Complaint>>>,
@@ -234,7 +253,7 @@ impl Producer {
         self.made += 1;
         let drawn = format!("{}-k{}", self.name, self.rng.random_range(0..KEYS));
         let key = self.failed_keys.pop().unwrap_or(drawn);
-        let padding = self.rng.random_range(0..100);
+        let padding = self.rng.random_range(0..self.padding);
         let data = format!("{}-{} {}", self.name, self.made, "x".repeat(padding));
         let id = with(&self.history, |history| history.intend(Some(key.clone()), data.clone()));
         (id, Put { key, data: data.into() })
