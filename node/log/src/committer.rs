@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
 use tristream_base::entropy::Entropy;
+use tristream_base::invariant;
 use tristream_base::tasks::Kind;
 
 use super::Shared;
@@ -170,6 +171,7 @@ impl Committer {
         }
         let segment = active.header.sequence;
         if let Some(account) = self.shared.state.lock().segments.get_mut(&segment) {
+            invariant!(account.stage == Stage::Active, "segment {segment} grew after its end");
             account.len = active.len;
             account.last_batch = batch;
         }
@@ -238,6 +240,8 @@ impl Committer {
     }
 
     fn publish(&self, writes: &[Write], places: Vec<(Place, Head)>) {
+        let frames: usize = writes.iter().map(|write| write.frames.len()).sum();
+        assert_eq!(places.len(), frames, "every frame that is acknowledged was written");
         let mut state = self.shared.state.lock();
         let mut places = places.into_iter();
         let mut changed = Vec::new();

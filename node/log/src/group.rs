@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::Notify;
+use tristream_base::invariant;
 
 use super::frame::{HEAD_BYTES, Head};
 use super::segment::directory::Part;
@@ -233,6 +234,7 @@ impl Group {
             self.runs.push_back(Run::of(segment, part, from, count));
         }
         self.drop_cold();
+        self.check_bounds();
     }
 
     /// Removes slots that runs cover and whose payload is not in memory.
@@ -287,6 +289,7 @@ impl Group {
         self.faulty.split_off(&from);
         self.repairs.split_off(&from);
         self.checkpoints.retain(|kept| kept.id.index < index);
+        self.check_bounds();
         gone
     }
 
@@ -314,6 +317,7 @@ impl Group {
         self.repairs = self.repairs.split_off(&to);
         keep(&mut self.purged, upto);
         self.drop_old_checkpoints();
+        self.check_bounds();
         gone
     }
 
@@ -367,6 +371,12 @@ impl Group {
     /// Whether exactly this entry is in the log, or is the purge point.
     pub(super) fn holds(&self, id: EntryId) -> bool {
         self.id(id.index) == Some(id) || self.purged.as_ref().is_some_and(|kept| kept.value == id)
+    }
+
+    /// Asserts that the purge point and the runs end within the durable entries, and those within the index.
+    fn check_bounds(&self) {
+        let bounds = || [self.first().max(self.runs_end()), self.durable_next, self.next()];
+        invariant!(bounds().is_sorted(), "the bounds of a group are out of order: {:?}", bounds());
     }
 
     fn runs_end(&self) -> u64 {

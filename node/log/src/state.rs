@@ -190,6 +190,7 @@ impl State {
         while let Some((id, index, ticket)) = self.hot_cache.pop_over(budget_bytes) {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             if let Some(slot) = group.slot_mut(index).filter(|slot| slot.ticket == ticket) {
+                assert!(slot.place.is_some(), "a payload stays in memory until it is durable");
                 self.hot_cache.forget(slot);
                 slot.payload = None;
                 group.drop_cold();

@@ -16,7 +16,7 @@ use futures::FutureExt;
 use openraft::OptionalSend;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use tristream_base::planted;
+use tristream_base::{invariant, planted};
 use tristream_log::{Entry, EntryId, EntryKind, GroupLog};
 use tristream_proto::domain::GroupId;
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
@@ -155,6 +155,13 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
+        let stored = || convert::decode_vote(&self.log.state().vote?).ok();
+        invariant!(
+            stored().is_none_or(|old| old.leader_id() <= vote.leader_id()),
+            "the vote of group {} goes back from {:?} to {vote:?}",
+            self.group,
+            stored()
+        );
         let saved =
             self.log.save_vote(convert::encode_vote_above(vote, discard::floor(&self.log)?));
         if planted!(VoteNotFsynced) {

@@ -16,7 +16,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::metrics::RaftDataMetrics;
 use openraft::{EntryPayload, Membership, Precondition};
 use tokio::time::timeout;
-use tristream_base::planted;
+use tristream_base::{invariant, planted};
 use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
@@ -241,6 +241,15 @@ impl Inner {
         now: &StoredMembershipOf<Types>,
         new: Membership<u64, ()>,
     ) -> Result<(), ProposeError> {
+        let old = now.membership();
+        invariant!(
+            new.get_joint_config().iter().any(|set| old.get_joint_config().contains(set)),
+            "the quorums of {old:?} and {new:?} need not overlap"
+        );
+        invariant!(
+            new.voter_ids().all(|node| old.get_node(&node).is_some()),
+            "a voter of {new:?} was no member of {old:?}"
+        );
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *now.log_id() };
         let appended = self.raft.append_membership(new, EntryPayload::Blank, [unchanged]);
         match timeout(COMMIT_TIME, appended).await {

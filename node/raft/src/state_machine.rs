@@ -17,7 +17,7 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tristream_base::planted;
+use tristream_base::{invariant, planted};
 use tristream_log::{EntryId, GroupLog};
 use tristream_proto::observe;
 
@@ -188,6 +188,17 @@ impl StateMachine {
         self.log.checkpoint(applied, checkpoint).await
     }
 
+    /// Asserts that `at` is the next entry to apply. That depends on this replica alone, and not on any command.
+    fn check_order(&self, at: EntryId) {
+        let (group, next) = (self.log.group(), self.applied.map_or(0, |last| last.index() + 1));
+        assert!(at.index >= next, "group {group} applies {at:?} again");
+        invariant!(at.index == next, "group {group} skips from entry {next} to {at:?}");
+        invariant!(
+            self.log.id(at.index).is_none_or(|stored| stored == at),
+            "group {group} applies {at:?}, but its log has another entry there"
+        );
+    }
+
     fn publish_applied(&self, at: EntryId) {
         self.shared.applied.send_replace(Some(at.index));
         let leader = Some((at.term, at.node.0));
@@ -273,6 +284,7 @@ impl RaftStateMachine<Types> for StateMachine {
             let (entry, responder) = next?;
             let log_id = entry.log_id();
             let at = convert::entry_id(&log_id);
+            self.check_order(at);
             let reply = match entry.payload {
                 EntryPayload::Normal(_)
                     if planted!(SkippedApply) && responder.is_none() && at.index % 16 == 11 =>

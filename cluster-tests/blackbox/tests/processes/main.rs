@@ -25,6 +25,7 @@ mod kill_all;
 mod lag;
 mod memory;
 mod operations;
+mod placement;
 mod released;
 mod replacement;
 mod reshard_soak;

@@ -77,7 +77,8 @@ impl<'a> Driver<'a> {
             while self.running.len() < AT_ONCE
                 && let Some(order) = self.queue.pop_front()
             {
-                self.running.insert(order.group);
+                let was_idle = self.running.insert(order.group);
+                assert!(was_idle, "group {} takes two steps of a move at once", order.group);
                 steps.push(step(order));
             }
             tokio::select! {
@@ -88,7 +89,8 @@ impl<'a> Driver<'a> {
                 }
                 _ = ticks.tick() => {
                     self.finish().await;
-                    if !self.plan() {
+                    let view = parts.metadata.view_for_moves().await;
+                    if !self.plan(&view) {
                         return self.most > 0;
                     }
                 }
@@ -163,12 +165,12 @@ impl<'a> Driver<'a> {
     }
 
     /// Compares the view with what is done, and publishes the progress. Returns whether anything is left.
-    fn plan(&mut self) -> bool {
-        let Parts { router, metadata, groups, .. } = self.parts;
+    fn plan(&mut self, view: &View) -> bool {
+        let Parts { router, groups, .. } = self.parts;
         router.learn_members();
-        let (view, now) = (metadata.view(), Instant::now());
+        let now = Instant::now();
         let voters = groups.status(GroupId::META).map(|it| it.members).unwrap_or_default();
-        let vote = plan::metadata_vote(&view, &voters);
+        let vote = plan::metadata_vote(view, &voters);
         self.orders = view.moves().chain(vote).map(|order| (order.group, order)).collect();
         let orders = &self.orders;
         // The membership itself shows whether the metadata group has moved.
@@ -183,8 +185,8 @@ impl<'a> Driver<'a> {
             orders.values().filter(|it| !self.moved.contains_key(&it.group)).copied().collect();
         // New shards are small, and a split waits for them if the successor comes to lead the metadata group. Open shards
         // take puts, which a second failure would stop.
-        let new: BTreeSet<GroupId> = replicas::new_shards(&view).map(|it| it.group).collect();
-        let closed: BTreeSet<GroupId> = replicas::closed_shards(&view).collect();
+        let new: BTreeSet<GroupId> = replicas::new_shards(view).map(|it| it.group).collect();
+        let closed: BTreeSet<GroupId> = replicas::closed_shards(view).collect();
         left.sort_by_key(|Order { group, reason, .. }| {
             (
                 !group.is_meta(),
@@ -204,7 +206,7 @@ impl<'a> Driver<'a> {
                 && self.retries.is_due(order.group, now)
         };
         self.queue = left.iter().filter(is_next).copied().collect();
-        self.publish(&view, &left, now);
+        self.publish(view, &left, now);
         true
     }
 

@@ -9,6 +9,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tristream_base::invariant;
 use tristream_base::members::Members;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_state::metadata::{Health, Order, Reason, StreamStatus, View};
@@ -195,7 +196,17 @@ pub(super) fn evacuate(view: &View, survey: &Survey, members: &Members) -> Plan 
         plan.orders.extend(back.or_else(|| reconsider(view, survey, &mut zones, order, listed)));
     }
     plan.orders.truncate(MOVES_PER_COMMAND);
+    invariant!(are_sound(view, &plan.orders), "unsound moves: {:?}", plan.orders);
     plan
+}
+
+/// Whether each group moves once, to a node that takes replicas or back to the one that has its replica.
+fn are_sound(view: &View, orders: &[Order]) -> bool {
+    let mut groups = BTreeSet::new();
+    orders.iter().all(|&Order { group, to, .. }| {
+        let returns = view.replicas(group).unwrap_or_default().contains(&to);
+        groups.insert(group) && (returns || view.node(to).is_some_and(|row| row.takes_replicas()))
+    })
 }
 
 /// Takes back a repair or a removal whose node stays after all, and finds another destination for an urgent move that
@@ -310,7 +321,9 @@ pub(super) fn balance(
             zone.nodes.entry(to).or_default().put(replica, true);
         }
     }
-    orders.into_values().collect()
+    let orders: Vec<Order> = orders.into_values().collect();
+    invariant!(are_sound(view, &orders), "unsound moves: {orders:?}");
+    orders
 }
 
 /// The best move from the heaviest node by the component `by` to the lightest one that can take a replica, if the two

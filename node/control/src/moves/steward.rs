@@ -62,7 +62,7 @@ async fn observe(parts: &Parts) {
     if let Err(error) = parts.groups.teach_all(GroupId::META).await {
         tracing::debug!(%error, "cannot update the learners of the metadata group; retrying");
     }
-    let view = parts.metadata.view();
+    let view = parts.metadata.view_for_moves().await;
     let changed = |(node, row): (&NodeId, &Node)| {
         Some((*node, health(parts, *node, row.health))).filter(|(_, now)| *now != row.health)
     };
@@ -149,7 +149,8 @@ impl Steward<'_> {
     async fn arrange(&mut self) {
         self.take_survey().await;
         let Parts { router, metadata, groups, balances, .. } = self.parts;
-        let (view, members, now) = (metadata.view(), router.members(), Instant::now());
+        let view = metadata.view_for_moves().await;
+        let (members, now) = (router.members(), Instant::now());
         let plan::Plan { mut orders, warnings } = plan::evacuate(&view, &self.survey, &members);
         match warnings.is_empty() {
             true => groups.warnings().clear(WARNING),

@@ -15,6 +15,7 @@ use std::io;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
+use tristream_base::invariant;
 use tristream_base::tasks::Kind;
 use tristream_proto::domain::GroupId;
 
@@ -226,6 +227,10 @@ async fn drop_segments(shared: &Arc<Shared>, segments: Vec<u64>) -> io::Result<(
     relocate(shared, &leaving, &tombstones).await?;
     let leaving = record_dropped(shared, &leaving, &tombstones).await?;
     for sequence in leaving {
+        invariant!(
+            !shared.state.lock().lives_in(&[sequence].into()),
+            "segment {sequence} is removed while it has live frames"
+        );
         remove(shared, sequence).await?;
         shared.state.lock().segments.remove(&sequence);
     }

@@ -2,7 +2,7 @@
 //!
 //! Must not do I/O.
 
-use tristream_base::planted;
+use tristream_base::{invariant, planted};
 
 use super::State;
 use crate::frame::{Head, What};
@@ -26,6 +26,12 @@ impl State {
                 let Some(slot) = slot else { return };
                 slot.place = Some(place);
                 self.hot_cache.push(head.group, id.index, slot);
+                invariant!(
+                    group.durable() == id.index.checked_sub(1),
+                    "{id:?} of group {} became durable after entry {:?}",
+                    head.group,
+                    group.durable()
+                );
                 group.stored_upto(id.index);
                 self.rewrite_budget += rewritable(u64::from(head.len));
                 if let Some(segment) = self.segments.get_mut(&place.segment) {

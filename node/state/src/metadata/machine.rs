@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tristream_base::invariant;
 use tristream_base::members::Successor;
 use tristream_log::EntryId;
 use tristream_proto::domain::{NodeId, ShardMap};
@@ -19,6 +20,7 @@ use tristream_raft::MachineError;
 use super::apply::apply;
 use super::cluster_version;
 use super::command::{Command, Outcome};
+use super::invariants;
 use super::placement::Layout;
 use super::security::Security;
 use super::settings::Commitment;
@@ -167,6 +169,8 @@ impl raft::Machine for Machine {
         match after {
             None => self.note(at),
             Some(after) => {
+                let broken = || invariants::broken(&before, &command, &after);
+                invariant!(broken().is_none(), "{:?} at {at:?}", broken());
                 self.last = Some(at);
                 self.view.send_replace(Arc::new(View { applied: at.index, ..after }));
             }

@@ -15,6 +15,7 @@ mod command;
 mod concurrency_tests;
 pub mod continuation;
 mod data_keys;
+mod invariants;
 mod machine;
 pub mod offline;
 mod placement;
@@ -22,6 +23,7 @@ mod queues;
 #[cfg(test)]
 mod rebuild_tests;
 pub mod rescale_plan;
+mod responding;
 mod security;
 mod settings;
 mod shared_settings;
@@ -35,7 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout_at};
 use tristream_base::members::Members;
 use tristream_boxed::boxed;
@@ -67,6 +69,9 @@ pub struct Handle {
     view: watch::Receiver<Arc<View>>,
     cluster_version_max: u32,
     size_limit: Arc<size::Limit>,
+    groups: Groups,
+    /// Held while the health of nodes is corrected for a placement (`responding`).
+    placing: Arc<Mutex<()>>,
 }
 
 impl Handle {
@@ -98,7 +103,8 @@ impl Handle {
         let applied = view.borrow().applied;
         tracing::info!(node = %groups.me(), applied, "the metadata group is open");
         let size_limit = Arc::new(size::Limit::new(size::BYTES_MAX));
-        Ok(Handle { group, view, cluster_version_max, size_limit })
+        let (groups, placing) = (groups.clone(), Arc::default());
+        Ok(Handle { group, view, cluster_version_max, size_limit, groups, placing })
     }
 
     /// The newest view that this node has.
@@ -146,6 +152,9 @@ impl Handle {
                 }
             }
         };
+        if responding::places_groups(command) && !self.view().layout.is_empty() {
+            return self.propose_placing(command, deadline).await;
+        }
         self.propose_known(command, deadline).await
     }
 
@@ -175,15 +184,26 @@ impl Handle {
         command: &Command,
         deadline: Duration,
     ) -> Result<(u64, Outcome), ProposeError> {
-        let end = Instant::now() + deadline;
+        self.submit(command, Instant::now() + deadline).await?.await
+    }
+
+    /// Gives a command its place in the order of proposals. The returned future waits until it is applied.
+    async fn submit(
+        &self,
+        command: &Command,
+        end: Instant,
+    ) -> Result<impl Future<Output = Result<(u64, Outcome), ProposeError>> + use<>, ProposeError>
+    {
         let bytes = serde_json::to_vec(command)
             .map_err(|error| ProposeError::Unavailable(format!("invalid command: {error}")))?;
         // Even if the first wait times out, the command may be in the log.
         let late = |_| ProposeError::Unknown("the deadline passed".to_owned());
         let proposal = timeout_at(end, self.group.propose(bytes.into(), None)).await;
         let proposal = proposal.map_err(late)??;
-        let (at, outcome) = timeout_at(end, proposal).await.map_err(late)??;
-        Ok((at.index, outcome))
+        Ok(async move {
+            let (at, outcome) = timeout_at(end, proposal).await.map_err(late)??;
+            Ok((at.index, outcome))
+        })
     }
 
     /// The read barrier: the index that a node must have applied so that its view is up to date. Leader only.

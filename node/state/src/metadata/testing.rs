@@ -155,6 +155,7 @@ impl Trial {
 /// What no command may do to a view.
 fn check_step(before: &View, after: &View, command: &Command) {
     assert_eq!(before.applied, after.applied);
+    assert_eq!(super::invariants::broken(before, command, after), None, "{command:?}");
     assert!(before.next_group <= after.next_group, "{command:?}");
     assert!(before.next_incarnation <= after.next_incarnation, "{command:?}");
     assert!(before.map_version <= after.map_version, "{command:?}");

@@ -16,7 +16,7 @@ mod checkpoint;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tristream_base::planted;
+use tristream_base::{invariant, planted};
 use tristream_log::EntryId;
 use tristream_proto::domain::{Origin, RecordPosition, SequenceNumber, Shard, ShardId, Timestamp};
 use tristream_proto::wire::ArchivedShard;
@@ -294,7 +294,7 @@ impl ShardMachine {
 
     fn step(&mut self, at: EntryId) {
         let rises = self.applied.is_none_or(|last| last.index < at.index);
-        assert!(rises, "entry {at:?} applied after {:?}", self.applied);
+        invariant!(rises, "entry {at:?} applied after {:?}", self.applied);
         self.applied = Some(at);
     }
 
@@ -310,12 +310,12 @@ impl ShardMachine {
             self.key_use.used.insert(epoch, at.index);
         }
         let last = self.last_arrival;
-        assert!(arrival >= last, "arrival went back from {last} to {arrival} at {at:?}");
+        invariant!(arrival >= last, "arrival went back from {last} to {arrival} at {at:?}");
         let first = self.first_number(opened, at, arrival);
         let appended = Appended { first, arrival, count };
         self.records += u64::from(count);
         self.bytes += command.len() as u64;
-        self.last_arrival = arrival;
+        self.last_arrival = arrival.max(last);
         self.newest = Some(appended);
         self.window.store(first, arrival, runs);
         Ok(appended)
@@ -399,6 +399,7 @@ impl Machine for ShardMachine {
     fn apply(&mut self, at: EntryId, command: &Bytes) -> Result<Reply, MachineError> {
         let outline = command::outline(command).map_err(damaged)?;
         let closed = self.closed();
+        let ShardMachine { opened, sealed, trimmed, records, .. } = *self;
         let outcome = match (outline, self.opened) {
             (Outline::Append { arrival, count }, Some(opened))
                 if closed.is_none() || planted!(AppendAfterSeal) =>
@@ -423,6 +424,10 @@ impl Machine for ShardMachine {
             (Outline::Archived(archived), _) => self.set_archived(*archived),
         };
         self.step(at);
+        invariant!(opened.is_none() || opened == self.opened, "{at:?} opened the shard again");
+        invariant!(sealed.is_none() || sealed == self.sealed, "{at:?} moved the seal");
+        invariant!(closed.is_none() || records == self.records, "{at:?} added to a closed shard");
+        invariant!(trimmed <= self.trimmed, "{at:?} moved the trim point back");
         Ok(Reply { outcome, forgotten: self.window.evict(self.last_arrival) })
     }
 
