@@ -1964,6 +1964,9 @@ pub struct ReplicateFrame {
     pub vote: ::core::option::Option<GroupVote>,
     #[prost(message, optional, tag = "7")]
     pub pre_vote: ::core::option::Option<GroupVote>,
+    /// Asks the peer to send a large probe to this node.
+    #[prost(uint64, tag = "8")]
+    pub test_link_to: u64,
 }
 /// A node's sign of life to a peer. It stands for the heartbeats of all groups that the node claims.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1977,6 +1980,9 @@ pub struct Pulse {
     /// Whether the claims hold: a majority answers the node, and its disk completes writes.
     #[prost(bool, tag = "3")]
     pub vouches: bool,
+    /// The sender's data for this peer makes no progress, so the peer should test its own links.
+    #[prost(bool, tag = "4")]
+    pub is_waiting: bool,
 }
 /// The groups that a node leads, and at the same places their terms.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2051,6 +2057,9 @@ pub struct AppendAnswer {
     /// To a pulse: the nodes that have just responded to this one over a direct link, so that it can relay to them.
     #[prost(uint64, repeated, tag = "11")]
     pub reaches: ::prost::alloc::vec::Vec<u64>,
+    /// To test_link_to: whether the probe returned quickly.
+    #[prost(bool, optional, tag = "12")]
+    pub is_link_fast: ::core::option::Option<bool>,
 }
 /// Nested message and enum types in `AppendAnswer`.
 pub mod append_answer {
@@ -4705,6 +4714,9 @@ pub struct ProbeRequest {
     pub to: u64,
     #[prost(message, optional, tag = "6")]
     pub remembered: ::core::option::Option<Mark>,
+    /// Tests whether the link carries large messages.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub padding: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProbeResponse {
@@ -4758,6 +4770,9 @@ pub struct ProbeResponse {
     /// Why the node cannot store entries although it responds, as the end of a sentence about it. Usually empty.
     #[prost(string, tag = "21")]
     pub impairment: ::prost::alloc::string::String,
+    /// The padding of the request. Releases up to 0.9.0 return none.
+    #[prost(bytes = "bytes", tag = "22")]
+    pub padding: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Successor {

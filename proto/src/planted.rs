@@ -205,6 +205,10 @@ mod table {
             "The Kinesis API reports a lag of 0 at a tip that no quorum has confirmed.",
         RefusalBeforeDeduplication "refusal-before-deduplication"
             "A retry is told that nothing was stored, although nobody has looked for its earlier attempts.",
+        ProgressUnchecked "progress-unchecked"
+            "A link counts as working as long as pulses pass.",
+        BacklogBlocks "backlog-blocks"
+            "Metadata and live entries wait behind a backlog, at a node that counts as healthy.",
     }
 
     thread_local! {

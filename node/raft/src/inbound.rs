@@ -23,7 +23,9 @@ use tristream_proto::wire;
 use super::groups::Groups;
 use super::peer_stream::{FORMAT, NO_SESSION};
 use super::snapshot::{SnapshotMetaOf, SnapshotOf};
-use super::{checkpoint_recovery, convert, peer, pieces, pulse, repair, routes, takeover};
+use super::{
+    checkpoint_recovery, convert, peer, pieces, progress, pulse, repair, routes, takeover,
+};
 use sessions::Sessions;
 
 /// How many responses of one stream, of all its sessions, may wait to be sent.
@@ -140,6 +142,10 @@ impl Inbound {
                     reaches: routes::reached_directly(&self.groups),
                     ..Default::default()
                 })
+            }
+            wire::ReplicateFrame { test_link_to: node @ 1.., .. } => {
+                let is_fast = Box::pin(progress::is_link_fast(&self.groups, NodeId(node))).await;
+                Ok(wire::AppendAnswer { is_link_fast: Some(is_fast), ..Default::default() })
             }
             wire::ReplicateFrame { vote: Some(vote), .. } => self.vote(vote).await.map(voted),
             wire::ReplicateFrame { pre_vote: Some(vote), .. } => {

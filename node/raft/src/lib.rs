@@ -6,8 +6,8 @@
 //!
 //! ```text
 //!  Group::propose --> openraft core --> LogStore ----------> log (fsync) --.
-//!                         |                                                | both peers' acknowledgments
-//!                         '--> Connection --> PeerStream ==gRPC==> Inbound-' and the local one commit
+//!                         |                                                | any two of the three syncs
+//!                         '--> Connection --> PeerStream ==gRPC==> Inbound-' commit the entry
 //!                                                                          v
 //!  Proposal resolves <---------------- StateMachine::apply <---------- committed
 //! ```
@@ -20,7 +20,7 @@
 //! | moving a replica to another node, its rate, and what stays of it | `membership`, `intake`, `discard` |
 //! | timeouts, settings of openraft | `config` |
 //! | liveness messages between nodes: sending, receiving | `pulse`, `heartbeats`; `peer_liveness` |
-//! | relays around a cut link; slow links and nodes | `routes`; `slowness` |
+//! | relays around a cut link; links that carry no data; slow nodes | `routes`; `progress`; `slowness` |
 //! | elections, failover | `takeover` |
 //! | closed shards, which need no consensus | `dormancy` |
 //! | followers that need not learn of commits at once | `readers` |
@@ -59,6 +59,7 @@ mod peer;
 mod peer_liveness;
 mod peer_stream;
 mod pieces;
+mod progress;
 mod pulse;
 mod quorum;
 mod readers;

@@ -1,4 +1,4 @@
-//! openraft's network: sends entries over one stream to each peer, and heartbeats and votes over other streams
+//! openraft's network: sends entries over shared streams to each peer, and heartbeats and votes over other streams
 //! (`peer_stream`). Leadership transfers and snapshots (`checkpoints`) use separate calls.
 //!
 //! Invariants: an AppendEntries request without entries never waits behind large messages; a group has at most one
@@ -32,7 +32,6 @@ use tristream_proto::wire;
 use tristream_proto::wire::raft_client::RaftClient;
 
 use super::convert;
-use super::peer_stream::Session;
 use super::repair::Fetched;
 use super::snapshot::SnapshotOf;
 use super::types::{RaftVote, Types};
@@ -152,10 +151,6 @@ impl Connection {
     fn link(&self) -> Result<&Link, RpcError> {
         let link = self.transport.peers.get(self.to);
         link.ok_or_else(|| unreachable(format_args!("node {} is not a cluster member", self.to)))
-    }
-
-    async fn session(&self) -> Result<Session, RpcError> {
-        self.link()?.entries.session(self.group.0).await.map_err(unreachable)
     }
 
     fn client(&self) -> Result<RaftClient<Channel>, RpcError> {

@@ -52,6 +52,12 @@ struct PeerState {
     knows_pulses: bool,
     knows_dormancy: bool,
     round_trips: RoundTrips,
+    /// Data for it has waited for too long, and no pulse has told it yet.
+    has_own_wait: bool,
+    /// It has said the same of its data for this node.
+    has_reported_wait: bool,
+    /// The direct link has failed its last large probe.
+    is_narrow: bool,
     /// The nodes that it reaches directly and promptly, according to its last response.
     reaches: Vec<u64>,
     claims_version: u64,
@@ -88,6 +94,22 @@ impl Neighbours {
     /// Whether a peer responds to pulses.
     pub fn responds(&self, node: NodeId) -> bool {
         self.get(node).is_some_and(|peer| peer.health().responds)
+    }
+
+    /// The average round trip to the farthest peer that responds, up to the time after which a peer counts as down.
+    /// Deadlines grow with it.
+    #[doc(hidden)]
+    pub fn round_trip(&self) -> Duration {
+        let responding = self.iter().filter(|(_, peer)| peer.has_responded(QUIET));
+        responding
+            .map(|(_, peer)| peer.round_trips().average.min(peer.timeout))
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Whether no other zone responds promptly.
+    pub(super) fn is_far(&self) -> bool {
+        !self.are_majority(|peer| peer.health().responds && !peer.is_slow())
     }
 
     /// Whether any peer has called this process or responded to it.
@@ -176,6 +198,7 @@ impl PeerLiveness {
             .claims
             .map(|claims| claims.groups.into_iter().map(GroupId).zip(claims.terms).collect());
         let mut state = self.state.lock();
+        state.has_reported_wait |= pulse.is_waiting;
         if let Some(claims) = claims {
             let before = std::mem::replace(&mut state.claims, claims);
             before.symmetric_difference(&state.claims).for_each(|(group, _)| changed(*group));
@@ -205,6 +228,29 @@ impl PeerLiveness {
     /// See [`RoundTrips::note`].
     pub(super) fn note_round_trip(&self, round_trip: Duration, limit: Duration) {
         self.state.lock().round_trips.note(round_trip, limit);
+    }
+
+    pub(super) fn round_trips(&self) -> RoundTrips {
+        self.state.lock().round_trips
+    }
+
+    /// Notes whether data for the peer has waited for too long. Returns whether it has in either direction.
+    pub(super) fn exchange_waits(&self, is_waiting: bool) -> bool {
+        let mut state = self.state.lock();
+        state.has_own_wait |= is_waiting;
+        std::mem::take(&mut state.has_reported_wait) || is_waiting
+    }
+
+    pub(super) fn take_own_wait(&self) -> bool {
+        std::mem::take(&mut self.state.lock().has_own_wait)
+    }
+
+    pub(super) fn set_narrow(&self, is_narrow: bool) {
+        self.state.lock().is_narrow = is_narrow;
+    }
+
+    pub(super) fn is_narrow(&self) -> bool {
+        self.state.lock().is_narrow
     }
 
     pub(super) fn is_slow(&self) -> bool {
@@ -284,7 +330,7 @@ mod tests {
 
     fn pulse(claims_version: u64, term: Option<u64>, vouches: bool) -> wire::Pulse {
         let claims = term.map(|term| wire::Claims { groups: vec![7], terms: vec![term] });
-        wire::Pulse { claims_version, claims, vouches }
+        wire::Pulse { claims_version, claims, vouches, is_waiting: false }
     }
 
     #[tokio::test(start_paused = true)]

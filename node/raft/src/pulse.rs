@@ -68,7 +68,7 @@ impl Claims {
             groups: terms.keys().map(|group| group.0).collect(),
             terms: terms.values().copied().collect(),
         });
-        wire::Pulse { claims_version: *version, claims, vouches: renews_claims }
+        wire::Pulse { claims_version: *version, claims, vouches: renews_claims, is_waiting: false }
     }
 }
 
@@ -98,7 +98,7 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
                 due.as_mut().reset(tasks.next_tick(config.pulse()));
                 let has_quorum_contact = liveness.are_majority(|peer| peer.has_responded(config.lease()));
                 let renews_claims = config.knows_pulses && has_quorum_contact && log.stalled_for() < config.stall_max();
-                let pulse = transport.claims.pulse(known, renews_claims);
+                let pulse = wire::Pulse { is_waiting: peer.take_own_wait(), ..transport.claims.pulse(known, renews_claims) };
                 let (sent, response) = (Instant::now(), timeout(config.lease(), transport.pulse(to, pulse)));
                 asked.push(async move { (sent, response.await.ok().and_then(Result::ok)) });
             }
@@ -107,7 +107,7 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
                 if let Some(response) = response {
                     known = response.claims_version;
                     peer.record_response(&response);
-                    peer.note_round_trip(sent.elapsed(), config.heartbeat);
+                    peer.note_round_trip(sent.elapsed(), config.round_trip_max());
                 }
             }
         }

@@ -3,7 +3,7 @@
 //!
 //! Everything between the two nodes takes the new route, so no leadership has to move. Invariants: a route is taken only
 //! after a connection on it has reached the peer. A relay that works is left only after the direct link has worked for a
-//! while. Must not know what the connections carry.
+//! while, and has carried a large probe. Must not know what the connections carry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use super::peer_liveness::PeerLiveness;
 /// The pause between two tests of the routes to one peer.
 const TEST_PAUSE: Duration = Duration::from_millis(500);
 /// How many relays are tested after one test of the direct link.
-const RELAYS_MAX: usize = 3;
+pub(super) const RELAYS_MAX: usize = 3;
 /// How long a direct link must work before it is used again. The time doubles whenever the link fails again soon.
 const HOLD_MIN: Duration = Duration::from_secs(5);
 const HOLD_MAX: Duration = Duration::from_secs(80);
@@ -58,6 +58,10 @@ pub(super) struct Routes {
 impl Routes {
     /// Runs until the node stops.
     pub(super) async fn run(self) {
+        tokio::join!(self.watch_all(), self.watch_progress());
+    }
+
+    async fn watch_all(&self) {
         let mut rosters = self.transport.roster.watch();
         loop {
             let members = rosters.borrow_and_update().clone();
@@ -83,9 +87,13 @@ impl Routes {
             let is_proven = link.tested(direct.is_ok(), Instant::now());
             match &direct {
                 Ok(()) if is_relayed && (is_proven || !self.responds(node)) => {
-                    tracing::info!(peer = peer.name, "the direct link to a node works again");
-                    self.peers.set_route(node, None);
-                    link.resumed(Instant::now());
+                    if self.may_return(node, is_proven).await {
+                        tracing::info!(peer = peer.name, "the direct link to a node works again");
+                        self.peers.set_route(node, None);
+                        link.resumed(Instant::now());
+                    } else {
+                        link.tested(false, Instant::now());
+                    }
                 }
                 Err(why) if !self.is_prompt(node) => self.take_relay(peer, why).await,
                 _ => {}
@@ -93,6 +101,19 @@ impl Routes {
             self.report(peer, direct.as_ref().err().map(String::as_str));
             sleep(TEST_PAUSE).await;
         }
+    }
+
+    /// Whether the direct link, which passes small messages, is at least as good as the relay.
+    async fn may_return(&self, node: NodeId, is_proven: bool) -> bool {
+        let (peer, relay) = (self.transport.liveness.get(node), self.peers.relay_to(node));
+        let is_lost = relay.is_some_and(|relay| !self.responds(relay))
+            || !peer.is_some_and(|peer| peer.has_responded(HOLD_MIN));
+        // A relay that is busy may fail a probe too, so a link that was left for being narrow must pass its own.
+        let was_only_cut = is_proven && !peer.is_some_and(PeerLiveness::is_narrow);
+        is_lost
+            || planted!(ProgressUnchecked)
+            || self.carries(node, None).await
+            || was_only_cut && !self.carries(node, relay).await
     }
 
     fn responds(&self, node: NodeId) -> bool {
@@ -105,7 +126,7 @@ impl Routes {
     }
 
     /// The nodes that could relay to `node`. Those with a direct link come first, in an order that spreads the load.
-    fn relays(&self, node: NodeId) -> Vec<NodeId> {
+    pub(super) fn relays(&self, node: NodeId) -> Vec<NodeId> {
         let liveness = self.transport.liveness.iter();
         let reaching = liveness.filter(|(_, peer)| peer.reaches(node, silence(&self.config)));
         let mut relays: Vec<NodeId> = reaching.map(|(relay, _)| relay).collect();
@@ -117,9 +138,12 @@ impl Routes {
         relays
     }
 
-    /// The test takes two or three round trips, so a slow link fails it too.
+    /// The test takes two or three round trips, so a link that is much slower than this node's others fails it too.
     async fn test_direct(&self, node: NodeId) -> Result<(), String> {
-        let deadline = self.config.election_timeout_min;
+        let liveness = self.transport.liveness.iter();
+        let prompt = liveness.filter(|(other, _)| *other != node && self.is_prompt(*other));
+        let usual = prompt.map(|(_, peer)| peer.round_trips().distance()).max();
+        let deadline = self.config.election_timeout_min + 2 * usual.unwrap_or_default();
         let tested = timeout(deadline, self.peers.test_route(node, None)).await;
         match tested.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(()) => Ok(()),
@@ -135,11 +159,15 @@ impl Routes {
                 return;
             }
             if works {
-                let name = self.transport.roster.now().name_of(relay);
-                tracing::warn!(peer = peer.name, relay = name, why, "a link is cut: using a relay");
-                return self.peers.set_route(node, Some(relay));
+                return self.use_relay(peer, relay, why);
             }
         }
+    }
+
+    pub(super) fn use_relay(&self, peer: &Member, relay: NodeId, why: &str) {
+        let name = self.transport.roster.now().name_of(relay);
+        tracing::warn!(peer = peer.name, relay = name, why, "a link is cut: using a relay");
+        self.peers.set_route(peer.node, Some(relay));
     }
 
     /// Updates the warning and the metric. `why` is the reason for which the direct link failed its last test, if it
@@ -158,6 +186,10 @@ impl Routes {
             Some(why) => format!(
                 "it does not respond at {address} ({why}): correct the address, or check what blocks it"
             ),
+            None if liveness.get(peer.node).is_some_and(PeerLiveness::is_narrow) => {
+                "the direct link does not carry large messages: check its MTU and bandwidth"
+                    .to_owned()
+            }
             None => "the direct link has been back for only a short time".to_owned(),
         };
         warnings
@@ -192,7 +224,7 @@ impl Link {
 
     /// The link is in use again.
     fn resumed(&mut self, now: Instant) {
-        self.resumed = Some(now);
+        (self.resumed, self.works_since) = (Some(now), None);
     }
 }
 

@@ -32,8 +32,10 @@ pub enum Standing {
     Stopping,
     /// Its disk completes no write, so it learns of no new records or streams.
     Stalled,
-    /// It is too far from the other zones to confirm reads in time.
+    /// Its links to the other zones are too slow, or carry no data.
     Slow,
+    /// It stays behind a commit of the metadata that it knows of.
+    Behind,
 }
 
 /// Marks a request that a TCP proxy has relayed.
@@ -49,6 +51,7 @@ impl Standing {
             Standing::Isolated => Some("node=no: this node is isolated from both other zones"),
             Standing::Stopping => Some("node=no: this node is stopping"),
             Standing::Stalled => Some("node=no: the disk of this node completes no write"),
+            Standing::Behind => Some("node=no: this node has not caught up with the metadata"),
             Standing::Slow => Some("node=no: this node is slow to reach the other zones"),
         }
     }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// Descriptors that clients leave to the node: the log opens about 100 files, and each of up to 47
-/// peers has three connections in each direction. Of few descriptors it is the half.
+/// peers has up to four connections in each direction. Of few descriptors it is the half.
 const RESERVE: usize = 512;
 /// Newcomers at a time. They are part of the reserve.
 const NEWCOMERS_MAX: usize = 64;

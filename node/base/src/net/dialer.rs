@@ -179,6 +179,7 @@ impl Addressee {
             start: self.witness.start(),
             to: self.node.0,
             remembered: self.witness.remembered(self.node),
+            ..Default::default()
         }
     }
 
@@ -222,7 +223,7 @@ impl Addressee {
 }
 
 /// Asks the node at the other end of `stream` to identify itself. Nodes of every release can.
-async fn probe(
+pub(super) async fn probe(
     stream: Stream,
     endpoint: &Endpoint,
     request: wire::ProbeRequest,

@@ -1,20 +1,58 @@
 //! A connection that fails when no byte moves on it. HTTP/2's timeout for a ping cannot do that, because on a slow link
-//! the ping waits behind the data.
+//! the ping waits behind the data. It also measures how long its data waits for progress.
 //!
 //! Invariant: a write counts only if it had to wait, since a socket's buffer also takes bytes for a dead peer.
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::Stream;
 
+/// Fewer bytes pass wherever a pulse does, and need no response.
+const SMALL_BYTES_MAX: usize = 512;
+/// A connection that takes this many bytes has made progress, even without a response.
+pub(super) const STRIDE_BYTES: usize = 256 << 10;
+
+/// How long the data of the successive connections of one lane has waited for progress. Pure.
+#[derive(Debug, Default)]
+pub(super) struct Waits {
+    /// The bytes that were written since the last progress.
+    bytes: usize,
+    since: Option<Instant>,
+    longest: Duration,
+}
+
+impl Waits {
+    /// The longest wait since the last call, including one that goes on.
+    pub(super) fn take_longest(&mut self, now: Instant) -> Duration {
+        std::mem::take(&mut self.longest).max(self.since.map_or(Duration::ZERO, |at| now - at))
+    }
+
+    fn wrote(&mut self, bytes: usize, now: Instant) {
+        self.bytes += bytes;
+        if self.bytes > SMALL_BYTES_MAX {
+            if self.bytes >= STRIDE_BYTES {
+                self.end(now);
+            }
+            self.since.get_or_insert(now);
+        }
+    }
+
+    fn end(&mut self, now: Instant) {
+        *self = Waits { longest: self.take_longest(now), ..Waits::default() };
+    }
+}
+
 pub(super) struct Moving {
     inner: Stream,
+    waits: Arc<Mutex<Waits>>,
     interval: Duration,
     timeout: Duration,
     /// The last progress that `timer` does not reflect yet.
@@ -28,14 +66,38 @@ impl Moving {
     /// The user of the connection must ping after `interval` of silence. Reads fail after a further `timeout`.
     pub(super) fn new(inner: Stream, interval: Duration, timeout: Duration) -> Moving {
         let timer = Box::pin(sleep(interval));
-        Moving { inner, interval, timeout, moved: None, is_blocked: false, is_pinged: false, timer }
+        let waits = Arc::default();
+        Moving {
+            inner,
+            waits,
+            interval,
+            timeout,
+            moved: None,
+            is_blocked: false,
+            is_pinged: false,
+            timer,
+        }
     }
 
-    fn wrote<T>(&mut self, outcome: Poll<T>) -> Poll<T> {
+    pub(super) fn reporting_to(mut self, waits: Arc<Mutex<Waits>>) -> Moving {
+        self.waits = waits;
+        self
+    }
+
+    fn wrote(&mut self, outcome: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = outcome {
+            self.waits.lock().wrote(bytes, Instant::now());
+        }
         if std::mem::replace(&mut self.is_blocked, outcome.is_pending()) && outcome.is_ready() {
             self.moved = Some(Instant::now());
         }
         outcome
+    }
+}
+
+impl Drop for Moving {
+    fn drop(&mut self) {
+        self.waits.lock().end(Instant::now());
     }
 }
 
@@ -46,7 +108,11 @@ impl AsyncRead for Moving {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if let Poll::Ready(read) = Pin::new(&mut self.inner).poll_read(cx, buf) {
-            self.moved = Some(Instant::now());
+            let now = *self.moved.insert(Instant::now());
+            // On a saturated link, responses keep arriving while the queue grows.
+            if !self.is_blocked {
+                self.waits.lock().end(now);
+            }
             return Poll::Ready(read);
         }
         loop {
@@ -54,6 +120,7 @@ impl AsyncRead for Moving {
             let (due, is_pinged) = match self.moved.take() {
                 Some(moved) => (moved + self.interval, false),
                 None if self.is_pinged => {
+                    self.waits.lock().longest = self.interval + self.timeout;
                     let why = "the peer neither sends nor receives";
                     return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)));
                 }
@@ -105,6 +172,29 @@ mod tests {
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_that_advances_never_fails_and_its_waits_show_the_rate() {
+        for kib_per_second in [64, 256, 1_024, 8_192] {
+            let ((here, mut there), waits) = (duplex(4 << 10), Arc::<Mutex<Waits>>::default());
+            let moving = Moving::new(Stream::new(here), 2 * SECOND, 2 * SECOND);
+            let (mut input, mut output) = split(moving.reporting_to(waits.clone()));
+            let (data, mut piece) = (vec![0; 10 << 20], vec![0; 64 << 10]);
+            let peer = async {
+                while there.read_exact(&mut piece).await.is_ok() {
+                    sleep(SECOND * 64 / kib_per_second).await;
+                }
+            };
+            tokio::select! {
+                written = output.write_all(&data) => written.unwrap(),
+                end = input.read_u8() => panic!("{end:?}"),
+                () = peer => unreachable!(),
+            }
+            let wait = waits.lock().take_longest(Instant::now());
+            let ratio = wait.div_duration_f64(SECOND * 256 / kib_per_second);
+            assert!((0.9..1.2).contains(&ratio), "{kib_per_second}: {wait:?}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn it_fails_four_seconds_after_the_last_sign_of_the_peer() {

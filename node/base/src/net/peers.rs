@@ -1,7 +1,7 @@
 //! gRPC channels to the other nodes, which connect on first use and stay open.
 //!
-//! Invariants: each peer has three connections, so that replication never delays heartbeats, and
-//! neither waits for forwarded requests. All three take the same route, which is either direct or
+//! Invariants: each peer has four connections, so that heartbeats, live entries, forwarded requests
+//! and a backlog never wait for each other. All of them take the same route, which is either direct or
 //! through one other node, and they close when it changes. Must not know the services that run over
 //! them, nor when a route should change.
 
@@ -10,13 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tristream_boxed::boxed;
 use tristream_proto::domain::NodeId;
+use tristream_proto::wire;
 
-use super::dialer::{Addressee, Dialer};
-use super::moving::Moving;
+use super::dialer::{Addressee, Dialer, probe};
+use super::moving::{Moving, STRIDE_BYTES, Waits};
 use super::relay::TunnelNet;
 use super::{Net, Stream, caller};
 use crate::members::{Member, Members, PerPeer, Roster};
@@ -26,7 +29,7 @@ use crate::witness::Witness;
 /// comes within the timeout.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a ping may wait behind the data of replication, as long as bytes move.
+/// How long a ping may wait behind large messages, as long as bytes move.
 const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// HTTP/2 window of a stream of replication: a few messages in flight.
 pub const BULK_WINDOW_BYTES: u32 = 16 << 20;
@@ -47,19 +50,24 @@ pub struct Peers {
 const CONTROL: usize = 0;
 const BULK: usize = 1;
 const REQUESTS: usize = 2;
-const WINDOW_BYTES: [u32; 3] = [1 << 20, BULK_WINDOW_BYTES, BULK_WINDOW_BYTES];
+/// Older relays do not know this number, so they are asked for `BULK`.
+const BACKLOG: usize = 3;
+const LANES: usize = 4;
+const WINDOW_BYTES: [u32; LANES] =
+    [1 << 20, BULK_WINDOW_BYTES, BULK_WINDOW_BYTES, BULK_WINDOW_BYTES];
 
 struct Lanes {
     endpoint: Endpoint,
     direct: Arc<Dialer>,
     route: watch::Sender<Route>,
-    channels: [Channel; 3],
+    channels: [Channel; LANES],
+    waits: [Arc<Mutex<Waits>>; LANES],
 }
 
 /// How the connections to one peer are opened.
 struct Route {
     via: Option<NodeId>,
-    dialers: [Arc<Dialer>; 3],
+    dialers: [Arc<Dialer>; LANES],
 }
 
 impl Route {
@@ -92,8 +100,12 @@ impl Peers {
             let direct = Arc::new(Dialer::new(&net, &member.peer, Some(addressee)));
             let endpoint = peer_endpoint(&zone, &member.peer).ok()?;
             let route = watch::Sender::new(Route::direct(&direct));
-            let channels = std::array::from_fn(|lane| routed(route.subscribe(), lane, &endpoint));
-            Some(Lanes { endpoint, direct, route, channels })
+            let waits: [Arc<Mutex<Waits>>; LANES] = Default::default();
+            let channels = std::array::from_fn(|lane| {
+                let endpoint = endpoint.clone().initial_stream_window_size(WINDOW_BYTES[lane]);
+                connect_lazily(route.subscribe(), lane, endpoint, waits[lane].clone())
+            });
+            Some(Lanes { endpoint, direct, route, channels, waits })
         });
         Ok(Peers { net: net.clone(), roster, witness, channels: Arc::new(channels) })
     }
@@ -139,6 +151,20 @@ impl Peers {
         self.lane(node, BULK)
     }
 
+    /// For committed entries that the node has missed.
+    #[doc(hidden)]
+    pub fn backlog(&self, node: NodeId) -> Option<Channel> {
+        self.lane(node, BACKLOG)
+    }
+
+    /// The longest time since the last call for which data to `node` has waited for progress.
+    #[doc(hidden)]
+    pub fn take_longest_wait(&self, node: NodeId) -> Duration {
+        let (lanes, now) = (self.channels.get(node), Instant::now());
+        let waits = lanes.into_iter().flat_map(|lanes| &lanes.waits);
+        waits.map(|it| it.lock().take_longest(now)).max().unwrap_or_default()
+    }
+
     /// For forwarded requests.
     pub fn requests(&self, node: NodeId) -> Option<Channel> {
         self.lane(node, REQUESTS)
@@ -163,6 +189,18 @@ impl Peers {
         route.dialers[CONTROL].dial(&lanes.endpoint).await.map(drop)
     }
 
+    /// Like [`Peers::test_route`], and then sends a large probe there and back. The caller sets the deadline.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn send_large_probe(&self, node: NodeId, via: Option<NodeId>) -> io::Result<()> {
+        let found = self.channels.get(node).zip(self.route(node, via));
+        let (lanes, route) = found.ok_or_else(|| io::Error::other("it is not a member"))?;
+        let stream = route.dialers[BULK].dial(&lanes.endpoint).await?;
+        let request =
+            wire::ProbeRequest { padding: vec![0; STRIDE_BYTES].into(), ..Default::default() };
+        probe(stream, &lanes.endpoint, request).await.map(drop).map_err(io::Error::other)
+    }
+
     /// Makes the connections to `node` direct, or lets them go `via` a relay. Calls that are under way on another route
     /// fail.
     #[doc(hidden)]
@@ -181,6 +219,7 @@ impl Peers {
         let member = members.get(node)?;
         let dialers = std::array::from_fn(|lane| {
             let channel = relay.channels[lane].clone();
+            let lane = if lane == BACKLOG { BULK } else { lane };
             let net: Arc<dyn Net> =
                 Arc::new(TunnelNet { channel, to: node, lane, trust: self.net.trust() });
             let (roster, witness) = (self.roster.clone(), self.witness.clone());
@@ -241,30 +280,35 @@ fn endpoint(address: &str) -> anyhow::Result<Endpoint> {
 /// A channel that always connects with `dialer`.
 fn lazy(dialer: &Arc<Dialer>, endpoint: &Endpoint, window_bytes: u32) -> Channel {
     let route = watch::channel(Route::direct(dialer)).1;
-    connect_lazily(route, CONTROL, endpoint.clone().initial_stream_window_size(window_bytes))
+    let endpoint = endpoint.clone().initial_stream_window_size(window_bytes);
+    connect_lazily(route, CONTROL, endpoint, Arc::default())
 }
 
 /// The channel of one lane, which follows `route`.
-fn routed(route: watch::Receiver<Route>, lane: usize, endpoint: &Endpoint) -> Channel {
-    connect_lazily(route, lane, endpoint.clone().initial_stream_window_size(WINDOW_BYTES[lane]))
-}
-
-fn connect_lazily(route: watch::Receiver<Route>, lane: usize, endpoint: Endpoint) -> Channel {
+fn connect_lazily(
+    route: watch::Receiver<Route>,
+    lane: usize,
+    endpoint: Endpoint,
+    waits: Arc<Mutex<Waits>>,
+) -> Channel {
     let settings = Arc::new(endpoint.clone());
     // Timed by the dialer and not by the endpoint, so that tonic reports every failure as the
     // `ConnectError` that it is: callers must be able to tell that nothing was sent.
     let connector = tower::service_fn(move |_| {
-        let (route, settings) = (route.clone(), settings.clone());
+        let (route, settings, waits) = (route.clone(), settings.clone(), waits.clone());
         async move {
             let stream = dial(route, lane, &settings).await?;
             io::Result::Ok(TokioIo::new(match lane {
-                BULK => Stream::new(Moving::new(stream, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT)),
-                _ => stream,
+                CONTROL => stream,
+                _ => Stream::new(
+                    Moving::new(stream, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT)
+                        .reporting_to(waits),
+                ),
             }))
         }
     });
     let endpoint =
-        if lane == BULK { endpoint.keep_alive_timeout(BULK_PING_TIMEOUT) } else { endpoint };
+        if lane != CONTROL { endpoint.keep_alive_timeout(BULK_PING_TIMEOUT) } else { endpoint };
     endpoint.connect_with_connector_lazy(connector)
 }
 

@@ -121,6 +121,7 @@ impl SelfPortrait {
             shared_settings: self.settings.clone().into(),
             remembered: None,
             is_duplicate: false,
+            padding: Default::default(),
             impairment: String::new(),
             holds_data: holds_data && founding.is_none(),
             is_restored: founding.is_some_and(|f| f.is_restored),

@@ -37,7 +37,8 @@ impl Groups {
         let group = self.get(id)?;
         let connection = Connection::new(self.inner.transport.clone(), id, to);
         let deadline = if self.is_slow() { self.lease() } else { TAKE_OVER_TIMEOUT };
-        let would = connection.ask_take_over(needed, deadline).await;
+        let would =
+            connection.ask_take_over(needed, deadline + self.neighbours().round_trip()).await;
         let refused = "it cannot read all of its log, or is missing committed entries";
         anyhow::ensure!(would.map_err(anyhow::Error::msg)?, refused);
         group.transfer_leadership(to.0).await.map_err(anyhow::Error::msg)

@@ -37,12 +37,12 @@ pub(super) struct Retry {
 }
 
 /// The requests of one `stream_append`. Until one has entries, each is sent as a heartbeat; from then on all go through
-/// one session.
+/// one pipeline.
 pub(super) struct AppendStream<'s, S> {
     to: &'s Connection,
     input: S,
     deadline: Duration,
-    pipeline: Option<(Pipeline, Baseline)>,
+    pipeline: Option<(Pipeline<'s>, Baseline)>,
     state: State,
     /// The catch-up permit, which is held after a failure until the peer's match index reaches `goal`.
     permit: Option<SemaphorePermit<'s>>,
@@ -84,7 +84,7 @@ impl<'s, S> AppendStream<'s, S> {
 
 impl<S> Drop for AppendStream<'_, S> {
     fn drop(&mut self) {
-        let is_busy = |(pipeline, _): &(Pipeline, _)| pipeline.is_busy();
+        let is_busy = |(pipeline, _): &(Pipeline<'_>, _)| pipeline.is_busy();
         let has_failed = match self.state {
             State::New | State::Refused => false,
             State::Responded => self.pipeline.as_ref().is_some_and(is_busy),
@@ -205,11 +205,8 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendStream<'_, S> 
                 return Some(Ok(Ok(request.entries.last().map(|entry| entry.log_id))));
             }
             let before = acknowledgments.before(self.to.group, &request.vote);
-            match self.to.session().await {
-                Ok(session) => {
-                    let pipeline = Pipeline::new(session, request, self.to.transport.commit_delay);
-                    self.pipeline = Some((pipeline, before));
-                }
+            match Pipeline::open(self.to, request).await {
+                Ok(pipeline) => self.pipeline = Some((pipeline, before)),
                 Err(error) => return Some(Err(error)),
             }
         }

@@ -1,4 +1,7 @@
-//! Pipelines the AppendEntries requests of one session and receives their responses, without a task of its own.
+//! Pipelines the AppendEntries requests of one group and receives their responses, without a task of its own.
+//!
+//! A shard that is catching up uses another stream than a live one. It changes streams only while no request is in
+//! flight, so its requests stay in order. No request has a timeout, because the connection fails when it makes no progress.
 //!
 //! A *commit notice* is a request without entries, which only carries the commit index. While the follower says that it
 //! can wait (`readers`), a notice is held back, and any later request replaces it. Invariant: the follower learns of
@@ -8,14 +11,14 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::{Instant, Sleep, sleep};
 use tristream_base::planted;
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use tristream_proto::wire;
 
-use super::{RpcError, unreachable};
+use super::{Connection, RpcError, unreachable};
 use crate::convert;
 use crate::peer_stream::{IN_FLIGHT_MAX, Reply, Session};
 use crate::types::Types;
@@ -23,11 +26,17 @@ use crate::types::Types;
 /// A session sends no further request while this many bytes of committed entries are in flight. No put waits for those,
 /// and a replica that copies a long log would otherwise keep `IN_FLIGHT_MAX` full requests in memory.
 const CATCH_UP_BYTES_MAX: usize = 2 * REPLICATION_BYTES_TARGET;
+/// A request with fewer catch-up bytes is live.
+const BACKLOG_BYTES_MIN: usize = 16 << 10;
+/// The same for a shard that is live already, because the slower of two followers often gets committed entries.
+const RELAPSE_BYTES_MIN: usize = REPLICATION_BYTES_TARGET / 2;
 
 type Request = AppendEntriesRequest<Types>;
 
-pub(super) struct Pipeline {
+pub(super) struct Pipeline<'s> {
+    to: &'s Connection,
     session: Session,
+    is_catching_up: bool,
     /// The next request.
     waiting: Option<Request>,
     /// The *catch-up bytes* of each request that the peer has not accepted yet: its size if all its entries are committed
@@ -41,10 +50,15 @@ pub(super) struct Pipeline {
     delay: Duration,
 }
 
-impl Pipeline {
-    pub(super) fn new(session: Session, first: Request, delay: Duration) -> Pipeline {
-        Pipeline {
+impl<'s> Pipeline<'s> {
+    pub(super) async fn open(to: &'s Connection, first: Request) -> Result<Self, RpcError> {
+        let is_catching_up = catch_up_bytes(&first) >= BACKLOG_BYTES_MIN;
+        let session = to.link()?.session(to.group, is_catching_up).await.map_err(unreachable)?;
+        let delay = to.transport.commit_delay;
+        Ok(Pipeline {
+            to,
             session,
+            is_catching_up,
             waiting: Some(first),
             in_flight: VecDeque::new(),
             input_ended: false,
@@ -52,7 +66,26 @@ impl Pipeline {
             is_held: false,
             due: Box::pin(sleep(delay)),
             delay,
+        })
+    }
+
+    /// Whether the next request belongs on the other stream.
+    fn must_change_stream(&self) -> bool {
+        let least = if self.is_catching_up { BACKLOG_BYTES_MIN } else { RELAPSE_BYTES_MIN };
+        let differs = |it: &Request| (catch_up_bytes(it) >= least) != self.is_catching_up;
+        self.to.group.is_shard() && self.waiting.as_ref().is_some_and(differs)
+    }
+
+    /// `None` if either stream is broken.
+    async fn change_stream(&mut self) -> Option<()> {
+        let session =
+            self.to.link().ok()?.session(self.to.group, !self.is_catching_up).await.ok()?;
+        // The peer may have restarted meanwhile, and its next response must then be checked as a first one.
+        while let Some(reply) = self.session.responses.next().now_or_never() {
+            reply?;
         }
+        (self.session, self.is_catching_up) = (session, !self.is_catching_up);
+        Some(())
     }
 
     pub(super) fn catch_up_bytes(&self) -> usize {
@@ -74,13 +107,19 @@ impl Pipeline {
         input: &mut (impl Stream<Item = Request> + Unpin),
     ) -> Option<Result<AppendResult<Types>, RpcError>> {
         let broke = || Some(Err(unreachable("the replication stream broke")));
-        let connection = self.session.connection.clone();
+        let mut connection = self.session.connection.clone();
         loop {
             self.is_held &= self.commit_can_wait && !self.input_ended;
             if self.input_ended && !self.is_busy() {
                 return None;
             }
             let has_to_send = self.has_to_send();
+            let must_change = has_to_send && self.must_change_stream();
+            if must_change && self.in_flight.is_empty() {
+                let Some(()) = Box::pin(self.change_stream()).await else { return broke() };
+                connection = self.session.connection.clone();
+                continue;
+            }
             let wants_input = !self.input_ended
                 && !has_to_send
                 && self.in_flight.len() < IN_FLIGHT_MAX
@@ -92,7 +131,7 @@ impl Pipeline {
                     Some(Reply::AwaitsCommit) => self.commit_can_wait = false,
                     None => return broke(),
                 },
-                permit = connection.permit(), if has_to_send => {
+                permit = connection.permit(), if has_to_send && !must_change => {
                     let Some(permit) = permit else { return broke() };
                     if let Some(request) = self.waiting.take() {
                         self.in_flight.push_back(catch_up_bytes(&request));

@@ -1,6 +1,7 @@
 //! `Transport`: the streams to every peer, and what this node has learned over them.
 //!
-//! Invariant: a pulse never waits behind the messages of groups. Must not know openraft.
+//! Invariant: a pulse never waits behind the messages of groups, and neither the metadata nor live entries wait
+//! behind a backlog. Must not know openraft.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -11,6 +12,7 @@ use tonic::transport::Channel;
 use tristream_base::disk::FreeSpace;
 use tristream_base::members::{Member, PerPeer, Roster};
 use tristream_base::net::Peers;
+use tristream_base::planted;
 use tristream_base::tasks::Tasks;
 use tristream_base::warnings::Warnings;
 use tristream_base::witness::Witness;
@@ -23,7 +25,7 @@ use crate::divergence::Diverged;
 use crate::intake::Intake;
 use crate::lost_memory::Acknowledgments;
 use crate::peer_liveness::Neighbours;
-use crate::peer_stream::{FORMAT, Lane, PeerStream};
+use crate::peer_stream::{FORMAT, Lane, PeerStream, Session};
 use crate::pulse::Claims;
 use crate::slowness::Slowness;
 
@@ -49,7 +51,11 @@ pub(crate) struct Transport {
 
 /// The connections to one peer: `bulk` carries large messages, so that small ones on `control` need not wait.
 pub(super) struct Link {
-    pub(super) entries: PeerStream,
+    /// The entries of the metadata and the tables.
+    urgent: PeerStream,
+    live: PeerStream,
+    /// The entries of shards that are catching up, on a connection of their own.
+    catching_up: PeerStream,
     pub(super) heartbeats: PeerStream,
     pub(super) control: Channel,
     pub(super) bulk: Channel,
@@ -57,6 +63,23 @@ pub(super) struct Link {
     pub(super) backlog: RetryBacklog,
     pub(super) votes: PeerStream,
     pulses: PeerStream,
+}
+
+impl Link {
+    /// Begins a session for the entries of `group`.
+    pub(super) async fn session(
+        &self,
+        group: GroupId,
+        is_catching_up: bool,
+    ) -> Result<Session, String> {
+        let stream = match group.is_shard() {
+            _ if planted!(BacklogBlocks) => &self.live,
+            false => &self.urgent,
+            true if is_catching_up => &self.catching_up,
+            true => &self.live,
+        };
+        stream.session(group.0).await
+    }
 }
 
 impl Transport {
@@ -95,7 +118,9 @@ impl Transport {
                 PeerStream::new(lane, node, channel.clone(), hello, room, copies, tasks)
             };
             Some(Link {
-                entries: stream(Lane::Entries, &bulk),
+                urgent: stream(Lane::Entries, &bulk),
+                live: stream(Lane::Entries, &bulk),
+                catching_up: stream(Lane::Entries, &parts.0.backlog(node)?),
                 heartbeats: stream(Lane::Heartbeats, &control),
                 votes: stream(Lane::Heartbeats, &control),
                 pulses: stream(Lane::Heartbeats, &control),
@@ -131,6 +156,12 @@ impl Transport {
     ) -> Result<wire::AppendAnswer, String> {
         let link = self.peers.get(to).ok_or("no such peer")?;
         link.pulses.ask(wire::ReplicateFrame { pulse: Some(pulse), ..Default::default() }).await
+    }
+
+    /// Asks the peer `from` whether its link to the node `to` is fast. An older release cannot tell.
+    pub(crate) async fn test_link(&self, from: NodeId, to: NodeId) -> Option<bool> {
+        let frame = wire::ReplicateFrame { test_link_to: to.0, ..Default::default() };
+        self.peers.get(from)?.votes.ask(frame).await.ok()?.is_link_fast
     }
 
     pub(crate) fn backlog(&self, with: NodeId) -> Option<&RetryBacklog> {

@@ -110,7 +110,7 @@ impl Router {
         group: GroupId,
         left: Duration,
     ) -> BoxFuture<'_, Result<u64, AttemptError>> {
-        let left = left.min(ATTEMPT_TIME);
+        let left = left.min(self.with_round_trips(ATTEMPT_TIME));
         Box::pin(async move {
             match route {
                 Route::Here => Ok(self.local_barrier(group, left).await?),

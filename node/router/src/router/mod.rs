@@ -39,6 +39,7 @@ mod unreachable_peers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -280,6 +281,13 @@ impl Router {
     /// Opens the node to clients.
     pub fn finish_starting(&self) {
         self.inner.is_starting.store(false, Ordering::Release);
+    }
+
+    /// Extends a deadline for near zones by the measured round trips. A read barrier takes up to six, because it can
+    /// wait for an earlier one both here and at the leader.
+    #[doc(hidden)]
+    pub fn with_round_trips(&self, time: Duration) -> Duration {
+        time + 6 * self.inner.groups.neighbours().round_trip()
     }
 
     /// The nodes.

@@ -70,7 +70,11 @@ impl Router {
     async fn admit_read(&self, group: GroupId, bytes: u64, is_stale: bool) -> Result<(), Duration> {
         let leader = self.counter_of(group).filter(|_| !is_stale);
         if let Some(node) = leader.filter(|node| *node != self.inner.me)
-            && let Ok(wait) = self.inner.forward.admit_read(node, group, bytes, ASK_TIME).await
+            && let Ok(wait) = self
+                .inner
+                .forward
+                .admit_read(node, group, bytes, self.with_round_trips(ASK_TIME))
+                .await
         {
             return wait.map_or(Ok(()), Err);
         }

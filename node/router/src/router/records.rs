@@ -22,6 +22,8 @@ const CATCH_UP_TIME: Duration = Duration::from_millis(150);
 const TIP_TIME: Duration = Duration::from_millis(1_500);
 /// How long a read waits for a replica that is about to open.
 const OPEN_TIME: Duration = Duration::from_millis(500);
+/// The size of a page for a replica that is behind, whose link is busy with its backlog.
+const BEHIND_BYTES_MAX: usize = 1 << 20;
 /// Reads at a time. They may wait for memory, and must leave some of the node's requests to puts.
 pub(super) const READS_MAX: usize = 768;
 
@@ -70,6 +72,7 @@ impl Router {
                 Local::Behind(page) => fallback = Some(page),
             }
         }
+        let size = if fallback.is_some() { (size.0, size.1.min(BEHIND_BYTES_MAX)) } else { size };
         match (self.forward_read(shard, from, size, is_counted).await, fallback) {
             (Err(Error::Unavailable(_)), Some(page)) => Ok((page, true)),
             (read, _) => read,
@@ -103,7 +106,7 @@ impl Router {
         if is_certain(&mut page) {
             return Ok(Local::Page(page, false));
         }
-        let until = Instant::now() + CONFIRM_TIME;
+        let until = Instant::now() + self.with_round_trips(CONFIRM_TIME);
         let Ok(confirmed) = self.barrier(shard.group, &shard.replicas, until).await else {
             return Ok(Local::Page(page, true));
         };
@@ -151,10 +154,11 @@ impl Router {
         shard: &Shard,
         time: Option<Timestamp>,
     ) -> Result<Option<RecordPosition>, Error> {
-        let until = Instant::now() + CONFIRM_TIME;
+        let until = Instant::now() + self.with_round_trips(CONFIRM_TIME);
         let Some(from) = time.map(ReadFrom::Time) else {
             // Whether this replica has caught up does not matter: reads wait for the rest.
-            let confirmed = self.confirmed_tip(shard, Instant::now() + TIP_TIME).await?;
+            let confirmed =
+                self.confirmed_tip(shard, Instant::now() + self.with_round_trips(TIP_TIME)).await?;
             return Ok(Some(RecordPosition { index: confirmed.saturating_add(1), position: 0 }));
         };
         let replica = self.replica(shard.group).await?;

@@ -150,15 +150,20 @@ impl Router {
     ) -> Result<T, Error> {
         let (me, replicas) = (self.inner.me, self.other_replicas(shard));
         let attempt = |route, left: Duration| match route {
-            Route::There(node) => ask(node, left.min(ATTEMPT_TIME)),
+            Route::There(node) => ask(node, left.min(self.with_round_trips(ATTEMPT_TIME))),
             Route::Here | Route::NoLeader => {
                 Box::pin(async { Err(AttemptError::retry("no other replica responds")) })
             }
         };
         let (search, leader) = (Search::new(me, &replicas), || self.leader_of(shard.group));
-        let read =
-            at_leader(search, leader, Instant::now() + READ_TIME, &*self.inner.entropy, attempt)
-                .await;
+        let read = at_leader(
+            search,
+            leader,
+            Instant::now() + self.with_round_trips(READ_TIME),
+            &*self.inner.entropy,
+            attempt,
+        )
+        .await;
         read.map_err(|error| self.explained_in(shard.group, error, "read"))
     }
 

@@ -150,7 +150,7 @@ impl Router {
         let leader = || self.leader_of(shard.group);
         let until = Instant::now() + deadline;
         let attempt = |route, left: Duration| -> BoxFuture<'a, Result<T, AttemptError>> {
-            let tried = attempt(route, left.min(ATTEMPT_TIME));
+            let tried = attempt(route, left.min(self.with_round_trips(ATTEMPT_TIME)));
             Box::pin(async move { tried.await.map_err(repeatable) })
         };
         at_leader(search, leader, until, &*self.inner.entropy, attempt).await

@@ -73,7 +73,7 @@ impl Router {
     /// time.
     #[boxed]
     pub async fn fresh_view(&self) -> Fresh {
-        self.fresh_view_within(FRESH_TIME).await
+        self.fresh_view_within(self.with_round_trips(FRESH_TIME)).await
     }
 
     /// A view that has every change that was answered before this call. Changes of a stream need one: a change names
@@ -110,7 +110,7 @@ impl Router {
     #[boxed]
     pub async fn confirm_gone(&self, stream: &Stream, left: Duration) -> Error {
         let lives = |known: &Stream| known.status != StreamStatus::Deleting;
-        let fresh = self.fresh_view_within(left.min(FRESH_TIME)).await;
+        let fresh = self.fresh_view_within(left.min(self.with_round_trips(FRESH_TIME))).await;
         match fresh.find_if(&stream.name, lives) {
             Ok(None) => Error::StreamNotFound(stream.name.clone()),
             Ok(Some(_)) => {

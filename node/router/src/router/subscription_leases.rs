@@ -184,7 +184,7 @@ impl Router {
             self.leader_of(claim.group)
         };
         let attempt = |route, left: Duration| -> BoxFuture<'_, Result<_, AttemptError>> {
-            let left = left.min(ATTEMPT_TIME);
+            let left = left.min(self.with_round_trips(ATTEMPT_TIME));
             Box::pin(async move {
                 match route {
                     Route::Here => Ok(self.hold_here(claim)?),

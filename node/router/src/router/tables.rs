@@ -54,7 +54,8 @@ impl Router {
             None => CallId::of(&call, self.inner.entropy.uuid().as_bytes()),
         };
         let (is_write, in_doubt) = (request.is_write(), AtomicBool::new(false));
-        let time = ATTEMPT_TIME + TIME_PER_MEBIBYTE * (call.body.len() >> 20) as u32;
+        let time = self.with_round_trips(ATTEMPT_TIME)
+            + TIME_PER_MEBIBYTE * (call.body.len() >> 20) as u32;
         let (call, request, in_doubt) = (&call, &request, &in_doubt);
         let attempt = |route, left: Duration| -> BoxFuture<'_, Result<Response, AttemptError>> {
             Box::pin(async move {

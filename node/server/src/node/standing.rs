@@ -1,4 +1,4 @@
-//! The state that `/readyz?node` reports: whether this node is starting, isolated, stalled, slow or stopping.
+//! The state that `/readyz?node` reports: whether this node is starting, isolated, stalled, slow, behind or stopping.
 //!
 //! Invariant: the state of a shard never keeps a node out, because it would keep out all of them. Must not know who asks.
 
@@ -48,6 +48,7 @@ pub(super) fn watch(
         match members.has_most_zones(|member| is_in_touch(member.node)) {
             true if floors.groups.is_stalled() => Standing::Stalled,
             true if floors.groups.is_slow() => Standing::Slow,
+            true if floors.is_behind.load(Ordering::Relaxed) => Standing::Behind,
             true => Standing::Serving,
             false => Standing::Isolated,
         }

@@ -86,7 +86,8 @@ impl PeerService {
     }
 
     async fn barrier(&self, group: GroupId) -> Result<u64, wire::Refusal> {
-        let barrier = self.router()?.local_barrier(group, BARRIER_TIME).await;
+        let router = self.router()?;
+        let barrier = router.local_barrier(group, router.with_round_trips(BARRIER_TIME)).await;
         barrier.map_err(|e| status::of_read(&e))
     }
 
@@ -179,11 +180,13 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::ProbeResponse>, Status> {
         // What a caller claims to remember can stop this node, so it counts only from a node.
         let is_client = Grant::of(&request).call().is_some_and(|call| call.is_enforced());
-        let request = if is_client { Default::default() } else { request.into_inner() };
+        let request: wire::ProbeRequest =
+            if is_client { Default::default() } else { request.into_inner() };
+        let padding = request.padding.clone();
         let response = self.portrait.respond(request).await;
         let impairment = self.router().map_or(Some("is still starting"), |it| it.impairment());
         let impairment = impairment.unwrap_or_default().to_owned();
-        Ok(Response::new(wire::ProbeResponse { impairment, ..response }))
+        Ok(Response::new(wire::ProbeResponse { impairment, padding, ..response }))
     }
 
     async fn get_posture(

@@ -183,7 +183,8 @@ impl Subscription {
     async fn oldest_unsent(&mut self) -> Option<Timestamp> {
         let Subscriber { stream, shard, .. } = &self.subscriber;
         let mut feed = self.api.streams.feed(Arc::clone(stream), shard.clone(), self.position, 1);
-        let (peeked, now) = (timeout(PEEK_TIME, feed.next()).await, self.api.clock.now());
+        let time = self.api.streams.router().map_or(PEEK_TIME, |it| it.with_round_trips(PEEK_TIME));
+        let (peeked, now) = (timeout(time, feed.next()).await, self.api.clock.now());
         let unknown = self.reached.or(Some(now));
         let Ok(Some(Ok(Portion { page, is_stale, .. }))) = peeked else { return unknown };
         let first = page.records.first().map(|record| record.arrival);

@@ -65,8 +65,9 @@ impl Tips {
 impl TipWatch {
     /// The result of a recent check, once there is one.
     pub(super) async fn recent(&mut self) -> Tip {
-        let is_recent =
-            |(began, _): (Instant, Tip)| began >= self.since && began.elapsed() < AGE_MAX;
+        let is_recent = |(began, tip): (Instant, Tip)| {
+            began >= self.since && (began.elapsed() < AGE_MAX || tip == Tip::Unconfirmed)
+        };
         let last = self.last.wait_for(|last| last.is_some_and(is_recent)).await;
         last.ok().and_then(|last| *last).map_or(Tip::Unconfirmed, |(_, tip)| tip)
     }
@@ -115,7 +116,10 @@ impl Router {
 
     async fn check_tip(&self, group: GroupId) -> Tip {
         let replicas = self.view().replicas(group).map(<[_]>::to_vec).unwrap_or_default();
-        let Ok(index) = self.barrier(group, &replicas, Instant::now() + CONFIRM_TIME).await else {
+        let Ok(index) = self
+            .barrier(group, &replicas, Instant::now() + self.with_round_trips(CONFIRM_TIME))
+            .await
+        else {
             return Tip::Unconfirmed;
         };
         let Some(replica) = self.local_shard(group) else { return Tip::Behind };
