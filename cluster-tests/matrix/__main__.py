@@ -53,7 +53,8 @@ def parse() -> argparse.Namespace:
             parser.error(f"no cell matches {pattern}: see --list")
     options.cells = [name for name in CELLS if any(fnmatchcase(name, it) for it in patterns)]
     if options.sample:
-        rest = [name for name in CELLS if name not in options.cells]
+        # The cells that last a minute would take the cores from the others.
+        rest = [it for it in CELLS if it not in options.cells and CELLS[it].seconds < 60]
         options.cells += random.sample(rest, min(3, len(rest)))
     return options
 
@@ -98,7 +99,7 @@ def main() -> int:
         rows = run_cell(cell, options.binary, options.zone, options.all_links, options.logs)
         (options.logs / "rows.json").write_text(json.dumps([asdict(row) for row in rows]))
         return 0
-    check_coverage(run(options.binary.resolve(), "fault", "--help"))
+    check_coverage(run(options.binary.resolve(), "fault", "--help"), options.cells)
     if options.list:
         print(*options.cells, sep="\n")
         return 0

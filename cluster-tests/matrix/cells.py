@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 
+from . import networks
 from .faults import EXITS, Fault, Injected, backlog, cut
 
 
@@ -38,6 +39,8 @@ OF_ZONES = {
     "partition": "partition",
     "delay": "delay --by 300ms --jitter 50ms",
     "loss": "loss --share 5%",
+    "narrow-link": "narrow-link --kbits 2000",
+    "gray-link": "gray-link",
     "pause": "pause",
     "kill": "kill",
     "power-loss": "power-loss",
@@ -46,6 +49,8 @@ OF_ZONES = {
     "stalled-disk": "stalled-disk",
     "full-disk": "full-disk",
 }
+# Smaller records would pass these faults.
+RECORD_BYTES = {"narrow-link": 100_000, "gray-link": 2000}
 OF_CALLS = [
     "throttle",
     "internal-error",
@@ -63,6 +68,7 @@ SAMPLE = [
     "link/*-of-6",
     "one/partition",
     "one/backlog",
+    "kernel/mtu",
     "two/kill",
     "api/lost-response+throttle",
 ]
@@ -79,6 +85,7 @@ def links() -> Iterator[Cell]:
 def one_zone() -> Iterator[Cell]:
     for name, command in OF_ZONES.items():
         cell = Cell(f"one/{name}", Injected(command + " --az {one}"), may_exit=name in EXITS)
+        cell.record_bytes = RECORD_BYTES.get(name, cell.record_bytes)
         if name == "pause":
             # A paused node cannot close its connections.
             cell.serving = ("haproxy",)
@@ -94,6 +101,7 @@ def others() -> Iterator[Cell]:
     only_true = partial(Cell, flawless=(), serving=())
     for name, command in OF_ZONES.items():
         cell = only_true(f"two/{name}", Injected(command + " --az {two}"), may_exit=name in EXITS)
+        cell.record_bytes = RECORD_BYTES.get(name, cell.record_bytes)
         if name == "full-disk":
             cell.excused = ("InternalFailure",)
         elif name in ("partition", "kill", "pause", "stalled-disk"):
@@ -110,16 +118,30 @@ def others() -> Iterator[Cell]:
     yield Cell("all/archive-outage", Injected("archive-outage"), node_flags=flags)
 
 
-CELLS = {cell.name: cell for cell in (*links(), *one_zone(), *others())}
+def in_the_kernel() -> Iterator[Cell]:
+    gray = partial(Cell, seconds=12, record_bytes=2000)
+    # The port also drops the requests of clients, so the node cannot send them away.
+    yield gray("kernel/mtu", networks.small_mtu, serving=("haproxy",))
+    yield gray("kernel/gray-link", partial(networks.bad_link, networks.SMALL_ONLY))
+    narrow = partial(networks.bad_link, networks.NARROW)
+    yield Cell("kernel/narrow-link", narrow, seconds=12, record_bytes=100_000)
+    yield Cell("kernel/long-outage", networks.long_outage, may_exit=True)
+    yield Cell("kernel/far-zones", networks.far_zones, may_exit=True)
+    strained = partial(Cell, flawless=(), serving=(), seconds=60)
+    yield strained("all/narrow", networks.all_narrow, record_bytes=100_000)
+    yield strained("all/overload", networks.overload)
 
 
-def check_coverage(usage: str) -> None:
-    """Fails unless the cells inject exactly the faults that `tristream fault --help` lists."""
+CELLS = {cell.name: cell for cell in (*links(), *one_zone(), *others(), *in_the_kernel())}
+
+
+def check_coverage(usage: str, selected: list[str]) -> None:
+    """Fails unless each fault of `tristream fault --help` has a cell, and it has the selected ones."""
     commands = usage.partition("Commands:\n")[2].partition("\nOptions:")[0]
     listed = set(re.findall(r"(?m)^  (\S+)", commands)) - NO_FAULTS
-    faults = (cell.fault for cell in CELLS.values())
-    covered = {kind for fault in faults if isinstance(fault, Injected) for kind in fault.kinds}
+    kinds = {it.name: it.fault.kinds for it in CELLS.values() if isinstance(it.fault, Injected)}
+    covered = {kind for of_cell in kinds.values() for kind in of_cell}
     if listed - covered:
         raise SystemExit(f"These faults have no cell in cells.py: {sorted(listed - covered)}")
-    if covered - listed:
-        raise SystemExit(f"The binary does not list these faults: {sorted(covered - listed)}")
+    if unknown := {kind for name in selected for kind in kinds.get(name, ())} - listed:
+        raise SystemExit(f"The binary does not list these faults: {sorted(unknown)}")

@@ -18,6 +18,8 @@ from .history import Call, Error, History, Page, Stored
 
 STREAM = "matrix"
 RENEWAL_PAUSE = 0.3
+# For each operation. boto3 parses events slowly, and one that waits in its socket would look stale.
+BYTES_PER_SECOND_MAX = 70_000
 
 
 def kinesis(balancer: str) -> Any:
@@ -37,7 +39,7 @@ class Load:
     """The same clients behind each balancer, with a shard for each node and one for a backlog."""
 
     def __init__(self, nodes: int, visitors: int, rate: float, record_bytes: int) -> None:
-        self.pause = nodes / rate
+        self.pause = nodes / min(rate, BYTES_PER_SECOND_MAX / record_bytes)
         self.record_bytes = record_bytes
         self.histories = {balancer: History() for balancer in BALANCERS}
         self.stopping, self.stopped = threading.Event(), threading.Event()

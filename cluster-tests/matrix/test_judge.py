@@ -63,6 +63,6 @@ class JudgeTest(unittest.TestCase):
 
     def test_no_fault_can_be_left_out(self) -> None:
         with self.assertRaisesRegex(SystemExit, r"no cell.*\['flood'\]"):
-            check_coverage("Commands:\n  kill   Kill\n  flood  Flood\n  heal   End\n\nOptions:\n")
+            check_coverage("Commands:\n  kill   Kill\n  flood  Flood\n  heal   End\n\nOptions:\n", [])
         with self.assertRaisesRegex(SystemExit, "does not list"):
-            check_coverage("help in another format")
+            check_coverage("help in another format", ["one/kill"])
