@@ -89,6 +89,9 @@ impl Contents {
         if root().join("LICENSE").exists() {
             manual.push(("LICENSE".to_owned(), read("LICENSE")?));
         }
+        for page in ["CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"] {
+            manual.push((page.to_owned(), read(page)?));
+        }
         pages("docs", &mut manual)?;
         Ok(Contents {
             version,
