@@ -141,7 +141,10 @@ impl Routes {
         let (carries, fast_relays) = join(async { early.is_none() && current.await }, tests).await;
         match fast_relays.into_iter().flatten().next() {
             Some(relay) if !carries && !planted!(NoRelay) => {
-                self.use_relay(peer, relay, "it does not carry large messages");
+                // A pause of either process may have ended between the two probes.
+                if !passes((&self.peers, &self.transport.liveness), node, route, fast).await {
+                    self.use_relay(peer, relay, "it does not carry large messages");
+                }
                 true
             }
             _ => carries,

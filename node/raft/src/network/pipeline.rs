@@ -12,6 +12,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures::{FutureExt, Stream, StreamExt};
+use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::{Instant, Sleep, sleep};
 use tristream_base::planted;
@@ -39,8 +40,8 @@ pub(super) struct Pipeline<'s> {
     is_catching_up: bool,
     /// The next request.
     waiting: Option<Request>,
-    /// The *catch-up bytes* of each request that the peer has not accepted yet: its size if all its entries are committed
-    /// already, or else 0.
+    /// The *catch-up bytes* of each request that the peer has not accepted yet: the size of its entries that are
+    /// committed already.
     in_flight: VecDeque<usize>,
     input_ended: bool,
     commit_can_wait: bool,
@@ -176,6 +177,8 @@ impl<'s> Pipeline<'s> {
 }
 
 fn catch_up_bytes(request: &Request) -> usize {
-    let is_committed = request.entries.last().map(|entry| entry.log_id) <= request.leader_commit;
-    if is_committed { convert::command_bytes(request) } else { 0 }
+    let committed = request.entries.iter().filter(|it| Some(it.log_id) <= request.leader_commit);
+    committed
+        .map(|it| if let EntryPayload::Normal(it) = &it.payload { it.0.len() } else { 0 })
+        .sum()
 }
