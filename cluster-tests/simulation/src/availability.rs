@@ -1,7 +1,7 @@
 //! The phase with lasting faults: two zones are mended, the faults of the third one stay, and clients must be served.
 //!
 //! Invariant: every node of the two zones must serve its client, and so must every other node for as long as it passes its
-//! health check. Must not know what the clients call.
+//! health check. A node that passes it must also keep up with the metadata. Must not know what the clients call.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,8 @@ const PROMISE: &str = "serves_during_faults";
 const SERVED_MAX_MS: u64 = 25_000;
 /// A node of the third zone has at least this long to pass its health check.
 const HEALTH_WAIT_MS: u64 = 2_000;
+/// A node that passes its health check has applied the metadata that another node had this long ago.
+const BEHIND_MAX_MS: u64 = 6_000;
 
 /// Runs the phase, unless an upgrade is unfinished: an older node cannot relay, and the cluster version, which the tables
 /// and queues need, rises only when all nodes respond. `step` runs one tick.
@@ -37,10 +39,16 @@ pub(super) fn check(
     // The nodes that have yet to serve, each with the time since which it has had to.
     let members = cluster.growth.present().filter(|node| cluster.growth.stays(*node));
     let mut waiting: BTreeMap<usize, u64> = members.map(|node| (node, begun)).collect();
+    // On links that are all alike, a zone has no excuse unless one of its nodes is down or being replaced.
+    let is_equal = cluster.links.is_limited_everywhere()
+        && cluster.replacement.node().or(cluster.growth.lost()).is_none()
+        && waiting.keys().all(|node| node % 3 != zone || cluster.runs(*node));
     probes.begin(waiting.keys().copied());
+    let mut goals = Goals::new();
     while !waiting.is_empty() {
         step(cluster)?;
         let now = cluster.now();
+        check_metadata(cluster, probes, waiting.keys().copied(), &mut goals);
         let is_last = now > begun + HEALTH_WAIT_MS && waiting.keys().all(|node| node % 3 == zone);
         waiting.retain(|&node, since| {
             if probes.is_served(node) {
@@ -49,7 +57,7 @@ pub(super) fn check(
                 cluster.count("nodes_served_with_a_cut_link", is_cut.into());
                 return false;
             }
-            if node % 3 == zone && !probes.is_healthy(node) {
+            if node % 3 == zone && !is_equal && !probes.is_healthy(node) {
                 *since = now;
                 return !is_last;
             }
@@ -69,12 +77,39 @@ pub(super) fn check(
     Ok(())
 }
 
-/// The zone whose faults stay: the one with incomplete replicas, or else one with a cut link, or else one with any fault.
+/// For each healthy node that is behind, the index of the metadata that it must reach, and since when.
+type Goals = BTreeMap<usize, (u64, u64)>;
+
+fn check_metadata(
+    cluster: &mut Cluster,
+    probes: &Probes,
+    nodes: impl Iterator<Item = usize>,
+    goals: &mut Goals,
+) {
+    let views = cluster.places.iter().map(|place| place.window().view());
+    let applied: Vec<u64> = views.map(|view| view.map_or(0, |view| view.applied)).collect();
+    let (newest, now) = (applied.iter().copied().max().unwrap_or_default(), cluster.now());
+    for node in nodes {
+        let (goal, since) = *goals.entry(node).or_insert((newest, now));
+        if applied[node] >= goal || !probes.is_healthy(node) {
+            goals.remove(&node);
+        } else if now > since + BEHIND_MAX_MS {
+            let name = name(node);
+            cluster.violate(format!(
+                "{PROMISE} BROKEN: {name} passes its health check, although its metadata is more than \
+                 {BEHIND_MAX_MS} ms behind"
+            ));
+        }
+    }
+}
+
+/// The zone whose faults stay: the one with incomplete replicas, or else one with a faulty link, or else one with any fault.
 fn faulty_zone(cluster: &mut Cluster) -> usize {
     let between_nodes = cluster.cuts.keys().filter(|(a, b)| *a.max(b) < cluster.places.len());
+    let limited = cluster.links.faults.iter().flat_map(|fault| fault.ends());
     let choices = [
         cluster.damaged().collect(),
-        between_nodes.flat_map(|(from, to)| [*from, *to]).collect(),
+        between_nodes.flat_map(|(from, to)| [*from, *to]).chain(limited).collect(),
         cluster.faulty(),
     ];
     let nodes = choices.into_iter().find(|nodes| !nodes.is_empty()).unwrap_or_default();

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -58,6 +59,8 @@ pub(super) struct Board {
     /// Whether only the script reshards while faults come.
     pub(super) has_scripted_shards: bool,
     pub(super) has_archive: OnceLock<()>,
+    /// How much of a backlog has yet to be put.
+    pub(super) backlog_kbytes: AtomicU64,
     state: Mutex<State>,
     secrecy: Mutex<Secrecy>,
     recovery: Mutex<Call>,
@@ -117,6 +120,7 @@ impl Board {
             shard_count,
             has_scripted_shards: shards.is_some(),
             has_archive: OnceLock::new(),
+            backlog_kbytes: AtomicU64::new(0),
             state: Mutex::new(state),
             secrecy: Mutex::default(),
             recovery: Mutex::default(),

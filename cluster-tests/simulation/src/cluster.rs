@@ -23,6 +23,7 @@ use super::encryption::Decryptor;
 use super::fault::Fault;
 use super::growth::Growth;
 use super::inject::{SOON_MS, STOP_MAX_MS};
+use super::links::{LinkFault, Links};
 use super::names::{AZS, name};
 use super::onlooker::Onlooker;
 use super::place::{Ended, Place, RESERVE_BYTES};
@@ -70,6 +71,7 @@ pub(super) enum Undo {
     Join(usize, usize),
     Latency(usize),
     Loss(usize),
+    Limit(LinkFault),
     SyncTime(usize),
     Release(usize),
     FreeSpace(usize),
@@ -98,9 +100,12 @@ impl Undo {
             | Undo::Reads(node)
             | Undo::OwnDisk(node)
             | Undo::StopByForce(node, _) => Some(node),
-            Undo::Join(..) | Undo::Kill(_) | Undo::Restore | Undo::StartCopy | Undo::Removal(_) => {
-                None
-            }
+            Undo::Join(..)
+            | Undo::Limit(_)
+            | Undo::Kill(_)
+            | Undo::Restore
+            | Undo::StartCopy
+            | Undo::Removal(_) => None,
         }
     }
 }
@@ -112,13 +117,14 @@ pub(super) struct Cluster {
     pub(super) random: SmallRng,
     tell: Tell,
     pub(super) decryptor: Arc<Decryptor>,
-    latency_max: Duration,
+    pub(super) latency_max: Duration,
     pub(super) sync_max: Duration,
     pub(super) now: u64,
     undo: BTreeMap<(u64, u64), Undo>,
     undo_made: u64,
     /// Until when nothing passes from one host to another.
     pub(super) cuts: BTreeMap<(usize, usize), u64>,
+    pub(super) links: Links,
     /// The only node whose disk is damaged.
     pub(super) rotten: Option<usize>,
     /// Whether, besides payloads, footers are damaged; otherwise the heads of entries.
@@ -181,6 +187,7 @@ impl Cluster {
             undo: BTreeMap::new(),
             undo_made: 0,
             cuts: BTreeMap::new(),
+            links: Links::default(),
             rotten: None,
             footers_rot: None,
             armed: Vec::new(),
@@ -353,6 +360,7 @@ impl Cluster {
                 }
             }
             Undo::Latency(node) => self.set_latency(node, self.latency_max),
+            Undo::Limit(fault) => self.lift_limit(fault),
             Undo::Loss(node) => self.set_loss(node, 0.0),
             Undo::SyncTime(node) => {
                 let seed = self.random.random();
@@ -444,15 +452,24 @@ impl Cluster {
     }
 
     /// Ends the faults of all nodes outside `zone` and of the links between them. The others stay until [`Cluster::mend`].
+    ///
+    /// A fault of all links stays too. There is then no faster path around a faulty node, so the nodes of `zone` only stay
+    /// down.
     pub(super) fn mend_all_but(&mut self, zone: usize) {
         const NEVER_MS: u64 = 1 << 40;
         tracing::info!(zone = AZS[zone], "the faults of one zone stay");
         let nodes = self.places.len();
-        let is_inside = |host: usize| host < nodes && host % 3 == zone;
+        let is_everywhere = self.links.is_limited_everywhere();
+        let is_inside = |host: usize| !is_everywhere && host < nodes && host % 3 == zone;
         self.armed.clear();
         self.places.iter().for_each(|place| place.traps.clear());
         for ((at, number), undo) in std::mem::take(&mut self.undo) {
-            match (undo, undo.faulty_node().map(is_inside)) {
+            let stays = match undo {
+                Undo::Limit(fault) => Some(fault.is_everywhere() || fault.ends().any(is_inside)),
+                Undo::Start(node) => Some(node % 3 == zone),
+                _ => undo.faulty_node().map(is_inside),
+            };
+            match (undo, stays) {
                 (Undo::Join(..), _) | (_, Some(true)) => {
                     self.undo.insert((NEVER_MS + at, number), undo);
                 }

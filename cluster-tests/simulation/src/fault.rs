@@ -7,6 +7,7 @@ use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::damage::{self, FileKind, Harm};
+use super::link_faults;
 use super::reshard_faults::{self, ReshardStep, ReshardVictim};
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
@@ -36,6 +37,30 @@ pub enum Fault {
     Delay { node: usize, up_to: u64, lasts: u64 },
     /// Messages to and from a node take at least this long, as if its zone were far away.
     SlowZone { node: usize, at_least: u64, lasts: u64 },
+    /// Messages between any two nodes take this long.
+    SlowEverywhere { at_least: u64, lasts: u64 },
+    /// The link to `peer`, or each link to another node, carries so many kbit/s in each direction.
+    NarrowLink {
+        node: usize,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        peer: Option<usize>,
+        kbits: u64,
+        lasts: u64,
+    },
+    /// The same for all links between nodes.
+    NarrowEverywhere { kbits: u64, lasts: u64 },
+    /// On the link to `peer`, or on each link to another node, a connection hangs at its first write of more than
+    /// `bytes_max`, as with a wrong MTU.
+    GrayLink {
+        node: usize,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        peer: Option<usize>,
+        bytes_max: usize,
+        lasts: u64,
+    },
+    /// All other faults end, and a node is down until it has missed so many kB of records. Later events are postponed
+    /// until it returns. All links are then narrow, so that no relay is faster.
+    Backlog { node: usize, kbytes: u64, kbits: u64, lasts: u64 },
     /// So many of a thousand messages to and from a node are lost. Nothing repeats them, so their connections hang
     /// until one side gives up.
     Loss { node: usize, permille: u32, lasts: u64 },
@@ -190,6 +215,11 @@ impl Fault {
             "bridge",
             "delay",
             "slow_zone",
+            "slow_everywhere",
+            "narrow_link",
+            "narrow_everywhere",
+            "gray_link",
+            "backlog",
             "loss",
             "slow_sync",
             "stalled_sync",
@@ -232,6 +262,11 @@ impl Fault {
             Fault::Bridge { .. } => "bridge",
             Fault::Delay { .. } => "delay",
             Fault::SlowZone { .. } => "slow_zone",
+            Fault::SlowEverywhere { .. } => "slow_everywhere",
+            Fault::NarrowLink { .. } => "narrow_link",
+            Fault::NarrowEverywhere { .. } => "narrow_everywhere",
+            Fault::GrayLink { .. } => "gray_link",
+            Fault::Backlog { .. } => "backlog",
             Fault::Loss { .. } => "loss",
             Fault::SlowSync { .. } => "slow_sync",
             Fault::StalledSync { .. } => "stalled_sync",
@@ -269,11 +304,15 @@ impl Fault {
                 nodes.iter_mut().collect()
             }
             Fault::OneWay { from: a, to: b, .. } | Fault::Bridge { a, b, .. } => vec![a, b],
+            Fault::NarrowLink { node, peer, .. } | Fault::GrayLink { node, peer, .. } => {
+                std::iter::once(node).chain(peer.as_mut()).collect()
+            }
             Fault::ProcessCrash { node, .. }
             | Fault::Stop { node, .. }
             | Fault::Isolate { node, .. }
             | Fault::Delay { node, .. }
             | Fault::SlowZone { node, .. }
+            | Fault::Backlog { node, .. }
             | Fault::Loss { node, .. }
             | Fault::SlowSync { node, .. }
             | Fault::StalledSync { node, .. }
@@ -292,6 +331,8 @@ impl Fault {
             | Fault::SecondCopy { node, .. } => vec![node],
             Fault::PowerLossEverywhere { .. }
             | Fault::ClockJumpEverywhere { .. }
+            | Fault::SlowEverywhere { .. }
+            | Fault::NarrowEverywhere { .. }
             | Fault::CrashInMove { .. }
             | Fault::Split { .. }
             | Fault::Merge { .. }
@@ -346,7 +387,7 @@ pub fn schedule(seed: u64, span_ms: u64, storm: Storm) -> Vec<Event> {
     events.extend(replacements(seed, span_ms, rotten));
     damage::add_to(&mut events, seed, span_ms);
     events.extend(all_clocks_set(seed, span_ms));
-    events.extend(last_cut(seed, span_ms));
+    events.extend(link_faults::draw(seed, span_ms, &events));
     events.extend(reshard_faults::draw(seed, span_ms));
     events.sort_by_key(|event| event.at);
     events
@@ -436,19 +477,6 @@ fn all_clocks_set(seed: u64, span_ms: u64) -> Vec<Event> {
         events.push(Event { at, fault: Fault::ClockJumpEverywhere { by: -by } });
     }
     events
-}
-
-/// One seed of three ends with a cut link, which then stays for the check of availability.
-fn last_cut(seed: u64, span_ms: u64) -> Option<Event> {
-    let mut random = SmallRng::seed_from_u64(seed ^ 0x1a57);
-    let (a, lasts) = (random.random_range(0..3), 1_000);
-    let b = (a + random.random_range(1..3)) % 3;
-    let fault = match random.random_range(0..6) {
-        0 => Fault::Bridge { a, b, lasts },
-        1 => Fault::OneWay { from: a, to: b, lasts },
-        _ => return None,
-    };
-    Some(Event { at: span_ms.saturating_sub(100), fault })
 }
 
 /// Two to four times, once in each part of the span except the last, since other faults may keep a node down for a
@@ -558,7 +586,7 @@ mod tests {
     #[test]
     fn every_kind_is_drawn() {
         let events =
-            (0..50).flat_map(|seed| super::super::with_growth(mixed(seed), seed, 20_000, None));
+            (0..200).flat_map(|seed| super::super::with_growth(mixed(seed), seed, 20_000, None));
         let events = events.chain(super::super::with_recovery(1, 20_000));
         let drawn: BTreeSet<&str> = events.map(|event| event.fault.kind()).collect();
         assert_eq!(drawn, Fault::kinds().chain(["wait"]).collect());

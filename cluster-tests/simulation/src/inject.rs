@@ -13,6 +13,7 @@ use tristream_base::disk::{Disk, SimulatedDisk};
 use super::board::Board;
 use super::cluster::{CLIENTS, Cluster, SYNC_MIN, Undo};
 use super::fault::Fault;
+use super::links::{ALL_LINKS, Limit};
 use super::names::name;
 use super::place::{LOG_DIR, RESERVE_BYTES};
 use super::rot;
@@ -56,6 +57,18 @@ impl Cluster {
                 self.after(lasts, Undo::Latency(node));
                 self.runs(node)
             }
+            Fault::SlowEverywhere { at_least, lasts } => {
+                self.limit_links(ALL_LINKS, Limit::DelayMs(at_least), lasts)
+            }
+            Fault::NarrowEverywhere { kbits, lasts } => {
+                self.limit_links(ALL_LINKS, Limit::Kbits(kbits), lasts)
+            }
+            Fault::NarrowLink { node, peer, kbits, lasts } => {
+                self.limit_links([Some(node), peer], Limit::Kbits(kbits), lasts)
+            }
+            Fault::GrayLink { node, peer, bytes_max, lasts } => {
+                self.limit_links([Some(node), peer], Limit::BytesMax(bytes_max), lasts)
+            }
             Fault::Loss { node, permille, lasts } => {
                 self.set_loss(node, f64::from(permille) / 1000.0);
                 self.after(lasts, Undo::Loss(node));
@@ -86,6 +99,7 @@ impl Cluster {
             Fault::RemoveNode { node, cancel_after } => self.remove_node(node, cancel_after),
             Fault::LostNode { node } => self.lose_node(node),
             // The following ones are counted when they happen.
+            Fault::Backlog { .. } => false,
             Fault::OldDisk { node, age, back_after } => {
                 self.copy_to_restore(node, age, back_after);
                 false
@@ -376,6 +390,7 @@ impl Cluster {
             self.sim.set_link_max_message_latency(name(node), name(other), max);
         }
         self.sim.set_link_max_message_latency(name(node), CLIENTS, max);
+        self.apply_limits();
     }
 
     /// Every message to and from the node takes this long.

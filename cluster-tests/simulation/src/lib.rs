@@ -14,6 +14,8 @@
 //! | faults, drawn from a seed | `fault.rs` |
 //! | faults, read from a script | `script.rs` |
 //! | carries out each fault | `inject.rs` |
+//! | narrow, gray and long links: drawn from a seed, kept, obeyed | `link_faults.rs`, `links.rs`, `socket.rs` |
+//! | a node that returns with a backlog | `backlog.rs` |
 //! | lost, old and copied disks, and what an operator does about them | `replacement.rs` |
 //! | truncated, zeroed and deleted files | `damage.rs` |
 //! | the loss of a majority, and the nodes that take its place | `recovery.rs` |
@@ -51,6 +53,7 @@
 
 mod archive;
 mod availability;
+mod backlog;
 mod blocks;
 mod board;
 mod bucket;
@@ -67,6 +70,8 @@ mod growth;
 mod growth_faults;
 mod inject;
 mod kinesis;
+mod link_faults;
+mod links;
 mod names;
 mod onlooker;
 mod operator;
@@ -89,6 +94,7 @@ mod script;
 mod sdk_call;
 mod sdk_producers;
 mod shrink;
+mod socket;
 mod surveyor;
 mod testbed;
 mod trace;

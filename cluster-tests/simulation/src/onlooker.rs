@@ -191,6 +191,7 @@ fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, Stri
     let host = |number: usize| host(number, count);
     let on =
         |kind, node, lasts, what: &str| (kind, vec![node], lasts, format!("{} {what}", host(node)));
+    let toward = |peer: Option<usize>| peer.map_or("its peers", host);
     Some(match *fault {
         Fault::PowerLoss { .. }
         | Fault::PowerLossUnsynced { .. }
@@ -209,6 +210,7 @@ fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, Stri
         | Fault::LostNode { .. }
         | Fault::DamagedFile { .. }
         | Fault::LostMajority { .. }
+        | Fault::Backlog { .. }
         | Fault::Bucket { .. }
         | Fault::Wait { .. } => return None,
         Fault::Isolate { node, clients: true, lasts } => {
@@ -226,6 +228,18 @@ fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, Stri
         }
         Fault::SlowZone { node, at_least, lasts } => {
             on(Slow, node, lasts, &format!("is {at_least} ms away"))
+        }
+        Fault::SlowEverywhere { at_least, lasts } => {
+            (Slow, (0..count).collect(), lasts, format!("all nodes are {at_least} ms apart"))
+        }
+        Fault::NarrowEverywhere { kbits, lasts } => {
+            (Slow, (0..count).collect(), lasts, format!("all links carry {kbits} kbit/s"))
+        }
+        Fault::NarrowLink { node, peer, kbits, lasts } => {
+            on(Slow, node, lasts, &format!("has {kbits} kbit/s to {}", toward(peer)))
+        }
+        Fault::GrayLink { node, peer, lasts, .. } => {
+            on(Lossy, node, lasts, &format!("exchanges only small messages with {}", toward(peer)))
         }
         Fault::Loss { node, permille, lasts } => {
             on(Lossy, node, lasts, &format!("loses {permille} of 1,000 messages"))

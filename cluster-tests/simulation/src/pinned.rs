@@ -11,7 +11,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 47] = planted![
+pub const PLANTED: [(&str, &str); 49] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -59,6 +59,8 @@ pub const PLANTED: [(&str, &str); 47] = planted![
     "leader-not-ready",
     "stale-lag-is-zero",
     "refusal-before-deduplication",
+    "progress-unchecked",
+    "backlog-blocks",
 ];
 
 /// The faults that take records at every lower level of durability, whoever leads and however the timing falls: each

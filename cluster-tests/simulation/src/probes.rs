@@ -24,6 +24,8 @@ const NAME: &str = "probes";
 const STREAM_ARN: &str = "arn:aws:kinesis:us-east-1:000000000000:stream/probes";
 /// A stream has no more consumers.
 const CONSUMERS_MAX: usize = 20;
+/// A record takes several packets, so that a link must carry more than pulses.
+const RECORD_BYTES: usize = 9_000;
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long a health check or a connection may take, and how long a call.
 const CHECK_PATIENCE: Duration = Duration::from_secs(1);
@@ -219,7 +221,8 @@ impl Client<'_> {
     }
 
     async fn put(&self, hash: &Value) -> anyhow::Result<Value> {
-        let record = json!({ "StreamName": NAME, "PartitionKey": "k", "ExplicitHashKey": hash, "Data": "eA==" });
+        let data = "eHh4".repeat(RECORD_BYTES / 3);
+        let record = json!({ "StreamName": NAME, "PartitionKey": "k", "ExplicitHashKey": hash, "Data": data });
         self.call("PutRecord", record).await
     }
 

@@ -15,8 +15,8 @@ use super::recoverer::{self, interrupted, reading};
 use super::run::Settings;
 use super::script::Workload;
 use super::{
-    clients, crowd, encryption, fan_out, kinesis, operator, receivers, resharder, reshards,
-    sdk_producers, surveyor, tuner,
+    backlog, clients, crowd, encryption, fan_out, kinesis, operator, receivers, resharder,
+    reshards, sdk_producers, surveyor, tuner,
 };
 
 const PRODUCERS: u64 = 2;
@@ -48,6 +48,9 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
         .any(|it| matches!(it.fault, Fault::Split { .. } | Fault::Merge { .. }))
     {
         all.push(reshards::requester(board.clone()).boxed_local());
+    }
+    if settings.script.iter().any(|it| matches!(it.fault, Fault::Backlog { .. })) {
+        all.push(backlog::producer(board.clone()).boxed_local());
     }
     if settings.recovers() {
         return all.into_iter().chain([auditor]).chain(recovery_clients(settings, board)).collect();

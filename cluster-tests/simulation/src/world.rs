@@ -22,6 +22,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use super::cluster::CLIENTS;
 use super::place::DATA_DIR;
+use super::socket::Socket;
 
 /// turmoil's network, as the current host sees it.
 #[derive(Clone, Default)]
@@ -53,7 +54,7 @@ impl Net for SimulatedNet {
     }
 
     fn connect<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        Box::pin(async move { Ok(Stream::new(TcpStream::connect(addr).await?)) })
+        Box::pin(async move { Ok(Stream::new(Socket::new(TcpStream::connect(addr).await?)?)) })
     }
 }
 
@@ -63,7 +64,7 @@ impl Listener for PutClient {
             loop {
                 let (stream, from) = self.0.accept().await?;
                 if !self.1.turns_away(from) {
-                    return Ok((Stream::new(stream), from));
+                    return Ok((Stream::new(Socket::new(stream)?), from));
                 }
             }
         })

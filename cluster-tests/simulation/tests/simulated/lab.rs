@@ -15,6 +15,10 @@ pub(crate) static DAMAGED_FILES: LazyLock<Report> =
     LazyLock::new(|| scripted("damaged_files.json"));
 pub(crate) static RECOVERY: LazyLock<Report> = LazyLock::new(|| scripted("recovery_of_three.json"));
 pub(crate) static RESHARDS: LazyLock<Report> = LazyLock::new(|| scripted("reshards.json"));
+pub(crate) static NARROW_EVERYWHERE: LazyLock<Report> =
+    LazyLock::new(|| scripted("narrow_everywhere.json"));
+pub(crate) static FAR_ZONES: LazyLock<Report> = LazyLock::new(|| scripted("far_zones.json"));
+pub(crate) static BACKLOG: LazyLock<Report> = LazyLock::new(|| scripted("backlog.json"));
 pub(crate) static REPLACEMENTS: LazyLock<(Report, String)> =
     LazyLock::new(|| with_page(&["--script", &script("replacements.json")]));
 pub(crate) static THREE_SIX_THREE: LazyLock<(Report, String)> =
@@ -115,6 +119,9 @@ pub(crate) fn sum_of_scripts() -> Sum {
         &*DAMAGED_FILES,
         &*RECOVERY,
         &*RESHARDS,
+        &*NARROW_EVERYWHERE,
+        &*FAR_ZONES,
+        &*BACKLOG,
         &REPLACEMENTS.0,
         &THREE_SIX_THREE.0,
     ];

@@ -3,6 +3,7 @@
 mod durability;
 mod growth;
 mod lab;
+mod links;
 mod model;
 mod planted;
 mod planted_log;

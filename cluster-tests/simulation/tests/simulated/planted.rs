@@ -95,6 +95,8 @@ pinned! {
         no_relay "no-relay",
         proposes_after_seal "proposes-after-seal",
     ]
+    progress_unchecked "progress-unchecked",
+    backlog_blocks "backlog-blocks",
     leader_not_ready "leader-not-ready",
     // `tristream-lab model --save` wrote this script.
     publish_before_open "publish-before-open",
