@@ -54,8 +54,8 @@ struct PeerState {
     round_trips: RoundTrips,
     /// Data for it has waited for too long, and no pulse has told it yet.
     has_own_wait: bool,
-    /// It has said the same of its data for this node.
-    has_reported_wait: bool,
+    /// Data has waited in either direction, and no probe has followed yet.
+    is_suspect: bool,
     /// The direct link has failed its last large probe.
     is_narrow: bool,
     /// The nodes that it reaches directly and promptly, according to its last response.
@@ -105,6 +105,12 @@ impl Neighbours {
             .map(|(_, peer)| peer.round_trips().average.min(peer.timeout))
             .max()
             .unwrap_or_default()
+    }
+
+    /// Whether the direct link to any peer has failed its last large probe.
+    #[doc(hidden)]
+    pub fn has_narrow_link(&self) -> bool {
+        self.iter().any(|(_, peer)| peer.is_narrow())
     }
 
     /// Whether no other zone responds promptly.
@@ -198,7 +204,7 @@ impl PeerLiveness {
             .claims
             .map(|claims| claims.groups.into_iter().map(GroupId).zip(claims.terms).collect());
         let mut state = self.state.lock();
-        state.has_reported_wait |= pulse.is_waiting;
+        state.is_suspect |= pulse.is_waiting;
         if let Some(claims) = claims {
             let before = std::mem::replace(&mut state.claims, claims);
             before.symmetric_difference(&state.claims).for_each(|(group, _)| changed(*group));
@@ -234,11 +240,14 @@ impl PeerLiveness {
         self.state.lock().round_trips
     }
 
-    /// Notes whether data for the peer has waited for too long. Returns whether it has in either direction.
-    pub(super) fn exchange_waits(&self, is_waiting: bool) -> bool {
+    /// Data for the peer has waited for too long.
+    pub(super) fn note_wait(&self) {
         let mut state = self.state.lock();
-        state.has_own_wait |= is_waiting;
-        std::mem::take(&mut state.has_reported_wait) || is_waiting
+        (state.has_own_wait, state.is_suspect) = (true, true);
+    }
+
+    pub(super) fn take_suspicion(&self) -> bool {
+        std::mem::take(&mut self.state.lock().is_suspect)
     }
 
     pub(super) fn take_own_wait(&self) -> bool {

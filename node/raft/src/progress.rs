@@ -18,7 +18,10 @@ use tokio::time::{sleep, timeout};
 use tristream_base::members::Member;
 use tristream_base::net::Peers;
 use tristream_base::planted;
+use tristream_base::tasks::Kind;
 use tristream_proto::domain::NodeId;
+use tristream_proto::wire::ProbeRequest;
+use tristream_proto::wire::peer_client::PeerClient;
 
 use super::Config;
 use super::groups::Groups;
@@ -100,12 +103,35 @@ impl Routes {
 
     /// The peers that respond to pulses, while data between them and this node has waited for too long.
     fn suspects(&self) -> BTreeSet<NodeId> {
-        let suspects = self.transport.liveness.iter().filter(|(node, peer)| {
-            let patience = self.config.election_timeout_min / 2 + 2 * peer.round_trips().distance();
-            let is_waiting = self.peers.take_longest_wait(*node) > patience;
-            peer.exchange_waits(is_waiting) && peer.health().responds
-        });
+        let peers = self.transport.liveness.iter();
+        let suspects = peers.filter(|(_, peer)| peer.take_suspicion() && peer.health().responds);
         suspects.map(|(node, _)| node).collect()
+    }
+
+    /// Notes the peers for which data waits, until the node stops.
+    pub(super) async fn watch_waits(&self) {
+        loop {
+            self.tasks.tick(self.config.pulse()).await;
+            for (node, peer) in self.transport.liveness.iter() {
+                let patience = self.config.election_timeout_min / 2;
+                let wait = self.peers.take_longest_wait(node);
+                if wait > patience + 2 * peer.round_trips().distance() {
+                    peer.note_wait();
+                } else if wait > patience / 3 {
+                    self.ping(node);
+                }
+            }
+        }
+    }
+
+    /// Forwarded reads may wait for records. A response to this small call ends that wait, unless the link is the cause.
+    fn ping(&self, node: NodeId) {
+        let (Some(channel), time) = (self.peers.requests(node), self.config.lease()) else {
+            return;
+        };
+        self.tasks.spawn(Kind::Helper, async move {
+            let _ = timeout(time, PeerClient::new(channel).probe(ProbeRequest::default())).await;
+        });
     }
 
     /// Examines the links to `suspects`, and at least one to each other zone. Returns the results for the other zones.

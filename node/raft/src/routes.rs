@@ -58,7 +58,7 @@ pub(super) struct Routes {
 impl Routes {
     /// Runs until the node stops.
     pub(super) async fn run(self) {
-        tokio::join!(self.watch_all(), self.watch_progress());
+        tokio::join!(self.watch_all(), self.watch_waits(), self.watch_progress());
     }
 
     async fn watch_all(&self) {

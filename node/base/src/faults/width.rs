@@ -1,6 +1,6 @@
 //! The faults that limit what a link carries: its bandwidth, or the size of a message.
 //!
-//! Invariant: all connections to one zone share the bandwidth of each direction, and take turns packet by packet. Must
+//! Invariant: all connections to one zone share the bandwidth of each direction, and take turns. Must
 //! not know what a connection is.
 
 use std::collections::BTreeMap;
@@ -45,8 +45,10 @@ impl Faults {
             return;
         };
         let Some(kbits) = narrow.order.kbits else { return };
-        for offset in (0..bytes).step_by(PACKET_BYTES) {
-            let bits = 8 * PACKET_BYTES.min(bytes - offset) as u64;
+        // A turn lasts 2 ms. With shorter ones, the connection that wakes first would take all turns of a timer's tick.
+        let turn = PACKET_BYTES.max(kbits as usize / 4);
+        for offset in (0..bytes).step_by(turn) {
+            let bits = 8 * turn.min(bytes - offset) as u64;
             let sent =
                 narrow.queues.push(zone, flow, Duration::from_nanos(bits * 1_000_000 / kbits));
             if sent > Instant::now() {

@@ -181,7 +181,8 @@ impl Forward {
         group: GroupId,
         left: Duration,
     ) -> Result<u64, AttemptError> {
-        let mut client = self.peer(node)?;
+        // On the connection for requests, a barrier would wait behind forwarded puts and pages.
+        let mut client = peer_client(self.peers.control(node).ok_or_else(|| no_member(node))?);
         let request = wire::ReadBarrierRequest { group: group.0 };
         let answer =
             repeatable(self.zone(node), client.read_barrier(bounded(request, left)), left).await?;
@@ -370,9 +371,12 @@ impl Forward {
     }
 
     fn channel(&self, node: NodeId) -> Result<Channel, AttemptError> {
-        let unknown = || AttemptError::retry(format!("node {node} is not a cluster member"));
-        self.peers.requests(node).ok_or_else(unknown)
+        self.peers.requests(node).ok_or_else(|| no_member(node))
     }
+}
+
+fn no_member(node: NodeId) -> AttemptError {
+    AttemptError::retry(format!("node {node} is not a cluster member"))
 }
 
 fn peer_client(channel: Channel) -> PeerClient<Channel> {

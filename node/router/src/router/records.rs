@@ -22,8 +22,6 @@ const CATCH_UP_TIME: Duration = Duration::from_millis(150);
 const TIP_TIME: Duration = Duration::from_millis(1_500);
 /// How long a read waits for a replica that is about to open.
 const OPEN_TIME: Duration = Duration::from_millis(500);
-/// The size of a page for a replica that is behind, whose link is busy with its backlog.
-const BEHIND_BYTES_MAX: usize = 1 << 20;
 /// Reads at a time. They may wait for memory, and must leave some of the node's requests to puts.
 pub(super) const READS_MAX: usize = 768;
 
@@ -72,7 +70,6 @@ impl Router {
                 Local::Behind(page) => fallback = Some(page),
             }
         }
-        let size = if fallback.is_some() { (size.0, size.1.min(BEHIND_BYTES_MAX)) } else { size };
         match (self.forward_read(shard, from, size, is_counted).await, fallback) {
             (Err(Error::Unavailable(_)), Some(page)) => Ok((page, true)),
             (read, _) => read,

@@ -22,6 +22,11 @@ use super::{Error, Router};
 
 /// The size of a page for a read that waits, for which no memory is set aside.
 const AWAITED_BYTES_MAX: usize = 64 << 10;
+/// The size of a page for a replica that is behind, whose link is busy with its backlog, and the same on a narrow link.
+const BEHIND_BYTES_MAX: usize = 1 << 20;
+const NARROW_BYTES_MAX: usize = 16 << 10;
+/// About what a small record takes in a page.
+const RECORD_BYTES_MIN: usize = 128;
 /// How long a read that waits for an entry does so.
 const WAIT_TIME: Duration = Duration::from_secs(1);
 const ATTEMPT_TIME: Duration = Duration::from_secs(2);
@@ -73,6 +78,12 @@ impl Router {
         (count_max, bytes_max): (usize, usize),
         how: wire::ReadShardRequest,
     ) -> Result<Remote, Error> {
+        let (mut count_max, mut bytes_max) = (count_max, bytes_max);
+        if how.peek_upto.is_none() && self.has_replica(shard) {
+            let is_narrow = self.inner.groups.neighbours().has_narrow_link();
+            let most = if is_narrow { NARROW_BYTES_MAX } else { BEHIND_BYTES_MAX };
+            (count_max, bytes_max) = (count_max.min(most / RECORD_BYTES_MIN), bytes_max.min(most));
+        }
         let size = PageSize {
             count_max,
             bytes_max: bytes_max.min(if how.waits {

@@ -110,7 +110,8 @@ async fn errors_of_lower_layers_name_a_stream_as_its_owner_does() {
     }
     caller.server.fake.fail_puts(0, Unavailable(text));
     let records = json!({"StreamName": "r", "Records": [{"PartitionKey": "k", "Data": ""}]});
-    assert_eq!(caller.call("PutRecords", records).await.ok()["FailedRecordCount"], 1);
+    let got = caller.call("PutRecords", records).await;
+    assert_eq!(got.json()["message"], "Too many changes. Stream: r");
 }
 
 #[tokio::test]

@@ -205,8 +205,8 @@ async fn each_record_tells_its_own_fate() {
     assert_eq!(got["Records"][2]["ShardId"], "shardId-000000000000");
 
     server.fake.fail_puts(0, Error::Unavailable("no quorum".into()));
-    let got = server.call("PutRecords", records(&["e", "a"])).await.ok();
-    assert_eq!(got["FailedRecordCount"], 2, "200 also when nothing was stored");
+    let got = server.call("PutRecords", records(&["e", "a"])).await;
+    got.is_error(503, "ServiceUnavailableException", "no quorum");
 
     for shard in 0..3 {
         server.fake.fail_puts(shard, Error::StreamNotFound("s".parse().unwrap()));
