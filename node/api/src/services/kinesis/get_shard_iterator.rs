@@ -3,13 +3,13 @@
 //! Invariant: an iterator names a position. `LATEST` and `AT_TIMESTAMP` become one here, and not at
 //! the first read.
 
+use tristream_aws::sequence_number::AwsSequenceNumber;
 use tristream_base::planted;
 use tristream_proto::domain::{
     Incarnation, ReadFrom, RecordPosition, SequenceNumber, Shard, ShardId, Timestamp,
 };
 
 use super::address::Address;
-use super::aws_sequence_number::AwsSequenceNumber;
 use super::validate::{Checks, NAME, SEQUENCE_NUMBER};
 use super::{Api, Error, Members, Name, Reply, Stream};
 

@@ -32,7 +32,6 @@
 mod access;
 mod address;
 mod attempt;
-mod aws_sequence_number;
 mod call;
 mod channels;
 mod consumers;

@@ -1,11 +1,11 @@
 //! PutRecord: stores one record.
 
 use tokio::time::Instant;
+use tristream_aws::sequence_number::AwsSequenceNumber;
 use tristream_proto::domain::{Record, ShardId, Timestamp};
 use tristream_router::router;
 
 use super::address::Address;
-use super::aws_sequence_number::AwsSequenceNumber;
 use super::put::{self, RecordInput};
 use super::validate::{Checks, SEQUENCE_NUMBER};
 use super::{Api, Attempt, Error, Members, Reply, Stream, encryption};

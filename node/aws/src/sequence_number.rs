@@ -6,15 +6,15 @@
 
 /// A decoded number of any known version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct AwsSequenceNumber {
+pub struct AwsSequenceNumber {
     /// 0, 1 or 2.
-    pub(super) version: u8,
+    pub version: u8,
     /// Second in which its shard was created.
-    pub(super) creation_second: u64,
+    pub creation_second: u64,
     /// Second of the record; 0 where the layout has none.
-    pub(super) record_second: u64,
+    pub record_second: u64,
     /// Index of its shard; negative when the top bit of the field is set.
-    pub(super) shard: i64,
+    pub shard: i64,
 }
 
 /// Creation seconds from this one on are invalid.
@@ -25,7 +25,7 @@ type Digits = [u8; 48];
 
 impl AwsSequenceNumber {
     /// Decodes decimal text; `None` when it is no number of a known version.
-    pub(super) fn parse(text: &str) -> Option<AwsSequenceNumber> {
+    pub fn parse(text: &str) -> Option<AwsSequenceNumber> {
         let digits = hex_digits(text)?;
         // The number as 48 hex digits: the newer layouts have 47, led by 2; the oldest has up to 31
         // below an implied 1.
@@ -64,7 +64,7 @@ impl AwsSequenceNumber {
     }
 
     /// The shard as AWS writes it, also when its index is negative.
-    pub(super) fn shard_text(&self) -> String {
+    pub fn shard_text(&self) -> String {
         format!("shardId-{:012}", self.shard)
     }
 }
