@@ -108,7 +108,8 @@ def overload(scene: Scene) -> Iterator[None]:
     time.sleep(10)
     with same_leaders(scene):
         yield
-    if [process.wait(120) for process in processes][0]:
+    statuses = [process.wait(120) for process in processes]
+    if statuses[0]:
         raise RuntimeError("the load has failed")
 
 

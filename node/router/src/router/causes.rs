@@ -65,7 +65,13 @@ impl Router {
     /// The same for a request to any group.
     pub fn fate_in(&self, group: GroupId, effect: Effect, done: &str) -> Option<String> {
         let why = self.no_majority_in(group).or_else(|| self.stalled_disk());
-        let why = why.or_else(|| self.no_room_in(group))?;
+        let why = why.or_else(|| self.no_room_in(group)).or_else(|| {
+            let name =
+                self.inner.groups.is_slow().then(|| self.members().name_of(self.inner.me))?;
+            Some(format!(
+                "{name} is slow to reach the other zones (check its network, or use another node)"
+            ))
+        })?;
         Some(match effect {
             Effect::None => format!("{why}: nothing was {done}, try again later"),
             Effect::Unknown => format!("{why}: it may have been {done}, or may still be"),

@@ -72,9 +72,21 @@ impl Balancer {
 
     async fn serve(&self, client: Stream, from: SocketAddr, turn: usize) {
         let mut health = self.health.subscribe();
-        let order = order(&health.borrow(), turn);
-        for node in order {
-            let Ok(stream) = self.connect(node, Some(from)).await else { continue };
+        let mut tried = Vec::new();
+        loop {
+            let order = order(&health.borrow(), turn);
+            let Some(node) = order.into_iter().find(|node| !tried.contains(node)) else { return };
+            tried.push(node);
+            let stream = match self.connect(node, Some(from)).await {
+                Ok(stream) => stream,
+                Err(error) => {
+                    // Until its next checks, a dead node would otherwise hide one that still responds.
+                    if error.kind() == io::ErrorKind::ConnectionRefused {
+                        self.health.send_modify(|all| all[node] = Health::Silent);
+                    }
+                    continue;
+                }
+            };
             tokio::select! {
                 () = relay(client, stream) => {}
                 _ = health.wait_for(|all| all.iter().any(|other| *other > all[node])) => {}
@@ -135,5 +147,36 @@ async fn relay(client: Stream, node: Stream) {
     tokio::select! {
         () = requests => {}
         _ = copy_buf(&mut from_node, &mut to_client) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, duplex};
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_reaches_the_survivor_before_the_checks_have_noticed_a_death() {
+        let (dead, survivor) =
+            (TcpSocket::new_v4().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        dead.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let addresses = [dead.local_addr().unwrap(), survivor.local_addr().unwrap()];
+        let balancer = Balancer {
+            nodes: addresses.map(|it| it.to_string()).into(),
+            key: "key".to_owned(),
+            health: watch::Sender::new(vec![Health::Serving, Health::Responding]),
+        };
+        let (mut client, accepted) = duplex(64);
+        let response = async {
+            let mut node = survivor.accept().await.unwrap().0;
+            node.write_u8(7).await.unwrap();
+            client.read_u8().await.unwrap()
+        };
+        tokio::select! {
+            () = balancer.serve(Stream::new(accepted), addresses[0], 0) => panic!("the client was dropped"),
+            byte = response => assert_eq!(byte, 7),
+        }
     }
 }
