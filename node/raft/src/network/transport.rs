@@ -51,7 +51,8 @@ pub(crate) struct Transport {
 
 /// The connections to one peer: `bulk` carries large messages, so that small ones on `control` need not wait.
 pub(super) struct Link {
-    /// The entries of the metadata and the tables.
+    /// The entries of the metadata and the tables. They use the connection for requests, which no shard's entries or
+    /// snapshots fill.
     urgent: PeerStream,
     live: PeerStream,
     /// The entries of shards that are catching up, on a connection of their own.
@@ -118,7 +119,7 @@ impl Transport {
                 PeerStream::new(lane, node, channel.clone(), hello, room, copies, tasks)
             };
             Some(Link {
-                urgent: stream(Lane::Entries, &bulk),
+                urgent: stream(Lane::Entries, &parts.0.requests(node)?),
                 live: stream(Lane::Entries, &bulk),
                 catching_up: stream(Lane::Entries, &parts.0.backlog(node)?),
                 heartbeats: stream(Lane::Heartbeats, &control),

@@ -103,8 +103,7 @@ impl Router {
         if is_certain(&mut page) {
             return Ok(Local::Page(page, false));
         }
-        let until = Instant::now() + self.with_round_trips(CONFIRM_TIME);
-        let Ok(confirmed) = self.barrier(shard.group, &shard.replicas, until).await else {
+        let Some(confirmed) = self.confirm(shard).await else {
             return Ok(Local::Page(page, true));
         };
         // The first reader finds a replica that was not told of the last commit, and should get that record, too.
@@ -170,6 +169,17 @@ impl Router {
             return Ok(None);
         }
         Ok(Some(replica.seek(from).await?))
+    }
+
+    /// The barrier for a page. It is asked for again if the round trips have grown since its deadline was set.
+    async fn confirm(&self, shard: &Shard) -> Option<u64> {
+        loop {
+            let time = self.with_round_trips(CONFIRM_TIME);
+            let confirmed = self.barrier(shard.group, &shard.replicas, Instant::now() + time).await;
+            if confirmed.is_ok() || self.with_round_trips(CONFIRM_TIME) < time * 5 / 4 {
+                return confirmed.ok();
+            }
+        }
     }
 
     async fn confirmed_tip(&self, shard: &Shard, until: Instant) -> Result<u64, Error> {
