@@ -1,8 +1,9 @@
 //! Right after two of six nodes have failed, new shards and the tables are placed on the other four.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use tokio::time::Instant;
 use tristream_blackbox::clients::{leases, sdk};
 use tristream_blackbox::clusters::admin::{self, Group, View};
 use tristream_blackbox::clusters::processes::{Added, Cluster, Options, ZONES};
