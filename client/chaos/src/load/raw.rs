@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    #[expect(clippy::disallowed_methods, reason = "the task ends with the test")]
+    #[allow(clippy::disallowed_methods, reason = "the task ends with the test")]
     async fn the_last_response_of_a_call_is_believed() {
         let throttled = r#"{"ErrorCode": "ProvisionedThroughputExceededException"}"#;
         for (status, body, nothing_stored) in [

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    #[expect(clippy::disallowed_methods, reason = "the task ends with the test")]
+    #[allow(clippy::disallowed_methods, reason = "the task ends with the test")]
     async fn a_delay_is_the_same_for_every_message_of_a_busy_connection() {
         let faults = with(json!({"fault": "delay", "az": ["az-b"], "delay_ms": 150})).await;
         let ([mut node, mut peer], begun) = (connect(&faults, "az-b", Flow::To), Instant::now());
