@@ -15,7 +15,7 @@ FROM rust:1.95-bookworm AS builder
 ARG PROFILE=release
 WORKDIR /src
 COPY --from=skeleton /src .
-RUN cargo build --profile "$PROFILE" --locked -p tristream-node
+RUN cargo build --jobs "$(tr -d '\r' <.cargo/jobs | sh)" --profile "$PROFILE" --locked -p tristream-node
 # The context also has the lab's sources. Their crates stay empty here, so a change to them does not rebuild this image.
 COPY proto proto
 COPY client client
@@ -23,7 +23,7 @@ COPY node node
 COPY worker worker
 # The sources must be newer than the empty crates, whatever their times in the checkout are.
 RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
-    && cargo build --profile "$PROFILE" --locked -p tristream-node \
+    && cargo build --jobs "$(tr -d '\r' <.cargo/jobs | sh)" --profile "$PROFILE" --locked -p tristream-node \
     && install -D target/*/tristream /out/tristream
 
 FROM debian:bookworm-slim AS runtime

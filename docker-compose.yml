@@ -1,6 +1,6 @@
 # Three nodes, one per availability zone, one endpoint for all of them, and two workers. docker-compose 1.29 works too.
 #
-#   TRISTREAM_ENABLE_FAULTS=1 docker compose up -d
+#   docker compose --env-file deploy/faults.env up -d
 #   docker compose run --rm chaos     injects faults, checks the guarantees, and writes a report into ./reports
 #   docker compose run --rm shell     opens a shell with the `tristream` command
 #   docker compose run --rm lab       runs `tristream-lab`: the simulation and the model checker, which need no cluster
@@ -8,8 +8,15 @@
 # Applications and browsers use http://127.0.0.1:4560, which survives the loss of a node. Ports 4567 to 4569, and 6567 to
 # 6569 for TLS, reach one node each. Peers and native clients use the private network.
 
+# Only az-a builds or downloads the image. The name `tristream` in a registry is not ours.
+x-image: &image
+  image: &image-name "${TRISTREAM_IMAGE:-tristream:latest}"
+  pull_policy: never
+
+# For `sh -c`: runs a script of the checkout, even one with the line endings of Windows.
+x-script: &script 'eval "$$(tr -d "\r" <"$$0")"'
+
 x-node: &node
-  image: tristream:latest
   # A small init as process 1 passes signals on and reaps.
   init: true
   # A container that `docker kill` or `docker stop` ended stays down until it is started again.
@@ -22,6 +29,8 @@ x-environment: &environment
   TRISTREAM_DATA_DIR: /var/lib/tristream
   # A node whose volume was removed copies the data from the other two: see docs/operating/replace.md.
   TRISTREAM_JOIN: "1"
+  # The nodes share the machine's memory. Set this to 1 if you give each container a limit of its own.
+  TRISTREAM_NODES_ON_MACHINE: "${TRISTREAM_NODES_ON_MACHINE:-3}"
   TRISTREAM_KINESIS_LISTEN: 0.0.0.0:4567
   TRISTREAM_PEER_LISTEN: 0.0.0.0:5567
   # The service `endpoint` connects here, and passes on each caller's address with the PROXY protocol.
@@ -64,7 +73,7 @@ x-environment: &environment
 
 # For `docker compose run`. These have no `depends_on`, which would recreate the nodes without the variables of `up`.
 x-tool: &tool
-  image: tristream:latest
+  <<: *image
   profiles: [tools]
   init: true
   networks: [cluster]
@@ -81,7 +90,7 @@ x-tool: &tool
     TRISTREAM_REPORT_DIR: reports
     AWS_ENDPOINT_URL_KINESIS: http://endpoint:4560
   volumes:
-    - .:/checkout
+    - .:/checkout:z
     - secrets:/var/lib/tristream-secrets:ro
 
 services:
@@ -89,8 +98,12 @@ services:
     <<: *node
     # `docker network disconnect` and `connect` lose the service's name, but Docker registers the host name again.
     hostname: az-a
-    # The other services run the image that this one builds.
-    build: .
+    image: *image-name
+    # This path is deploy/image/service.yml with TRISTREAM_IMAGE, and otherwise deploy/image/source/service.yml. The outer
+    # variable hides `:+` from docker-compose 1.29, which always gets the second file and builds only a missing image.
+    extends:
+      file: "deploy/image/source/_${NEVER_SET:-${TRISTREAM_IMAGE:+/../}}/../service.yml"
+      service: image
     environment:
       <<: *environment
       TRISTREAM_AZ: az-a
@@ -105,7 +118,7 @@ services:
       - worker-key:/var/lib/tristream-secrets/worker
       - archive:/var/lib/tristream-archive
   az-b:
-    <<: *node
+    <<: [*node, *image]
     hostname: az-b
     environment:
       <<: *environment
@@ -119,7 +132,7 @@ services:
       - worker-key:/var/lib/tristream-secrets/worker
       - archive:/var/lib/tristream-archive
   az-c:
-    <<: *node
+    <<: [*node, *image]
     hostname: az-c
     environment:
       <<: *environment
@@ -133,34 +146,40 @@ services:
       - worker-key:/var/lib/tristream-secrets/worker
       - archive:/var/lib/tristream-archive
   endpoint:
-    <<: *node
+    <<: [*node, *image]
     hostname: endpoint
-    entrypoint: [haproxy, -db, -f, /etc/tristream/haproxy.cfg]
+    # `as-service` switches to the user of the nodes.
+    user: root
+    entrypoint: [sh, -c, *script, /etc/tristream/as-service, haproxy, -db, -f, /etc/tristream/haproxy.cfg]
     healthcheck:
       test: [CMD, curl, --fail, --silent, --noproxy, "*", "http://127.0.0.1:4560/readyz?node"]
     ports: ["127.0.0.1:${TRISTREAM_ENDPOINT_PORT:-4560}:4560"]
     volumes:
-      - ./deploy:/etc/tristream:ro
+      - ./deploy:/etc/tristream:ro,z
   worker-1: &worker
-    <<: *node
+    <<: [*node, *image]
+    user: root
+    entrypoint: [sh, -c, *script, /etc/tristream/as-service, tristream]
     command: [worker]
-    healthcheck: { disable: true }
+    # A worker has no port, and exits if it cannot start. It is healthy if it keeps running and can reach a node.
+    healthcheck:
+      test: [CMD-SHELL, "for az in a b c; do curl -fs -m 0.8 --noproxy '*' az-$$az:4567/healthz && exit; done; exit 1"]
     environment:
       TRISTREAM_ENDPOINTS: az-a:5567,az-b:5567,az-c:5567
       TRISTREAM_WORKER_CONFIG: /etc/tristream/worker.toml
       # On a secured cluster the nodes put the workers' key here. Workers never see the cluster secret.
       TRISTREAM_WORKER_KEY_DIR: /var/lib/tristream-secrets/worker
     volumes:
-      - ./deploy:/etc/tristream:ro
+      - ./deploy:/etc/tristream:ro,z
       - worker-key:/var/lib/tristream-secrets/worker:ro
       - buckets:/var/lib/tristream-buckets
   worker-2: *worker
   chaos:
     <<: *tool
-    entrypoint: [sh, deploy/as-owner, tristream, chaos]
+    entrypoint: [sh, -c, *script, /checkout/deploy/as-owner, tristream, chaos]
   shell:
     <<: *tool
-    entrypoint: [sh, deploy/as-owner]
+    entrypoint: [sh, -c, *script, /checkout/deploy/as-owner]
     command: [bash]
   lab:
     # The first `run` builds this image. Its own profile keeps `up` and the other tools from building it.
@@ -169,11 +188,11 @@ services:
     init: true
     networks: [cluster]
     working_dir: /checkout
-    entrypoint: [sh, /checkout/deploy/as-owner, tristream-lab]
+    entrypoint: [sh, -c, *script, /checkout/deploy/as-owner, tristream-lab]
     # For `docker compose run --rm --service-ports lab model --explore`.
     ports: ["127.0.0.1:3000:3000"]
     volumes:
-      - .:/checkout
+      - .:/checkout:z
 
 networks:
   cluster:

@@ -15,11 +15,11 @@ FROM rust:1.95-bookworm AS builder
 ENV CARGO_INCREMENTAL=0
 WORKDIR /src
 COPY --from=skeleton /src .
-RUN cargo build --locked -p tristream-cluster-tests --bin tristream-lab
+RUN cargo build --jobs "$(tr -d '\r' <.cargo/jobs | sh)" --locked -p tristream-cluster-tests --bin tristream-lab
 COPY . .
 # The sources must be newer than the empty crates, whatever their times in the checkout are.
 RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
-    && cargo build --locked -p tristream-cluster-tests --bin tristream-lab \
+    && cargo build --jobs "$(tr -d '\r' <.cargo/jobs | sh)" --locked -p tristream-cluster-tests --bin tristream-lab \
     && install -D target/debug/tristream-lab /out/tristream-lab \
     && rm -r target
 
