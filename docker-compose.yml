@@ -6,7 +6,8 @@
 #   docker compose run --rm lab       runs `tristream-lab`: the simulation and the model checker, which need no cluster
 #
 # Applications and browsers use http://127.0.0.1:4560, which survives the loss of a node. Ports 4567 to 4569, and 6567 to
-# 6569 for TLS, reach one node each. Peers and native clients use the private network.
+# 6569 for TLS, reach one node each. The Rust client and the `tristream` command on the host use the peer ports, 5567 to
+# 5569. Keep those on 127.0.0.1: see docs/guides/rust.md.
 
 # Only az-a builds or downloads the image. The name `tristream` in a registry is not ours.
 x-image: &image
@@ -54,6 +55,8 @@ x-environment: &environment
   # Off by default. A fault needs the token, which the first node generates: see docs/guides/faults.md.
   TRISTREAM_ENABLE_FAULTS: "${TRISTREAM_ENABLE_FAULTS:-}"
   TRISTREAM_FAULT_TOKEN_FILE: /var/lib/tristream-secrets/fault-token
+  # Delays every message between zones by up to 100 ms. It requires faults to be enabled.
+  TRISTREAM_ZONE_DELAY_MS: "${TRISTREAM_ZONE_DELAY_MS:-}"
   # Every level but the default can lose acknowledged records: see docs/guides/durability.md.
   TRISTREAM_DURABILITY: "${TRISTREAM_DURABILITY:-}"
   TRISTREAM_QUOTAS: "${TRISTREAM_QUOTAS:-}"
@@ -107,7 +110,7 @@ services:
     environment:
       <<: *environment
       TRISTREAM_AZ: az-a
-    ports: ["127.0.0.1:4567:4567", "127.0.0.1:6567:6567"]
+    ports: ["127.0.0.1:4567:4567", "127.0.0.1:6567:6567", "127.0.0.1:${TRISTREAM_PEER_PORT_A:-5567}:5567"]
     volumes:
       - az-a:/var/lib/tristream
       - tls:/var/lib/tristream-tls
@@ -123,7 +126,7 @@ services:
     environment:
       <<: *environment
       TRISTREAM_AZ: az-b
-    ports: ["127.0.0.1:4568:4567", "127.0.0.1:6568:6567"]
+    ports: ["127.0.0.1:4568:4567", "127.0.0.1:6568:6567", "127.0.0.1:${TRISTREAM_PEER_PORT_B:-5568}:5567"]
     volumes:
       - az-b:/var/lib/tristream
       - tls:/var/lib/tristream-tls
@@ -137,7 +140,7 @@ services:
     environment:
       <<: *environment
       TRISTREAM_AZ: az-c
-    ports: ["127.0.0.1:4569:4567", "127.0.0.1:6569:6567"]
+    ports: ["127.0.0.1:4569:4567", "127.0.0.1:6569:6567", "127.0.0.1:${TRISTREAM_PEER_PORT_C:-5569}:5567"]
     volumes:
       - az-c:/var/lib/tristream
       - tls:/var/lib/tristream-tls
