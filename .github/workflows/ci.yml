@@ -1,0 +1,46 @@
+# actionlint has checked this workflow, but it has not run on GitHub yet.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The number of commits selects the turn.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      # The steps install Debian's packages as root and start their own Docker engine. The binary must also be linked
+      # against the C library of the image.
+      - name: Run .ci/run on Debian
+        run: |
+          docker run --rm --init --privileged --env CI=true --volume /var/lib/docker \
+            --volume "$PWD:/checkout:ro" --volume "$PWD/logs:/logs" \
+            --volume "$(command -v micromamba):/usr/local/bin/micromamba:ro" rust:1.95-bookworm bash -ec '
+              apt-get update
+              apt-get install -y --no-install-recommends python3-venv default-jdk-headless maven iproute2 procps
+              micromamba create --yes --prefix /opt/tools --channel conda-forge go-nocgo=1.26 nodejs=20
+              rustup component add clippy rustfmt
+              # The inner engine needs a root cgroup without processes.
+              mkdir /sys/fs/cgroup/run
+              for pid in 1 $$; do echo "$pid" >/sys/fs/cgroup/run/cgroup.procs; done
+              cp -R /checkout /src
+              cd /src
+              trap "cp target/ci/*.log /logs" EXIT
+              PATH=$PATH:/opt/tools/bin .ci/run'
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs
+          path: logs
