@@ -1,9 +1,9 @@
-//! How old the entries of this node's groups are at least, whatever any wall clock says.
+//! Tracks a lower bound on the age of each group's entries, without trusting any wall clock.
 //!
-//! A node notes which entry of a group it has seen when it had run for how long. An entry is as old as the time that the
-//! node has run since; other nodes may know of more. Invariant: no entry counts as older than it is. Time during which no
-//! node ran ages nothing, be it off or its machine asleep, nor does a clock that is set; and whatever is lost or damaged
-//! makes entries younger. Must not know what an entry holds, or what is done with the old ones.
+//! A node notes its total running time when it sees an entry. The entry's age is the time that the node has run since
+//! then, or more if another node reports so. Invariant: no age is overestimated. Downtime and changes of the clock add
+//! nothing, and lost or damaged notes only make entries seem younger. Must not know what an entry holds, or what
+//! happens to old entries.
 //!
 //! | part | file |
 //! |---|---|
@@ -28,15 +28,15 @@ use tristream_proto::domain::GroupId;
 use file::Content;
 use marks::{Lived, Mark, Marks};
 
-/// A group of which nobody has spoken for so long is gone.
+/// A group that has not been updated or checked for this long is assumed to be gone, and is forgotten.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
 
-/// This entry existed so long ago.
+/// An entry and its minimum age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aged {
     /// Index of the entry in its group's log.
     pub index: u64,
-    /// Its age at least.
+    /// The entry is at least this old.
     pub age: Duration,
 }
 
@@ -49,7 +49,7 @@ pub struct Ages {
 struct Inner {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// For how long the node had run when this process began, and when that was.
+    /// The node's total running time when this process started, which was at `begun`.
     before: Lived,
     begun: Instant,
     begins_anew: bool,
@@ -59,12 +59,12 @@ struct Inner {
 /// What is known of a group.
 struct Known {
     marks: Marks,
-    /// When anybody last spoke of it.
+    /// When the group's marks were last updated or checked.
     spoken: Instant,
 }
 
 impl Ages {
-    /// The ages that the data folder `dir` holds. Without a readable file all entries count as seen just now.
+    /// Loads the ages from the data directory `dir`. Without a readable file, all entries count as new.
     #[boxed]
     pub async fn open(disk: Arc<dyn Disk>, dir: &Path) -> Ages {
         let begun = Instant::now();
@@ -87,7 +87,7 @@ impl Ages {
         self.inner.begins_anew
     }
 
-    /// This node sees the entry `index` of a group whose records are kept for `kept`.
+    /// Notes that the entry `index` exists now. `kept` is the group's retention period.
     pub fn see(&self, group: GroupId, index: u64, kept: Duration) {
         self.with(group, |marks, now| marks.see(index, now, kept));
     }
@@ -97,7 +97,7 @@ impl Ages {
         self.with(group, |marks, now| marks.held(now, kept))
     }
 
-    /// What this node knows of a group, the oldest entry first.
+    /// Returns the known ages of a group's entries, oldest first.
     pub fn tell(&self, group: GroupId) -> Vec<Aged> {
         let now = self.lived();
         let aged = |mark: &Mark| Aged { index: mark.index, age: now.since(mark.at) };
@@ -105,8 +105,8 @@ impl Ages {
         groups.get(&group).map_or(vec![], |known| known.marks.iter().map(aged).collect())
     }
 
-    /// Another node, or the stamps of records, tell this of a group whose records are kept for `kept`. To be called
-    /// after they were asked: the time that the answer took makes entries younger, not older.
+    /// Adopts ages that another node reported, or that come from timestamps. `kept` is the retention period. Call this
+    /// after the report has arrived, so that its delay makes entries seem younger and never older.
     pub fn believe(&self, group: GroupId, told: &[Aged], kept: Duration) {
         self.with(group, |marks, now| {
             for Aged { index, age } in told {
@@ -115,14 +115,14 @@ impl Ages {
         });
     }
 
-    /// Writes the first file into the data folder. It outlasts a loss of power.
+    /// Creates the file of ages, and syncs the data directory so that the file survives a power loss.
     #[boxed]
     pub async fn begin(&self) -> io::Result<()> {
         self.save().await?;
         self.inner.disk.sync_dir(&self.inner.dir).await
     }
 
-    /// Writes all of it into the data folder, and forgets groups that are gone.
+    /// Saves the ages in the data directory, and forgets groups that are gone.
     #[boxed]
     pub async fn save(&self) -> io::Result<()> {
         let Inner { disk, dir, groups, .. } = &*self.inner;
@@ -139,7 +139,7 @@ impl Ages {
         self.inner.before.after(self.inner.begun.elapsed())
     }
 
-    /// The time is read after the caller has seen what it speaks of, so that nothing counts as older than it is.
+    /// Calls `speak` with a group's marks and the running time, which is read only now so that no age is too high.
     fn with<T>(&self, group: GroupId, speak: impl FnOnce(&mut Marks, Lived) -> T) -> T {
         let (now, spoken) = (self.lived(), Instant::now());
         let mut groups = self.inner.groups.lock();

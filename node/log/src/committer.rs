@@ -39,7 +39,7 @@ enum Event {
 }
 
 impl Drop for Committer {
-    // Also after a panic: every caller gets an answer.
+    // This also runs after a panic, so every waiting caller gets an answer.
     fn drop(&mut self) {
         self.shared.stop(Stop::Closed);
         self.shared.ended.cancel();
@@ -47,7 +47,7 @@ impl Drop for Committer {
 }
 
 impl super::Log {
-    /// How long the disk has been at the write that it has not finished.
+    /// How long the current write has been running, or zero if there is none.
     pub fn stalled_for(&self) -> std::time::Duration {
         self.shared.writing_since.lock().map(|since| since.elapsed()).unwrap_or_default()
     }
@@ -58,8 +58,7 @@ impl Committer {
         Committer { shared, active, next_batch }
     }
 
-    /// Writes until the log is closed or the node stops, and then whatever was accepted before
-    /// that.
+    /// Commits batches until the log is closed or the node stops. Writes that were already queued are finished.
     pub(super) async fn run(mut self) {
         loop {
             *self.shared.writing_since.lock() = None;
@@ -154,7 +153,7 @@ impl Committer {
         let mut block = active.encode(batch, batch - 1, frames);
         let zeros = active.zeros_behind(block.len, self.shared.config.segment_bytes);
         block.parts.extend(pool::zeros(zeros));
-        // Recovery does not keep the empty block of a close.
+        // The watermark skips the empty block that `close` writes, because recovery discards that block.
         let marker = self.shared.marker.as_ref().filter(|_| !frames.is_empty());
         let note = marker.map(|marker| marker.note(batch));
         let way = Way::Synced { is_direct: self.shared.config.direct_writes, note };
@@ -181,8 +180,7 @@ impl Committer {
         Ok(heads.map(|(at, head)| (Place { segment, offset: begins + at }, head)).collect())
     }
 
-    /// Whether the segment has room for a block and the footer behind it. An empty segment takes
-    /// any block.
+    /// Whether the segment has room for this block and a footer. An empty segment accepts a block of any size.
     fn fits(&self, active: &Writer, block_bytes: u64, frames: usize) -> bool {
         let state = self.shared.state.lock();
         let account = state.segments.get(&active.header.sequence);
@@ -266,8 +264,8 @@ impl Committer {
         }
     }
 
-    /// Writes committed ids that waited for a batch, and an empty block that proves the one before
-    /// it durable.
+    /// Writes the committed ids that are still unsaved, and then an empty block, which proves to recovery that the
+    /// previous block was durable.
     async fn close(&mut self) -> io::Result<()> {
         let noted = self.shared.state.lock().take_noted();
         if let Some(noted) = noted {

@@ -5,7 +5,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Ranges of batches: above the first number, up to the second.
+/// Ranges of batch numbers. Each pair excludes its first number and includes its second.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DroppedBatches(Vec<(u64, u64)>);
 
@@ -32,8 +32,7 @@ impl DroppedBatches {
         after >= upto || self.0.iter().any(|&(from, to)| from <= after && upto <= to)
     }
 
-    /// Where the next dropped range behind the batch `after` begins: the number before its first
-    /// batch.
+    /// Finds the first dropped batch after `after`, and returns the number of the batch before it.
     pub(super) fn begins(&self, after: u64) -> Option<u64> {
         let mut ranges = self.0.iter().filter(|(_, to)| *to > after);
         ranges.next().map(|(from, _)| after.max(*from))

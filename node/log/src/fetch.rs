@@ -10,10 +10,10 @@ use tristream_base::disk::File;
 
 use super::frame::{HEAD_BYTES, Head};
 
-/// Two pieces with a smaller gap between them are read at once, gap included, ...
+/// Two byte ranges are read in one call only if the gap between them is at most this large.
 const GAP_BYTES_MAX: u64 = 64 << 10;
-/// ... if the gap is at most this many times the piece behind it. Gaps stay in memory as long as the frames do: small
-/// frames among those of many other groups would hold the whole segment there, once for each reader.
+/// The gap must also be at most this many times the size of the range after it. Gaps stay in memory as long as the
+/// frames do, so a reader of small, scattered frames would otherwise keep a whole segment in memory.
 const GAP_TIMES_MAX: u64 = 16;
 /// Pieces are joined into reads of at most this size.
 const READ_BYTES_MAX: u64 = 4 << 20;
@@ -32,7 +32,7 @@ pub(super) struct Wanted {
 /// A frame that was read.
 #[derive(Debug)]
 pub(super) enum Fetched {
-    /// Intact.
+    /// The head and the payload are intact.
     Frame(Head, Bytes),
     /// The head is intact, the payload is damaged or cannot be read.
     Payload(Head),
@@ -40,7 +40,7 @@ pub(super) enum Fetched {
     Nothing,
 }
 
-/// Reads frames from a segment of this salt, in the order in which they are wanted.
+/// Reads frames from a segment whose checksums start from `salt`. The results have the order of `wanted`.
 pub(super) async fn fetch(file: &dyn File, salt: u32, wanted: &[Wanted]) -> Vec<Fetched> {
     let head_of = |want: &Wanted| {
         let near = u64::from(want.len).min(NEAR_BYTES_MAX);

@@ -26,7 +26,7 @@ pub(super) struct Files {
 #[derive(Default)]
 struct State {
     open: BTreeMap<u64, (Arc<dyn File>, u64)>,
-    /// Closed here, and still held by readers. A second handle would make the file look unused.
+    /// Files that left `open` but that readers still hold. Opening one again would hide those readers from the pool.
     lent: BTreeMap<u64, Weak<dyn File>>,
     /// Segments that compaction is removing.
     leaving: BTreeSet<u64>,
@@ -79,7 +79,7 @@ impl Files {
         }
     }
 
-    /// Ends what `take` began: the segment is gone, or stays after all.
+    /// Lifts the ban that `take` put on opening the file, once its removal has succeeded or failed.
     pub(super) fn left(&self, sequence: u64) {
         self.state.lock().leaving.remove(&sequence);
     }

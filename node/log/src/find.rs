@@ -1,7 +1,7 @@
-//! Finds the first entry that is as young as a time stamp: how readers begin at a time.
+//! Finds the first entry at or after a timestamp, for readers that start at a given time.
 //!
-//! Invariant: as long as the stamps of a group do not fall, every entry before the found one is
-//! older than asked for, and the first stamped entry from there on is not. Must not change the log.
+//! Invariant: if a group's timestamps never fall, every entry before the result is older than the requested time, and
+//! the first entry with a timestamp from there on is not. Must not change the log.
 
 use std::io;
 
@@ -57,8 +57,8 @@ impl Shared {
         }
     }
 
-    /// Finds the stamp in a run by a binary search over heads on disk. Outer `None`: compaction
-    /// removed the segment; inner `None`: no entry of the run is young enough.
+    /// Does a binary search over a run's frame heads on disk. Returns `None` if compaction has removed the segment, and
+    /// `Some(None)` if all entries of the run are older than `stamp_ms`.
     async fn search(
         &self,
         run: &Run,
@@ -71,7 +71,7 @@ impl Shared {
         while low < high {
             let middle = low + (high - low) / 2;
             let mut at = middle;
-            // The next entry with a stamp; a damaged head counts as one without.
+            // Find the next entry that has a timestamp, skipping damaged heads.
             let stamp = loop {
                 if at == high {
                     break None;

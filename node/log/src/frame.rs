@@ -1,9 +1,9 @@
 //! Frames: the unit of the shared log, one fact about one group.
 //!
-//! A frame has a head of fixed length and a payload, which lies elsewhere in the same block: all
-//! heads of a block come first, so that damage in a payload leaves its head readable.
-//! Invariant: a head that decodes was written so, bit for bit, into this very segment: its checksum
-//! starts from the segment's salt, and covers the payload's checksum. Must not know about files.
+//! A frame has a head of fixed length and a payload, which lies elsewhere in the same block: all heads of a block come
+//! first, so that damage in a payload leaves its head readable. Invariant: a head that decodes is unchanged and was
+//! written for this segment, because its checksum starts from the segment's salt, and covers the payload's checksum.
+//! Must not know about files.
 //!
 //! Layout of a head, little-endian, `HEAD_BYTES` long:
 //!
@@ -35,7 +35,7 @@ pub(super) const HEAD_BYTES: usize = 64;
 /// Largest payload.
 pub const PAYLOAD_BYTES_MAX: usize = 256 << 20;
 
-/// Stands for the group in frames about the log itself.
+/// The group id in frames that describe the log itself.
 const NO_GROUP: GroupId = GroupId(u64::MAX);
 
 /// What a frame says about its group.
@@ -49,13 +49,13 @@ pub(super) enum What {
     Purge { upto: EntryId },
     /// The vote is the payload.
     Vote,
-    /// The newest committed id is this.
+    /// The group has committed its entries up to this one.
     Committed { committed: Option<EntryId> },
     /// The payload is the machine's state after `applied`.
     Checkpoint { applied: EntryId },
-    /// The group is gone for good.
+    /// The group was removed permanently. This frame is called its *tombstone*.
     Remove,
-    /// The payload of an entry that was damaged where it lies. Changes nothing else.
+    /// The payload replaces that of a damaged entry. Later entries are not affected.
     Repair { id: EntryId, kind: EntryKind },
     /// The payload is the list of dropped batches, whose segments may be missing.
     DroppedBatches,
@@ -71,7 +71,7 @@ pub(super) struct Head {
     /// Length of the payload.
     pub(super) len: u32,
     pub(super) payload_crc: u32,
-    /// From the first byte of the head; set when the block is encoded.
+    /// The payload's offset from the start of this head. It is set when the block is encoded.
     pub(super) payload_at: u32,
 }
 
@@ -123,7 +123,7 @@ impl Frame {
 
     fn stamped(group: GroupId, what: What, payload: Bytes, stamp_ms: u64) -> Frame {
         let payload_crc = crc32c::crc32c(&payload);
-        // Callers have checked it against PAYLOAD_BYTES_MAX.
+        // The cast is safe, because callers have checked the length against `PAYLOAD_BYTES_MAX`.
         let len = payload.len() as u32;
         Frame { head: Head { group, what, stamp_ms, len, payload_crc, payload_at: 0 }, payload }
     }
@@ -160,7 +160,7 @@ impl Head {
             && (planted!(NoCrc) || crc32c::crc32c(payload) == self.payload_crc)
     }
 
-    /// The head as it is written into a segment of this salt.
+    /// Encodes the head, with a checksum that starts from the segment's `salt`.
     pub(super) fn encode(&self, salt: u32) -> [u8; HEAD_BYTES] {
         let (tag, detail, id) = self.what.fields();
         let mut bytes = [0; HEAD_BYTES];

@@ -1,7 +1,7 @@
-//! The index of one group: where its entries lie, and its newest marks.
+//! The index of one group: where its entries are stored, and its newest marks (vote, checkpoints and the like).
 //!
-//! Pure. For a sealed segment, the index has one run: a record of about 60 bytes for what may be
-//! megabytes. Each entry of a younger segment, and each whose payload is in memory, has a slot.
+//! Pure. The entries in one sealed segment share a *run*, which takes about 60 bytes however many they are. An entry
+//! has a *slot* of its own while its segment is not sealed, or while its payload is in memory.
 //!
 //! ```text
 //!  purged |  run  |   run   |  run  |
@@ -33,7 +33,7 @@ use super::{EntryId, EntryKind, GroupState};
 pub(super) use marks::{Checkpoint, Kept, keep};
 pub(super) use run::Run;
 
-/// A group keeps room for this many slots, however few it has.
+/// The list of slots is not shrunk while its capacity is at most this.
 const SLOTS_KEPT: usize = 32;
 
 /// Where the head of a durable frame begins.
@@ -43,16 +43,16 @@ pub(super) struct Place {
     pub(super) offset: u64,
 }
 
-/// Entries that become dead once the write that made them useless is durable, by segment.
+/// The entries that a queued write removes, by segment. They count as dead only once that write is durable.
 #[derive(Debug, Default)]
 pub(super) struct Dying(pub(super) BTreeMap<u64, DyingIn>);
 
-/// Those of one segment.
+/// The entries that a queued write removes from one segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DyingIn {
     pub(super) bytes: u64,
     pub(super) entries: u64,
-    /// Of the bytes, those of groups that were removed.
+    /// The part of `bytes` that belongs to groups that were removed or cleared.
     pub(super) removed_bytes: u64,
 }
 
@@ -64,10 +64,10 @@ impl Dying {
     }
 }
 
-/// An entry that has a record of its own in memory.
+/// What the index knows about a single entry.
 #[derive(Clone, Debug)]
 pub(super) struct Slot {
-    /// Tells this entry from others that were once at its index.
+    /// A unique number, which distinguishes this entry from truncated ones that had the same index.
     pub(super) ticket: u64,
     pub(super) stamp_ms: u64,
     /// Length of the payload.
@@ -84,18 +84,18 @@ impl Slot {
     }
 }
 
-/// One group.
+/// The index of one group.
 #[derive(Default)]
 pub(super) struct Group {
     pub(super) removed: bool,
-    /// Its newest durable tombstone.
+    /// The place of the newest durable frame that says that the group was removed.
     pub(super) tombstone: Option<Place>,
     pub(super) purged: Option<Kept<EntryId>>,
     pub(super) vote: Option<Kept<Bytes>>,
     pub(super) committed: Option<Kept<Option<EntryId>>>,
     /// Rising by index: all above the purge point, and the newest at or below it.
     pub(super) checkpoints: Vec<Checkpoint>,
-    /// Entries whose bytes are damaged, with what their heads said, where that is known.
+    /// The damaged entries, each with its frame's head if that is intact.
     pub(super) faulty: BTreeMap<u64, Option<Head>>,
     /// Entries that were written again because they were damaged.
     pub(super) repairs: BTreeMap<u64, Place>,
@@ -104,7 +104,7 @@ pub(super) struct Group {
     slots: VecDeque<Slot>,
     /// Index of the first slot.
     base: u64,
-    /// Index behind the last durable entry.
+    /// The index after the last durable entry.
     durable_next: u64,
     /// Fires when entries became durable or went away.
     pub(super) changed: Arc<Notify>,
@@ -152,8 +152,7 @@ impl Group {
             && self.next() == 0
     }
 
-    /// The last entry of each leader among those of `first..=last`, intact or not; `None` if one is
-    /// not there.
+    /// Returns each leader's last entry within `first..=last`, or `None` if the log lacks part of that range.
     pub(super) fn lasts(&self, first: u64, last: u64) -> Option<Vec<EntryId>> {
         let known = self.first() <= first && first <= last && last < self.next();
         known.then(|| self.term_index.lasts(first, last))
@@ -177,7 +176,7 @@ impl Group {
         self.runs.get(at).filter(|run| run.first <= index)
     }
 
-    /// The runs, rising.
+    /// The runs, sorted by index.
     pub(super) fn runs(&self) -> impl DoubleEndedIterator<Item = &Run> {
         self.runs.iter()
     }
@@ -217,13 +216,13 @@ impl Group {
         self.runs.push_back(run);
     }
 
-    /// The entry at `index` is durable now; those before it are too.
+    /// Records that all entries up to `index` are durable.
     pub(super) fn stored_upto(&mut self, index: u64) {
         assert!(index < self.next(), "a durable entry is in the index");
         self.durable_next = self.durable_next.max(index + 1);
     }
 
-    /// The segment got its footer: its live entries become a run.
+    /// Adds a run for the group's live entries in a segment that has just got its footer.
     pub(super) fn seal(&mut self, segment: u64, part: &Part) {
         let from = part.first.max(self.runs_end()).max(self.base);
         let here = |index: &u64| {
@@ -247,7 +246,7 @@ impl Group {
         self.trim_slots();
     }
 
-    /// Frees the room of slots that have gone, which a quiet group would keep for good.
+    /// Frees unused capacity of `slots`, which an idle group would otherwise keep forever.
     fn trim_slots(&mut self) {
         if self.slots.capacity() > SLOTS_KEPT.max(4 * self.slots.len()) {
             self.slots.shrink_to(2 * self.slots.len());
@@ -384,8 +383,8 @@ impl Group {
     }
 }
 
-/// Adds removed slots, the first of which was at `first`, to the dying ones. Runs already counted
-/// those before `covered`.
+/// Adds removed slots, which begin at index `first`, to `dying`. It skips those before `covered`, because they were
+/// already counted with their runs.
 fn slots_die(slots: &[Slot], first: u64, covered: u64, dying: &mut Dying) {
     for (index, slot) in (first..).zip(slots) {
         if let Some(place) = slot.place.filter(|_| index >= covered) {

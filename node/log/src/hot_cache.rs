@@ -13,7 +13,7 @@ use tristream_proto::domain::GroupId;
 use super::Shared;
 use super::group::Slot;
 
-/// Counted for each entry besides its payload.
+/// The overhead that is counted for each entry, in addition to its payload.
 const SLOT_BYTES: usize = 128;
 /// A payload leaves the cache after one to two such periods. Followers, subscribers and consumers that poll need it for
 /// a few seconds at most.
@@ -42,7 +42,7 @@ pub(super) struct HotCache {
 }
 
 impl HotCache {
-    /// The entry at `index` became durable and is in memory.
+    /// Adds an entry that has just become durable.
     pub(super) fn push(&mut self, group: GroupId, index: u64, slot: &Slot) {
         self.order.push_back((group, index, slot.ticket));
         self.bytes += slot.len as usize + SLOT_BYTES;
@@ -56,7 +56,7 @@ impl HotCache {
         self.order.shrink_to(2 * self.order.len());
     }
 
-    /// The entry leaves the index, or its payload leaves memory.
+    /// Stops counting an entry, because it was removed or its payload is being evicted.
     pub(super) fn forget(&mut self, slot: &Slot) {
         if slot.place.is_some() && slot.payload.is_some() {
             self.bytes -= slot.len as usize + SLOT_BYTES;
@@ -64,8 +64,8 @@ impl HotCache {
         }
     }
 
-    /// The oldest payload, as group, index and ticket, if it is too old or the budget is exceeded.
-    /// The entry may be gone already. Also drains the list when most of its entries are gone.
+    /// Pops the oldest item (group, index, ticket) if it is too old, the budget is exceeded, or most items refer to
+    /// removed entries. The entry of the returned item may itself have been removed.
     pub(super) fn pop_over(&mut self, budget_bytes: usize) -> Option<(GroupId, u64, u64)> {
         let stale = self.order.len() > 2 * self.held + 1024;
         let is_due = stale || self.expired > 0 || self.bytes > budget_bytes;

@@ -1,9 +1,9 @@
 //! The shared segmented log: one per node, for all Raft groups.
 //!
-//! Owns durability. Invariant: a caller who was told `Ok` for an append, a vote or a truncation
-//! finds it again after any crash. Opening the log cuts a torn tail, and writes again and syncs
-//! whatever it reads back without proof that it is durable. Must not know Raft's rules or what a
-//! payload means.
+//! Owns durability. Invariant: an append, vote or truncation that was reported as durable survives any crash. Opening
+//! the log cuts off a torn tail, and rewrites and syncs the blocks that it cannot prove durable. Must not know Raft's
+//! rules or what a payload means. In this crate, a *mark* is a frame that is not an entry, such as a vote, and a
+//! *stamp* is the arrival time of an entry's records.
 //!
 //! ```text
 //!  append, save_vote, ..  change the index and the queue under one lock   (write, state, group)
@@ -113,8 +113,8 @@ pub struct Entry {
     pub id: EntryId,
     /// Its kind.
     pub kind: EntryKind,
-    /// When its records arrived, in milliseconds since 1970, as the caller says; 0 when it has no
-    /// stamp. Callers keep the stamps of a group from falling.
+    /// When its records arrived, in milliseconds since 1970, or 0 if it has no timestamp. Callers must ensure that the
+    /// timestamps of a group never decrease.
     pub stamp_ms: u64,
     /// Its content.
     pub payload: Bytes,
@@ -135,8 +135,8 @@ pub struct GroupState {
     pub checkpoint: Option<EntryId>,
 }
 
-/// An entry that was appended is damaged on this disk; replicas that hold it can repair it. Lies
-/// inside an `io::Error` of kind `InvalidData`. A read succeeds again once the entry is repaired.
+/// An entry that was appended is damaged on this disk; replicas that hold it can repair it. It is wrapped in an
+/// `io::Error` of kind `InvalidData`. A read succeeds again once the entry is repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("group {group}: entry {index} is damaged on disk")]
 pub struct Faulty {
@@ -216,7 +216,7 @@ struct Shared {
     entropy: Arc<dyn Entropy>,
     tasks: Tasks,
     metrics: Arc<Metrics>,
-    /// Random id of this log, written into each of its segments.
+    /// The random id of this log, which is written into each of its segments.
     log: u64,
     files: Files,
     pool: Pool,
@@ -233,7 +233,7 @@ struct Shared {
     compaction: Notify,
     /// Held while a damaged footer is checked and written again.
     footer_repair: Semaphore,
-    /// Since when the committer is at its present write.
+    /// When the committer began its current write, or `None` while it is idle.
     writing_since: Mutex<Option<tokio::time::Instant>>,
     /// See [`Log::durable_block`].
     durable_block: AtomicU64,
@@ -270,9 +270,8 @@ impl Log {
     /// makes durable what it read and cannot prove durable.
     ///
     /// # Errors
-    /// `InvalidData`: damage that is neither a torn tail nor limited to single entries.
-    /// `Unsupported`: written by another version. In both cases nothing was changed. Others: the
-    /// disk's; trying again is safe.
+    /// `InvalidData`: damage that is neither a torn tail nor limited to single entries. `Unsupported`: written by
+    /// another version. In both cases nothing was changed. Any other error comes from the disk, and can be retried.
     #[boxed]
     pub async fn open(
         config: Config,
@@ -424,8 +423,8 @@ impl GroupLog {
         state.groups.get(&self.group).and_then(|group| group.lasts(first, last))
     }
 
-    /// Appends consecutive entries behind the last one. They are readable when this returns, and
-    /// durable when `flushed` is called with `Ok`. Waits only for room in the queue.
+    /// Appends consecutive entries after the last one. They are readable when this returns, and durable when `flushed`
+    /// is called with `Ok`. Waits only for room in the queue.
     ///
     /// `flushed` is called exactly once, also when this returns an error. Callbacks run on the
     /// committer's task, in the order of the calls: they must not block.
@@ -444,8 +443,8 @@ impl GroupLog {
         self.shared.truncate_after(self.group, last).await
     }
 
-    /// Removes all entries, and has their space freed soon. The vote, the purge point and its checkpoint stay, so
-    /// that the group can get entries again.
+    /// Removes all entries, and asks compaction to free their space. The vote, the purge point and its checkpoint stay,
+    /// so that the group can get entries again.
     #[boxed]
     pub async fn clear(&self) -> io::Result<()> {
         self.save_committed(self.state().purged);
@@ -454,8 +453,8 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Removes the entries up to `upto`; durable when it returns. If `upto` lies beyond the last
-    /// entry, the group's log continues behind it. Purging below the purge point does nothing.
+    /// Removes the entries up to `upto`; durable when it returns. If `upto` lies beyond the last entry, the group's log
+    /// continues after `upto`. Purging below the purge point does nothing.
     #[boxed]
     pub async fn purge(&self, upto: EntryId) -> io::Result<()> {
         self.shared.purge(self.group, upto).await
@@ -475,9 +474,9 @@ impl GroupLog {
     /// Stores a checkpoint: the state machine's state after the entry `applied`. It becomes durable
     /// with the next sync, after the entries that it covers. Waits only for room in the queue.
     ///
-    /// The log keeps all checkpoints above the purge point, and the newest at or below it. While it
-    /// does not hold the entry `applied` (the checkpoint is a leader's snapshot, and its `purge` is
-    /// still to come), it keeps the checkpoint and does not report it.
+    /// The log keeps all checkpoints above the purge point, and the newest at or below it. If the log lacks the entry
+    /// `applied`, the checkpoint is stored but not reported yet. That is the case for a leader's snapshot, until
+    /// `purge` is called for it.
     #[boxed]
     pub async fn checkpoint(&self, applied: EntryId, state: Bytes) -> io::Result<()> {
         self.shared.checkpoint(self.group, applied, state).await
@@ -499,8 +498,8 @@ impl GroupLog {
     /// none.
     ///
     /// # Errors
-    /// `InvalidData`: the checkpoint is damaged on disk; the log drops it from its list. Others:
-    /// the disk's. Trying again is safe.
+    /// `InvalidData`: the checkpoint is damaged on disk; the log drops it from its list. Any other error comes from the
+    /// disk. Retrying is safe.
     #[boxed]
     pub async fn read_checkpoint(&self, applied: EntryId) -> io::Result<Option<Bytes>> {
         self.shared.read_checkpoint(self.group, applied).await
@@ -510,7 +509,7 @@ impl GroupLog {
     /// before it; `None` when there is none.
     ///
     /// # Errors
-    /// The disk's. Trying again is safe.
+    /// Fails if the disk cannot be read. Retrying is safe.
     #[boxed]
     pub async fn find_stamp(&self, stamp_ms: u64) -> io::Result<Option<u64>> {
         self.shared.find_stamp(self.group, stamp_ms).await
@@ -543,7 +542,7 @@ impl GroupLog {
         self.shared.read(self.group, range, bytes_max).await
     }
 
-    /// What `read` would return, if that is all of `range` and is in memory.
+    /// Like `read`, but returns `None` unless all of `range` is in memory and fits into one read.
     pub fn read_from_memory(&self, range: Range<u64>, bytes_max: usize) -> Option<Vec<Entry>> {
         self.shared.read_from_memory(self.group, range, bytes_max)
     }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A rate, and how far ahead of it the work is.
+/// A rate limiter.
 pub(super) struct Pace {
     bytes_per_second: u64,
     free_at: Instant,
 }
 
 impl Pace {
-    /// A rate above 0.
+    /// Creates a limiter. A rate of 0 is treated as 1.
     pub(super) fn new(bytes_per_second: u64) -> Pace {
         Pace { bytes_per_second: bytes_per_second.max(1), free_at: Instant::now() }
     }

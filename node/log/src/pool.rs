@@ -4,10 +4,10 @@
 //! bytes were all written once does not. So the pool keeps a few such files: old segments that
 //! compaction dropped, and one that it fills with zeros in the background.
 //!
-//! Owns the names `free-N.tmp` (ready), `fill-N.tmp` (being filled) and `new-N.tmp` (taken when
-//! none was ready). A taken file keeps its name until the committer renames it: a crash before that
-//! leaves no segment. Invariants: after a power loss, no segment's name leads to the bytes of a
-//! ready file; no commit waits for a file to be filled. Must not know what segments hold.
+//! Owns the names `free-N.tmp` (ready), `fill-N.tmp` (being filled) and `new-N.tmp` (taken when none was ready). A
+//! taken file keeps its name until the committer renames it: a crash before that leaves no segment. Invariants: after a
+//! power loss, no ready file also has the name of a segment; no commit waits for a file to be filled. Must not know
+//! what segments hold.
 //!
 //! A ready file begins with a mark. The pool writes it once the file's new name is durable, and the
 //! header of the next segment overwrites it. A `free-N.tmp` without a mark may be a segment under a
@@ -44,10 +44,9 @@ use tristream_base::tasks::{Kind, Tasks};
 const READY_MAX: usize = 2;
 /// Zeros are written and synced in pieces of this size, so that a commit never waits for many.
 const PIECE_BYTES: u64 = 1 << 20;
-/// One part in so many of the disk stays free of zeros, so that they never fill the disk.
+/// A file is filled with zeros only if the disk's size divided by this stays free.
 const SPARE_PART: u64 = 10;
-/// A dropped segment is used again if it is at most one part in so many too short; the rest is
-/// filled.
+/// A dropped segment's file is reused if it is too short by at most the segment size divided by this.
 const SHORT_PART: u64 = 16;
 const MARK_BYTES: usize = 32;
 const MARK_MAGIC: &[u8; 8] = b"TSLOGFRE";
@@ -78,7 +77,7 @@ struct Shared {
     state: Mutex<State>,
     /// Wakes the filling task.
     wanted: Notify,
-    /// What the log wrote so far.
+    /// How many bytes the log has written so far.
     written: AtomicU64,
 }
 
@@ -102,7 +101,7 @@ impl Pool {
     /// after recovery has read the segments, and before any is written.
     ///
     /// # Errors
-    /// The disk's; trying again is safe.
+    /// Fails on a disk error. Retrying is safe.
     pub(super) async fn open(
         disk: Arc<dyn Disk>,
         dir: PathBuf,
@@ -126,7 +125,7 @@ impl Pool {
     /// used.
     ///
     /// # Errors
-    /// The disk's: nothing was taken.
+    /// Fails if the new file cannot be created.
     pub(super) fn take(&self, bytes: u64) -> io::Result<Taken> {
         let shared = &self.shared;
         let (ready, path) = {
@@ -160,7 +159,7 @@ impl Pool {
     /// has room, and no reader holds `file`: a reader would see the bytes change.
     ///
     /// # Errors
-    /// The disk's: the segment may be there or not. After `Ok` it is gone for good.
+    /// After a disk error, the segment may or may not still exist.
     pub(super) async fn give(&self, path: &Path, mut file: Arc<dyn File>) -> io::Result<()> {
         let shared = &self.shared;
         let unused = Arc::get_mut(&mut file).is_some();
@@ -203,7 +202,7 @@ struct Coming<'a> {
 }
 
 impl Coming<'_> {
-    /// `None` when `upto` files are there or on their way.
+    /// Reserves a place, unless `upto` files are already ready or being prepared.
     fn reserve(shared: &Shared, upto: usize) -> Option<Coming<'_>> {
         let mut state = shared.state.lock();
         if state.ready.len() + state.coming >= upto {
@@ -236,8 +235,8 @@ impl Shared {
         self.dir.join(format!("{kind}-{number}.tmp"))
     }
 
-    /// Whether a segment's file has a length that fits another segment. Large blocks or footers
-    /// make files longer. Files that grew may end a little short, where the next block had no room.
+    /// Whether a dropped segment's file has a suitable length for reuse. A large block or footer may have made it
+    /// longer than usual, and a file that grew with its blocks may be a little shorter.
     fn fits(&self, file: &dyn File) -> io::Result<bool> {
         let shortest = self.segment_bytes - self.segment_bytes / SHORT_PART;
         Ok((shortest..=2 * self.segment_bytes).contains(&file.len()?))
@@ -270,17 +269,17 @@ impl Shared {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// A new file full of zeros, ready.
+    /// Creates a file, fills it with zeros, and marks it as ready.
     async fn fill(&self, number: u64) -> io::Result<Taken> {
         let (unfinished, path) = (self.path("fill", number), self.path("free", number));
         let file = self.disk.open(&unfinished, Open::New)?;
         let filled = async {
-            // In one step, so that the file is in one piece on disk, and a full disk shows now.
+            // Allocate it all at once, to avoid fragmentation and to notice a full disk early.
             file.allocate(self.segment_bytes).await?;
             let (mut at, mut since, mut written) = (0, Instant::now(), self.written());
             let mut judged = (since, written);
             while at < self.segment_bytes {
-                // Over a longer time than one piece, because the log writes in bursts.
+                // Measure the log's speed over several pieces, because the log writes in bursts.
                 while judged.0.elapsed() >= pace::OUTRUN_PAUSE {
                     let (then, before) =
                         std::mem::replace(&mut judged, (Instant::now(), self.written()));
@@ -400,7 +399,7 @@ pub(super) fn mark(len: u64) -> Bytes {
     to.freeze()
 }
 
-/// `len` zeros to write.
+/// Returns buffers that hold `len` zeros in total.
 pub(super) fn zeros(len: u64) -> Vec<Bytes> {
     let part = ZEROS.len() as u64;
     let lens = (0..len.div_ceil(part)).map(|at| part.min(len - at * part));

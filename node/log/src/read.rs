@@ -318,7 +318,7 @@ fn places(state: &State, group: GroupId, known: &Group, range: Range<u64>) -> io
     Ok(Chunk::Places { segment, salt: account.header.salt, wanted })
 }
 
-/// The error for an index that contradicts itself, which never happens.
+/// The error for an inconsistent index, which would be a bug.
 fn nowhere(group: GroupId, index: u64) -> io::Error {
     super::segment::damaged(format!("group {group}: entry {index} cannot be found"))
 }

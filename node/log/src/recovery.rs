@@ -47,7 +47,7 @@ use replay::Replay;
 /// What `survey` found on disk.
 pub(super) struct Survey {
     files: Files,
-    /// Id of the log; `None` when it has no segment yet.
+    /// The id of the log, or `None` if it has no segment yet.
     log: Option<u64>,
     last_sequence: u64,
     replay: Replay,
@@ -122,8 +122,7 @@ pub(super) async fn survey(
             return Err(segment::damaged("its lists of dropped batches contradict each other"));
         }
         readings_left -= 1;
-        // What the dropped segments say about others no longer holds: read all others again without
-        // them.
+        // Dropped segments must not affect the index, so read the others again without them.
         found.retain(|header| !again.dropped.contains(&header.sequence));
         survey.replaced.extend(again.dropped);
         survey.dropped_batches = again.dropped_batches;
@@ -150,10 +149,9 @@ impl Survey {
         self.unproven.clear();
     }
 
-    /// Reads these segments. `Some`: it found a newer list of dropped batches than it had applied.
+    /// Reads these segments. Returns `Some` if the list of dropped batches in them requires reading again.
     async fn read(&mut self, headers: &[Header]) -> io::Result<Option<Again>> {
-        // `headers` has the order of content. For the committer's segments that is the order of
-        // names.
+        // `headers` is sorted by batch. Except for rewritten segments, that is also the order of their numbers.
         let written = headers.iter().filter(|header| !header.rewritten);
         let newest = written.map(|header| header.sequence).max();
         let mut extents = Vec::with_capacity(headers.len());
@@ -197,7 +195,7 @@ impl Survey {
         }
     }
 
-    /// Reads a segment that has a successor: its footer, or without one its blocks.
+    /// Reads a segment other than the newest, from its footer or, if it has none, from its blocks.
     async fn read_full(
         &mut self,
         header: &Header,
@@ -244,13 +242,13 @@ impl Survey {
         // First make the names of the segments durable, since everything else depends on them.
         names::renew(dir, &**disk).await?;
         if !self.used_again.is_empty() {
-            // Before the pool hands out such a file for the segment that is written below.
+            // Remove the old names before the pool hands out such a file for the segment that is written below.
             for &sequence in &self.used_again {
                 disk.remove(&segment::path(dir, sequence))?;
             }
             disk.sync_dir(dir).await?;
         }
-        // Before anything is written, because an unfinished copy may have filled the disk.
+        // Remove unfinished copies before writing anything, because they may have filled the disk.
         self.unfinished.iter().try_for_each(|name| disk.remove(&dir.join(name)))?;
         let log = self.log.unwrap_or_else(|| entropy.u64());
         let (mut next_segment, mut next_batch) = (self.last_sequence + 1, self.proven + 1);
@@ -334,7 +332,7 @@ impl Survey {
     }
 }
 
-/// The list of dropped batches in the form that the state has.
+/// Converts the list of dropped batches to the type that `State` uses.
 fn kept(dropped_batches: Option<(DroppedBatches, Option<Place>)>) -> Option<Kept<DroppedBatches>> {
     dropped_batches.map(|(value, place)| Kept { value, place })
 }

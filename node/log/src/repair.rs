@@ -1,4 +1,4 @@
-//! Corruption found while the log runs: marks entries as faulty and takes their repairs.
+//! Handles corruption that is found while the log runs: marks entries as faulty, and stores their repairs.
 //!
 //! Invariants: an entry is marked as faulty only while the index says that it lies where the damage
 //! is; a repair changes no entry, it restores bytes that match the entry's checksum; a damaged
@@ -25,9 +25,8 @@ use super::state::{Done, Stage, State, Write, removed};
 use super::{Entry, EntryId, EntryKind, Faulty, Shared, writer};
 
 impl Shared {
-    /// A reader found an entry damaged at `place`; `head` is given if it is intact. Marks the entry
-    /// as faulty and returns that as the error. `Ok`: the entry lies elsewhere by now, read it
-    /// again.
+    /// Handles an entry that a reader found damaged at `place`, with its `head` if that is intact. Marks the entry as
+    /// faulty and returns that error. Returns `Ok` if the entry has moved meanwhile, so that the caller reads it again.
     #[boxed]
     pub(super) async fn suspect(
         &self,
@@ -142,7 +141,7 @@ impl Shared {
         }
     }
 
-    /// Marks an entry as faulty again whose repair is damaged, too.
+    /// Forgets a repair that is itself damaged, and marks its entry as faulty again.
     pub(super) fn forget_repair(&self, group: GroupId, index: u64, place: Place) {
         let mut state = self.state.lock();
         if let Some(known) = state.groups.get_mut(&group)
@@ -153,7 +152,7 @@ impl Shared {
         }
     }
 
-    /// Forgets a damaged checkpoint; `false` when it lies elsewhere by now.
+    /// Forgets a damaged checkpoint. Returns `false` if it has moved or been replaced meanwhile.
     pub(super) fn forget_checkpoint(&self, group: GroupId, applied: EntryId, place: Place) -> bool {
         let mut state = self.state.lock();
         let Some(known) = state.groups.get_mut(&group) else { return true };
@@ -183,7 +182,7 @@ impl Shared {
             return Ok(false);
         }
         let Some(directory) = self.scan_again(&header, len).await? else {
-            // An I/O error of the disk is returned as such.
+            // If the footer could not be read, report the disk's error.
             intact?;
             return Err(footer::lost(&header));
         };
@@ -218,7 +217,7 @@ impl Shared {
         }
     }
 
-    /// The directory that the blocks of a segment give; `None` when a block is damaged.
+    /// Rebuilds a segment's directory from its blocks. Returns `None` if a block is damaged.
     async fn scan_again(&self, header: &Header, len: u64) -> io::Result<Option<Directory>> {
         let Some(file) = self.file(header.sequence)? else { return Ok(None) };
         let mut scanner = Scanner::new(file, *header, len);
@@ -249,7 +248,7 @@ impl Shared {
             let positions = trailer.read_positions(&*file, run.table_at, run.count).await?;
             for (index, position) in (run.first..).zip(positions) {
                 if (from..to).contains(&offset_of(position)) {
-                    // The read marks damage; any other error comes up again where it matters.
+                    // The read marks a damaged entry as faulty. Other errors are left for real readers to report.
                     let _ = self.read(group, index..index + 1, 1).await;
                 }
             }

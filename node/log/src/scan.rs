@@ -1,7 +1,7 @@
 //! Reads all blocks of a segment in order: at open, for the scrubber, and to repair a footer.
 //!
-//! Invariant: every block that it returns was written into this very segment, in this order. A
-//! frame with a damaged payload comes with its head alone. Must not know what frames mean.
+//! Invariant: every block that it returns was written into this very segment, in this order. A frame with a damaged
+//! payload is returned without it. Must not know what frames mean.
 
 use std::io;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// Whether nothing of it is damaged.
+    /// Whether all its payloads are intact.
     pub(super) fn is_whole(&self) -> bool {
         self.frames.iter().all(|found| found.payload.is_some())
     }
@@ -77,7 +77,7 @@ impl Scanner {
     /// The next block.
     ///
     /// # Errors
-    /// `Unsupported`: a frame of an unknown kind. Others: the disk's.
+    /// Fails with `Unsupported` for a frame of an unknown kind, or with the disk's error.
     pub(super) async fn next(&mut self) -> io::Result<Next> {
         let Some((header, crc)) = self.header_at(self.at).await? else { return Ok(Next::Nothing) };
         if self.prev_crc.is_some_and(|prev| prev != header.prev_crc) {
@@ -121,8 +121,8 @@ impl Scanner {
         Ok(false)
     }
 
-    /// The newest `durable_upto` in headers of batches after `batch`, anywhere behind the position.
-    /// A header proves that earlier blocks were synced, even if its own block is damaged.
+    /// Searches the rest of the file for blocks newer than `batch`, and returns their highest `durable_upto`. A header
+    /// proves that earlier blocks were synced, even if its own block is damaged.
     pub(super) async fn proof_behind(&mut self, batch: u64) -> io::Result<Option<u64>> {
         let (mut newest, mut at) = (None, self.at + ALIGN_BYTES);
         while at < self.end {
@@ -144,7 +144,7 @@ impl Scanner {
         Ok(block::Header::decode(&bytes, self.header.salt, self.header.sequence))
     }
 
-    /// Bytes that lie before `end`.
+    /// Reads a range that must lie before `end`, through the read-ahead buffer.
     async fn get(&mut self, at: u64, len: u64) -> io::Result<Bytes> {
         let inside = at >= self.window_at && at + len <= self.window_at + self.window.len() as u64;
         if !inside {

@@ -61,7 +61,7 @@ async fn segment(shared: &Arc<Shared>, sequence: u64, pace: &mut Pace) -> io::Re
     };
     let Some((header, len)) = known else { return Ok(()) };
     let Some(file) = shared.file(sequence)? else { return Ok(()) };
-    // First the footer, which says where the entries are.
+    // Check the footer first, because it is needed to locate the entries.
     shared.repair_footer(sequence).await?;
     let mut scanner = Scanner::new(file, header, len);
     while scanner.at < len {

@@ -66,7 +66,7 @@ impl Stop {
 
 /// Frames that wait for the committer.
 pub(super) struct Write {
-    /// Each with its ticket.
+    /// The frames, each with its unique number from `State::ticket`.
     pub(super) frames: Vec<(u64, Frame)>,
     pub(super) dying: Dying,
     pub(super) done: Option<Done>,
@@ -75,7 +75,7 @@ pub(super) struct Write {
 }
 
 impl Write {
-    /// Bytes in the queue.
+    /// How many bytes it takes in the queue.
     pub(super) fn bytes(&self) -> usize {
         self.frames.iter().map(|(_, frame)| frame.bytes()).sum()
     }
@@ -86,8 +86,7 @@ impl Write {
 pub(super) struct State {
     pub(super) groups: BTreeMap<GroupId, Group>,
     pub(super) segments: BTreeMap<u64, Segment>,
-    /// Segments that were rewritten while queued writes still make entries in them useless, each
-    /// with the segment that replaced it.
+    /// Maps a rewritten segment to its replacement, while queued writes that remove entries still refer to the old one.
     pub(super) rewritten: BTreeMap<u64, u64>,
     pub(super) queue: VecDeque<Write>,
     pub(super) queued_bytes: usize,
@@ -102,9 +101,8 @@ pub(super) struct State {
     pub(super) seal: bool,
     /// Sequence number of the next segment.
     pub(super) next_segment: u64,
-    /// Bytes that compaction may rewrite only to store a group's entries next to each other: grows
-    /// with appended bytes, falls with rewritten ones. Rewriting to free space may take it below
-    /// zero.
+    /// How many bytes compaction may rewrite just to make each group's entries adjacent. Appends add to this budget,
+    /// and rewrites use it up. A rewrite that frees space ignores the limit, and may make it negative.
     pub(super) rewrite_budget: i64,
     tickets: u64,
 }

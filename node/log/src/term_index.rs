@@ -23,7 +23,7 @@ pub(super) struct Span {
 pub(super) struct TermIndex(VecDeque<Span>);
 
 impl TermIndex {
-    /// Adds the entry `id` behind all others.
+    /// Adds the entry `id` after all others.
     pub(super) fn push(&mut self, id: EntryId) {
         let EntryId { term, node, index } = id;
         if self.0.back().is_none_or(|last| (last.term, last.node) != (term, node)) {
@@ -54,7 +54,7 @@ impl TermIndex {
         self.0.clear();
     }
 
-    /// The spans, rising.
+    /// The spans, sorted by index.
     pub(super) fn spans(&self) -> impl ExactSizeIterator<Item = Span> {
         self.0.iter().copied()
     }

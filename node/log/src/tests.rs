@@ -127,7 +127,7 @@ impl Bench {
         (self.disk, self.simulated) = (Arc::new(disk.clone()), Some(disk));
     }
 
-    /// The reason for which the node must stop. Waits for it.
+    /// Waits until a task of the log fails, and returns the reason.
     pub(super) async fn failure(&self) -> String {
         within(self.tasks.failure()).await
     }

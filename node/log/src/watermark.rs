@@ -1,5 +1,5 @@
-//! The watermark: a second file that names the newest durable block, so that a log that was shortened does not pass for
-//! one with a torn tail.
+//! The watermark: a second file that names the newest durable block, so that a log that was shortened is not mistaken
+//! for one with a torn tail.
 //!
 //! It is written after each sync of the log and before anything is acknowledged, and synced in the background. Invariant:
 //! it never names a block that was not durable, and it gets its name only once it is complete.
@@ -31,7 +31,7 @@ pub struct Watermark {
     salt: u32,
 }
 
-/// The log lacks blocks that were durable. Lies inside an `io::Error` of kind `InvalidData`.
+/// The log lacks blocks that were durable. It is wrapped in an `io::Error` of kind `InvalidData`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the log had {had} durable blocks, and only {has} are left")]
 pub struct Shortened {
@@ -40,12 +40,12 @@ pub struct Shortened {
 }
 
 impl Shortened {
-    /// The loss, if that is what the error is about.
+    /// Extracts a `Shortened` from `error`, if it holds one.
     pub fn of(error: &io::Error) -> Option<Shortened> {
         error.get_ref()?.downcast_ref::<Shortened>().copied()
     }
 
-    /// Fails if a log that `had` so many durable blocks `has` fewer.
+    /// Fails if the log `has` fewer durable blocks than it once `had`.
     pub(super) fn check(had: u64, has: u64) -> io::Result<()> {
         match has < had {
             true => Err(io::Error::new(io::ErrorKind::InvalidData, Shortened { had, has })),
@@ -85,7 +85,7 @@ impl Watermark {
         intact.max_by_key(|mark| mark.block)
     }
 
-    /// Fails if the file is damaged and `has_log`, because the same damage may have shortened that log.
+    /// Reads the newest mark. A damaged file is an error if `has_log`, because the log may be shortened too.
     pub(super) async fn read(&self, disk: &dyn Disk, has_log: bool) -> io::Result<Option<Mark>> {
         let file = match disk.open(&self.path, Open::Existing) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -138,7 +138,7 @@ impl Marker {
         Note::new(self.file.clone(), offset, self.watermark.encode(Mark { log: self.log, block }))
     }
 
-    /// A failure only widens the window until the next block is written.
+    /// Syncs the file. A failure is only logged: the durable watermark then lags until a later sync.
     pub(super) async fn sync(&self) {
         self.syncs.fetch_add(1, Ordering::Relaxed);
         if let Err(error) = self.file.sync().await {

@@ -145,7 +145,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Has the space of a group's entries freed soon, after they have all gone.
+    /// Asks compaction to free space, after all entries of a group were removed.
     pub(super) fn reclaim(&self) {
         let mut state = self.state.lock();
         // Compaction frees the space of sealed segments only, so a mostly dead active one is ended.

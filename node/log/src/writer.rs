@@ -3,9 +3,9 @@
 //! Invariants: a `.seg` file has a whole header, because it gets its name only after its header was
 //! synced; blocks follow each other without gaps. Must not know what frames mean, nor when to sync.
 //!
-//! An fsync of a file that grows also commits the file system's journal: measured on ext4 with
-//! blocks of 4 KiB, it takes 3 to 4 writes and twice the time. So a file that the pool did not fill
-//! grows in steps, by zeros behind a block.
+//! An fsync of a file that grows also commits the file system's journal: measured on ext4 with blocks of 4 KiB, it
+//! takes 3 to 4 writes and twice the time. So a file that the pool did not fill grows in steps, by writing zeros after
+//! a block.
 
 use std::io;
 use std::path::Path;
@@ -20,8 +20,8 @@ use super::segment::block::{self, Encoded, Position};
 use super::segment::footer::{self, TRAILER_BYTES};
 use super::segment::{self, HEADER_BYTES, Header};
 
-/// A file that grows does so in steps of this size. At one block of 4 KiB a sync, one sync in 64
-/// grows it; the zeros add an eighth to blocks of 1 MiB.
+/// A file grows in steps of this size. With blocks of 4 KiB, only one sync in 64 then grows the file. With blocks of 1
+/// MiB, the zeros add an eighth to the bytes written.
 pub(super) const GROWS_BY: u64 = 256 << 10;
 
 /// How a block is written.
@@ -32,7 +32,7 @@ pub(super) enum Way {
     Synced { is_direct: bool, note: Option<Note> },
 }
 
-/// Where the next block of a segment goes.
+/// Appends blocks to one segment.
 pub(super) struct Writer {
     pub(super) file: Arc<dyn File>,
     pub(super) header: Header,
@@ -47,7 +47,7 @@ impl Writer {
     /// Begins a segment in a file whose content is junk, without a sync.
     pub(super) async fn begin(file: Arc<dyn File>, header: Header) -> io::Result<Writer> {
         let (bytes, prev_crc) = header.encode();
-        // All 4 KiB, so that no byte of the file's earlier content is taken for part of the header.
+        // Write all 4 KiB, so that none of the file's old content can be mistaken for part of the header.
         let mut room = BytesMut::zeroed(HEADER_BYTES as usize);
         room[..bytes.len()].copy_from_slice(&bytes);
         file.write_at(0, vec![room.freeze()]).await?;
@@ -61,15 +61,14 @@ impl Writer {
         disk.sync_dir(dir).await
     }
 
-    /// The next block.
+    /// Encodes `frames` as the segment's next block.
     pub(super) fn encode(&self, batch: u64, durable_upto: u64, frames: &[&Frame]) -> Encoded {
         let Header { salt, sequence, .. } = self.header;
         let prev_crc = self.prev_crc;
         block::encode(Position { salt, sequence, prev_crc, batch, durable_upto }, frames)
     }
 
-    /// How many zeros to write behind a block of `len` bytes, so that the file grows in steps up to
-    /// `upto`.
+    /// How many zeros to write after a block of `len` bytes, so that the file grows in steps up to `upto`.
     pub(super) fn zeros_behind(&self, len: u64, upto: u64) -> u64 {
         let end = self.len + len;
         match end > self.filled {
@@ -78,7 +77,7 @@ impl Writer {
         }
     }
 
-    /// Writes `parts`: a block of `len` bytes and the zeros behind it.
+    /// Writes `parts`: a block of `len` bytes and the zeros after it.
     pub(super) async fn write(
         &mut self,
         parts: Vec<Bytes>,
@@ -128,7 +127,7 @@ mod tests {
         Writer::begin(file, header).await.unwrap()
     }
 
-    /// Blocks of 4 KiB until the file is full; after which of them it grew.
+    /// Fills the file with blocks of 4 KiB, and returns its length after each time that it grew.
     async fn grows(mut writer: Writer) -> Vec<u64> {
         let mut grew = Vec::new();
         while writer.len < UPTO {

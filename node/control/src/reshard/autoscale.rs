@@ -1,4 +1,4 @@
-//! Autoscaling: splits and merges the shards of streams on demand so that they fit the load. Runs on the metadata
+//! Autoscaling: splits and merges the shards of on-demand streams so that they fit the load. Runs on the metadata
 //! leader.
 //!
 //! Every 3 seconds it asks the leaders of the shards for their load, lets `autoscale_rule` decide, and proposes the
@@ -24,11 +24,11 @@ use super::autoscale_rule::{self, Decision, HotKey};
 const INTERVAL: Duration = Duration::from_secs(3);
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Everything that autoscaling uses.
+/// The dependencies of autoscaling.
 pub struct Parts {
     /// Asks the leaders of the shards, and proposes to the metadata group.
     pub router: Router,
-    /// Dates the splits and merges.
+    /// Provides the timestamps of splits and merges.
     pub clock: Arc<dyn Clock>,
     /// Counts the splits, merges and hot keys.
     pub metrics: Arc<Metrics>,
@@ -60,10 +60,10 @@ fn has_on_demand(view: &View) -> bool {
 }
 
 impl Parts {
-    /// Decides once for every stream on demand, and proposes the steps. Returns the number of shards with a hot key.
+    /// Decides once for every on-demand stream, and proposes the steps. Returns the number of shards with a hot key.
     async fn scale(&self, warnings: &mut Warnings) -> usize {
         let loads = self.router.shard_loads().await;
-        // Read after the loads, so that the view has every step whose effect the loads do not show yet.
+        // Read the view after the loads, so that it includes every reshard that began while they were collected.
         let view = self.router.view();
         let mut room = view.shards_max().saturating_sub(planned_shards(&view));
         let mut hot_keys = 0;
@@ -133,7 +133,7 @@ impl Warnings {
             return;
         }
         self.at.insert(known, now);
-        // A hash key is the MD5 of a partition key, which could be guessed from it.
+        // Do not log the hash key of an encrypted stream, because the partition key could be guessed from it.
         let is_secret = stream.settings.encryption_key.is_some();
         tracing::warn!(
             stream = %stream.name,
@@ -144,7 +144,7 @@ impl Warnings {
         );
     }
 
-    /// Forgets the warnings that may be repeated, so that the map stays small.
+    /// Forgets the warnings that are older than `window`, so that the map stays small.
     fn forget(&mut self, window: Duration) {
         let now = Instant::now();
         self.at.retain(|_, at| now < *at + window);

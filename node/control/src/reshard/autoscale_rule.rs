@@ -1,4 +1,4 @@
-//! The rule of autoscaling: which splits and merges make a stream on demand fit its load.
+//! The rule of autoscaling: which splits and merges make an on-demand stream fit its load.
 //!
 //! Pure. The *need* of a shard is a number of shards: twice its highest rate within the window, divided by the
 //! capacity of a shard (1 MiB/s or 1,000 records/s). The factor leaves room for twice the peak.
@@ -6,7 +6,7 @@
 //! ```text
 //!  a shard needs more than 1                split it at the median of the hash keys that came in
 //!  the stream has fewer shards than 4, or   split the one that needs most
-//!  than the MiB/s that it is kept warm for
+//!  than its warm throughput in MiB/s
 //!  two neighbours together need <= 0.6      merge them, once both were observed for a whole window
 //!  a shard needs > 1, nearly all on one key report the key: no split helps
 //! ```
@@ -31,18 +31,18 @@ use tristream_state::shard::Observed;
 
 pub use tristream_proto::load::HotKey;
 
-/// Shards of a new stream on demand. One that has fewer is split up to this number, or to its warm throughput.
+/// The number of shards of a new on-demand stream. One with fewer shards is split until it has at least this many.
 pub const SHARDS_MIN: usize = SHARDS_DEFAULT as usize;
 
 /// Neighbours that need no more than this together are merged.
 const MERGE_BELOW: f64 = 0.6;
-/// Reshards of one stream at a time.
+/// The most reshards that one stream may have in progress.
 const RESHARDS_MAX: usize = 8;
 
 /// What autoscaling does for a stream.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Decision {
-    /// Number of shards that the stream needs by its peak, within the limit.
+    /// The number of shards that the stream needs for its peak load, capped by the cluster's limit.
     pub wanted: usize,
     /// Splits and merges to begin at once.
     pub steps: Vec<Step>,
@@ -72,7 +72,7 @@ pub fn decide(
     Decision { wanted: plan.wanted, steps: plan.steps, hot_keys }
 }
 
-/// Number of shards that a stream has whatever its load is: it takes its warm throughput at once.
+/// The fewest shards that a stream may have: `SHARDS_MIN`, or more if its warm throughput needs them.
 fn floor(stream: &Stream) -> usize {
     let warm = u64::from(stream.settings.warm_mib_per_second.unwrap_or_default()) << 20;
     SHARDS_MIN.max(warm.div_ceil(SHARD_BYTES_PER_SECOND) as usize)
@@ -102,11 +102,11 @@ struct ShardLoad<'a> {
 
 /// A decision while it is being made.
 struct Plan<'a> {
-    /// The open shards, by their ranges.
+    /// The open shards, sorted by hash key range.
     shards: Vec<ShardLoad<'a>>,
     /// Number of open shards once all reshards, under way and chosen, are finished.
     planned: usize,
-    /// See `floor`.
+    /// The fewest shards that the stream may have.
     floor: usize,
     wanted: usize,
     /// How many more shards are allowed.
@@ -174,7 +174,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Splits a stream that has fewer shards than its floor.
+    /// Splits shards until the stream has its minimum number.
     fn split_to_floor(&mut self) {
         for place in self.neediest() {
             let ShardLoad { shard, load, need, cut, .. } = &self.shards[place];
@@ -182,7 +182,7 @@ impl<'a> Plan<'a> {
                 continue;
             }
             let at = load.and_then(|load| load::median_key(&load.sampled, load.observed));
-            // An overloaded shard with a small sample waits for a larger one; any other is cut in the middle.
+            // Without a median, an overloaded shard waits for a larger sample. Any other is split in the middle.
             let half = (*need <= SPLIT_ABOVE).then(|| middle(shard)).flatten();
             if let Some(at) = at.or(half) {
                 self.split(place, at);
@@ -231,7 +231,7 @@ fn wanted(shards: &[ShardLoad]) -> usize {
     let is_hot_key = |watched: &&ShardLoad| matches!(watched.cut, Cut::HotKey(_));
     let hot_keys = shards.iter().filter(is_hot_key).count();
     let rest = shards.iter().filter(|watched| !is_hot_key(watched)).filter_map(|w| w.load);
-    // The peaks may be of different seconds, so the sum is an upper bound.
+    // The peaks may come from different seconds, so the sum is an upper bound.
     let (bytes, records) = rest.fold((0, 0), |(bytes, records), load| {
         (bytes + load.peak_bytes, records + load.peak_records)
     });

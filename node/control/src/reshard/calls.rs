@@ -19,15 +19,15 @@ use crate::replicas;
 const STEP_DEADLINE: Duration = Duration::from_secs(5);
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// The calls of a reshard. A call that failed may have taken effect; a repeated call has no effect.
+/// The calls of a reshard. A call that failed may have taken effect; repeating it is harmless.
 pub trait Calls: Sync {
-    /// Whether this node knows a leader of the new shard's group that takes entries.
+    /// Whether this node knows a leader of the new shard's group that accepts entries.
     fn takes_entries(&self, group: GroupId) -> bool;
 
     /// Wall-clock time of this node.
     fn now(&self) -> Timestamp;
 
-    /// Waits for so long.
+    /// Waits for `time`.
     fn sleep(&self, time: Duration) -> impl Future<Output = ()> + Send {
         tokio::time::sleep(time)
     }
@@ -46,7 +46,7 @@ pub trait Calls: Sync {
         after: u64,
     ) -> impl Future<Output = Result<(Sealed, WindowPart), router::Error>> + Send;
 
-    /// Gives a child parts of its parents' windows, and perhaps its opening.
+    /// Sends a child parts of its parents' dedupe windows, and opens it if `inheritance` has an opening.
     fn inherit(
         &self,
         child: &Shard,
@@ -73,7 +73,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Makes a call, and shows it and its response to a simulated run.
+    /// Makes a call, and reports it and its response to the simulation's observer, if there is one.
     async fn observed<T: Clone, E>(
         &self,
         call: impl Fn() -> Call,

@@ -1,7 +1,7 @@
 //! Does the work that `work_queue` lists: many pieces at a time, each repeated until it succeeds.
 //!
-//! Invariant: while the view lists a piece of work, it is tried again and again; between two attempts it leaves its
-//! place to others.
+//! Invariant: a piece of work is retried for as long as the view lists it. Between attempts it does not count toward
+//! the limit on concurrent work.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,13 +19,12 @@ use super::work_queue::{self, AT_ONCE, Key, Work};
 use super::{rescale, saga};
 use crate::replicas::Retries;
 
-/// Short, because puts wait for a reshard that failed after it had sealed its parents.
+/// The first pause is short, because puts are blocked if a reshard fails after sealing its parents.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Reshards that may be between the copy of the window and the publication at a time. They share disks and syncs, and
-/// puts wait while a reshard is between its seal and its publication: more at once would make all of them wait
-/// longer.
+/// How many reshards may be between copying the dedupe window and publishing the shard map at a time. Puts wait from
+/// the seal until the publication. Reshards share the disks, so running more at once would make that wait longer.
 const HANDOVERS_AT_ONCE: usize = 4;
 
 /// Why an attempt at a piece of work failed. The driver tries again.
@@ -44,7 +43,7 @@ impl Stuck {
     }
 }
 
-/// Carries out the work of all views.
+/// Carries out the work that the current metadata view lists.
 pub(super) struct Driver<C> {
     views: watch::Receiver<Arc<View>>,
     calls: C,
@@ -80,7 +79,7 @@ impl<C: Calls> Driver<C> {
                 let is_sealed = sealed.contains(&piece.key());
                 pieces.push(self.attempt(piece, is_sealed));
             }
-            // With all places taken, the next event is a piece that ends, not a retry that becomes due.
+            // At the limit of concurrent work no retry can start, so do not wake up for one.
             let waiting = keys.iter().filter(|_| running.len() < AT_ONCE);
             let waiting = waiting.filter(|key| !running.contains(key));
             let next = waiting.filter_map(|key| retries.due(*key)).min();

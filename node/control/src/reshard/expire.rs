@@ -1,7 +1,7 @@
-//! Removes closed shards from the shard map once all their records have expired: a replica
-//! has trimmed them, and the seal is older than the retention (`ages`: no wall clock decides).
+//! Removes closed shards from the shard map once all their records have expired: a replica has trimmed them, and the
+//! seal is older than the retention (by the nodes' running time, not by a wall clock).
 //!
-//! Every node then finds the group of such a shard in no stream, and destroys its replica.
+//! Each node then sees that the shard's group belongs to no stream, and destroys its replica.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(super) async fn run(metadata: &metadata::Handle, router: &Router, day: Optio
                 stream.map.shards().iter().filter(|it| !it.is_open()).collect();
             summaries.append(&mut router.summaries(&closed, Some(stream.kept(day))).await);
         }
-        // A shard of which no replica reports stays.
+        // A shard is kept if none of its replicas has reported.
         let is_over =
             |shard: &Shard, _| summaries.get(&shard.group).is_some_and(|it| it.0.is_expired);
         for command in due(&view, day, is_over) {
@@ -47,8 +47,8 @@ pub(super) async fn run(metadata: &metadata::Handle, router: &Router, day: Optio
     }
 }
 
-/// The shards to remove, one command per stream. `day` replaces 24 hours of retention; `is_over` tells whether all
-/// records of a closed shard were trimmed, and it was closed for this time.
+/// Returns one command for each stream that has shards to remove. `day` overrides the length of a day of retention.
+/// `is_over` tells whether all records of a shard are trimmed, and it has been closed for the given time.
 pub(super) fn due(
     view: &View,
     day: Option<Duration>,
@@ -57,7 +57,7 @@ pub(super) fn due(
     let expired = |stream: &Stream| {
         let kept = stream.kept(day);
         let is_expired = |shard: &&Shard| shard.closed_second.is_some() && is_over(shard, kept);
-        // A shard leaves only with or after its parents: a reader at the end of a parent must find its children in
+        // A shard is removed only with or after its parents: a reader at the end of a parent must find its children in
         // the map.
         let mut shards: Vec<ShardId> = vec![];
         for shard in stream.map.shards().iter().filter(is_expired) {

@@ -3,8 +3,8 @@
 use tristream_proto::domain::{ShardId, Timestamp};
 use tristream_state::shard::{Inherited, Opening, Sealed};
 
-/// The opening for the children of parents that ended like this. It depends on nothing else, so every attempt
-/// computes the same.
+/// Computes the values with which the children open. They depend only on the parents' seals, so every attempt gets the
+/// same result.
 pub(super) fn opening(ends: &[(ShardId, Sealed)]) -> Opening {
     let sealed = || ends.iter().map(|(_, sealed)| sealed);
     Opening {
@@ -15,14 +15,14 @@ pub(super) fn opening(ends: &[(ShardId, Sealed)]) -> Opening {
     }
 }
 
-/// The log entry of `parent` up to which a child has its dedupe window.
+/// The index in `parent`'s log up to which the child has received that parent's dedupe window.
 pub(super) fn reached(child: &Inherited, parent: ShardId) -> u64 {
     let of_parent = child.upto.iter().find(|(id, _)| *id == parent);
     of_parent.map_or(0, |(_, upto)| *upto)
 }
 
-/// The parents whose window a child lacks, each with the entry up to which it has it. `ends` are those of the
-/// parents.
+/// Lists the parents whose dedupe window the child has not fully received, each with the index that the child has
+/// reached. `ends` has the index of each parent's seal.
 pub(super) fn missing(child: &Inherited, ends: &[(ShardId, u64)]) -> Vec<(ShardId, u64)> {
     if child.opened {
         return vec![];

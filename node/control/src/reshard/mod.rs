@@ -1,4 +1,4 @@
-//! Resharding: carries out splits and merges, and autoscales the streams on demand. Runs on the node that leads the
+//! Resharding: carries out splits and merges, and autoscales on-demand streams. Runs on the node that leads the
 //! metadata group.
 //!
 //! Owns the order of the steps (docs/internals/resharding.md). Invariant: the metadata view says what is left to do, and a step
@@ -12,7 +12,7 @@
 //!                      '---> rescale  begins the splits and merges of an    --> calls --> metadata
 //!                                     `UpdateShardCount`
 //!  metadata view --> expire      removes closed shards whose retention is over
-//!  shard loads ----> autoscale   asks autoscale_rule (pure) which splits and merges a stream on demand needs
+//!  shard loads ----> autoscale   asks autoscale_rule (pure) which splits and merges an on-demand stream needs
 //! ```
 
 pub mod autoscale;
@@ -48,9 +48,9 @@ use tristream_state::metadata;
 use calls::Cluster;
 use driver::Driver;
 
-/// Everything that resharding uses.
+/// The dependencies of resharding.
 pub struct Parts {
-    /// The metadata group, open.
+    /// The handle of the metadata group.
     pub metadata: metadata::Handle,
     /// Calls the leaders of shards.
     pub router: Router,
@@ -58,13 +58,13 @@ pub struct Parts {
     pub groups: Groups,
     /// Wall-clock time, for the wait before a seal.
     pub clock: Arc<dyn Clock>,
-    /// Notified after every step.
+    /// Lets a test pause or kill the node after each step.
     pub failpoints: Arc<dyn Failpoints>,
     /// Records how long each step took.
     pub metrics: Arc<Metrics>,
-    /// Replaces 24 hours of retention: see `Stream::kept`.
+    /// Overrides the length of a day of retention. See `Stream::kept`.
     pub retention_day: Option<Duration>,
-    /// Time over which the load of streams on demand is observed.
+    /// Time over which the load of on-demand streams is observed.
     pub on_demand_window: Duration,
 }
 

@@ -1,5 +1,5 @@
-//! Rescaling: begins the splits and merges that bring a stream to the goal of an `UpdateShardCount`, and ends the
-//! goal.
+//! Begins the splits and merges that bring a stream to its *goal*, the target of an `UpdateShardCount`, and clears the
+//! goal once it is reached.
 
 use tristream_state::metadata::rescale_plan::Step;
 use tristream_state::metadata::{Command, Outcome, Stream};

@@ -1,4 +1,4 @@
-//! Split and merge: the steps of one reshard, from the open children to the published map.
+//! The steps of a split or merge: copy the dedupe windows, seal the parents, open the children, publish the map.
 //!
 //! Invariants: a repeated step has no effect, so every attempt starts at the first step. A child opens only with the
 //! ends of all its parents, which are known once these are sealed. The map is published only when every child is
@@ -20,15 +20,15 @@ use super::driver::Stuck;
 use super::handover::{missing, opening, reached};
 use super::rescale::propose;
 
-/// Time between two checks whether the children's groups are open. A check costs no call.
+/// The pause between checks whether the children's groups have leaders. A check sends no message.
 const CHECK_PAUSE: Duration = Duration::from_millis(5);
-/// After this time the attempt fails, so that other reshards get its place.
+/// How long an attempt waits for the children's groups. It then fails, so that other reshards can run.
 const OPEN_TIME: Duration = Duration::from_secs(5);
-/// Parts of a window that are copied before the seal. A window has far fewer; if the parent's window grows faster
-/// than it is copied, the parent is sealed all the same, and the rest is copied after that.
+/// The most parts of a dedupe window that are copied before the seal. This is reached only if the window grows faster
+/// than it is copied. The parent is then sealed anyway, and the rest is copied afterwards.
 const COPIES_MAX: usize = 256;
-/// A parent's creation second is at most one ahead of the clock, unless the clock was set back. After this time the
-/// parent is sealed all the same; its closed second is then ahead of the clock, which does no harm.
+/// The longest wait for the clock to reach a parent's creation second, which is at most a second ahead unless the clock
+/// was set back. The parent is then sealed anyway, with a closing time in the future, which is harmless.
 const CLOCK_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The steps, as logs and metrics name them.
@@ -43,7 +43,7 @@ pub(super) fn is_behind_seal(stuck: &Stuck) -> bool {
     [SEAL, INHERIT, PUBLISH].contains(&stuck.step)
 }
 
-/// Carries out a reshard of `stream`. Before the copy it waits for a permit of `handovers`, if there is one.
+/// Carries out a reshard of `stream`. Before the copy it waits for a permit of `handovers`, if that is given.
 pub async fn run<C: Calls>(
     calls: &C,
     metrics: &Metrics,
@@ -137,7 +137,7 @@ impl<C: Calls> Saga<'_, C> {
         took
     }
 
-    /// Waits until the group of every child takes entries.
+    /// Waits until the group of every child has a leader that accepts entries.
     async fn wait_for_children(&self) -> Result<(), Stuck> {
         let until = Instant::now() + OPEN_TIME;
         let closed = || self.reshard.children.iter().find(|c| !self.calls.takes_entries(c.group));

@@ -25,7 +25,7 @@ use super::work_queue::AT_ONCE;
 const PART: u64 = 3;
 /// Entries that a parent remembers when the test begins.
 const REMEMBERED: u64 = 7;
-/// Entries that come in while the seal is on its way: more than one part.
+/// The number of entries that arrive between the copy and the seal. They need more than one part.
 const LATE: u64 = 5;
 /// Second at which the test begins.
 const BEGIN: u64 = 1_000;
@@ -33,11 +33,11 @@ const BEGIN: u64 = 1_000;
 /// What happens to a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// It fails, and nothing happened.
+    /// The call fails without taking effect.
     Lost,
-    /// It happens, and its answer is lost.
+    /// The call takes effect, but its response is lost.
     Unheard,
-    /// It happens, and the node that called is gone.
+    /// The call takes effect, and the calling node crashes.
     Crash,
 }
 
@@ -49,7 +49,7 @@ struct State {
     upto: BTreeMap<(ShardId, ShardId), u64>,
     openings: BTreeMap<ShardId, Opening>,
     published: Vec<(ShardId, u64)>,
-    /// Parents sealed and not published yet, at the most.
+    /// The highest number of parents that were sealed but not yet published at the same time.
     handing_over_max: usize,
     shut: BTreeSet<GroupId>,
     points: Vec<&'static str>,
@@ -60,13 +60,13 @@ pub(super) struct Fake {
     views: watch::Sender<Arc<View>>,
     state: Mutex<State>,
     fault: Option<(usize, Fault)>,
-    /// Told when the calling node is gone.
+    /// Notified when the calling node crashes.
     pub(super) crashed: Notify,
     begun: Instant,
 }
 
 impl Fake {
-    /// A cluster with this stream; the call of this number meets the fault.
+    /// Creates a cluster with this stream. `fault` says which call fails, counted from 0, and how.
     pub(super) fn new(stream: Stream, fault: Option<(usize, Fault)>) -> Fake {
         let mut view = View::default();
         view.streams.insert(stream.name.clone(), Arc::new(stream));
@@ -114,7 +114,7 @@ impl Fake {
         });
     }
 
-    /// Makes a call happen, or not.
+    /// Runs a call, and injects the fault if it is due.
     async fn call<T>(&self, happen: impl FnOnce(&mut State) -> T) -> Result<T, String> {
         tokio::task::yield_now().await;
         let (done, fault) = {
@@ -189,7 +189,7 @@ impl State {
         WindowPart { parent, after, upto, rows: Default::default(), more: upto < tip }
     }
 
-    /// Seals a parent once; its end is behind what came in meanwhile.
+    /// Seals a parent, unless it is sealed. `LATE` more entries arrive just before the seal.
     fn seal(&mut self, parent: &Shard, now: u64) -> Sealed {
         let (created, parent) = (parent.creation_second, parent.id);
         *self.sealed.entry(parent).or_insert_with(|| {
@@ -359,7 +359,7 @@ pub(super) fn stream(shards: u32) -> Stream {
     }
 }
 
-/// Puts a reshard of these parents under way, in the middle when it is a split; gives its id.
+/// Begins a reshard of these parents, and returns its id. A single parent is split in the middle.
 pub(super) fn begin(stream: &mut Stream, parents: &[u32]) -> ShardId {
     let parents: Vec<ShardId> = parents.iter().map(|&index| ShardId::from(index)).collect();
     begin_at(stream, &parents, None)

@@ -35,7 +35,7 @@ fn driver(fake: &Arc<Fake>) -> Driver<Arc<Fake>> {
     Driver::new(fake.views(), fake.clone(), Arc::new(Metrics::new()))
 }
 
-/// Drives until `done` of the view, with a new driver after every crash.
+/// Runs the driver until `done` holds for every stream, and restarts it after each crash.
 async fn drive(fake: &Arc<Fake>, done: impl Fn(&Stream) -> bool) {
     let mut views = fake.views();
     let done = views.wait_for(|view| view.streams.values().all(|stream| done(stream)));
@@ -81,8 +81,7 @@ async fn a_reshard_passes_its_points_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn whatever_call_fails_the_reshard_completes_and_is_published_once_all_are_open() {
-    // That nothing is published before every child has opened, with the same opening each time, is
-    // judged by the fake cluster.
+    // The fake cluster asserts that every child opens before the map is published, and always with the same values.
     for stream in [split(), merge()] {
         let whole = Arc::new(Fake::new(stream.clone(), None));
         finish(&whole).await;
@@ -196,7 +195,7 @@ async fn goals_are_reached_whatever_call_fails() {
 fn closed_shards_leave_once_the_retention_is_over_and_never_before_their_parents() {
     let mut stream = stream(1);
     let open = stream.map.shards()[0].clone();
-    // What second a clock showed at the closing does not matter.
+    // Expiry does not depend on the wall-clock time at which a shard was closed.
     let closed = |id: u32, closed_second| Shard {
         id: ShardId::from(id),
         closed_second: Some(closed_second),
@@ -205,7 +204,7 @@ fn closed_shards_leave_once_the_retention_is_over_and_never_before_their_parents
     let newest = Shard { id: ShardId::from(9), ..open.clone() };
     let shards = vec![closed(0, 100), closed(1, u64::MAX), newest];
     stream.map = ShardMap::new(stream.map.version(), shards).expect("tiles");
-    // The shards were closed so many seconds ago, in this order.
+    // `closed_for` says for each shard how many seconds ago it was closed.
     let due = |stream: &Stream, closed_for: &[u64], retention: Option<u64>| {
         let mut view = View::default();
         view.streams.insert(stream.name.clone(), Arc::new(stream.clone()));
@@ -225,7 +224,7 @@ fn closed_shards_leave_once_the_retention_is_over_and_never_before_their_parents
         assert_eq!(due(&stream, &[seconds, seconds - 1], retention), [0]);
         assert_eq!(due(&stream, &[seconds, seconds], retention), [0, 1], "open shards stay");
     }
-    // A reader at the end of a parent waits for its children: they must not go first.
+    // Children must not expire before their parent, because a reader at its end needs them.
     let child = Shard { parents: vec![ShardId::from(0)], ..closed(1, 101) };
     let shards = vec![closed(0, 100), child, stream.map.shards()[2].clone()];
     stream.map = ShardMap::new(stream.map.version(), shards).expect("tiles");

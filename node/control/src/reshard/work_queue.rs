@@ -11,13 +11,13 @@ use tristream_state::metadata::{Stream, StreamStatus, View};
 
 use crate::replicas::Retries;
 
-/// Pieces of work at a time. Most of them wait for the children's groups to open and elect a leader.
+/// The limit on concurrent pieces of work. Most of them wait for the children's groups to elect a leader.
 pub(super) const AT_ONCE: usize = 16;
 
 /// A piece of work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Work {
-    /// Carry out a reshard that the view has as begun.
+    /// Carry out a reshard that the view lists as begun.
     Finish {
         /// Its stream.
         stream: Arc<Stream>,
@@ -28,7 +28,7 @@ pub(super) enum Work {
     Begin {
         /// The stream with the goal.
         stream: Arc<Stream>,
-        /// At least one.
+        /// The splits and merges to begin. There is at least one.
         steps: Vec<Step>,
     },
     /// End a goal that has no steps left.

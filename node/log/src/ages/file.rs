@@ -1,7 +1,7 @@
 //! The file of ages in the data folder.
 //!
-//! Invariant: a reader finds one whole state, the newest or an earlier one, or notices damage. Either errs towards
-//! older marks and less time, and so towards keeping records. Must not know what marks mean.
+//! Invariant: a reader gets a complete state, possibly an outdated one, or detects damage. An outdated or damaged file
+//! only makes entries seem younger, so records are kept longer. Must not know what marks mean.
 //!
 //! ```text
 //! magic "TRISAGES" | format u8 | lived i64
@@ -31,7 +31,7 @@ const GROUP_BYTES: usize = 8 + 4;
 const MARK_BYTES: usize = 8 + 8;
 /// A longer file is damaged.
 const FILE_BYTES_MAX: usize = 384 << 20;
-/// Groups in the file. Those beyond it count as seen just now after a start.
+/// The most groups in the file. After a restart, the entries of any further groups count as new.
 const GROUPS_MAX: usize = 40_000;
 const _: () = assert!(
     HEAD_BYTES + GROUPS_MAX * (GROUP_BYTES + MARKS_MAX * MARK_BYTES) + CRC_BYTES <= FILE_BYTES_MAX
@@ -40,7 +40,7 @@ const _: () = assert!(
 /// What the file holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Content {
-    /// For how long the node had run.
+    /// The node's total running time when the file was written.
     pub(super) lived: Lived,
     pub(super) groups: BTreeMap<GroupId, Marks>,
 }

@@ -1,19 +1,18 @@
-//! How old the entries of one group are at least. Pure.
+//! Lower bounds on the ages of one group's entries. Pure.
 //!
-//! A mark says that an entry existed when this node had run for so long. Invariant: entries and times both rise from
-//! mark to mark, so each mark says something that no other does. Every subset of true marks is true, which allows to
-//! bound their number: they are the wider apart the older they are. So a user may shorten the retention at any time, and
-//! what is older expires at once.
+//! A *mark* says that an entry existed at a given running time of this node. Invariant: both index and time rise from
+//! mark to mark, so no mark is redundant. Dropping a mark is always safe, so older marks are kept further apart to
+//! bound their number. Marks of all ages remain, so that a shortened retention takes effect at once.
 
 use std::time::Duration;
 
 use tristream_proto::domain::limits::RETENTION_HOURS_DEFAULT;
 
-/// How many marks a group has. More are thinned out. A year needs about 300.
+/// The most marks that a group keeps. A year of retention needs about 300.
 pub(super) const MARKS_MAX: usize = 512;
-/// New marks of a group per retention, and marks in the time that an entry is old.
+/// How many marks are taken per retention period, or per day if that is shorter. `Marks::thin` uses it too.
 const MARKS_PER_RETENTION: u32 = 32;
-/// The shortest retention that a user may choose. Entries are marked as often as it needs.
+/// The shortest retention that a user may choose. Marks are always frequent enough for it.
 const SHORTEST: Duration = Duration::from_secs(RETENTION_HOURS_DEFAULT as u64 * 3600);
 
 /// The time between two new marks.
@@ -21,18 +20,18 @@ pub(super) fn step(kept: Duration) -> Duration {
     kept.min(SHORTEST) / MARKS_PER_RETENTION
 }
 
-/// Time that this node has run, in all its starts together, in nanoseconds: nothing is rounded, which could make an entry
-/// older. Below zero: before the first start, as other nodes tell.
+/// The node's running time over all its starts, in nanoseconds, because rounding could overestimate an age. It is
+/// negative for a moment before the first start, which another node may report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Lived(pub(super) i64);
 
 impl Lived {
-    /// So much earlier.
+    /// Subtracts `time`.
     pub(super) fn before(self, time: Duration) -> Lived {
         Lived(self.0.saturating_sub(nanos(time)))
     }
 
-    /// So much later.
+    /// Adds `time`.
     pub(super) fn after(self, time: Duration) -> Lived {
         Lived(self.0.saturating_add(nanos(time)))
     }
@@ -47,7 +46,7 @@ fn nanos(time: Duration) -> i64 {
     i64::try_from(time.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// At this time this entry existed.
+/// States that the entry `index` existed at the running time `at`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
     pub(super) index: u64,
@@ -55,7 +54,7 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// Whether it says all that `other` says.
+    /// Whether this mark makes `other` redundant.
     fn covers(&self, other: &Mark) -> bool {
         self.index >= other.index && self.at <= other.at
     }
@@ -77,7 +76,7 @@ impl Marks {
         }
     }
 
-    /// Another node has this mark, as is told at `now`. Takes it unless the marks here say nearly as much.
+    /// Adds a mark that another node has reported, unless an existing mark gives nearly the same age.
     pub(super) fn believe(&mut self, mark: Mark, now: Lived, kept: Duration) {
         let slack = step(kept).max(now.since(mark.at) / MARKS_PER_RETENTION);
         let nearly = Mark { at: mark.at.after(slack), ..mark };
@@ -86,7 +85,7 @@ impl Marks {
         }
     }
 
-    /// Adds what is known for certain.
+    /// Adds a mark unless it is redundant, and thins out the others.
     pub(super) fn add(&mut self, mark: Mark) {
         if self.0.iter().any(|known| known.covers(&mark)) {
             return;
@@ -96,7 +95,7 @@ impl Marks {
         self.0.insert(place, mark);
         self.thin();
         if self.0.len() > MARKS_MAX {
-            // Every other one goes, and the newest stays.
+            // Drop every second mark, but keep the newest.
             let mut stays = self.0.len().is_multiple_of(2);
             self.0.retain(|_| {
                 stays = !stays;
@@ -105,7 +104,7 @@ impl Marks {
         }
     }
 
-    /// Drops each mark without which its neighbours are no further apart than a 32nd of their age.
+    /// Drops a mark if the gap between its neighbors is at most a 32nd of their age.
     fn thin(&mut self) {
         let Some(newest) = self.0.last().map(|mark| mark.at) else { return };
         let all = std::mem::take(&mut self.0);
@@ -121,13 +120,13 @@ impl Marks {
         }
     }
 
-    /// The newest entry that existed `kept` before `now`.
+    /// Returns the newest entry that is known to be at least `kept` old.
     pub(super) fn held(&mut self, now: Lived, kept: Duration) -> Option<u64> {
         let older = self.forget(now, kept);
         self.0.first().filter(|_| older).map(|mark| mark.index)
     }
 
-    /// Forgets the marks before the newest one that is older than `kept`: they say less. Returns whether there is one.
+    /// Keeps only the newest of the marks that are older than `kept`. Returns whether there is such a mark.
     fn forget(&mut self, now: Lived, kept: Duration) -> bool {
         let older = self.0.partition_point(|mark| mark.at <= now.before(kept));
         self.0.drain(..older.saturating_sub(1));
@@ -209,7 +208,7 @@ mod tests {
     fn after_a_year_any_shorter_retention_counts_at_once() {
         const HOUR_MS: i64 = 3_600_000;
         let (year, mut marks) = (Duration::from_secs(8_760 * 3600), Marks::default());
-        // An entry an hour; its index is the hour.
+        // There is one entry per hour, whose index is that hour.
         let now = 9_000;
         for hour in 0..=now {
             marks.see(hour as u64, ms(hour * HOUR_MS), year);
@@ -225,7 +224,7 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// Whatever is seen, told and forgotten in any order: no entry is held that is too young.
+        /// No sequence of operations makes `held` return an entry that is younger than the retention.
         #[test]
         fn no_entry_is_older_than_it_is(steps in proptest::collection::vec(
             (0..5_u8, 0..4_000_i64, 0..60_000_i64), 1..200,
@@ -238,7 +237,7 @@ mod tests {
                     0 => born.push(now),
                     1 => marks.see(newest, ms(now), KEPT),
                     2 => {
-                        // Another node has seen at that time what was there then.
+                        // Another node reports the entry that was the newest at that time.
                         let at = (now - age).max(0);
                         let index = born.partition_point(|born| *born <= at) as u64 - 1;
                         marks.believe(Mark { index, at: ms(at) }, ms(now), KEPT);

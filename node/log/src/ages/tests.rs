@@ -45,7 +45,7 @@ async fn a_crash_makes_entries_younger_and_never_older() {
     ages.see(GROUP, 5, KEPT);
     pass(10).await;
     ages.save().await.expect("saved");
-    // Of all this nothing is saved.
+    // The following changes are not saved before the power fails.
     ages.see(GROUP, 6, KEPT);
     pass(22).await;
     assert_eq!(ages.held(GROUP, KEPT), Some(5));
@@ -89,7 +89,7 @@ async fn a_node_that_was_away_learns_the_ages_from_another() {
     other.see(GROUP, 9, KEPT);
     assert_eq!(other.held(GROUP, KEPT), None);
     let told = one.tell(GROUP);
-    // An answer that is long on its way makes nothing older.
+    // A delayed report does not make entries older.
     pass(3).await;
     other.believe(GROUP, &told, KEPT);
     assert_eq!(other.held(GROUP, KEPT), Some(5));

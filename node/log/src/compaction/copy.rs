@@ -1,10 +1,8 @@
 //! Copies live frames into a new segment.
 //!
-//! Reads a portion at a time: as many entries of as few groups as memory allows, in the order in
-//! which they lie in the old files; writes them in the order of groups and indexes. Invariants: it
-//! keeps to the configured rate, pauses while commits wait, and syncs each block, so that a commit
-//! never waits for more than one block of the copy. Must not change the index, other
-//! than marking damage.
+//! It works on one portion of entries at a time, which it reads in file order and writes sorted by group and index.
+//! Invariants: it keeps to the configured rate, pauses while commits wait, and syncs each block, so that a commit never
+//! waits for more than one block of the copy. Must not change the index, except to mark damage.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,14 +26,14 @@ use crate::segment::{Header, damaged};
 use crate::writer::{Way, Writer};
 use crate::{EntryId, Shared};
 
-/// Bytes of entries in memory at a time.
+/// About how many bytes of entries the copy holds in memory at a time.
 const PORTION_BYTES: u64 = 16 << 20;
 /// Blocks are gathered up to this size.
 const BLOCK_BYTES: usize = 1 << 20;
 /// Pause between two writes of the copy while commits wait for the disk.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// A copy in the making.
+/// Writes the new segment.
 pub(super) struct Copier<'a> {
     shared: &'a Arc<Shared>,
     pace: Pace,
@@ -55,7 +53,7 @@ pub(super) struct Copied {
     pub(super) repaired: Vec<(GroupId, u64, Place)>,
 }
 
-/// Part of a piece.
+/// Consecutive entries of one group that fit into memory together.
 struct Portion {
     group: GroupId,
     piece: Piece,
@@ -79,7 +77,7 @@ impl<'a> Copier<'a> {
         })
     }
 
-    /// Copies everything in the list. Fails with `Interrupted` if most of it dies meanwhile.
+    /// Copies everything in `plan`. Fails with `Interrupted` if most of its entries are removed meanwhile.
     pub(super) async fn copy(&mut self, plan: &Plan) -> io::Result<()> {
         for shadow in &plan.shadows {
             self.add(frame_of(shadow), None).await?;
@@ -131,7 +129,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Reads some entries and adds them.
+    /// Reads these entries from the old segments, and adds them to the copy.
     async fn portion(&mut self, plan: &Plan, portion: &[Portion]) -> io::Result<()> {
         if plan.is_mostly_dead(&self.shared.state.lock()) {
             return Err(io::Error::new(
@@ -265,7 +263,7 @@ impl<'a> Copier<'a> {
     }
 }
 
-/// Cuts a piece into pieces of about a portion's bytes at most.
+/// Splits a piece into pieces of at most about `PORTION_BYTES`.
 fn split(piece: Piece) -> impl Iterator<Item = Piece> {
     let parts = piece.bytes.div_ceil(PORTION_BYTES).clamp(1, piece.count.max(1));
     let each = piece.count.div_ceil(parts).max(1);

@@ -1,4 +1,4 @@
-//! Lists what is live in some segments, for a copy: entries, marks, and what hides older entries.
+//! Lists what a rewrite must copy: live entries, live marks, and truncations and removals that are still needed.
 //!
 //! Pure. Invariant: the list is the index as it was at one moment, under one lock. Must not read
 //! files.
@@ -23,7 +23,7 @@ pub(super) struct Plan {
     /// Truncations and removals that hide entries of older segments.
     pub(super) shadows: Vec<Shadow>,
     pub(super) groups: BTreeMap<GroupId, Part>,
-    /// Where the list of dropped batches lies, if that is in the sources.
+    /// The place of the list of dropped batches, if it is in one of the source segments.
     pub(super) dropped_batches: Option<Place>,
     sources: Vec<u64>,
     /// The bytes of the listed entries.
@@ -52,7 +52,7 @@ pub(super) struct Piece {
 }
 
 impl Plan {
-    /// `None` while entries of the sources are dying or damaged: try again later.
+    /// Makes the list. Returns `None` while a source has damaged entries, or entries whose removal is still queued.
     pub(super) fn make(state: &mut State, sources: &[u64], shadows: Vec<Shadow>) -> Option<Plan> {
         let known: Vec<&Segment> =
             sources.iter().filter_map(|sequence| state.segments.get(sequence)).collect();
@@ -85,8 +85,8 @@ impl Plan {
         })
     }
 
-    /// Whether over half of the listed entries have died since. That is usual when a stream is deleted, because its shards
-    /// are removed one by one. A new list is then less work than the rest of this one.
+    /// Whether over half of the listed entries have been removed since. That is usual when a stream is deleted, because
+    /// its shards are removed one by one. Starting again is then cheaper than finishing.
     pub(super) fn is_mostly_dead(&self, state: &State) -> bool {
         live_bytes(state, &self.sources) * 2 < self.live_bytes
     }
@@ -96,7 +96,7 @@ fn live_bytes(state: &State, sources: &[u64]) -> u64 {
     sources.iter().filter_map(|sequence| state.segments.get(sequence)).map(|it| it.live_bytes).sum()
 }
 
-/// `None` when an entry of the group in these segments is damaged and not yet repaired.
+/// Lists a group's live frames in `sources`. Returns `None` if one of its entries there awaits repair.
 fn part(state: &State, group: &Group, sources: &[u64]) -> Option<Part> {
     let mut part = Part::default();
     for run in group.runs().filter(|run| sources.contains(&run.segment)) {

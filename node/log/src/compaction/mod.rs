@@ -9,8 +9,8 @@
 //!  relocate    writes marks that must outlive their segment again, at the log's end
 //! ```
 //!
-//! Live is what a reader or the next open still needs. Invariant: a segment is removed only after
-//! everything live in it is durable elsewhere. Must not delay a commit.
+//! A frame is *live* while a reader or recovery needs it, and *dead* afterwards. Invariant: a segment is removed only
+//! after all its live frames are durable elsewhere. Must not delay a commit.
 
 mod copy;
 mod copy_list;

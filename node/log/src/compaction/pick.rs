@@ -28,14 +28,14 @@ use crate::segment::{ALIGN_BYTES, Directory, HEADER_BYTES, Header, directory::Pa
 use crate::state::{Done, Segment, Shadow, Stage, State, Write};
 use crate::{Shared, segment};
 
-/// Runs of this length are read at the speed of the disk.
+/// A group's entries can be read at full disk speed if this many bytes of them are adjacent.
 const RUN_BYTES_WANTED: u64 = 1 << 20;
-/// Entries of this length are read quickly wherever they lie.
+/// Entries of this size are read quickly even if they are scattered.
 const ENTRY_BYTES_LONG: u64 = 256 << 10;
 /// Most segments that are rewritten into one.
 const SOURCES_MAX: usize = 8;
 
-/// Segments are dropped once they hold this many bytes together.
+/// Dead segments are dropped only once they hold this many bytes together.
 pub(super) const DROPPED_BYTES_MIN: u64 = 8 * ALIGN_BYTES;
 
 /// Compacts whenever entries may have become useless, until the node stops.
@@ -61,7 +61,7 @@ pub(crate) enum Step {
 }
 
 async fn compact(shared: &Arc<Shared>) -> io::Result<()> {
-    // Each segment at most once, so that a pass ends however much is written meanwhile.
+    // A pass remembers the segments that it has handled, so that it does not pick them again and again.
     let (mut done, mut pressed) = (BTreeSet::new(), BTreeSet::new());
     let end = shared.state.lock().next_segment;
     loop {
@@ -108,7 +108,7 @@ fn kinds(state: &State) -> [(&'static str, usize); 4] {
     ]
 }
 
-/// The next step, with segments that are not in `done`.
+/// Chooses the next step, ignoring the segments in `done`.
 pub(crate) fn plan(state: &State, done: &BTreeSet<u64>, config: &crate::Config) -> Option<Step> {
     if state.stop.is_some() {
         return None;
@@ -120,7 +120,7 @@ pub(crate) fn plan(state: &State, done: &BTreeSet<u64>, config: &crate::Config) 
             && !done.contains(&known.header.sequence)
     };
     let order = state.in_order();
-    // Summed up only if some segment may be dropped or rewritten: it takes a look at every group.
+    // The sizes of the marks are computed lazily, because that visits every group.
     let marks = OnceCell::new();
     let marks = |known: &Segment| {
         let marks = marks.get_or_init(|| state.mark_bytes());
@@ -131,8 +131,7 @@ pub(crate) fn plan(state: &State, done: &BTreeSet<u64>, config: &crate::Config) 
         .filter_map(|sequence| state.segments.get(sequence).filter(ready))
         .filter(|known| known.live_entries == 0 && marks(known) * 4 <= used_bytes(known))
         .collect();
-    // Dropping writes some blocks, too (the list of dropped batches, marks): it must free more than
-    // that.
+    // Dropping must free more than it writes, namely the list of dropped batches and the relocated marks.
     if dead.iter().map(|known| used_bytes(known)).sum::<u64>() >= DROPPED_BYTES_MIN {
         return Some(Step::Drop(dead.iter().map(|known| known.header.sequence).collect()));
     }
@@ -151,8 +150,8 @@ pub(crate) fn plan(state: &State, done: &BTreeSet<u64>, config: &crate::Config) 
     (0..adjacent.len()).find_map(|at| gather(state, &adjacent[at..], &marks)).map(Step::Rewrite)
 }
 
-/// Whether more than half of its entries are dead, or an eighth because groups were removed, so
-/// that the space of a deleted stream comes back soon.
+/// Whether a rewrite is worthwhile because over half of the segment's entry bytes are dead. An eighth suffices if they
+/// belong to removed groups, so that the space of a deleted stream is freed soon.
 fn is_mostly_dead(known: &Segment, marks: u64) -> bool {
     let dead = known.entry_bytes.saturating_sub(known.live_bytes);
     let half = dead * 2 > known.entry_bytes || known.live_entries == 0;
@@ -161,22 +160,22 @@ fn is_mostly_dead(known: &Segment, marks: u64) -> bool {
         || (removed && compact_bytes(known, marks) + ALIGN_BYTES < used_bytes(known))
 }
 
-/// Whether rewriting it frees more than half of it: dead frames, and zeros between blocks.
+/// Whether a rewrite would free more than half of the segment, by omitting dead frames and padding.
 fn is_sparse(known: &Segment, marks: u64) -> bool {
     compact_bytes(known, marks) * 2 < used_bytes(known)
 }
 
-/// Bytes of its blocks.
+/// The size of a segment's blocks.
 pub(super) fn used_bytes(known: &Segment) -> u64 {
     known.len - HEADER_BYTES
 }
 
-/// Bytes of its blocks after rewriting.
+/// The estimated size of a segment's blocks after a rewrite. `marks` is the size of its live marks.
 pub(super) fn compact_bytes(known: &Segment, marks: u64) -> u64 {
     (known.live_bytes + marks + ALIGN_BYTES).next_multiple_of(ALIGN_BYTES)
 }
 
-/// Adjacent segments to rewrite together, as many as make the runs of their groups long.
+/// Chooses enough adjacent segments that rewriting them together gives each group a long run.
 fn gather(
     state: &State,
     adjacent: &[Option<&Segment>],
@@ -214,7 +213,7 @@ async fn drop_segments(shared: &Arc<Shared>, segments: Vec<u64>) -> io::Result<(
     for sequence in segments {
         let shadows = needed_shadows(shared, &[sequence], &leaving).await?;
         if shadows.iter().any(|shadow| shadow.from.is_some()) {
-            // This truncation hides older entries. At the log's end it would cut younger ones, too.
+            // A truncation that hides older entries cannot be relocated, because it would then cut newer ones too.
             let may = shared.config.rewrite_bytes_per_second > 0;
             if may && worth_shrinking(&shared.state.lock(), sequence) {
                 rewrite(shared, &[sequence]).await?;
@@ -257,13 +256,12 @@ async fn record_dropped(
         if let Some(stop) = &state.stop {
             return Err(stop.error());
         }
-        // `relocate` moved everything live out of them, so this never happens: keep them if it
-        // does.
+        // `relocate` has moved all live frames out of these segments. As a precaution, keep them if any is left.
         if leaving.is_empty() || state.lives_in(leaving) {
             return Ok(Vec::new());
         }
-        // Oldest first, so that a segment outlives the older ones whose entries it hides if the
-        // power fails.
+        // Remove the oldest first, so that a power loss cannot leave old entries on disk without the later truncation
+        // or removal that hides them.
         let order = state.in_order().into_iter();
         let leaving: Vec<u64> = order.filter(|sequence| leaving.contains(sequence)).collect();
         let mut dropped_batches =
@@ -278,7 +276,7 @@ async fn record_dropped(
         let buried = |group: &crate::group::Group| {
             group.tombstone.is_some_and(|place| leaving.contains(&place.segment))
         };
-        // Of these groups not even older entries are left: forget them.
+        // Forget the removed groups whose tombstone is dropped, because no segment has their entries any more.
         state.groups.retain(|id, group| !buried(group) || tombstones.contains(id));
         let frames = vec![(state.ticket(), frame)];
         let done = Done::new(Box::new(move |result| {
@@ -330,7 +328,7 @@ pub(super) async fn needed_shadows(
             Some(directory) => {
                 directory.parts.get(&shadow.group).is_some_and(|part| falls_on(shadow, part))
             }
-            // The directory is damaged and may have such entries.
+            // The directory is damaged, so assume that the segment has entries that the shadow hides.
             None => true,
         });
         needed.extend::<Vec<Shadow>>(here);
@@ -364,7 +362,7 @@ async fn directory_of(shared: &Shared, sequence: u64) -> io::Result<Option<Direc
     }
 }
 
-/// The truncation or tombstone that writes a shadow again.
+/// Builds the frame for a shadow: a truncation or a tombstone.
 pub(super) fn frame_of(shadow: &Shadow) -> Frame {
     let what = match shadow.from {
         Some(from) => What::Truncate { from },

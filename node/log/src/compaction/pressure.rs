@@ -17,12 +17,12 @@ use crate::{Log, Shared};
 
 /// The most bytes that are copied to free one.
 const COPIED_PER_FREED_MAX: u64 = 64;
-/// The newest segment is ended only if that frees one part in so many of a segment, or of the reserve if that is smaller.
-/// The padding of votes and metadata would otherwise end one tiny segment after another.
+/// The newest segment is ended early only if that frees the size of a segment or of the reserve, whichever is smaller,
+/// divided by this. Otherwise the padding of small writes would end one tiny segment after another.
 const NEWEST_PART: u64 = 16;
 
 impl Log {
-    /// Reports a measurement of the disk. While the disk is nearly full, each call has the log free what it can.
+    /// Reports a measurement of the disk. While the disk is nearly full, each call starts a compaction.
     pub fn set_storage(&self, storage: Storage) {
         if self.shared.pool.set_storage(storage) {
             self.shared.compaction.notify_one();
@@ -39,8 +39,8 @@ struct Candidate {
     kept: u64,
 }
 
-/// The segment to rewrite next, among those below `end` that were not `tried`. If the newest segment is worth it, this
-/// has it ended, so that a later pass finds it sealed.
+/// Picks the segment to rewrite next, among those below `end` that were not `tried`. If the newest segment is worth
+/// rewriting, this asks the committer to end it, so that a later pass finds it sealed.
 pub(super) fn next(shared: &Shared, tried: &BTreeSet<u64>, end: u64) -> Option<u64> {
     let storage = shared.pool.low().filter(|_| shared.config.rewrite_bytes_per_second > 0)?;
     let free = shared.disk.space(&shared.config.dir).ok()?.free_bytes;

@@ -17,7 +17,7 @@ use crate::group::{Dying, Group, Place};
 use crate::state::{Done, State, Write};
 use crate::{EntryId, Shared};
 
-/// Writes again all live marks that lie in `sources`, and the tombstones of these groups.
+/// Copies the live marks in `sources` to the end of the log, and writes new tombstones for `tombstones`.
 pub(crate) async fn relocate(
     shared: &Arc<Shared>,
     sources: &BTreeSet<u64>,
@@ -77,8 +77,8 @@ fn small_bytes(shared: &Shared, group: GroupId, sources: &BTreeSet<u64>) -> usiz
     small(&shared.state.lock(), group, sources).iter().map(Frame::bytes).sum()
 }
 
-/// Frames for the marks whose values are in memory and whose newest durable frames lie in the
-/// segments. The value in memory may be newer than that frame.
+/// Builds new frames for the group's purge point, vote and committed id, if they are stored in `sources`. The values
+/// come from memory, and may be newer than the stored ones.
 fn small(state: &State, id: GroupId, sources: &BTreeSet<u64>) -> Vec<Frame> {
     let Some(group) = state.groups.get(&id) else { return Vec::new() };
     let here = |place: Option<Place>| place.is_some_and(|place| sources.contains(&place.segment));
@@ -95,7 +95,7 @@ fn small(state: &State, id: GroupId, sources: &BTreeSet<u64>) -> Vec<Frame> {
     frames
 }
 
-/// Writes checkpoints and repairs again, whose bytes are only on disk.
+/// Relocates a group's checkpoints and repairs, which must first be read from the disk.
 async fn relocate_large(
     shared: &Arc<Shared>,
     id: GroupId,
@@ -144,8 +144,8 @@ fn large(group: &Group, sources: &BTreeSet<u64>) -> Vec<(What, Place)> {
     checkpoints.chain(repairs).collect()
 }
 
-/// Reads a mark from its segment. `None`: it is damaged; a checkpoint is forgotten then, and the
-/// entry of a repair is faulty again.
+/// Reads a mark from its segment, or returns `None` if it is damaged. A damaged checkpoint is forgotten, and a damaged
+/// repair makes its entry faulty again.
 pub(super) async fn read_mark(
     shared: &Arc<Shared>,
     id: GroupId,

@@ -41,16 +41,16 @@ use crate::state::{Done, Segment, State, Write};
 use crate::writer::{GROWS_BY, write_footer};
 use crate::{Faulty, Shared};
 
-/// A copy that frees little leaves free space for so many segments: the one that is being written,
-/// and the next. A full disk would stop votes, too.
+/// A rewrite that frees little must leave room for this many segments: the active one and the next. On a full disk, the
+/// node could not even save a vote.
 const SEGMENTS_SPARED: u64 = 2;
-/// A copy that is needed to free space leaves at most one part in so many of a segment.
+/// A rewrite that is needed to free space leaves a margin of at most the segment size divided by this.
 const SPARED_PART: u64 = 16;
 
 /// Rewrites these adjacent segments, given oldest first, unless the disk is too full for a copy.
 ///
 /// # Errors
-/// Only after a failure that leaves open whether the new file is there: the log must stop then.
+/// Fails only during or after the rename, when it is unknown which files exist. The log must then stop.
 pub(crate) async fn rewrite(shared: &Arc<Shared>, sources: &[u64]) -> io::Result<()> {
     match has_room(shared, sources) {
         Ok(true) => {}
@@ -111,7 +111,7 @@ pub(super) async fn rewrite_now(shared: &Arc<Shared>, sources: &[u64]) -> io::Re
     Ok(())
 }
 
-/// Whether the copy fits. The pool's spare files give way to one that frees more than it copies.
+/// Whether the copy fits on the disk. If it frees more than it copies, the pool's spare files may be deleted for it.
 fn has_room(shared: &Shared, sources: &[u64]) -> io::Result<bool> {
     let (mut kept, mut used) = (0, 0);
     {
@@ -132,13 +132,13 @@ fn has_room(shared: &Shared, sources: &[u64]) -> io::Result<bool> {
     has(bytes_needed(shared, kept))
 }
 
-/// The least free space for a copy of `kept` bytes, with its footer and the writes that go on meanwhile.
+/// The free space that a copy of `kept` bytes needs, including its footer and concurrent writes.
 pub(super) fn bytes_needed(shared: &Shared, kept: u64) -> u64 {
     let spared = (kept + 2 * GROWS_BY).min(shared.config.segment_bytes / SPARED_PART);
     kept + 4 * segment::ALIGN_BYTES + spared
 }
 
-/// Waits until everything queued so far is durable, by an empty write behind it.
+/// Waits until all queued writes are durable, by queuing an empty write after them.
 async fn all_queued_is_durable(shared: &Shared) -> io::Result<()> {
     let (durable, answer) = oneshot::channel();
     {
@@ -160,11 +160,11 @@ async fn all_queued_is_durable(shared: &Shared) -> io::Result<()> {
 /// Logs why these segments are not rewritten, and leaves them as they are.
 fn trouble(shared: &Shared, sources: &[u64], error: &io::Error) -> io::Result<()> {
     let mut state = shared.state.lock();
-    // The writes that made an interrupted copy needless have also asked for another pass.
+    // An interrupted copy needs no warning: the removals that interrupted it have requested another pass.
     if state.stop.is_some() || error.kind() == io::ErrorKind::Interrupted {
         return Ok(());
     }
-    // Damage other than a faulty entry, which is going to be repaired: do not try these again.
+    // A faulty entry will be repaired, but other damage is permanent, so do not try these segments again.
     if error.kind() == io::ErrorKind::InvalidData && Faulty::of(error).is_none() {
         for sequence in sources {
             if let Some(known) = state.segments.get_mut(sequence) {
@@ -184,17 +184,16 @@ struct Written {
     len: u64,
     /// All bytes written.
     bytes: u64,
-    /// New places of marks, by their old ones.
+    /// Maps the old place of each mark to its new one.
     moved: BTreeMap<Place, Place>,
-    /// Repaired entries, whose repairs the copy holds as plain entries, with the old places of the
-    /// repairs.
+    /// The repairs that were copied as plain entries, each as group, index and old place.
     repaired: Vec<(GroupId, u64, Place)>,
 }
 
 async fn write(shared: &Arc<Shared>, plan: &Plan, header: Header) -> io::Result<Written> {
     let dir = &shared.config.dir;
     let temporary = segment::temporary(dir, header.sequence);
-    // Left by an attempt that failed in this process.
+    // An earlier attempt that failed may have left this file behind.
     match shared.disk.remove(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -252,8 +251,7 @@ fn swap(state: &mut State, sources: &[u64], header: Header, written: &Written) {
             state.rewritten.insert(*source, sequence);
         }
     }
-    // Their tombstones were not needed in the new file, so no older segment has anything of these
-    // groups.
+    // Forget the removed groups whose tombstone was not copied, because no older segment has frames of them.
     let gone = |group: &crate::group::Group| {
         group.tombstone.is_some_and(|place| set.contains(&place.segment))
     };

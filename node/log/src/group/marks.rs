@@ -32,7 +32,7 @@ pub(crate) struct Checkpoint {
     /// Length of the state in bytes.
     pub(crate) len: u32,
     pub(crate) place: Option<Place>,
-    /// Until it is durable.
+    /// The state, which is kept in memory until it is durable.
     pub(crate) state: Option<Bytes>,
 }
 
@@ -41,7 +41,7 @@ impl Group {
     /// durable.
     pub(crate) fn add_checkpoint(&mut self, mut checkpoint: Checkpoint) {
         let index = checkpoint.id.index;
-        // The usual case, which must not cost more with each checkpoint that is kept.
+        // A new checkpoint is usually the newest. This path avoids searching and sorting the list.
         if self.checkpoints.last().is_none_or(|newest| newest.id.index < checkpoint.id.index) {
             self.checkpoints.push(checkpoint);
             return self.drop_old_checkpoints();
@@ -54,8 +54,8 @@ impl Group {
         self.drop_old_checkpoints();
     }
 
-    /// Drops all checkpoints below the purge point but the newest: the entries behind the others
-    /// are purged, so no replica can start from them.
+    /// Drops all checkpoints below the purge point but the newest: the entries that follow the others are purged, so no
+    /// replica can start from them.
     pub(crate) fn drop_old_checkpoints(&mut self) {
         let first = self.first();
         let below = self.checkpoints.iter().take_while(|kept| kept.id.index < first).count();
@@ -78,7 +78,7 @@ impl Group {
         self.checkpoints_upto(index).iter().map(|kept| kept.id).rfind(|&id| self.holds(id))
     }
 
-    /// By a binary search: a day of a busy shard has some 100,000 checkpoints.
+    /// The checkpoints up to `index`. The search is binary, because a busy shard makes some 100,000 a day.
     fn checkpoints_upto(&self, index: u64) -> &[Checkpoint] {
         &self.checkpoints[..self.checkpoints.partition_point(|kept| kept.id.index <= index)]
     }

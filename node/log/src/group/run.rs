@@ -1,4 +1,4 @@
-//! Runs: the entries of one group in one sealed segment, as one record in memory.
+//! A run describes all entries of one group in one sealed segment, in a fixed amount of memory.
 //!
 //! Pure. Invariant: `table_at` is the first entry's number in the table of the segment's footer.
 //! Must not read footers.
@@ -12,7 +12,7 @@ pub(crate) struct Run {
     pub(crate) first: u64,
     pub(crate) count: u64,
     pub(crate) table_at: u64,
-    /// About so many bytes, heads included: exact until the run is cut.
+    /// The size of the entries, including their heads. It is an estimate once the run has been cut.
     pub(crate) bytes: u64,
     /// Bounds of the entries' stamps, not counting entries without one. They may be too wide, never
     /// too narrow.
@@ -34,7 +34,7 @@ impl Run {
         }
     }
 
-    /// Index behind the last entry.
+    /// The index after the last entry.
     pub(crate) fn end(&self) -> u64 {
         self.first + self.count
     }
@@ -60,7 +60,7 @@ impl Run {
     }
 }
 
-/// The part of `bytes` that belongs to `some` of `all` entries, if they are of one size.
+/// Estimates the size of `some` entries, given that `all` entries take `bytes`.
 fn share(bytes: u64, some: u64, all: u64) -> u64 {
     if some == all {
         return bytes;

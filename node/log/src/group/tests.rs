@@ -39,7 +39,7 @@ fn checkpoint(term: u64, index: u64) -> Checkpoint {
     Checkpoint { id: id(term, index), len: 5, place: None, state }
 }
 
-/// Ten entries: two sealed segments of four, and two young ones.
+/// Ten entries: four in each of two sealed segments, and two in a segment that is not sealed.
 fn sealed() -> Group {
     let mut group = filled(10);
     group.seal(0, &part(0..4));

@@ -8,9 +8,9 @@ use tristream_base::disk::{Open, Storage};
 
 use super::Pool;
 
-/// The ballast is one part in so many of the reserve, and at most `START_BYTES`.
+/// The size of the ballast is the reserve divided by this, but at most `START_BYTES`.
 const BALLAST_PART: u64 = 16;
-/// Enough for a node to start.
+/// The free space that is enough for a node to start.
 const START_BYTES: u64 = 64 << 20;
 
 impl Pool {

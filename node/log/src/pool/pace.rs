@@ -6,18 +6,18 @@
 
 use std::time::Duration;
 
-/// Times the log's own bytes: a whole file while half a segment is written.
+/// Zeros are written this many times as fast as the log, to fill a file while half a segment is written.
 const TIMES_LOG: u64 = 2;
-/// Zeros per second for a log that writes little.
+/// The lowest speed of filling, which applies while the log writes little.
 const BYTES_PER_SECOND_MIN: u64 = 8 << 20;
-/// Upper limit. A log that writes faster uses dropped segments or files that grow; journal commits
+/// The highest speed of filling. A log that writes faster uses dropped segments or files that grow; journal commits
 /// cost little beside that much data.
 const BYTES_PER_SECOND_MAX: u64 = 64 << 20;
 
-/// Over which time the log's speed is judged, and how long filling then rests if the log outruns it.
+/// The period over which the log's speed is measured. Filling pauses for as long if it cannot keep up.
 pub(super) const OUTRUN_PAUSE: Duration = Duration::from_millis(500);
 
-/// Whether the log writes so fast that no file would be ready in time: zeros would only take from its speed.
+/// Whether the log writes so fast that no file would be ready in time, so that filling would only slow it down.
 pub(super) fn is_outrun(log_bytes: u64, took: Duration) -> bool {
     (log_bytes.saturating_mul(TIMES_LOG)) as f64 > BYTES_PER_SECOND_MAX as f64 * took.as_secs_f64()
 }

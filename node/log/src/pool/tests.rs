@@ -30,7 +30,7 @@ impl Bench {
         Pool::open(disk, DIR.into(), self.segment_bytes, &self.tasks, metrics).await.unwrap()
     }
 
-    /// The next process, after a crash of this one.
+    /// Restarts the bench after a crash.
     async fn next_life(self) -> Bench {
         self.tasks.shutdown().await;
         Bench { disk: self.disk.restarted(), tasks: Tasks::new(), ..self }
@@ -52,7 +52,7 @@ impl Bench {
     }
 }
 
-/// Waits until so many files are ready, in the paused clock's time.
+/// Waits in simulated time until `count` files are ready.
 async fn ready(pool: &Pool, count: usize) {
     let until = async {
         while pool.ready() != count {
@@ -185,7 +185,7 @@ async fn ready_files_survive_a_restart_and_unfinished_ones_go() {
     write_segment(&bench.disk, &pool, 1, SEGMENT).await.unwrap();
     give(&bench.disk, &pool, 1).await.unwrap();
     drop(pool);
-    // An unfinished one, an unused one, one of another length, one without a mark, and strangers.
+    // Add files that are unfinished, unused, of the wrong length or without a mark, and some of other owners.
     for (name, len) in
         [("fill-7.tmp", SEGMENT), ("new-8.tmp", 0), ("free-9.tmp", 5), ("free-10.tmp", SEGMENT)]
     {
@@ -244,7 +244,7 @@ async fn a_failed_fill_leaves_no_file_and_a_later_one_takes_its_room_at_once() {
 async fn churn(disk: &SimulatedDisk, pool: &Pool, written: &mut BTreeSet<u64>) -> io::Result<()> {
     for number in 1..=8 {
         pool.prepare();
-        // Every third grew, and ended a little short.
+        // Every third segment is a little short, like a file that grew with its blocks.
         let short = if number % 3 == 0 { SEGMENT / 20 } else { 0 };
         write_segment(disk, pool, number, SEGMENT - short).await?;
         written.insert(number);
@@ -256,7 +256,7 @@ async fn churn(disk: &SimulatedDisk, pool: &Pool, written: &mut BTreeSet<u64>) -
     Ok(())
 }
 
-/// The first byte of each segment's content, wherever all of the segment has the same.
+/// Returns the first byte of each segment, or `None` if its first 64 bytes are not all equal.
 async fn segments(bench: &Bench) -> BTreeMap<u64, Option<u8>> {
     let mut found = BTreeMap::new();
     for name in bench.names() {
@@ -269,7 +269,7 @@ async fn segments(bench: &Bench) -> BTreeMap<u64, Option<u8>> {
     found
 }
 
-/// One run up to a power loss after `millis`, the restart, and all that is checked.
+/// Cuts the power after `millis`, restarts, and checks the files.
 async fn crash_after(millis: u64, seed: u64) -> Damaged {
     let bench = Bench::new();
     bench.disk.set_sync_latency(seed, Duration::from_millis(1), Duration::from_millis(9));
@@ -300,7 +300,7 @@ async fn crash_after(millis: u64, seed: u64) -> Damaged {
         assert!(bytes == content(*number, len), "segment {number}: {millis} ms, seed {seed}");
     }
     damaged.two_names = bench.names().len() > before.len();
-    // Whatever is handed out now is no segment under another name.
+    // Writing to the files that the pool now hands out must not change any segment.
     let pool = bench.open().await;
     damaged.ready = pool.ready();
     for _ in 0..READY_MAX {
@@ -313,7 +313,7 @@ async fn crash_after(millis: u64, seed: u64) -> Damaged {
     damaged
 }
 
-/// What a run met.
+/// The situations that one run has covered.
 #[derive(Default)]
 struct Damaged {
     whole_run: bool,

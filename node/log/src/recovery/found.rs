@@ -23,9 +23,9 @@ use crate::segment::{self, Directory, Header, damaged, name};
 pub(super) struct Extent {
     pub(super) sequence: u64,
     pub(super) follows: u64,
-    /// The last batch that counts.
+    /// The segment's last valid batch.
     pub(super) upto: u64,
-    /// Where damage ended the reading.
+    /// The offset at which damage stopped the scan, if any.
     pub(super) damaged_at: Option<u64>,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Loaded {
     pub(super) directory: Directory,
     pub(super) trailer: Trailer,
     pub(super) extent: Extent,
-    /// Its footer to write again, if it has no intact one.
+    /// The footer that must be written, if the segment has no intact one.
     pub(super) lost: Option<footer::Encoded>,
     pub(super) faulty: Faulty,
 }
@@ -71,8 +71,8 @@ pub(super) async fn headers(
     Ok((headers, used_again))
 }
 
-/// Whether the pool used the file of a dropped segment again, as a ready file or a later segment.
-/// Then a failed sync of the folder has undone the removal of the old name.
+/// Whether this is the name of a dropped segment whose file the pool has reused, as a ready file or as a later segment.
+/// Such a name comes back if a failed directory sync has undone its removal.
 ///
 /// `true` only if the committer has begun a later segment: then `check_extents` notices if the
 /// batches of the old segment are missing, or those of the segment that the file became.
@@ -89,7 +89,7 @@ async fn is_used_again(file: &dyn File, sequence: u64, headers: &[Header]) -> io
     }))
 }
 
-/// The id of the log that all segments name.
+/// Returns the log's id, and fails if the segments do not all have the same one.
 pub(super) fn same_log(all: &[Header]) -> io::Result<Option<u64>> {
     let Some(first) = all.first() else { return Ok(None) };
     match all.iter().find(|header| header.log != first.log) {
@@ -102,8 +102,7 @@ pub(super) fn same_log(all: &[Header]) -> io::Result<Option<u64>> {
     }
 }
 
-/// The segments that count, in the order of their content, and the numbers of those that others
-/// replace.
+/// Returns the current segments in batch order, and the numbers of those that a rewritten segment has replaced.
 pub(super) fn split_replaced(all: Vec<Header>) -> (Vec<Header>, Vec<u64>) {
     let rewritten: Vec<Header> = all.iter().filter(|header| header.rewritten).copied().collect();
     let replaces = |new: &Header, old: &Header| {
@@ -119,8 +118,7 @@ pub(super) fn split_replaced(all: Vec<Header>) -> (Vec<Header>, Vec<u64>) {
     (left, replaced.iter().map(|header| header.sequence).collect())
 }
 
-/// The segments that are there although the log had dropped them: everything live in them lies
-/// elsewhere.
+/// Finds segments that still exist although they were dropped. Their live frames have copies elsewhere.
 pub(super) fn dropped_segments(extents: &[Extent], dropped_batches: &DroppedBatches) -> Vec<u64> {
     let gone = |extent: &&Extent| {
         extent.follows < extent.upto && dropped_batches.covers(extent.follows, extent.upto)
@@ -128,8 +126,8 @@ pub(super) fn dropped_segments(extents: &[Extent], dropped_batches: &DroppedBatc
     extents.iter().filter(gone).map(|extent| extent.sequence).collect()
 }
 
-/// Whether a segment was read beyond its end, into dropped batches: a crash left these blocks
-/// there, the segment with their copies was dropped, and the footer that overwrote them was lost.
+/// Whether a scan ran past a segment's end into dropped batches. That happens if an earlier recovery copied these
+/// blocks, the copy was later dropped, and the footer that overwrote the originals was lost.
 pub(super) fn reaches_dropped_batches(
     headers: &[Header],
     extents: &[Extent],
@@ -167,7 +165,7 @@ pub(super) fn check_extents(
     Ok(())
 }
 
-/// Why the log refuses to open with this segment.
+/// The error message for a durable batch that cannot be read.
 pub(super) fn unreadable(sequence: u64, at: u64, batch: u64) -> String {
     let name = name(sequence);
     format!(

@@ -1,9 +1,9 @@
 //! Makes the names of all segments durable again when the log opens.
 //!
-//! A failed sync of the folder may have lost names that are still visible, and a later successful
-//! sync does not write them. So recovery renames every segment there and back, which forces the
-//! file system to write the names, before anything depends on them. Invariant: a segment always has
-//! one of its two names. Must not know what segments hold.
+//! A failed sync of the folder may have lost names that are still visible, and a later successful sync does not write
+//! them. So recovery renames every segment to a temporary name and back, which forces the file system to write the
+//! names, before anything depends on them. Invariant: a segment always has one of its two names. Must not know what
+//! segments hold.
 
 use std::collections::BTreeSet;
 use std::io;

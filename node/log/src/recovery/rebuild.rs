@@ -1,4 +1,4 @@
-//! Builds the index of one group from the segments, read in the order of their content.
+//! Builds the index of one group from the segments, read from the oldest batch to the newest.
 //!
 //! Pure. Entries may have gaps while segments are still to be read: a dropped segment leaves one,
 //! until a later frame purges or truncates its entries. Invariant: a finished index has no gap.
@@ -168,7 +168,7 @@ impl Rebuild {
         *self = Rebuild { removed: true, tombstone: Some(tombstone), ..Rebuild::default() };
     }
 
-    /// An error when entries are missing.
+    /// Fails if entries are missing.
     pub(super) fn check(&self, id: GroupId) -> io::Result<()> {
         let first = self.purged.as_ref().map_or(0, |kept| kept.value.index + 1);
         let runs = self.runs.iter().map(|(run, _)| (run.first, run.end()));

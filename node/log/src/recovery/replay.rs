@@ -1,4 +1,4 @@
-//! Builds the index of all groups from the segments, read in the order of their content.
+//! Builds the index of all groups from the segments, read from the oldest batch to the newest.
 //!
 //! Invariant: callers add older segments and frames before newer ones. Must not know about blocks.
 

@@ -46,13 +46,13 @@ pub(super) async fn read(
         held.push(block);
         take_in(&mut account, replay, &mut held, proven);
     };
-    // Blocks behind the damage may prove the held ones, too.
+    // A block after the damage may also prove that the blocks in `held` were durable.
     let behind = scanner.proof_behind(last).await?;
     proven = proven.max(behind.unwrap_or(0));
     if last < proven {
         return Err(damaged(unreadable(header.sequence, scanner.at, last + 1)));
     }
-    // The number of a close's empty block is given out again.
+    // The empty block that `close` writes does not count, because its number will be reused.
     let is_closed = held.last().is_some_and(|block| block.frames.is_empty());
     Shortened::check(marked, last - u64::from(is_closed))?;
     proven = proven.max(marked);

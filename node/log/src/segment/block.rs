@@ -5,7 +5,7 @@
 //! whole block; damage in a payload loses only that frame, and its head stays known. Must not know
 //! what frames mean.
 //!
-//! A header of `HEADER_BYTES`, the heads of all frames, their payloads without gaps, zeros:
+//! A block has a header, the heads of all frames, their payloads without gaps, and padding. The header is:
 //!
 //! ```text
 //!  0  u32  "TSLB"
@@ -139,7 +139,7 @@ pub(crate) struct Encoded {
     pub(crate) heads: Vec<(u64, frame::Head)>,
 }
 
-/// Where a block belongs.
+/// The place of a block in its segment and in the sequence of batches.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Position {
     pub(crate) salt: u32,
@@ -155,7 +155,7 @@ pub(crate) fn block_bytes<'a>(frames: impl Iterator<Item = &'a Frame>) -> u64 {
     (bytes as u64).next_multiple_of(ALIGN_BYTES)
 }
 
-/// The block of these frames.
+/// Encodes these frames as one block.
 pub(crate) fn encode(position: Position, frames: &[&Frame]) -> Encoded {
     let Position { salt, sequence, prev_crc, batch, durable_upto } = position;
     let heads_end = HEADER_BYTES + frames.len() * HEAD_BYTES;
@@ -219,7 +219,7 @@ mod tests {
         encoded.parts.concat()
     }
 
-    /// The frames that a block still tells, with the payload where it is intact.
+    /// Decodes the frames of a block, each with its payload if that is intact.
     fn decode(bytes: &[u8]) -> Option<Vec<(frame::Head, Option<Bytes>)>> {
         let (header, _) = Header::decode(bytes, POSITION.salt, POSITION.sequence)?;
         let heads = &bytes[HEADER_BYTES..HEADER_BYTES + header.heads_bytes() as usize];

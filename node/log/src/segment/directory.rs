@@ -33,13 +33,13 @@ pub(crate) const OFFSET_UNIT: u64 = 8;
 /// One group's part of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
-    /// The group was removed: nothing of it in older segments counts.
+    /// Whether the group was removed, which invalidates all its frames in older segments.
     pub(crate) removed: bool,
-    /// Entries of older segments from here on do not count; `MAX`: all do.
+    /// Entries in older segments are truncated from this index on. It is `MAX` if none are.
     pub(crate) cut_from: u64,
     /// Index of the first entry here.
     pub(crate) first: u64,
-    /// Entries here, consecutive.
+    /// The number of entries in this segment. Their indexes are consecutive.
     pub(crate) count: u64,
     /// The first entry's number in the segment's table (in the footer).
     pub(crate) table_at: u64,
@@ -53,7 +53,7 @@ pub(crate) struct Part {
     pub(crate) vote: Option<Mark>,
     pub(crate) purge: Option<Mark>,
     pub(crate) committed: Option<Mark>,
-    /// Rising by index.
+    /// The checkpoints, sorted by index.
     pub(crate) checkpoints: Vec<Mark>,
     /// The newest repair of an entry, which lies here or in an older segment.
     pub(crate) repairs: BTreeMap<u64, Mark>,
@@ -81,7 +81,7 @@ impl Default for Part {
 }
 
 impl Part {
-    /// Index behind the last entry here.
+    /// The index after the last entry in this segment.
     pub(crate) fn end(&self) -> u64 {
         self.first + self.count
     }
@@ -92,7 +92,7 @@ impl Part {
         single.chain(&self.checkpoints).chain(self.repairs.values())
     }
 
-    /// Whether it has a frame of an entry from `from` on, or of a checkpoint or repair of one.
+    /// Whether it has an entry, a checkpoint or a repair with an index of at least `from`.
     pub(crate) fn reaches(&self, from: u64) -> bool {
         let checkpoint = |mark: &Mark| match mark.head.what {
             What::Checkpoint { applied } => applied.index >= from,
@@ -139,7 +139,7 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// A directory whose positions stay in the file.
+    /// Creates a directory without the positions of its entries, which are read from the footer when needed.
     pub(crate) fn without_positions(
         parts: BTreeMap<GroupId, Part>,
         dropped_batches: Option<Mark>,
@@ -210,7 +210,7 @@ impl Directory {
         self.positions.get(&group).into_iter().flatten().copied()
     }
 
-    /// Numbers the entries as the footer's table has them.
+    /// Sets each part's `table_at` to the row of its first entry in the footer's table.
     pub(crate) fn number(&mut self) {
         let mut table_at = 0;
         for part in self.parts.values_mut() {

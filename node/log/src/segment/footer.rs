@@ -1,4 +1,4 @@
-//! Footers: a segment's directory and the places of its entries, behind its blocks.
+//! Footers: a segment's directory and the places of its entries, stored after its blocks.
 //!
 //! The sealer writes a footer once the segment is full and the next one has begun, so a segment
 //! with a footer is never the newest. Invariant: an intact footer gives the same index as a scan of
@@ -52,7 +52,7 @@ const MARK_BYTES: u64 = 8 + HEAD_BYTES as u64;
 const SPAN_BYTES: u64 = 24;
 const MAGIC: &[u8; 8] = b"TSLOGEND";
 
-/// About what one more group takes in a footer.
+/// The approximate number of bytes that each group adds to a footer.
 pub(crate) const GROUP_BYTES_ABOUT: u64 = GROUP_BYTES + 3 * MARK_BYTES + 2 * SPAN_BYTES;
 
 /// Where the parts of a footer are.
@@ -79,7 +79,7 @@ impl Trailer {
             + u64::from(self.spans) * SPAN_BYTES
     }
 
-    /// Where in the file the table's entry number `at` is.
+    /// The file offset of row `at` of the table.
     pub(crate) fn table_offset(&self, at: u64) -> u64 {
         self.blocks_end + self.directory_bytes() + at * ENTRY_BYTES
     }

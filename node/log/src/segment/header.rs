@@ -1,9 +1,9 @@
 //! The header of a segment: which log it belongs to, and which batches it covers.
 //!
-//! Pure but for reading the bytes. Invariant: a header that decodes was written for this very file
-//! name. Must not know about blocks.
+//! Pure, except that it reads the header. Invariant: a header decodes only in the file whose name it was written for.
+//! Must not know about blocks.
 //!
-//! In the first `HEADER_BYTES` of the file, little-endian; the rest of them is junk:
+//! The header is little-endian, and begins the file. The rest of the first `HEADER_BYTES` is unused:
 //!
 //! ```text
 //!  0  8 bytes  "TSLOGSEG"
@@ -29,7 +29,7 @@ use super::{damaged, name};
 
 /// Room for the header: the first block begins here.
 pub(crate) const HEADER_BYTES: u64 = 4096;
-/// Bytes of the header that count.
+/// The length of the encoded header.
 pub(super) const ENCODED_BYTES: usize = 64;
 /// The format that this program reads and writes.
 pub(crate) const FORMAT: u32 = 3;

@@ -1,8 +1,7 @@
 //! Segments: the names and the byte layout of the log's files.
 //!
-//! Pure, but for the few reads that `header` and `footer` do on an open file. Invariant: bytes
-//! count only if a checksum that started from this segment's salt covers them. Must not know which
-//! segments there are.
+//! Pure, except for the few reads that `header` and `footer` do on an open file. Invariant: bytes are trusted only if a
+//! checksum that started from this segment's salt covers them. Must not know which segments there are.
 //!
 //! ```text
 //! NNNNNNNNNN.seg   header | block block block .. | junk | footer: directory, table | junk | trailer
@@ -38,7 +37,7 @@ pub(super) fn sequence_of(name: &str) -> Option<u64> {
     whole.then(|| digits.parse().ok()).flatten()
 }
 
-/// Where a segment lies.
+/// The path of a segment's file.
 pub(super) fn path(dir: &Path, sequence: u64) -> PathBuf {
     dir.join(name(sequence))
 }

@@ -1,4 +1,4 @@
-//! Updates the index and the accounts of segments once a batch is durable.
+//! Updates the index and the segments' counters once a batch is durable.
 //!
 //! Must not do I/O.
 
@@ -80,8 +80,7 @@ impl State {
     }
 }
 
-/// How many bytes compaction may rewrite, to store a group's entries next to each other, for
-/// `bytes` appended: a little less than as many. Entries beyond this budget stay scattered.
+/// The rewrite budget that appending `bytes` earns, which is slightly less than `bytes`. See `State::rewrite_budget`.
 pub(crate) fn rewritable(bytes: u64) -> i64 {
     i64::try_from(bytes - bytes / 32).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,4 @@
-//! The account of each segment: what the file is, and how much of it is live.
+//! The bookkeeping for each segment: its stage, and how much of it is live.
 //!
 //! Invariants: `live_entries` is exact while `dying` is 0; `live_bytes` is an estimate, used only
 //! to decide when to rewrite. Must not do I/O.
@@ -20,7 +20,7 @@ pub(crate) enum Stage {
     Active,
     /// Full; its footer is not durable yet.
     Full,
-    /// It has a durable footer, and memory knows only runs of it.
+    /// It has a durable footer, so the index needs only one run per group for it.
     Sealed(Trailer),
 }
 
@@ -29,11 +29,11 @@ pub(crate) enum Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shadow {
     pub(crate) group: GroupId,
-    /// Entries from here on; `None`: all there is of the group.
+    /// The first hidden index, or `None` if the whole group was removed.
     pub(crate) from: Option<u64>,
 }
 
-/// A segment's account.
+/// What the log keeps in memory about a segment.
 pub(crate) struct Segment {
     pub(crate) header: Header,
     pub(crate) stage: Stage,
@@ -42,14 +42,14 @@ pub(crate) struct Segment {
     pub(crate) last_batch: u64,
     /// Its content, as long as it has no footer.
     pub(crate) directory: Directory,
-    /// Frames in it.
+    /// The number of its frames.
     pub(crate) frames: u64,
     pub(crate) shadows: Vec<Shadow>,
     pub(crate) live_bytes: u64,
     pub(crate) live_entries: u64,
-    /// Bytes here of groups that were removed since the log was opened.
+    /// The size of its entries that belong to removed or cleared groups.
     pub(crate) removed_bytes: u64,
-    /// Writes in the queue that will make entries here useless.
+    /// The number of queued writes that remove entries of this segment.
     pub(crate) dying: u64,
     /// Bytes of its entries when it was sealed.
     pub(crate) entry_bytes: u64,
@@ -118,8 +118,7 @@ pub(crate) fn shadows(directory: &Directory) -> Vec<Shadow> {
 }
 
 impl State {
-    /// All segments in the order of their content, which for rewritten ones is not that of their
-    /// names.
+    /// Lists the segments in batch order. A rewritten segment has a new number, but keeps the place of its sources.
     pub(crate) fn in_order(&self) -> Vec<u64> {
         let mut order: Vec<_> = self
             .segments
@@ -135,7 +134,7 @@ impl State {
         self.segments.range(sequence + 1..).any(|(_, later)| !later.header.rewritten)
     }
 
-    /// Whether one of the segments holds anything live, or may do so at the next open.
+    /// Whether one of the segments holds a live frame, or an entry whose removal is not durable yet.
     pub(crate) fn lives_in(&self, sequences: &BTreeSet<u64>) -> bool {
         let mut known = sequences.iter().filter_map(|sequence| self.segments.get(sequence));
         known.any(|segment| segment.dying > 0)

@@ -246,7 +246,7 @@ async fn the_tail_keeps_to_its_budget() {
         let slots = (0..100).filter_map(|index| state.groups[&GROUP].slot(index));
         slots.filter(|slot| slot.payload.is_some()).count()
     };
-    // 1000 bytes each, and what a slot takes.
+    // Each entry counts as 1000 bytes plus the overhead of its slot.
     assert_eq!(held(&log.shared.state.lock()), 8);
     assert_eq!(group.read(0..100, usize::MAX).await.unwrap().len(), 100);
     bench.stop().await;

@@ -13,7 +13,7 @@ async fn checkpoint(group: &GroupLog, term: u64, index: u64) {
     group.checkpoint(id(term, index), state_of(index)).await.unwrap();
 }
 
-/// What the log tells, each with its state.
+/// Returns the checkpoints that the log reports, each with its state.
 async fn told(group: &GroupLog) -> Vec<(EntryId, Bytes)> {
     let ids = group.checkpoints();
     assert_eq!(group.state().checkpoint, ids.last().copied());

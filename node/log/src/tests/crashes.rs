@@ -18,11 +18,11 @@ async fn unclosed(bench: &mut Bench, blocks: u64) {
     assert_eq!(bench.segments(), [FIRST]);
 }
 
-/// The segment of an unclosed log with so many blocks: one page each, behind the header's.
+/// Returns the segment of a log that was not closed: one page for the header, and one for each block.
 async fn raw_segment(bench: &mut Bench, blocks: u64) -> Vec<u8> {
     unclosed(bench, blocks).await;
     let mut whole = bench.content(FIRST).await;
-    // The file grew in a larger step.
+    // Cut off the zeros by which the file has grown beyond its blocks.
     let zeros = whole.split_off((HEADER_BYTES + blocks * ALIGN_BYTES) as usize);
     assert!(zeros.iter().all(|byte| *byte == 0));
     whole
@@ -42,13 +42,13 @@ async fn with_segment(make: fn() -> Bench, content: &[u8]) -> Bench {
     bench
 }
 
-/// Every byte of the block, and some of its padding.
+/// The offsets at which to tear a block: every `every` bytes of its content, and a few in its padding.
 fn torn_at(every: usize) -> impl Iterator<Item = usize> {
     let used = block_bytes(3);
     (0..used + 40).step_by(every).chain((used + 40..ALIGN_BYTES as usize).step_by(509))
 }
 
-/// The last block was written up to some byte; behind it are what the file held before, or nothing.
+/// Tears the last block at each offset. The file either ends there or continues with its old content.
 async fn torn_at_every_byte(make: fn() -> Bench, every: usize) {
     let mut bench = make();
     let whole = raw_segment(&mut bench, 4).await;
@@ -99,7 +99,7 @@ async fn a_bit_flipped_before_a_later_block_costs_one_entry_or_refuses_to_open()
     let (page, mut refused, mut faulty) = (ALIGN_BYTES as usize, 0, 0);
     let heads = BLOCK_HEADER_BYTES + HEAD_BYTES;
     for block in 0..4 {
-        // Of the last block nothing proves that it was durable: it is torn.
+        // Skip the last block. Nothing proves that it was durable, so damage there counts as a torn tail.
         for at in (0..block_bytes(2)).filter(|_| block < 3) {
             let mut content = whole.clone();
             content[block * page + at] ^= 1 << (at % 8);
@@ -419,7 +419,7 @@ async fn a_full_disk_stops_the_log_with_an_error() {
     let group = log.group(GROUP);
     append(&group, entries(1, 0..2)).await.unwrap();
     disk.set_capacity(bench.bytes());
-    // What the file has grown to is filled first.
+    // Appends succeed until the space that the file already has is used up.
     let mut next = 2;
     while append(&group, entries(1, next..next + 1)).await.is_ok() {
         next += 1;
@@ -472,12 +472,12 @@ async fn power_loss_while_the_tail_is_written_again_loses_nothing() {
         while opening_loses_power(passing, seed).await {
             passing += 1;
         }
-        // At least one for the new segment, and one for its name.
+        // Recovery must sync at least the new segment and its name.
         assert!(passing >= 2, "the opening syncs only {passing} times");
     }
 }
 
-/// Cuts the power at the sync after `passing` others of the opening; `false` if it has fewer syncs.
+/// Lets recovery finish `passing` syncs, and cuts the power during the next. Returns `false` if there is none.
 async fn opening_loses_power(passing: u64, seed: u64) -> bool {
     let mut bench = Bench::simulated();
     unclosed(&mut bench, 4).await;

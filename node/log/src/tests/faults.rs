@@ -50,7 +50,7 @@ fn flip(bench: &Bench, segment: u64, offset: u64) {
     bench.simulated.as_ref().unwrap().flip_bit(&path, offset, 3).unwrap();
 }
 
-/// One block with one entry: its head, then its payload.
+/// The payload's offset from its head, in a block with one entry.
 const PAYLOAD_AT: u64 = 64;
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn a_repaired_entry_is_read_again_and_stays_so() {
     let mut bench = Bench::simulated();
     let log = sealed_log(&mut bench, 20).await;
     let group = log.group(GROUP);
-    // One with its head, one without, one in a segment that is not sealed.
+    // Damage a payload, a head, and a payload in the segment that is not sealed.
     for (index, at) in [(2, PAYLOAD_AT + 5), (5, 9), (19, PAYLOAD_AT)] {
         let place = place_of(&log, GROUP, index).await;
         flip(&bench, place.segment, place.offset + at);
@@ -125,7 +125,7 @@ async fn what_cannot_be_read_is_told_and_repaired_like_what_is_damaged() {
         let bytes = place.offset + from..place.offset + from + len;
         disk.fail_reads_of(&path, bytes, Lasting::ForEver).unwrap();
     };
-    // A payload; a head; both, in the newest of them.
+    // Make reads fail for a payload, for a head, and for both parts of the newest entry.
     for (index, from, len) in [(2, PAYLOAD_AT + 100, 512), (5, 0, 8), (19, 0, 512)] {
         bad(place_of(&log, GROUP, index).await, from, len);
         let error = group.read(index..20, usize::MAX).await.unwrap_err();
@@ -139,7 +139,7 @@ async fn what_cannot_be_read_is_told_and_repaired_like_what_is_damaged() {
         group.repair(large(1, index)).await.unwrap();
     }
     assert_eq!(read_all(&group).await, whole);
-    // What has no footer is read at the next open, and cannot be: nothing is changed by that.
+    // Recovery must scan the segment without a footer. It fails at the bad sector, and changes nothing.
     append(&group, vec![large(1, 20)]).await.unwrap();
     bad(place_of(&log, GROUP, 20).await, 0, 512);
     let names = bench.segments();
@@ -164,7 +164,7 @@ async fn a_footer_that_cannot_be_read_now_and_then_is_no_matter() {
     for times in 1..4 {
         let at = trailer.table_offset(run.table_at);
         disk.fail_reads_of(&path, at..at + 8, Lasting::Times(times)).unwrap();
-        // Made again; as long as it cannot be read, that is an error, and no other entry.
+        // The footer is rebuilt. While it is unreadable, reads fail and never return a wrong entry.
         let mut errors = 0;
         let read = loop {
             match group.read(0..20, usize::MAX).await {
@@ -279,7 +279,7 @@ async fn a_place_from_a_footer_that_was_made_again_meanwhile_is_looked_up_again(
     let other = Place { offset: place.offset + 8, ..place };
     log.shared.suspect(GROUP, id(1, 2), other, None).await.unwrap();
     assert_eq!(log.faulty(), []);
-    // A damaged repair lies where memory says, whatever the footer says of its entry.
+    // The place of a repair comes from memory, so it is faulty even though the footer names another place.
     flip(&bench, place.segment, place.offset + PAYLOAD_AT);
     assert!(group.read(2..3, 1).await.is_err());
     group.repair(large(1, 2)).await.unwrap();
@@ -303,7 +303,7 @@ async fn scrubbing_finds_damage_before_a_reader_does() {
     sealed(&log).await;
     scrub::pass(&log.shared).await;
     assert_eq!(log.faulty(), []);
-    // A payload; a head; a block's header; a footer; the vote; a checkpoint.
+    // Damage a payload, a head, a block's header, a footer, the vote and a checkpoint.
     let (payload, head) = (place_of(&log, GROUP, 1).await, place_of(&log, GROUP, 4).await);
     let header = place_of(&log, GROUP, 9).await;
     flip(&bench, payload.segment, payload.offset + PAYLOAD_AT + 7);
@@ -320,7 +320,7 @@ async fn scrubbing_finds_damage_before_a_reader_does() {
     flip(&bench, vote.segment, vote.offset + PAYLOAD_AT);
     flip(&bench, checkpoint.segment, checkpoint.offset + 1);
     scrub::pass(&log.shared).await;
-    // The head's block is lost as the scan sees it, but each entry is looked at by itself.
+    // A scan cannot decode the damaged blocks, so the scrubber checks their entries one by one.
     assert_eq!(log.faulty(), [(GROUP, 1), (GROUP, 4)]);
     assert_eq!(group.checkpoints(), []);
     for index in [1, 4] {

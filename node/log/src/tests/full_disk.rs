@@ -32,7 +32,7 @@ async fn frees(bench: &Bench, log: &Log, reserve_bytes: u64) -> bool {
     free(bench) >= reserve_bytes
 }
 
-/// A log without spare files, to which each round has appended so many kilobytes of both groups.
+/// A log without spare files, to which each round has appended `stays` and `goes` KiB for the two groups.
 async fn filled(rounds: u64, stays: u64, goes: u64) -> (Bench, Log) {
     let mut bench = Bench::simulated();
     bench.config.scrub_bytes_per_second = 0;

@@ -70,7 +70,7 @@ async fn a_tail_that_was_written_again_counts_once_also_when_its_copy_is_rewritt
     drop((log, group));
     bench.kill().await;
 
-    // The footer of the first, which overwrote that tail, never reached the disk.
+    // The first segment's footer, which overwrote that tail, never reached the disk.
     bench.set_content("0000000001.seg", without_footer).await;
     let log = bench.open().await;
     assert_eq!(log.group(GroupId(1)).state(), expected);
@@ -96,12 +96,12 @@ async fn with_a_stale_tail(bench: &mut Bench) -> Vec<u8> {
     assert!(within(answer).await.is_err());
     drop((log, group));
     bench.kill().await;
-    // The system wrote it to the disk of its own accord.
+    // Simulate that the operating system has flushed the segment without a sync.
     bench.set_content("0000000001.seg", bench.content("0000000001.seg").await).await;
 
     let (log, disk) = (bench.open().await, bench.simulated.clone().unwrap());
     disk.hold_syncs();
-    // That of the first one's footer, which can be read from then on.
+    // Wait for the sync of the first segment's footer, which is already readable from the page cache.
     until(|| disk.waiting_syncs() == 1).await;
     disk.process_crash();
     disk.release_syncs();
@@ -157,8 +157,7 @@ async fn segments_that_are_back_after_their_files_were_used_again_are_dropped() 
         goes.purge(id(1, 149)).await.unwrap();
         until(|| !bench.segments().contains(&"0000000002.seg".to_owned())).await;
         until(|| log.shared.pool.ready() == 2).await;
-        // As if the folder's sync had failed for somebody else between the renaming and its own
-        // sync.
+        // Simulate that another task's failed directory sync has lost the pool's renames.
         let (disk, dir) = (bench.simulated.clone().unwrap(), bench.config.dir.clone());
         let names = disk.list(&dir).unwrap().into_iter().filter(|name| name.starts_with("free-"));
         let names: Vec<(String, &str)> = names.zip(["0000000001.seg", "0000000002.seg"]).collect();

@@ -128,7 +128,7 @@ impl Model {
         self.purged == Some(id) || self.entries.iter().any(|entry| entry.id == id)
     }
 
-    /// Checks the state after a crash, and takes over what may legally be either way.
+    /// Checks the state after a crash. Where several outcomes are legal, the model adopts the actual one.
     fn check(
         &mut self,
         group: u64,
@@ -326,7 +326,7 @@ impl Run {
         let disk = self.bench.simulated.clone().unwrap();
         let entries = self.make_entries(group, count, 40);
         disk.fail_syncs(1);
-        // The sync that fails may be one of compaction; then this one may succeed.
+        // The failure may hit a sync of compaction instead, in which case this append succeeds.
         let acked = append(&self.group(group), entries.clone()).await.is_ok();
         self.log = None;
         self.bench.kill().await;
@@ -373,7 +373,7 @@ impl Run {
     }
 }
 
-/// Checks that the accounts of segments are right, and that the index is consistent.
+/// Checks that the segments' counters are right, and that the index is consistent.
 fn audit(state: &State) {
     let mut live = BTreeMap::<u64, u64>::new();
     for group in state.groups.values() {

@@ -14,7 +14,7 @@ use super::*;
 const STAYS: GroupId = GroupId(1);
 const PURGED: GroupId = GroupId(2);
 const REMOVED: GroupId = GroupId(3);
-/// It has a vote, and nothing after that.
+/// A group that saves a vote and then stays idle.
 const IDLE: GroupId = GroupId(5);
 
 /// A frame on the disk.
@@ -32,7 +32,7 @@ struct Lies {
 struct Museum {
     files: BTreeMap<String, Vec<u8>>,
     frames: Vec<Lies>,
-    /// What `STAYS` must say.
+    /// The expected state of the group `STAYS`.
     state: GroupState,
     entries: Vec<Entry>,
     purged: GroupState,
@@ -118,7 +118,7 @@ async fn museum() -> Museum {
     sealed(&log).await;
     one_of_each(&log, 2, GroupId(4)).await;
     repair(&bench, &log, entry(2, 4)).await;
-    // Proves all of it durable.
+    // Later blocks prove that the earlier ones were durable.
     append(&log.group(STAYS), entries(3, 6..8)).await.unwrap();
     append(&log.group(STAYS), entries(3, 8..9)).await.unwrap();
     let stays = log.group(STAYS);
@@ -366,7 +366,7 @@ async fn a_footer_that_cannot_be_read_is_not_told_as_damage() {
     }
     sealed(&log).await;
     let (disk, path) = (bench.simulated.clone().unwrap(), bench.path("0000000001.seg"));
-    // Its head: only the footer knows what was there, and the blocks cannot say it any more.
+    // Damage the frame's head, so that the footer cannot be rebuilt from the blocks.
     disk.flip_bit(&path, place.offset, 3).unwrap();
     let end = bench.content("0000000001.seg").await.len() as u64;
     disk.fail_reads_of(&path, end - ALIGN_BYTES..end, Lasting::ForEver).unwrap();

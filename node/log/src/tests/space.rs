@@ -1,9 +1,9 @@
-//! Compaction: space comes back, and what must outlive its segment does.
+//! Tests that compaction frees space and keeps every live frame.
 
 use super::segment::ALIGN_BYTES;
 use super::*;
 
-/// A kilobyte.
+/// An entry with a payload of one kilobyte.
 fn large(term: u64, index: u64) -> Entry {
     Entry { payload: vec![index as u8; 1000].into(), ..entry(term, index) }
 }
@@ -99,7 +99,7 @@ async fn nothing_is_copied_where_votes_would_then_have_no_room() {
 async fn the_largest_of_ten_interleaved_groups_gives_its_space_back_after_one_pass() {
     let mut bench = small_segments();
     let log = bench.open().await;
-    // The first has a quarter of the bytes; each takes its turn. Many entries in each block.
+    // The groups take turns to append several entries. The first group writes a quarter of the bytes.
     let index_of = |round: u64, group: u64| match group {
         1 => round * 6..round * 6 + 6,
         _ => round * 2..round * 2 + 2,
@@ -194,7 +194,7 @@ async fn a_small_group_alone_gives_its_space_back_without_more_writes() {
     fill(&log.group(GroupId(2)), 0..20).await;
     assert_eq!(bench.segments().len(), 1);
     log.remove(GroupId(2)).await.unwrap();
-    // The segment that says that the first one is gone.
+    // Only a new segment remains, which records that the first one was dropped.
     until(|| bench.segments() == ["0000000002.seg"]).await;
     drop(log);
     bench.lose_power(1).await;
@@ -301,7 +301,7 @@ async fn marks_outlive_segments_that_are_given_up_because_nothing_else_counts_th
         sealed(&log).await;
         let sealed = bench.segments();
         busy.purge(id(1, round * 100 + 99)).await.unwrap();
-        // All but the newest.
+        // Wait until all these segments but the newest are dropped.
         until(|| sealed.iter().rev().skip(1).all(|gone| !bench.segments().contains(gone))).await;
         assert_eq!(idle.state(), state);
     }
@@ -321,10 +321,10 @@ async fn a_truncation_outlives_the_entries_it_removed() {
     let mut bench = small_segments();
     let log = bench.open().await;
     let (group, other) = (log.group(GroupId(1)), log.group(GroupId(2)));
-    // Segment 1: entries to be truncated, among much that stays, so that it is never rewritten.
+    // Segment 1 has the entries that will be truncated. Most of it stays live, so it is never rewritten.
     append(&group, entries(1, 0..10)).await.unwrap();
     fill(&other, 0..39).await;
-    // Segment 2: the truncation, among much that goes, so that it is rewritten.
+    // Segment 2 has the truncation. Most of it will be dead, so it is rewritten.
     group.truncate_after(Some(4)).await.unwrap();
     let doomed = log.group(GroupId(3));
     fill(&doomed, 0..40).await;
@@ -355,7 +355,7 @@ async fn damage_met_by_compaction_leaves_the_segment_alone_until_it_is_repaired(
     let path = bench.path("0000000001.seg");
     fill(&goes, 0..60).await;
     sealed(&log).await;
-    // One block of three entries: the second one's payload begins behind three heads and the first.
+    // The block has three entries. The second payload follows the three heads and the first payload.
     let payload = 2 * 64 + entry(1, 0).payload.len() as u64;
     bench.simulated.as_ref().unwrap().flip_bit(&path, place.offset + payload, 1).unwrap();
     let damaged = bench.content("0000000001.seg").await;
@@ -437,7 +437,7 @@ async fn power_loss_at_every_step_of_a_rewriting_loses_nothing() {
         stays.save_vote(Bytes::from_static(b"vote")).await.unwrap();
         let state = stays.state();
         goes.purge(id(1, 59)).await.unwrap();
-        // Compaction is at any step.
+        // Let compaction reach a different step for each seed.
         for _ in 0..seed {
             tokio::task::yield_now().await;
         }
@@ -462,13 +462,13 @@ async fn a_copy_that_lacks_marks_queued_to_go_does_not_count_before_they_are_gon
         append(&goes, entries(1, 0..1)).await.unwrap();
         sealed(&log).await;
         assert!(bench.segments().contains(&"0000000001.seg".to_owned()));
-        // Its zeros are synced, too.
+        // Wait for the pool to fill its file, so that its syncs are not among those held below.
         until(|| log.shared.pool.ready() > 0).await;
         let disk = bench.simulated.clone().unwrap();
         disk.hold_syncs();
         let (gone, copied) = tokio::join!(log.remove(GroupId(2)), async {
             until(|| disk.waiting_syncs() == 1).await;
-            // Memory says already that the vote is gone; the disk does not.
+            // The vote is already removed in memory, but not yet on disk.
             let copied = compaction::rewrite(&log.shared, &[1]);
             let release = async {
                 until(|| disk.waiting_syncs() == 2).await;

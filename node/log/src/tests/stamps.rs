@@ -32,7 +32,7 @@ async fn the_first_entry_with_a_stamp_as_young_is_found_wherever_it_lies() {
     let log = bench.open().await;
     let group = log.group(GROUP);
     assert_eq!(group.find_stamp(0).await.unwrap(), None);
-    // Repeated ones, gaps, and entries without.
+    // The timestamps repeat and have gaps, and some entries have none.
     let stamps: Vec<u64> =
         (0..90u64).map(|index| if index % 7 == 3 { 0 } else { 5 + index / 3 * 4 }).collect();
     for (index, stamp) in stamps.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! One call of the disk fails, stalls or finds no room, each in turn: writes that were answered
-//! `Ok` are there after the next open, and all others are there whole or not at all.
+//! Makes each disk call in turn fail, stall or run out of space. After recovery, every acknowledged write must be
+//! present, and any other write must be either complete or absent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -213,8 +213,8 @@ async fn judge(mut bench: Bench, left: &Left, seed: u64, what: &str) {
     bench.stop().await;
 }
 
-/// Opens the log and writes, while the call of this kind after `turn` others fails. `false`: there
-/// were fewer calls.
+/// Opens the log and writes to it. After `turn` disk calls of this kind, the next one fails. Returns `false` if there
+/// were not that many calls.
 async fn trouble_in_a_day(turn: u64, call: Call) -> bool {
     let mut bench = bench();
     let disk = bench.simulated.clone().unwrap();
@@ -428,7 +428,7 @@ async fn stamps_of_a_clock_that_jumps_cost_no_entry_and_no_order() {
     let mut bench = bench();
     let log = bench.open().await;
     let group = log.group(GroupId(1));
-    // Forward by a year and back, to before everything, and to the end of time.
+    // The timestamps jump forward by a year, back to nearly zero, and up to the maximum.
     let stamp = |index: u64| match index % 40 {
         0..10 => YEAR_MS + index,
         10..20 => 2 * YEAR_MS + index,

@@ -1,7 +1,7 @@
 //! Retries: asks one node after the other until the leader answers, the deadline passes, or the outcome is unknown.
 //!
-//! Invariant: another attempt follows only an `AttemptError::Retry` or `RetryInDoubt`, after which a repetition does
-//! no harm. Must not know what is attempted.
+//! Invariant: another attempt follows only an `AttemptError::Retry` or `RetryInDoubt`, which mean that retrying is
+//! safe. Must not know what is attempted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,21 +16,21 @@ use tristream_state::shard::{AppendError, ReadError};
 use super::Error;
 use super::route::{Route, Search};
 
-/// Pauses between rounds. They double, because an election takes a few hundred milliseconds.
+/// The pause after all replicas were asked in vain. It doubles, as an election takes a few hundred milliseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(160);
 
 /// Why an attempt failed, and whether another one may follow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum AttemptError {
-    /// Another node, or the same one later, may succeed: the attempt had no effect, or a repetition has none.
+    /// A retry may succeed and is safe, because the attempt had no effect or is idempotent.
     Retry {
         /// The leader, if the answer named one.
         leader: Option<NodeId>,
         /// What went wrong.
         why: String,
     },
-    /// The attempt may have taken effect, and the shard would recognise a repetition. The caller remembers that the
+    /// The attempt may have taken effect, but the shard would deduplicate a retry. The caller remembers that the
     /// outcome is in doubt.
     RetryInDoubt(String),
     /// No attempt may follow: the caller gets this error.
@@ -43,8 +43,8 @@ impl AttemptError {
     }
 }
 
-/// The last reason that each node gave, and whether it only referred to the leader. The node that happens to be asked
-/// last rarely knows the cause.
+/// Each node's last reason for failing, and whether it merely pointed to the leader. They are collected for the error
+/// message, because the node that was asked last rarely knows the cause.
 #[derive(Default)]
 struct Reasons(Vec<(Route, bool, String)>);
 

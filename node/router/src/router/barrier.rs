@@ -18,7 +18,7 @@ use super::attempt::{AttemptError, at_leader};
 use super::route::{Route, Search};
 use super::{Error, Router};
 
-/// Deadline of one attempt. If the leader is silent, another node may have become the leader.
+/// The time limit of one attempt. It is short, because a leader that does not respond may have been replaced.
 const ATTEMPT_TIME: Duration = Duration::from_millis(500);
 
 type Round = Coalesce<u64>;
@@ -29,7 +29,7 @@ pub(super) struct Barriers {
     rounds: Mutex<BTreeMap<GroupId, Arc<Round>>>,
 }
 
-/// A read's share in the barriers of a group. The last share that is dropped removes the entry.
+/// A read's reference to the shared barrier requests of a group. Dropping the last one removes them from the map.
 struct Share<'a> {
     barriers: &'a Barriers,
     group: GroupId,
@@ -46,7 +46,7 @@ impl Barriers {
 impl Drop for Share<'_> {
     fn drop(&mut self) {
         let mut rounds = self.barriers.rounds.lock();
-        // The map's reference and this one. New shares are made only under the lock.
+        // Only the map and this share still hold the round. No share can be added while the lock is held.
         if Arc::strong_count(&self.round) == 2 {
             rounds.remove(&self.group);
         }

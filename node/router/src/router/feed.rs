@@ -1,4 +1,4 @@
-//! A shard's feed: its committed records as this node's replica applies them, for whoever pushes them to a client.
+//! A *feed* yields a shard's records as this node's replica applies them, so that they can be pushed to a client.
 //!
 //! Invariants: the records come in order and without a gap from the position asked for. Nothing is read ahead, so a
 //! client that is slow delays its own reads and nothing else. A feed ends only after the last record of a closed shard,
@@ -24,16 +24,16 @@ use super::Error;
 /// A portion ends at this many records, because small ones cost more in overhead than in bytes.
 const PORTION_RECORDS: usize = 10_000;
 
-/// Records that a feed gives at once.
+/// The records that a feed yields in one step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Portion {
-    /// May be without records at the begin and at the end of a feed.
+    /// The records. The page may be empty, for example in the first and the last portion.
     pub page: Page,
-    /// The shards that own its keys now. Only in the last portion of a closed shard.
+    /// The children of a closed shard. Only its last portion has them.
     pub children: Vec<Shard>,
     /// A version of the shard map that has the children.
     pub map_version: MapVersion,
-    /// No leader was in sight, or no quorum has confirmed the tip, so newer records may exist.
+    /// No leader was reachable, or no quorum has confirmed the tip, so newer records may exist.
     pub is_stale: bool,
 }
 
@@ -56,10 +56,10 @@ pub struct Feed {
 /// What a feed does next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    /// It gives its next portion, even if that has no records.
+    /// It yields its next portion, even if that has no records.
     Begins,
     Reads,
-    /// It has given all that is applied.
+    /// It has yielded all applied records, and waits for more.
     Waits,
 }
 
@@ -82,8 +82,8 @@ impl Feed {
     /// The next records, once they are committed. Dropping the future loses nothing.
     ///
     /// # Errors
-    /// `StreamNotFound` when the stream was deleted; `Unavailable` when this replica has closed, and another feed may
-    /// go on at the position.
+    /// `StreamNotFound` when the stream was deleted; `Unavailable` when this replica has closed. In that case, another
+    /// feed can continue at the same position.
     pub async fn next(&mut self) -> Result<Portion, Error> {
         loop {
             if self.progress == Progress::Waits {
@@ -100,7 +100,7 @@ impl Feed {
                     page => page?,
                 };
             let moved = page.next > self.position;
-            // A reader that was ahead of this replica stays there.
+            // Do not move a reader back if it is ahead of this replica.
             page.next = self.position.max(page.next);
             self.position = page.next;
             let children: Vec<Shard> = match page.at_end {
@@ -120,7 +120,7 @@ impl Feed {
         }
     }
 
-    /// The results of [`Feed::next`], without an end.
+    /// Turns the feed into an endless stream of the results of [`Feed::next`].
     pub fn into_stream(self) -> Portions {
         stream::unfold(self, |mut feed| async { Some((feed.next().await, feed)) }).boxed()
     }
@@ -129,7 +129,7 @@ impl Feed {
         current(&self.views.borrow(), &self.stream)
     }
 
-    /// Waits until an entry is applied or the metadata view changes: it may have the children, or lack the stream.
+    /// Waits until an entry is applied or the view changes. A new view may add the children, or delete the stream.
     async fn wait(&mut self) -> Result<(), Error> {
         let is_open = tokio::select! {
             changed = self.applied.changed() => changed.is_ok(),
@@ -149,8 +149,8 @@ impl Feed {
     }
 }
 
-/// The stream as this node's view has it. An error if it was deleted, also if a new stream has its name. The view needs
-/// no confirmation: it had this incarnation before, so it cannot be older than that.
+/// Looks up the stream in this node's view. Fails if it was deleted, even if a new stream has its name. The view need
+/// not be confirmed: it had this incarnation earlier, so a missing stream cannot be due to lag.
 fn current(view: &View, stream: &Stream) -> Result<Arc<Stream>, Error> {
     let is_same = |now: &&Arc<Stream>| {
         now.incarnation == stream.incarnation && now.status != StreamStatus::Deleting

@@ -65,7 +65,7 @@ impl Forward {
         Forward { peers, zones, gather: Gather::default(), streams, tasks }
     }
 
-    /// Sends a put to the leader of its shard, together with others that wait for the same.
+    /// Sends a put to the leader of its shard. Small puts for the same shard may share a request.
     pub(super) async fn put(
         &self,
         node: NodeId,
@@ -78,7 +78,7 @@ impl Forward {
         let until = Instant::now() + left;
         let (ticket, carry) = self.gather.join(node, put.clone(), left);
         if let Some(target) = carry {
-            // To the end: while the node stops, it still answers the requests that it has.
+            // The task runs to completion, because a stopping node still answers the requests that it has accepted.
             self.tasks.spawn_to_end(tasks::Kind::Helper, self.clone().carry(target));
         }
         match ticket.wait().await {
@@ -90,7 +90,7 @@ impl Forward {
         }
     }
 
-    /// Boxed, so that the puts that are gathered do not carry its state.
+    /// Sends a put in a request of its own. It is boxed to keep the future of `put` small.
     #[boxed]
     async fn send_alone(
         &self,
@@ -119,7 +119,7 @@ impl Forward {
         }
     }
 
-    /// Sends one request: on the stream, or without a turn there as a call.
+    /// Sends one request, on the shared gRPC stream if there is a `turn`, and otherwise as a separate RPC.
     async fn send(
         &self,
         node: NodeId,
@@ -194,7 +194,7 @@ impl Forward {
         }
     }
 
-    /// Has the leader of a shard count an answer to a reader. `Some`: readers have had enough, for so long.
+    /// Charges a read to the quota at the shard's leader. If the quota is used up, returns how long to wait.
     pub(super) async fn admit_read(
         &self,
         node: NodeId,
@@ -238,7 +238,7 @@ impl Forward {
         Ok(answer)
     }
 
-    /// Gives a child what its parents hand over. A repetition has no effect, so it may follow any failure.
+    /// Sends a child what it inherits from its parents. This is idempotent, so it may be retried after any failure.
     pub(super) async fn inherit(
         &self,
         node: NodeId,
@@ -286,7 +286,7 @@ impl Forward {
         repeatable(self.zone(node), client.probe(bounded(request, left)), left).await
     }
 
-    /// Asks a node for its part in securing the cluster.
+    /// Asks a node for the state of its security settings.
     pub(super) async fn posture(
         &self,
         node: NodeId,
@@ -297,7 +297,7 @@ impl Forward {
         repeatable(self.zone(node), client.get_posture(bounded(request, left)), left).await
     }
 
-    /// Asks a node for its picture of the cluster.
+    /// Asks a node for the cluster's status as that node sees it.
     pub(super) async fn cluster_status(
         &self,
         node: NodeId,
@@ -320,7 +320,7 @@ impl Forward {
         repeatable(self.zone(node), asked, left).await
     }
 
-    /// Asks the leader of a shard for the subscription of a consumer. The call goes on while that is held.
+    /// Claims a consumer's subscription at the shard's leader. The RPC stays open while the claim is held.
     pub(super) async fn hold(
         &self,
         node: NodeId,
@@ -328,7 +328,7 @@ impl Forward {
         left: Duration,
     ) -> Result<Option<Lost>, AttemptError> {
         let mut client = self.peer(node)?;
-        // Without a deadline in the request, which would end the answers too.
+        // The request has no deadline, because that would also end the stream of responses.
         let ask = async {
             let answers = client.hold_subscription(Request::new(claim.into())).await?;
             let mut answers = answers.into_inner();
@@ -336,7 +336,7 @@ impl Forward {
         };
         let (first, mut answers) = match timeout(left, ask).await {
             Ok(Ok(answers)) => answers,
-            // An older program, which does not know the rule.
+            // The leader runs an older release that does not track subscriptions, so the claim is never lost.
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 return Ok(Some(pending().boxed()));
             }
@@ -406,8 +406,8 @@ fn numbers(
     Ok(numbers)
 }
 
-/// The answer of a peer whose shard map differs from the one that the put was routed by. The version is always a
-/// newer one than that, or the put would be routed in the same way again.
+/// Converts the refusal of a peer that has another shard map. The result always names a version after `routed_by`,
+/// because the put would otherwise be routed in the same way again.
 fn moved(refusal: &wire::Refusal, routed_by: MapVersion) -> PutAnswer {
     PutAnswer::Moved(MapVersion(refusal.map_version.max(routed_by.0 + 1)))
 }
@@ -424,7 +424,7 @@ fn leader_deadline_ms(left: Duration) -> u32 {
     u32::try_from(share.as_millis()).unwrap_or(u32::MAX).max(1)
 }
 
-/// The answer of a call that takes effect again when it is repeated.
+/// Awaits an RPC that is not idempotent. It may be retried only if it certainly reached no handler.
 async fn once<T>(
     zone: &str,
     call: impl Future<Output = Result<Response<T>, Status>>,
@@ -438,7 +438,7 @@ async fn once<T>(
     }
 }
 
-/// The answer of a call that changes nothing, or has no effect when it is repeated.
+/// Awaits an idempotent RPC, which may be retried after any failure.
 async fn repeatable<T>(
     zone: &str,
     call: impl Future<Output = Result<Response<T>, Status>>,
@@ -451,7 +451,7 @@ async fn repeatable<T>(
     }
 }
 
-/// A failed call in words. Only a status that the node itself sent has no cause.
+/// Describes a failed RPC. A status without a source came from the peer, and any other from the transport.
 fn told(zone: &str, status: &Status) -> String {
     let Some(mut cause) = status.source() else { return format!("{zone}: {}", status.message()) };
     while let Some(deeper) = cause.source() {
@@ -501,8 +501,7 @@ fn refused(refusal: Option<wire::Refusal>) -> Result<(), AttemptError> {
         Kind::StorageFull => AttemptError::Final(Error::StorageFull(why)),
         Kind::KeyRefused => AttemptError::Final(Error::KeyRefused(why)),
         Kind::Invalid | Kind::Denied => AttemptError::Final(Error::Invalid(why)),
-        // Except for `Unknown`, no forwarded call gets these answers; what this node does not expect it does not
-        // repeat.
+        // Apart from `Unknown`, these refusals are not expected for a forwarded call, so it is not safe to retry.
         Kind::Unknown
         | Kind::Unspecified
         | Kind::AlreadyExists
@@ -511,7 +510,7 @@ fn refused(refusal: Option<wire::Refusal>) -> Result<(), AttemptError> {
     })
 }
 
-/// The refusal of a call that may be repeated after any failure.
+/// Like `refused`, for an idempotent call: every refusal except `KeyRefused` may be retried.
 fn refused_repeatable(refusal: Option<&wire::Refusal>) -> Result<(), AttemptError> {
     let Some(refusal) = refusal else { return Ok(()) };
     if refusal.kind() == Kind::KeyRefused {

@@ -1,4 +1,4 @@
-//! Gathers small puts for one shard that wait to be forwarded into common requests.
+//! Combines small puts that wait to be forwarded to the same shard into one request.
 //!
 //! ```text
 //!  puts --few requests under way--> at once
@@ -23,14 +23,14 @@ use tristream_proto::wire;
 use super::attempt::AttemptError;
 use super::puts::PutAnswer;
 
-/// Requests of gathered puts to one shard at a time: while one is stored, the next one is on its way.
+/// The most combined requests in flight per shard. With two, one can travel while the other is being stored.
 const REQUESTS_MAX: usize = 2;
 /// A put with more records has a request of its own.
 const RECORDS_MAX: usize = 32;
-/// Likewise one with more bytes, ...
+/// A put with more bytes has a request of its own.
 const BYTES_MAX: usize = 64 << 10;
-/// ... and one with less time left, which would end the others' request early. The second limit is for puts that have
-/// waited to be sent.
+/// A put with less time left is sent alone, because a combined request has the earliest deadline of its puts. The first
+/// limit applies when the put arrives, and the second when it leaves the queue.
 const LEFT_MIN: Duration = Duration::from_secs(1);
 const LEFT_TO_SEND_MIN: Duration = Duration::from_millis(500);
 
@@ -54,7 +54,7 @@ pub(super) struct Gather {
 
 #[derive(Default)]
 struct Queue {
-    /// Requests under way.
+    /// The number of tasks that are sending requests from this queue.
     requests: usize,
     waiting: Vec<Waiting>,
 }
@@ -63,14 +63,14 @@ struct Waiting {
     put: wire::PutRequest,
     bytes: usize,
     until: Instant,
-    /// Set once it can no longer be taken back.
+    /// Set when the put joins a request. From then on it may take effect.
     is_sent: Arc<AtomicBool>,
     reply: oneshot::Sender<Option<Answer>>,
 }
 
-/// Puts that go together.
+/// Puts that are sent in one request.
 pub(super) struct Batch {
-    /// The request that stores the records of all.
+    /// The request with the records of all these puts.
     pub(super) request: wire::PutRequest,
     /// The earliest deadline.
     pub(super) until: Instant,
@@ -78,7 +78,7 @@ pub(super) struct Batch {
     members: Vec<(usize, oneshot::Sender<Option<Answer>>)>,
 }
 
-/// A put's claim to an answer.
+/// The handle with which a queued put waits for its answer.
 pub(super) struct Ticket {
     gather: Gather,
     until: Instant,
@@ -86,7 +86,7 @@ pub(super) struct Ticket {
     answer: oneshot::Receiver<Option<Answer>>,
 }
 
-/// Whether a put goes with others: it is small, and has enough time.
+/// Whether a put may share a request. It must be small, have enough time left, and not set `throttles_new`.
 pub(super) fn is_shared(put: &wire::PutRequest, left: Duration) -> bool {
     let is_small = put.records.len() <= RECORDS_MAX && bytes(put) <= BYTES_MAX;
     is_small && left >= LEFT_MIN && !put.throttles_new
@@ -97,8 +97,8 @@ fn bytes(put: &wire::PutRequest) -> usize {
 }
 
 impl Gather {
-    /// Adds a put, which has `left` to be answered. If the second value is set, the caller has to carry batches to this
-    /// target until none is left.
+    /// Queues a put that must be answered within `left`. If a target is returned, the caller must send the batches that
+    /// `next` yields for it, until there are none.
     pub(super) fn join(
         &self,
         node: NodeId,
@@ -123,7 +123,7 @@ impl Gather {
         (ticket, is_free.then_some(target))
     }
 
-    /// The puts that go next. None: the carrier has ended.
+    /// Takes the puts for the next request. After `None`, the calling task must stop sending.
     pub(super) fn next(&self, target: &Target) -> Option<Batch> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(target)?;
@@ -153,7 +153,7 @@ impl Gather {
     }
 }
 
-/// The request for all of these.
+/// Combines these puts into one request, and marks them as sent.
 fn batch(waiting: impl Iterator<Item = Waiting>) -> Option<Batch> {
     let mut batch: Option<Batch> = None;
     for Waiting { mut put, until, is_sent, reply, .. } in waiting {
@@ -172,7 +172,7 @@ fn batch(waiting: impl Iterator<Item = Waiting>) -> Option<Batch> {
 }
 
 impl Batch {
-    /// Gives each put its part of the answer. If all were refused because of one, each has to go alone.
+    /// Gives each put its part of the answer. If one put may have caused the refusal of all, each is resent alone.
     pub(super) fn answer(self, answer: &Answer, is_ones_fault: bool) {
         let is_common = self.members.len() > 1;
         let mut numbers: &[SequenceNumber] = match answer {
@@ -195,15 +195,15 @@ impl Batch {
 }
 
 impl Ticket {
-    /// The answer. `Some(None)`: the put had no effect, and has to go alone. None: no answer came in time; the flag says
-    /// whether the put was sent.
+    /// Waits for the answer. `Ok(None)` means that the put had no effect and must be sent alone. An error means that no
+    /// answer came in time, and says whether the put was sent.
     pub(super) async fn wait(mut self) -> Result<Option<Answer>, WasSent> {
         match timeout_at(self.until, &mut self.answer).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(_)) => Err(WasSent(true)),
             Err(_) => {
                 self.answer.close();
-                // Whoever makes a batch looks whether this is closed, and marks it as sent, under this lock.
+                // `next` skips closed puts and marks the others as sent under this lock, so the flag is final here.
                 let _queues = self.gather.queues.lock();
                 Err(WasSent(self.is_sent.load(Ordering::Relaxed)))
             }

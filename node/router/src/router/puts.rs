@@ -1,5 +1,5 @@
-//! Puts: groups the records by shard, sends each group to the shard's leader, and carries it through a split or
-//! merge.
+//! Puts: divides the records into one *share* per shard, sends each share to its shard's leader, and reroutes it after
+//! a split or merge.
 //!
 //! ```text
 //!  records --group by shard--> shares --at the leader--> sequence numbers, or an error
@@ -38,13 +38,13 @@ use super::attempt::{AttemptError, at_leader};
 use super::route::{Route, Search};
 use super::{Error, Router};
 
-/// An attempt that can be repeated waits for a silent node at most for the remaining time divided by this: meanwhile
-/// the group may have elected a new leader, ...
+/// A forwarded attempt that is safe to retry gets the remaining time divided by this. If the node does not respond,
+/// that leaves time to try a newly elected leader.
 const ATTEMPT_TIME_PART: u32 = 2;
-/// ... but it waits at least this long.
+/// Such an attempt gets at least this long, if the deadline allows.
 const ATTEMPT_TIME_MIN: Duration = Duration::from_secs(1);
 
-/// A leader that was deposed answers what it still can within this time.
+/// How long a put still waits for the former leader's response after a new leader is known.
 const ANSWER_GRACE: Duration = Duration::from_millis(100);
 
 /// The answer of a shard's leader to a put.
@@ -66,9 +66,9 @@ impl Router {
     /// The records for one shard are a *share*: the shard stores all of them, in this order, or none; if its quota has
     /// no room for all, it stores the first ones and refuses the others. When the shard is split meanwhile, the share
     /// is divided by child, and each part is stored in the same way. When two shards are merged, their shares stay
-    /// apart, in no order between them. (Records of one key are always in one share.)
+    /// separate, and either may be stored first. (Records of one key are always in one share.)
     ///
-    /// After an unknown outcome the router repeats the attempt if every record of the share has an origin.
+    /// After an unknown outcome the router repeats the attempt if every record of the share has a call ID.
     pub async fn put(
         &self,
         stream: &Stream,
@@ -100,8 +100,8 @@ impl Router {
         outcomes
     }
 
-    /// Counts a put that ran out of time, once per reason. No shard may have seen it; a shard counts only the attempts
-    /// that it refuses.
+    /// Counts a put that ended as unavailable or unknown, once per reason. The router must do this, because shards
+    /// count only the attempts that they refuse, and the put may have reached none.
     fn count_failures(&self, outcomes: &[Outcome]) {
         let metrics = self.inner.shards.metrics();
         if outcomes.iter().any(|outcome| matches!(outcome, Err(Error::Unavailable(_)))) {
@@ -112,12 +112,12 @@ impl Router {
         }
     }
 
-    /// Waits until this node knows another leader than `silent`, which had time to answer since: it may be paused or cut
-    /// off, and its connection stands.
+    /// Waits until another node has replaced `silent` as leader, and then for `ANSWER_GRACE`. A leader that is paused
+    /// or cut off leaves its connection open, so the put would otherwise wait for its timeout.
     async fn deposed(&self, group: GroupId, silent: NodeId) {
         if let Some(shard) = self.local_shard(group) {
             let mut leadership = shard.watch_leadership();
-            // This node may yet have to learn that the silent one leads.
+            // Only a later term counts, because this replica may still name the leader before `silent`.
             let term = leadership.borrow().term;
             let other = |now: &Leadership| {
                 now.term > term && now.leader.is_some_and(|leader| leader != silent)
@@ -126,7 +126,7 @@ impl Router {
                 return tokio::time::sleep(ANSWER_GRACE).await;
             }
         }
-        // Without a replica here, only the claims of the other nodes tell.
+        // Without a local replica, a change of leader shows only in the other nodes' leadership claims.
         let neighbours = self.inner.groups.neighbours();
         let before = neighbours.claimant(group);
         while neighbours.claimant(group).is_none_or(|now| now == silent || Some(now) == before) {
@@ -247,14 +247,14 @@ impl Cluster for Router {
 /// The records of one call for one shard.
 #[derive(Debug)]
 struct Share {
-    /// Their places in the call.
+    /// The index of each record in the call.
     places: Vec<usize>,
     records: Vec<Record>,
     /// The error of an attempt that may have stored them.
     doubt: Option<String>,
 }
 
-/// How the attempts to store a share by one shard map ended.
+/// The result of trying to store a share under one version of the shard map.
 enum ShareEnd {
     Done(Vec<usize>, Result<Vec<SequenceNumber>, Error>),
     /// The map is outdated: go on with this newer one.
@@ -351,7 +351,7 @@ async fn put_share(
     ShareEnd::Done(share.places, Err(cluster.with_cause(group, error)))
 }
 
-/// Makes attempts at the leader of one shard until there is an answer. `share` keeps a doubt about the outcome.
+/// Retries at the shard's leader until it answers. Sets `share.doubt` if an attempt's outcome is unknown.
 async fn at_shard(
     cluster: &dyn Cluster,
     stream: &Stream,
@@ -384,8 +384,8 @@ async fn at_shard(
                     *doubt = Some(why.clone());
                     Err(AttemptError::RetryInDoubt(why))
                 }
-                // The caller handles throttling, of all records or of the last ones, unless an earlier attempt is in
-                // doubt: then the outcome must be found out first.
+                // Throttling tells the caller that records were not stored. If an earlier attempt may have stored them,
+                // retry instead until the outcome is known.
                 Err(AttemptError::Final(Error::Throttled(why))) if doubt.is_some() => {
                     Err(AttemptError::retry(why))
                 }
@@ -410,9 +410,9 @@ fn attempt_time(left: Duration) -> Duration {
 /// Whether the shard that a put was routed to still owns its keys, by the newest view.
 #[derive(Debug, PartialEq, Eq)]
 enum Ownership {
-    /// It does, as far as the view knows.
+    /// The shard still owns them, as far as the view knows.
     Holds,
-    /// It does not, by the map of this version.
+    /// Other shards own them in this version of the shard map.
     Moved(MapVersion),
     /// The stream was deleted or is being deleted.
     Gone,
@@ -492,7 +492,7 @@ fn put_request(stream: &Stream, shard: &Shard, records: &[Record]) -> wire::PutR
         shard_index: shard.id.index(),
         group: shard.group.0,
         records: records.iter().map(wire::Record::from).collect(),
-        // Set when it is sent.
+        // `Forward` sets the deadline when it sends the request.
         deadline_ms: 0,
         takes_part: true,
         throttles_new: false,

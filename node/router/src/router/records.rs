@@ -1,8 +1,8 @@
 //! Reads records from this node's own replica, and asks the leader for a barrier when a page ends at the tip.
 //!
-//! Invariant: an answer that is not marked stale has every record that was acked before the read began, and no such record
-//! follows the position of `Latest`. A replica that is behind passes the read to another one. Must not know what the
-//! reader does with it.
+//! Invariant: an answer that is not marked stale has every record that was acknowledged before the read began, and no
+//! such record follows the position of `Latest`. A replica that is behind passes the read to another one. Must not know
+//! what the reader does with it.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ use super::{Error, Router};
 const CONFIRM_TIME: Duration = Duration::from_millis(500);
 /// How long a read waits for this replica to reach a confirmed tip, before another replica serves it.
 const CATCH_UP_TIME: Duration = Duration::from_millis(150);
-/// How long a search for the tip waits for a quorum. It outlasts a failover, but not the attempt of a forwarding node.
+/// How long a seek to the tip waits for a quorum: longer than a takeover, but shorter than a forwarded attempt.
 const TIP_TIME: Duration = Duration::from_millis(1_500);
 /// How long a read waits for a replica that is about to open.
 const OPEN_TIME: Duration = Duration::from_millis(500);
-/// Reads at a time. They may wait for memory, and must leave some of the node's requests to puts.
+/// The limit on concurrent reads. Reads may wait for memory, and must not take all request slots from puts.
 pub(super) const READS_MAX: usize = 768;
 
 /// The result of a read from this node's replica.
@@ -36,8 +36,8 @@ pub(super) enum Local {
 impl Router {
     /// Returns committed records from `from` on, and whether the answer may be stale. A quorum confirms a page that
     /// ends at the tip; without a quorum the page has what this replica knows, and may be stale. The end of a sealed
-    /// shard needs no confirmation, because nothing follows it. It counts as a tip until the metadata have the shard
-    /// as closed.
+    /// shard needs no confirmation, because nothing follows it. Readers treat that end as the tip until the metadata
+    /// shows the shard as closed.
     #[boxed]
     pub async fn read(
         &self,
@@ -106,7 +106,7 @@ impl Router {
         let Some(confirmed) = self.confirm(shard).await else {
             return Ok(Local::Page(page, true));
         };
-        // The first reader finds a replica that was not told of the last commit, and should get that record, too.
+        // A follower without readers learns of commits late, so its first reader also waits for it to catch up.
         let verdict = judge(&page, confirmed);
         if verdict == Verdict::Behind || verdict == Verdict::Prefix && reader.is_first {
             let has_caught_up = replica.wait_applied(confirmed, CATCH_UP_TIME).await;
@@ -125,9 +125,9 @@ impl Router {
     /// The position at which a read of `from` begins.
     ///
     /// # Errors
-    /// `Unavailable` when the position is the tip, and no quorum confirms it: for `Latest`, and for a time that no record
-    /// of this replica has reached. The replica may lack records that the read must not show. The caller may try
-    /// again, at any node. (A time in the future means the tip, although records with earlier stamps follow.)
+    /// Fails with `Unavailable` if the result would be the tip and no quorum confirms it, because a lagging replica
+    /// would return too early a position. This applies to `Latest`, and to a time after this replica's newest record.
+    /// The caller may retry at any node. (A future time means the tip, so records from before it may follow.)
     #[boxed]
     pub async fn seek(&self, shard: &Shard, from: ReadFrom) -> Result<RecordPosition, Error> {
         let time = match from {
@@ -152,13 +152,13 @@ impl Router {
     ) -> Result<Option<RecordPosition>, Error> {
         let until = Instant::now() + self.with_round_trips(CONFIRM_TIME);
         let Some(from) = time.map(ReadFrom::Time) else {
-            // Whether this replica has caught up does not matter: reads wait for the rest.
+            // This replica need not have reached that position yet, because later reads wait for it.
             let confirmed =
                 self.confirmed_tip(shard, Instant::now() + self.with_round_trips(TIP_TIME)).await?;
             return Ok(Some(RecordPosition { index: confirmed.saturating_add(1), position: 0 }));
         };
         let replica = self.replica(shard.group).await?;
-        // Read before the search, which may miss entries that are applied meanwhile.
+        // Read the applied index first, because the search may miss entries that are applied while it runs.
         let known = *replica.watch_applied().borrow();
         let found = replica.seek(from).await?;
         if known.is_some_and(|at| found.index <= at) {
@@ -171,7 +171,7 @@ impl Router {
         Ok(Some(replica.seek(from).await?))
     }
 
-    /// The barrier for a page. It is asked for again if the round trips have grown since its deadline was set.
+    /// Gets a barrier for a page. It retries after a failure if the measured round-trip time has grown meanwhile.
     async fn confirm(&self, shard: &Shard) -> Option<u64> {
         loop {
             let time = self.with_round_trips(CONFIRM_TIME);
@@ -204,11 +204,11 @@ fn is_certain(page: &mut Page) -> bool {
 /// How a page that ends at this replica's tip compares with the index that a quorum confirmed.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// Nothing was acked after it.
+    /// The page reaches the confirmed index, so it lacks no acknowledged record.
     Whole,
-    /// Correct, but more was committed elsewhere: it does not end at the shard's tip.
+    /// The page has records, but ends before the confirmed index, so it is not at the shard's tip.
     Prefix,
-    /// Empty, although records may have been acked: this replica must catch up first.
+    /// The page is empty and ends before the confirmed index, so this replica must catch up first.
     Behind,
 }
 

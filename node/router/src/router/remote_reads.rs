@@ -20,14 +20,14 @@ use super::records::Local;
 use super::route::{Route, Search};
 use super::{Error, Router};
 
-/// The size of a page for a read that waits, for which no memory is set aside.
+/// The largest page for a read that waits for new records. It is small because no memory is reserved for it.
 const AWAITED_BYTES_MAX: usize = 64 << 10;
-/// The size of a page for a replica that is behind, whose link is busy with its backlog, and the same on a narrow link.
+/// The largest pages while this node's replica needs the link to catch up: on a normal link, and on a slow one.
 const BEHIND_BYTES_MAX: usize = 1 << 20;
 const NARROW_BYTES_MAX: usize = 16 << 10;
-/// About what a small record takes in a page.
+/// The approximate size of a small record in a page.
 const RECORD_BYTES_MIN: usize = 128;
-/// How long a read that waits for an entry does so.
+/// How long a forwarded read waits for a new entry.
 const WAIT_TIME: Duration = Duration::from_secs(1);
 const ATTEMPT_TIME: Duration = Duration::from_secs(2);
 const READ_TIME: Duration = Duration::from_secs(4);
@@ -40,7 +40,7 @@ pub(super) struct Remote {
     pub(super) entry: Option<EntryId>,
 }
 
-/// Makes the forwarding node ask the next replica.
+/// The error that makes the forwarding node ask the next replica.
 fn behind() -> Error {
     Error::Unavailable("a replica has not caught up with the shard's leader".to_owned())
 }
@@ -132,7 +132,7 @@ impl Router {
         Ok((page, (response.stale, response.entry.map(id))))
     }
 
-    /// The position of the first record at or after `time`, or without one the tip, as another node finds it.
+    /// Asks another node for the position of the first record at or after `time`, or for the tip if that is `None`.
     pub(super) async fn seek_there(
         &self,
         shard: &Shard,
@@ -144,7 +144,7 @@ impl Router {
         Ok(from_wire(self.at_replica(shard, seek).await?.position))
     }
 
-    /// The other current nodes among the shard's replicas, those that respond first.
+    /// The other nodes with a replica of the shard, or their successors. Nodes that respond come first.
     pub(super) fn other_replicas(&self, shard: &Shard) -> Vec<NodeId> {
         let (members, neighbours) = (self.members(), self.inner.groups.neighbours());
         let replicas = shard.replicas.iter().map(|node| members.in_place_of(*node));
@@ -153,7 +153,7 @@ impl Router {
         replicas
     }
 
-    /// Asks the current nodes among the shard's replicas in turn, the leader first.
+    /// Asks the shard's other replicas in turn, beginning with the leader.
     async fn at_replica<'a, T: Send + 'a>(
         &self,
         shard: &Shard,
@@ -191,12 +191,12 @@ impl Router {
         }
         let (count_max, bytes_max) = (request.count_max as usize, request.bytes_max as usize);
         let (page, stale) = match request.peek_upto {
-            // A single entry is read whole, as a search backwards needs it.
+            // A single entry is read without a limit on bytes, because a backward search needs all its records.
             Some(last) if last == from.index => {
                 (replica.peek(from, last, count_max, usize::MAX).await?, false)
             }
             Some(last) => (replica.peek(from, last, count_max, bytes_max).await?, false),
-            // The feed confirms its tip with other reads, which do not wait.
+            // A waiting read needs no barrier, because the feed confirms the tip with separate reads.
             None if request.waits => {
                 let mut page = replica.read(from, count_max, bytes_max).await?;
                 page.at_tip |= page.at_end;
@@ -226,7 +226,7 @@ impl Router {
         })
     }
 
-    /// Serves a search that another node has forwarded.
+    /// Serves a seek that another node has forwarded.
     #[boxed]
     pub async fn seek_for_peer(
         &self,

@@ -10,7 +10,7 @@ use tristream_proto::domain::NodeId;
 pub(super) enum Route {
     /// This node.
     Here,
-    /// One hop away.
+    /// Another node, to which the request is forwarded.
     There(NodeId),
     /// Every replica was asked in this round: back off, then begin another.
     NoLeader,
@@ -54,7 +54,7 @@ impl Search {
         if node == self.me { Route::Here } else { Route::There(node) }
     }
 
-    /// Takes the hint of a node that does not lead: the leader that it names, if any.
+    /// Notes which leader, if any, the node that was just asked has named.
     pub(super) fn learn(&mut self, leader: Option<NodeId>) {
         self.hint = leader;
     }

@@ -7,12 +7,12 @@
 //!  seal(), inherit() -> Steps: proposed before the waiting puts; after a seal nothing is proposed
 //! ```
 //!
-//! A task owns all of this (`task`); the handles only put requests into its queues. While the cores are busy, the shards
-//! of a node take turns to gather (`pacer`).
+//! A task owns all of this (`task`); the handles only put requests into its queues. While the cores are busy, the
+//! shards of a node take turns to build entries (`pacer`).
 //!
 //! Invariant: an entry is proposed only in the term for which its stamp was chosen, and after everything of earlier
 //! terms was applied here. So stamps never fall, and no record is stored twice while the shard remembers it. Entries
-//! get their places in the order in which they were gathered. A put is answered with "no effect" only if it was never
+//! enter the log in the order in which they were built. A put is answered with "no effect" only if it was never
 //! proposed, or if Raft says that the proposal had none. It is refused for lack of room, quota or a key only if no
 //! earlier attempt is stored or pending. Must not know readers, streams, or what a record means.
 
@@ -70,7 +70,7 @@ pub(super) trait Target: Send + Sync + 'static {
     fn group(&self) -> GroupId;
     /// The stamp of the newest record. Later stamps must not be below it.
     fn last_arrival(&self) -> Timestamp;
-    /// Why the shard takes no records, when it takes none.
+    /// Why the shard accepts no records, or `None` if it is open.
     fn closed(&self) -> Option<Closed>;
     /// How the shard ended, if it is sealed.
     fn sealed(&self) -> Option<Sealed>;
@@ -84,9 +84,9 @@ pub(super) trait Target: Send + Sync + 'static {
     fn in_touch(&self) -> bool;
     /// See [`Group::no_room`].
     fn no_room(&self) -> Option<String>;
-    /// When the puts of this command, which is proposed next, may be answered before its commit. `None`: never.
+    /// Returns a future for acknowledging the next entry before its commit, or `None` if that is not allowed.
     fn early(&self, command: &Bytes, arrival: Timestamp) -> Option<Early>;
-    /// Notes for its receipt that the puts of a committed entry are answered.
+    /// Records that a committed entry is being acknowledged, so that its receipt can show this.
     fn committed(&self, id: EntryId);
 }
 
@@ -158,7 +158,7 @@ fn known(machine: &ShardMachine, records: &[Record]) -> Known {
 /// The bytes that wait at all shards of this node, and the limit on their entries in flight.
 pub(super) struct Depth {
     bytes: AtomicUsize,
-    /// Beyond this, every shard throttles.
+    /// Once this many bytes wait, every shard throttles new puts.
     bytes_max: usize,
     pacer: Pacer,
     metrics: Arc<Metrics>,
@@ -186,17 +186,17 @@ impl Depth {
     }
 }
 
-/// One sequence number per record, in the order of the records. Fewer numbers than records: the shard's quota had no
-/// room for the others, and the caller takes a part.
+/// One sequence number per record, in order. There are fewer if the caller accepts partial success (`takes_part`) and
+/// the shard's quota had no room for the remaining records.
 type Answer = Result<Vec<SequenceNumber>, AppendError>;
 
-/// The caller of a put.
+/// The channel and the options for answering a put.
 #[derive(Debug)]
 struct Reply {
     answer: oneshot::Sender<Answer>,
     /// Whether it wants the first records stored when the quota has no room for all.
     takes_part: bool,
-    /// Passes to the put's entry, which can outlast an early acknowledgment.
+    /// Keeps the put's calls pending. It moves to the put's entry, which can outlast an early acknowledgment.
     pending: Option<PendingPut>,
 }
 
@@ -289,7 +289,7 @@ pub(super) struct Appender {
 }
 
 impl Appender {
-    /// The handle, and the task, which the caller spawns. `figures` limit what the shard takes in a second.
+    /// Returns the handle and its task, which the caller must spawn. `figures` are the shard's quotas per second.
     pub(super) fn new(
         target: impl Target,
         me: NodeId,
@@ -307,8 +307,8 @@ impl Appender {
     }
 
     /// Stores `records` in one entry, except those that were stored before. Dropping the future withdraws the put only
-    /// while it waits, not once it is in flight, by itself or by an earlier attempt. `takes_part`: whether the first
-    /// records are stored when the shard's quota has no room for all.
+    /// while it is queued, not once it is in flight or waits for an earlier attempt. With `takes_part`, the first
+    /// records are stored even if the shard's quota has no room for all.
     pub(super) async fn append(
         &self,
         records: Vec<Record>,
@@ -357,7 +357,7 @@ impl Appender {
     /// Whether none of the records is stored or pending.
     ///
     /// # Errors
-    /// This replica cannot know.
+    /// Fails unless this replica is the ready leader of an open shard, because no other replica can tell.
     pub(super) fn is_new(&self, records: &[Record]) -> Result<bool, AppendError> {
         if records.iter().all(|it| it.origin.is_none()) || planted!(RefusalBeforeDeduplication) {
             return Ok(true);
@@ -392,7 +392,7 @@ impl Appender {
         }
     }
 
-    /// Proposes a fence.
+    /// Proposes a fence, which makes later leaders wait for a data key (see `keys`).
     pub(super) async fn fence(&self, command: Bytes, deadline: Instant) -> Result<(), AppendError> {
         self.step(Step::Fence(command), deadline).await.map(drop)
     }
@@ -450,7 +450,7 @@ impl<F: Fn() -> bool> Drop for Waiting<F> {
     }
 }
 
-/// Replaces a refusal that holds only for this attempt of a put.
+/// Turns a refusal into an unknown outcome, because an earlier attempt of the put may have stored records.
 fn in_doubt(refusal: &AppendError) -> AppendError {
     AppendError::Unknown(format!(
         "an earlier attempt may have stored records, and this one was refused ({refusal})"

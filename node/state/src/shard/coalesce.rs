@@ -27,8 +27,8 @@ impl<T: Clone> Default for Coalesce<T> {
 }
 
 impl<T: Clone> Coalesce<T> {
-    /// The answer of a round that began after this call. `ask` runs that round, unless another caller does. If a
-    /// caller is dropped while it asks, the next one asks.
+    /// Returns the result of a round that began after this call. It runs `ask` for that round, unless another caller
+    /// runs its own first. If that caller is cancelled or fails, the next one takes over.
     pub async fn join<E>(&self, ask: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let known = self.state.lock().begun;
         let Ok(_turn) = self.turn.acquire().await else {

@@ -35,7 +35,7 @@ const TAG_TRIM: u8 = 4;
 const TAG_FENCE: u8 = 5;
 const TAG_EXPIRE: u8 = 6;
 const TAG_ARCHIVED: u8 = 7;
-/// The tag and a batch's header, the length of its calls, and what encryption adds.
+/// The bytes of an append besides its records: tag, batch header, length of the call list, and encryption.
 const OVERHEAD_BYTES: usize = 1 + 13 + 4 + Batch::ENVELOPE_BYTES + Batch::TAG_BYTES;
 const _: () = assert!(OVERHEAD_BYTES <= BATCH_OVERHEAD_BYTES_MAX);
 /// How many parents a child may have: two, after a merge.
@@ -67,7 +67,7 @@ pub enum Outline {
     Trim {
         /// The last entry whose records have expired.
         upto: u64,
-        /// The counter and the second of the last of these records, if the leader has named it.
+        /// The counter and second in the sequence number of the last expired record, if the leader included them.
         last: Option<(u64, u64)>,
     },
     /// Makes later leaders wait for a data key.
@@ -123,7 +123,7 @@ pub(super) fn archived(archived: &ArchivedShard) -> Bytes {
     [vec![TAG_ARCHIVED], archived.encode_to_vec()].concat().into()
 }
 
-/// The command that fences the shard.
+/// The command that makes later leaders wait for the data key of `epoch`.
 pub(super) fn fence(epoch: u32, since: u32) -> Bytes {
     [&[TAG_FENCE][..], &epoch.to_le_bytes(), &since.to_le_bytes()].concat().into()
 }
@@ -170,7 +170,7 @@ pub(super) fn stamp_ms(command: &[u8]) -> u64 {
     match outline(command) {
         Ok(Outline::Append { arrival, .. }) => arrival.0,
         Ok(Outline::Seal { stamp }) => stamp.0,
-        // An invalid command fails when it is applied.
+        // An invalid command gets no timestamp here. The error is reported when it is applied.
         Ok(
             Outline::Inherit | Outline::Trim { .. } | Outline::Fence { .. } | Outline::Archived(_),
         )
@@ -237,12 +237,12 @@ pub(super) fn decrypt(command: &[u8], key: &DataKey, shard: ShardId) -> Option<B
     key.decrypt(command.get(1..)?, shard)
 }
 
-/// The calls of an append, without touching its records.
+/// Decodes which calls an append's records came from, without decoding the records.
 pub fn calls(command: &[u8]) -> Result<Vec<CallRun>, CommandError> {
     Batch::calls(command.get(1..).unwrap_or_default()).map_err(bad)
 }
 
-/// The parts and the opening of an inherit command. The rows are not looked at.
+/// Decodes an inherit command into its window parts and its opening. The rows stay encoded.
 pub(super) fn inheritance(
     command: &Bytes,
 ) -> Result<(Vec<WindowPart>, Option<Opening>), CommandError> {

@@ -1,8 +1,8 @@
 //! One budget of memory for the dedupe windows of all shards of a node.
 //!
-//! Above it the windows of long idle shards go, and then the largest ones lose their oldest rows, on this node only. That is
-//! safe, because only a leader asks its window, before it proposes: what an entry does never depends on one. Invariant: a
-//! row stays for at least the time between two passes. Must not know what a row holds.
+//! Over the budget, this node drops the windows of long-idle shards, and then the oldest rows of the largest windows.
+//! Replicas may safely differ, because only a leader consults its window, before it proposes. Invariant: a row stays
+//! for at least the time between two passes. Must not know what a row holds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use tristream_proto::domain::GroupId;
 use super::Handle;
 use super::dedupe_window::AGE_MAX;
 
-/// Between two passes: the longest deadline of a put.
+/// The pause between two passes, which equals the longest deadline of a put.
 const PAUSE: Duration = Duration::from_secs(30);
-/// After so many passes without an entry, all calls of a shard are older than any that it must remember.
+/// After this many passes without a new entry, all calls in a shard's window are old enough to be forgotten.
 pub(super) const IDLE_PASSES: u64 = AGE_MAX.as_secs() / PAUSE.as_secs();
 
 /// Keeps the rows of all windows within `bytes`, until `shards` returns `None`. In memory they take a third more.
@@ -29,7 +29,7 @@ pub(super) async fn run(bytes: usize, shards: impl Fn() -> Option<Vec<Handle>>) 
 
 pub(super) struct Budget {
     bytes: usize,
-    /// What each shard had applied at the last pass, and at how many passes before it.
+    /// For each shard, its applied index at the last pass, and for how many passes that has not changed.
     applied: BTreeMap<GroupId, (u64, u64)>,
 }
 

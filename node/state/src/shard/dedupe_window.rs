@@ -1,8 +1,8 @@
 //! Deduplication: the window of calls that a shard remembers, so that a put that is sent again is stored once.
 //!
-//! Owns the rows: one for each run of records that came with one call and lie side by side in one entry. Invariant:
-//! the window is a set of rows, bounded by count, bytes and age; the oldest rows go first, and the same insertions
-//! give the same window on every replica. Pure. Must not know the log, or who asks.
+//! A *row* describes records of one call that are adjacent in one entry. Invariant: the window is a set of rows,
+//! bounded by count, bytes and age; the oldest rows go first, and the same insertions give the same window on every
+//! replica. Pure. Must not know the log, or who asks.
 
 mod table;
 
@@ -17,14 +17,14 @@ use self::table::Table;
 
 /// How many rows a shard remembers.
 pub(super) const ROWS_MAX: usize = 65_536;
-/// How long it remembers one.
+/// How long a shard remembers a row.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(10 * 60);
-/// The bounds of every window. `dedupe_budget` bounds all of a node together.
+/// The limits of each window. `dedupe_budget` also limits the total of a node's windows.
 const BOUNDS: Bounds = Bounds { rows: ROWS_MAX, bytes: 8 << 20, age: AGE_MAX };
-/// The time between two rows counts for at most this. A longer one may be a clock that was set, which must not make the
-/// shard forget calls.
+/// A gap between two rows adds at most this much to their age. A longer gap may come from a jump of the clock, which
+/// must not make the shard forget calls.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// A part of a window for a child ends with the entry that brings it to this size.
+/// A window is sent to a child in parts. A part ends with the entry that brings it to this size.
 const PART_BYTES_TARGET: usize = 1 << 20;
 
 const FORMAT: u8 = 1;
@@ -39,7 +39,7 @@ struct Bounds {
     rows: usize,
     /// Bytes of the encoded rows, each counted with a header of its own.
     bytes: usize,
-    /// Largest time between a row's stamp and the newest one of the shard, without long pauses.
+    /// The greatest age of a row, relative to the shard's newest record. Gaps count for at most `PAUSE_MAX`.
     age: Duration,
 }
 
@@ -63,12 +63,12 @@ struct Row {
     call: CallId,
     /// Creation second of the shard that stored the records.
     creation_second: u64,
-    /// Index of the entry that brought the row, in the log of the shard that owns the window.
+    /// The index of the entry that added the row to this window: an append, or an inherit command.
     learned: u64,
     ordinals: Ordinals,
 }
 
-/// The places of the records in their call, in the order of their sequence numbers.
+/// The indexes of the records in their call, in the order of their sequence numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Ordinals {
     Consecutive { first: u16, count: u16 },
@@ -114,7 +114,7 @@ impl DedupeWindow {
         self.rows.insert(runs.into_iter().map(row).collect());
     }
 
-    /// Adds rows of another shard, which entry `learned` of this shard brought.
+    /// Adds a parent's rows, which this shard has inherited in its entry `learned`.
     pub(super) fn absorb(&mut self, rows: Rows, learned: u64) {
         let learn = |(place, row)| (place, Row { learned, ..row });
         self.rows.insert(rows.0.into_iter().map(learn).collect());
@@ -144,7 +144,7 @@ impl DedupeWindow {
         early
     }
 
-    /// Removes the oldest rows beyond `bytes`, but none that an entry after `upto` brought. Returns how many.
+    /// Removes the oldest rows beyond `bytes`, but none that an entry after `upto` added. Returns how many.
     pub(super) fn shrink(&mut self, bytes: usize, upto: u64) -> u32 {
         let mut removed = 0;
         while self.bytes() > bytes
@@ -176,7 +176,7 @@ impl DedupeWindow {
         encode(self.rows.iter())
     }
 
-    /// Encodes the rows that entries after `after` brought, up to about a megabyte, and never only some rows of an
+    /// Encodes the rows that entries after `after` added, up to about a megabyte, and never splits the rows of one
     /// entry. Also returns the last entry of this part, if more rows follow.
     pub(super) fn part(&self, after: u64) -> (Bytes, Option<u64>) {
         self.part_to(after, PART_BYTES_TARGET)
@@ -185,7 +185,7 @@ impl DedupeWindow {
     pub(super) fn part_to(&self, after: u64, bytes_target: usize) -> (Bytes, Option<u64>) {
         let mut rows: Vec<(&Place, &Row)> =
             self.rows.iter().filter(|(_, row)| row.learned > after).collect();
-        // Stable: rows of one entry stay in their order, and so next to each other when written.
+        // The sort is stable, so the rows of one entry stay adjacent and share a header when encoded.
         rows.sort_by_key(|(_, row)| row.learned);
         let mut bytes = 0;
         let cut = rows.iter().zip(rows.iter().skip(1)).position(|((_, row), (_, next))| {
@@ -198,7 +198,7 @@ impl DedupeWindow {
     }
 }
 
-/// The time between two stamps, as far as it counts.
+/// The time between two timestamps, capped at `PAUSE_MAX`.
 fn pause(from: Timestamp, to: Timestamp) -> Duration {
     to.since(from).min(PAUSE_MAX)
 }
@@ -254,7 +254,7 @@ impl Ordinals {
         }
     }
 
-    /// How many records of the row come before the one with this place in its call; `None` if the row does not have it.
+    /// The position within the row of the call's record `ordinal`, or `None` if the row does not have it.
     fn rank(&self, ordinal: u16) -> Option<u32> {
         match self {
             Ordinals::Consecutive { first, count } => {

@@ -1,5 +1,4 @@
-//! `Handle`: one open shard of this node, for all floors above: puts, reads, the read barrier, and the steps of a
-//! reshard.
+//! `Handle` is how higher layers use a shard on this node: for puts, reads, barriers and the steps of a reshard.
 //!
 //! Owns no state of its own. Invariant: a read shows only applied records at or after the trim point. Must not know
 //! how many shards there are, or where a request came from.
@@ -70,9 +69,9 @@ struct Inner {
     responses: Responses,
     tasks: Tasks,
     archive: Option<Archive>,
-    /// With the position that follows the purged records.
+    /// The cached purge point, and the position after the last purged record.
     purge_point: Mutex<(PurgePoint, RecordPosition)>,
-    /// Where the entries begin that are not archived, and when their first record arrived.
+    /// The first entry that is not archived, and the arrival time of the first record from there on.
     backlog: Mutex<Option<(u64, Timestamp)>>,
     /// Ends the appender's task.
     closing: CancellationToken,
@@ -116,8 +115,8 @@ impl Handle {
         Handle { inner: Arc::new(inner) }
     }
 
-    /// The shard as the metadata described it when it was opened here. A child had no creation second then: see
-    /// [`Handle::creation_second`].
+    /// The shard as the metadata described it when it was opened here. For a child, it may lack the creation second, so
+    /// use [`Handle::creation_second`].
     pub fn shard(&self) -> &Shard {
         &self.inner.shard
     }
@@ -200,7 +199,7 @@ impl Handle {
         result
     }
 
-    /// The part of the dedupe window that entries after `after` brought, as far as they are applied here. The part is
+    /// The part of the dedupe window that entries after `after` added, as far as they are applied here. The part is
     /// bounded in bytes; `more` says that another one follows. Leader only.
     #[boxed]
     pub async fn window(&self, after: u64) -> Result<WindowPart, AppendError> {
@@ -209,7 +208,7 @@ impl Handle {
     }
 
     /// Seals the shard: after this entry it takes no records. Does nothing if it is sealed. Also returns the part of
-    /// the dedupe window that entries after `after` brought. Leader only.
+    /// the dedupe window that entries after `after` added. Leader only.
     #[boxed]
     pub async fn seal(
         &self,
@@ -220,8 +219,8 @@ impl Handle {
         Ok((sealed, self.inner.group.inspect(|machine| machine.window(after))))
     }
 
-    /// Gives a child what its parents hand over, and returns how much it has. Skips parts that it has already, so an
-    /// empty inheritance only asks. Leader only.
+    /// Gives a child what it inherits from its parents, and returns its progress. Parts that it already has are
+    /// skipped, and an empty inheritance just queries the progress. Leader only.
     #[boxed]
     pub async fn inherit(
         &self,
@@ -244,13 +243,13 @@ impl Handle {
         self.inner.group.inspect(ShardMachine::window_bytes)
     }
 
-    /// Has this replica forget the oldest calls beyond `bytes`, as far as entries up to `upto` brought them.
+    /// Shrinks this replica's dedupe window toward `bytes`, but keeps the calls of entries after `upto`.
     pub(super) fn shrink_window(&self, bytes: usize, upto: u64) {
         let forgotten = self.inner.group.amend(|machine| machine.shrink_window(bytes, upto));
         self.inner.metrics.observe_forgotten(forgotten);
     }
 
-    /// Has this replica forget the calls that entries up to `upto` brought, which are too old to matter.
+    /// Drops the calls of entries up to `upto` from this replica's dedupe window, because they have expired.
     pub(super) fn expire_window(&self, upto: u64) {
         self.inner.group.amend(|machine| machine.shrink_window(0, upto));
     }
@@ -276,18 +275,18 @@ impl Handle {
         self.inner.group.inspect(ShardMachine::last_sequence_number)
     }
 
-    /// Counts an answer of so many bytes to a reader, by whichever node it goes out, or returns after which time
-    /// readers may have more. Only the leader's count means anything.
+    /// Charges a response of `bytes` to the shard's read quota, or returns how long to wait if that is used up. Only
+    /// the leader's count matters, whichever node sends the response.
     pub fn admit_read(&self, bytes: u64) -> Result<(), Duration> {
         self.inner.tally.admit_read(bytes)
     }
 
-    /// Whether there is a limit on what readers get in a second.
+    /// Whether the shard has a read quota.
     pub fn limits_reads(&self) -> bool {
         self.inner.tally.limits_reads()
     }
 
-    /// Has this node refuse reads for so long, because the leader would.
+    /// Makes this node refuse reads for `time`, because the leader has reported that the read quota is used up.
     pub fn close_reads(&self, time: Duration) {
         self.inner.tally.close_reads(time);
     }
@@ -297,12 +296,12 @@ impl Handle {
         self.inner.tally.reads_are_closed()
     }
 
-    /// A reader got records from this node, the last of them of this age.
+    /// Counts a read that this node has served. `age_ms` is the age of its last record.
     pub fn observe_read(&self, records: usize, bytes: u64, age_ms: Option<u64>) {
         self.inner.tally.read(records, bytes, age_ms);
     }
 
-    /// A read was refused at this node, because readers had had enough.
+    /// Counts a read that this node has refused because the read quota was used up.
     pub fn observe_refused_read(&self) {
         self.inner.tally.read_refused();
     }
@@ -311,12 +310,12 @@ impl Handle {
         self.inner.tally.clone()
     }
 
-    /// What went in and out of the shard at this node.
+    /// The shard's traffic counters on this node.
     pub fn told(&self) -> Told {
         self.inner.tally.told()
     }
 
-    /// The position at which a read from `from` begins, according to the entries applied here. For the horizon this
+    /// The position at which a read from `from` begins, according to the entries applied here. For `TrimHorizon` this
     /// is the very first position, and the read skips what is trimmed by then.
     #[boxed]
     pub async fn seek(&self, from: ReadFrom) -> Result<RecordPosition, ReadError> {
@@ -333,8 +332,8 @@ impl Handle {
         }
     }
 
-    /// The read barrier: the log index that a replica must have applied for a linearizable read. Concurrent calls
-    /// share one question to the quorum. Leader only.
+    /// The read barrier: the log index that a replica must have applied for a linearizable read. Concurrent calls share
+    /// one round trip to the quorum. Leader only.
     #[boxed]
     pub async fn read_barrier(&self, deadline: Duration) -> Result<u64, ReadError> {
         let group = &self.inner.group;
@@ -351,7 +350,7 @@ impl Handle {
         matches!(timeout(deadline, reached).await, Ok(Ok(_)))
     }
 
-    /// Has this replica learn of commits at once, while the result lives and for a while after.
+    /// Makes the leader report commits to this replica at once, until a while after the result is dropped.
     pub fn reader(&self) -> Reader {
         self.inner.group.reader()
     }
@@ -366,12 +365,12 @@ impl Handle {
         *self.inner.leader.borrow()
     }
 
-    /// Who leads the shard, now and from now on.
+    /// Watches who leads the shard.
     pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leader.clone()
     }
 
-    /// Whether a leader with a majority behind it is in sight, or none is needed. If not, newer records may exist elsewhere.
+    /// Whether this node knows a leader with a majority, or needs none. If not, newer records may exist elsewhere.
     pub fn is_led(&self) -> bool {
         self.inner.group.led_by().is_some() || self.is_retired()
     }
@@ -412,13 +411,13 @@ impl Handle {
         self.inner.closing.cancel();
     }
 
-    /// Waits until this handle is closed: nothing more will be applied here. The shard may have another one by then.
+    /// Waits until this handle is closed and applies nothing more. The shard may be reopened with a new handle.
     pub async fn closed(&self) {
         self.inner.closing.cancelled().await;
     }
 
-    /// Proposes any bytes as a command. More than the log takes in one piece stop the group, and leave nothing behind;
-    /// an unknown command stops it for good.
+    /// Proposes arbitrary bytes, for tests. A command that is too large for the log stops the group, but is not stored.
+    /// An unknown command is stored, and so stops the group permanently.
     #[doc(hidden)]
     pub async fn propose_raw(&self, command: bytes::Bytes) {
         let proposal = self.inner.group.propose(command, None).await.expect("taken");
@@ -433,7 +432,7 @@ impl Handle {
         let (mut extent, mut purged) = (self.extent(), self.purged_to_archive());
         for _ in 0..HORIZON_MOVES_MAX {
             let answer = read(extent).await;
-            // A handle that was replaced repairs nothing any more.
+            // A closed handle cannot get damaged entries repaired, so report the shard as unavailable instead.
             if answer.is_err() && self.inner.closing.is_cancelled() {
                 return Err(ReadError::Unavailable("the shard closed on this node".to_owned()));
             }
@@ -451,8 +450,8 @@ impl Handle {
     }
 
     fn extent(&self) -> Extent {
-        // Read before the machine's state: a seal that is applied in between then lies after `applied`, so no entry
-        // after the seal is taken for records.
+        // Read the applied index before the machine's state. If a seal is applied in between, it is then after
+        // `applied`, so readers never see an append that follows the seal.
         let applied = *self.inner.applied.borrow();
         let look = |machine: &ShardMachine| (machine.opened(), machine.sealed(), machine.trimmed());
         let (opened, sealed, trimmed) = self.inner.group.inspect(look);

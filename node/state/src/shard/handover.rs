@@ -11,7 +11,7 @@ use tristream_proto::domain::{ShardId, Timestamp};
 use super::dedupe_window::Rows;
 use super::{AppendError, command};
 
-/// A part of a shard's dedupe window: what entries after `after`, up to `upto`, brought.
+/// A part of a shard's dedupe window: the rows that were added by the entries after `after`, up to `upto`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WindowPart {
     /// The shard that owns the window.
@@ -51,16 +51,16 @@ pub struct Opening {
 /// What a child gets in one call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inheritance {
-    /// Parts of its parents' windows, of each parent in order.
+    /// Parts of the parents' dedupe windows. Each parent's parts are in order.
     pub parts: Vec<WindowPart>,
     /// Opens the child once it has everything up to its parents' ends.
     pub opening: Option<Opening>,
 }
 
-/// How much a child has of what its parents hand over.
+/// A child's progress in inheriting from its parents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inherited {
-    /// Whether it takes records.
+    /// Whether the child is open and accepts records.
     pub opened: bool,
     /// For each parent, the log index up to which the child has its window.
     pub upto: Vec<(ShardId, u64)>,
@@ -92,7 +92,7 @@ pub fn steps(inheritance: Inheritance) -> Result<Vec<Step>, AppendError> {
 }
 
 impl Step {
-    /// Whether a child that has `inherited` lacks something of this step.
+    /// Whether this step gives a child anything beyond what it has already `inherited`.
     pub fn brings_news(&self, inherited: &Inherited) -> bool {
         let has = |part: &WindowPart| {
             inherited.upto.iter().any(|(id, upto)| *id == part.parent && *upto >= part.upto)

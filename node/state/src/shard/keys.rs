@@ -1,8 +1,8 @@
 //! How a shard gets the data keys of its stream, and what its log says about them.
 //!
-//! A leader takes the key from its node's metadata, which may lag. A *fence* in the shard's log names an epoch, and no
-//! later leader stores a record until its metadata has that epoch. Invariant: without a key a put is refused and a read
-//! stops; neither goes on without encryption. Must not know where keys are stored.
+//! A leader takes the key from its node's metadata, which may lag. A *fence* in the shard's log names an epoch, which
+//! is the version of a key, and no later leader stores a record until its metadata has that epoch. Invariant: without a
+//! key a put is refused and a read stops; neither goes on without encryption. Must not know where keys are stored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use super::{AppendError, ReadError};
 pub trait Keys: Send + Sync + 'static {
     /// The newest epoch that this node knows, which is 0 before the first, and whether new records are encrypted.
     fn newest(&self, group: GroupId) -> Result<(u32, bool), KeyError>;
-    /// A key, for which it may have to wait.
+    /// Loads the key of `epoch`, which may require a call to KMS.
     fn load(&self, group: GroupId, epoch: u32) -> BoxFuture<'_, Result<DataKey, KeyError>>;
-    /// A key that was loaded a moment ago, or that needs no waiting.
+    /// Returns a key without waiting. Fails if it would have to be loaded first.
     fn loaded(&self, group: GroupId, epoch: u32) -> Result<DataKey, KeyError>;
-    /// Random bytes.
+    /// Returns a random salt for encrypting one batch.
     fn salt(&self) -> [u8; SALT_BYTES];
 }
 
@@ -34,7 +34,7 @@ pub(super) struct ShardKeys {
     pub(super) shard: ShardId,
 }
 
-/// What encrypts one batch.
+/// The inputs for encrypting one batch.
 pub(super) struct Cipher {
     pub(super) key: DataKey,
     pub(super) shard: ShardId,
@@ -46,7 +46,7 @@ impl ShardKeys {
         ShardKeys { keys, group: shard.group, shard: shard.id }
     }
 
-    /// The epoch that a put should load before it joins the queue.
+    /// The epoch whose key a put must load before it is queued, or `None` if it needs none.
     pub(super) fn current(&self) -> Option<u32> {
         let (epoch, encrypts) = self.keys.newest(self.group).ok()?;
         encrypts.then_some(epoch)
@@ -74,7 +74,7 @@ impl ShardKeys {
 pub(super) struct KeyUse {
     /// The epoch of the newest fence. No later batch has an older one.
     pub(super) fence: u32,
-    /// The first fence after encryption was last turned on.
+    /// The index of the first fence after encryption was last turned on.
     pub(super) encrypted_from: u64,
     /// The epochs of the batches that are not trimmed, each with its last entry.
     pub(super) used: BTreeMap<u32, u64>,

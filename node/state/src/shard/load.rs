@@ -1,10 +1,9 @@
 //! The load of a shard that this node leads: its highest rate within a window, and an even sample of its hash keys.
 //!
-//! Owns the observation, by which streams on demand scale; `reshard` decides. An observation begins when somebody
-//! asks for it, and ends when nobody has asked for a while or the leadership is lost. So a shard that nobody watches
-//! pays one atomic read per put. Invariant: an observation takes about 100 KiB, whatever the load. It is
-//! deterministic: the sample is drawn by a generator seeded with the group and the term. Must not know streams, or
-//! who asks.
+//! Owns the measurements with which `reshard` scales on-demand streams. An observation begins when somebody asks for
+//! it, and ends when nobody has asked for a while or the leadership is lost. So a shard that nobody watches pays one
+//! atomic read per put. Invariant: an observation takes about 100 KiB, whatever the load. It is deterministic: the
+//! sample is drawn by a generator seeded with the group and the term. Must not know streams, or who asks.
 //!
 //! Known errors of the result:
 //! - a rate is the mean of five seconds, so a shorter burst is averaged (`peaks`);
@@ -41,8 +40,8 @@ pub struct Observed {
     pub peak_bytes: u64,
     /// Highest records per second, perhaps at another time.
     pub peak_records: u64,
-    /// A sample of at most 1,024 hash keys, in rising order. The chance of a record to be in it grows with the share
-    /// of the shard's capacity per second that the record takes.
+    /// A sorted sample of at most 1,024 hash keys. The more of the shard's capacity a record uses, the more likely its
+    /// key is to be included.
     pub sampled: Vec<HashKey>,
     /// How long the shard was observed, at most the window.
     pub observed: Duration,
@@ -52,7 +51,7 @@ pub struct Observed {
 pub struct Load {
     window: Duration,
     seed: u64,
-    /// Whether there is a state. Every put reads this, without the lock.
+    /// Whether the shard is being observed. Every put reads this, without taking the lock.
     watched: AtomicBool,
     state: Mutex<Option<Box<State>>>,
 }
@@ -65,7 +64,7 @@ struct State {
     sample: Sample,
 }
 
-/// A put that was looked at before it was stored.
+/// The size and sampled keys of a put, which are measured before it is stored and counted afterwards.
 #[derive(Debug)]
 pub struct Glance {
     at: Instant,
@@ -76,14 +75,14 @@ pub struct Glance {
 }
 
 impl Glance {
-    /// The same put, of which only so much was stored. The sample keeps the keys of all its records.
+    /// Reduces the size to the part of the put that was stored. The sampled keys stay the same.
     pub fn cut(self, records: usize, bytes: usize) -> Glance {
         Glance { records: records as u64, bytes: bytes as u64, ..self }
     }
 }
 
 impl Load {
-    /// Observes nothing yet. `window` is at least a second.
+    /// Creates a `Load` that is idle until `observed` is called. `window` is raised to at least a second.
     pub fn new(group: GroupId, window: Duration) -> Load {
         let window = window.max(Duration::from_secs(1));
         Load { window, seed: group.0, watched: AtomicBool::new(false), state: Mutex::new(None) }

@@ -27,8 +27,8 @@ use super::dedupe_window::{DedupeWindow, Rows};
 use super::keys::KeyUse;
 use super::{AppendError, Inherited, Opening, Sealed, WindowPart};
 
-/// At least so many bytes of commands lie between two checkpoints. A start after a crash applies up to as many again
-/// for each shard, and the log keeps some 90 bytes of memory for each checkpoint.
+/// The fewest bytes of commands between two checkpoints. A larger value means more to replay after a crash, and a
+/// smaller one more memory, because the log keeps about 90 bytes for each checkpoint.
 const CHECKPOINT_BYTES_MIN: u64 = 1 << 20;
 /// Bytes of commands between two checkpoints, as a multiple of the dedupe window, which is most of a checkpoint. With
 /// 8, checkpoints add at most an eighth to the bytes written. With a full window (8 MiB) a start applies at most 64
@@ -38,7 +38,7 @@ const LOG_PER_WINDOW: u64 = 8;
 /// The records that an entry stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// Number of the first record; the others follow.
+    /// The sequence number of the first record. The other records have consecutive numbers.
     pub first: SequenceNumber,
     /// The stamp of all its records.
     pub arrival: Timestamp,
@@ -53,13 +53,13 @@ pub enum Outcome {
     Appended(Appended),
     /// The shard is sealed, by this command or an earlier one.
     Sealed(Sealed),
-    /// How much a child has of what its parents hand over.
+    /// The child's progress in inheriting from its parents.
     Inherited(Inherited),
     /// The shard is trimmed up to this entry, by this command or an earlier one.
     Trimmed(u64),
-    /// The shard is fenced.
+    /// A fence was applied, so later leaders must know its data key.
     Fenced,
-    /// Whether the list of objects was changed.
+    /// Whether the list of archived objects was changed. It is not if another change came first.
     Archived(bool),
     /// The command had no effect, because the shard was not open.
     NoEffect(Closed),
@@ -69,7 +69,7 @@ pub enum Outcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     pub outcome: Outcome,
-    /// How many calls the dedupe window dropped for want of room, before they were too old.
+    /// How many calls the dedupe window dropped for lack of room, before they were too old.
     pub forgotten: u32,
 }
 
@@ -78,7 +78,7 @@ pub struct Reply {
 pub enum Closed {
     /// It is a child whose parents have not handed over everything.
     Waiting,
-    /// Its children take the records.
+    /// It is sealed, and new records go to its children.
     Sealed,
 }
 
@@ -123,7 +123,7 @@ pub struct ShardMachine {
     sealed: Option<Sealed>,
     /// The trim point: the last entry whose records have expired.
     trimmed: Option<u64>,
-    /// The counter and the second of the last expired record that a trim has named.
+    /// The counter and second in the sequence number of the last expired record that a trim has named.
     expired: Option<(u64, u64)>,
     window: DedupeWindow,
     key_use: KeyUse,
@@ -193,7 +193,7 @@ impl ShardMachine {
         self.trimmed
     }
 
-    /// The newest record that is known to have expired. The trim point does not tell, since many entries hold no records.
+    /// The newest record known to have expired. The trim point cannot name it, because many entries hold no records.
     pub(super) fn last_expired(&self) -> Option<SequenceNumber> {
         let last = self.last_sequence_number()?;
         if last.position().index <= self.trimmed? {
@@ -215,12 +215,12 @@ impl ShardMachine {
         self.applied
     }
 
-    /// Its index.
+    /// The index of the newest applied entry.
     pub fn applied_index(&self) -> Option<u64> {
         self.applied.map(|applied| applied.index)
     }
 
-    /// Why the shard takes no records, when it takes none.
+    /// Why the shard accepts no records, or `None` if it is open.
     pub fn closed(&self) -> Option<Closed> {
         match (self.opened, self.sealed) {
             (None, _) => Some(Closed::Waiting),
@@ -229,7 +229,7 @@ impl ShardMachine {
         }
     }
 
-    /// How much this child has of what its parents hand over.
+    /// This child's progress in inheriting from its parents.
     pub fn inherited(&self) -> Inherited {
         Inherited { opened: self.opened.is_some(), upto: self.parents.clone() }
     }
@@ -242,7 +242,7 @@ impl ShardMachine {
         self.window.find(origin)
     }
 
-    /// The part of the dedupe window that entries after `after` brought, bounded in bytes.
+    /// The part of the dedupe window that entries after `after` added, bounded in bytes.
     pub fn window(&self, after: u64) -> WindowPart {
         self.part(after, self.window.part(after))
     }
@@ -277,7 +277,7 @@ impl ShardMachine {
         self.window.shrink(bytes, upto)
     }
 
-    /// The number of the first record of an entry.
+    /// Computes the sequence number of the first record in the entry `at`.
     pub(super) fn first_number(
         &self,
         opened: Opened,
@@ -347,8 +347,8 @@ impl ShardMachine {
         Ok(self.inherited())
     }
 
-    /// Moves the trim point forward, but not to this entry or beyond: the leader may have proposed the command long
-    /// ago.
+    /// Moves the trim point to `upto`. It never moves back, even for an outdated command, and it stays before the
+    /// trim's own entry.
     fn trim(&mut self, at: EntryId, upto: u64) -> Outcome {
         let upto = upto.min(at.index.saturating_sub(1)).max(self.trimmed.unwrap_or(0));
         self.trimmed = Some(upto);
@@ -448,7 +448,7 @@ impl Machine for ShardMachine {
         CHECKPOINT_BYTES_MIN.max(self.window.bytes() as u64 * LOG_PER_WINDOW)
     }
 
-    /// Once all records are trimmed or evicted, no applied entry is needed any more.
+    /// The last entry that may be purged. Once all records are trimmed or evicted, that is the last applied one.
     fn purgeable(&self) -> Option<u64> {
         let trimmed = self.dispensable()?;
         if planted!(PurgeTooFar) {

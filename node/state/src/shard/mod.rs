@@ -17,8 +17,8 @@
 //! | retention: trims | `handle/trimming` |
 //! | the archive: uploads, reads | `handle/archiving`, `handle/tiers` |
 //! | encryption at rest | `keys`, `handle/encryption` |
-//! | load, by which streams on demand scale | `load` |
-//! | what a shard takes and gives in a second | `appender/quota`, `tally` |
+//! | load, by which on-demand streams scale | `load` |
+//! | write and read quotas, traffic counters | `appender/quota`, `tally` |
 
 mod appender;
 #[doc(hidden)]
@@ -63,16 +63,16 @@ pub enum AppendError {
     /// Another node leads the shard, or none.
     #[error("this node does not lead the shard")]
     NotLeader {
-        /// Who does, as far as is known.
+        /// The leader, if this node knows it.
         leader: Option<NodeId>,
     },
     /// Too many bytes wait at this shard already, or at all shards of the node.
     #[error("{waiting_bytes} bytes of puts are already waiting")]
     Throttled {
-        /// How many.
+        /// The number of bytes that wait.
         waiting_bytes: usize,
     },
-    /// The shard has taken what it may in a second.
+    /// The shard's write quota for this second is used up.
     #[error("the shard's write quota for this second is used up")]
     OverQuota,
     /// The disk of a replica is nearly full. The records were not stored; a later attempt may succeed.
@@ -101,7 +101,7 @@ pub enum ReadError {
     /// Not the leader: only the leader can confirm the tip.
     #[error("this node does not lead the shard")]
     NotLeader {
-        /// Who does, as far as is known.
+        /// The leader, if this node knows it.
         leader: Option<NodeId>,
     },
     /// No quorum, or the shard is closing.
@@ -121,9 +121,9 @@ pub enum ReadError {
 /// Committed records of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// In order. May be empty even before the tip, because some entries have no records.
+    /// The records, in order. There may be none even before the tip, because some entries have no records.
     pub records: Vec<StoredRecord>,
-    /// For each record, whether it is stored encrypted. It ends after the last one that is.
+    /// For each record, whether it is stored encrypted. Trailing `false` values are omitted.
     pub encrypted: Vec<bool>,
     /// Where the next read continues.
     pub next: RecordPosition,
@@ -139,7 +139,7 @@ impl From<ProposeError> for ReadError {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::NotLeader { leader } => ReadError::NotLeader { leader },
-            // A barrier that was not confirmed changed nothing.
+            // A barrier changes nothing, so an unknown outcome is just a failure.
             ProposeError::Unavailable(why) | ProposeError::Unknown(why) => {
                 ReadError::Unavailable(why)
             }

@@ -52,7 +52,7 @@ pub(super) struct Queue<R> {
     next_id: u64,
     /// Cost of all puts that were admitted and not answered: those that wait, and those in flight.
     held_bytes: usize,
-    /// How many puts these are.
+    /// The number of puts that were admitted and not yet answered.
     held_puts: usize,
     closed: bool,
 }
@@ -211,7 +211,7 @@ mod tests {
         puts.iter().map(|put| put.id).collect()
     }
 
-    /// Times in seconds after a beginning.
+    /// Returns a function that turns seconds from now into an instant.
     fn clock() -> impl Fn(u64) -> Instant {
         let zero = Instant::now();
         move |seconds| zero + Duration::from_secs(seconds)

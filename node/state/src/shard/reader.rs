@@ -25,7 +25,7 @@ const PROBE_BYTES: usize = 4 << 10;
 
 /// The applied part of a group's log.
 pub(super) trait Entries: Sync {
-    /// Applied entries from `from` up to about `bytes_max`, at least one where there is one.
+    /// Reads about `bytes_max` bytes of applied entries from `from` on, and at least one entry if any exists.
     fn read(
         &self,
         from: u64,
@@ -40,7 +40,7 @@ pub(super) trait Entries: Sync {
 /// The part of a log that holds the shard's records, according to the applied entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Extent {
-    /// The shard's starting number: all others differ in counter and record second.
+    /// The shard's starting sequence number. Its records' numbers differ from it only in counter and second.
     pub(super) first: SequenceNumber,
     /// The entry that opened the shard; appends before it stored nothing. `None`: the shard is not open.
     pub(super) begin: Option<u64>,
@@ -77,8 +77,8 @@ impl Extent {
     }
 }
 
-/// Records of `extent` from `from` on: at most `count_max` and about `bytes_max` bytes of data and
-/// keys, but at least one record where there is one.
+/// Records of `extent` from `from` on: at most `count_max` and about `bytes_max` bytes of data and keys, but at least
+/// one record if any exists.
 pub(super) async fn page(
     log: &impl Entries,
     keys: &ShardKeys,
@@ -99,7 +99,7 @@ pub(super) async fn page(
         }
         let mut room = true;
         let entries = match read_from(log, begin, read_bytes).await {
-            // The next read begins here, and waits for the archive or reports its error.
+            // Return the page so far. The next read begins here, and waits for the archive or reports its error.
             Err(ReadError::Unavailable(_)) if filling.page.next > next => break,
             entries => entries?,
         };
@@ -124,7 +124,7 @@ pub(super) async fn page(
     Ok(page)
 }
 
-/// The first record stamped at or after `time`; where the next record will be when there is none.
+/// Finds the first record that arrived at or after `time`, or the tip if there is none.
 ///
 /// The log finds it by the stamps of its entries, which never fall among those that stored records. Appends that came
 /// before the shard was opened, and stored nothing, may have later stamps.
@@ -218,7 +218,7 @@ async fn first_append(
     Ok(None)
 }
 
-/// At least one entry, the first of which is at `begin`, without holes.
+/// Reads consecutive entries from `begin` on. Fails if there are none, or if they have a gap.
 async fn read_from(
     log: &impl Entries,
     begin: u64,
@@ -235,7 +235,7 @@ async fn read_from(
     Ok(entries)
 }
 
-/// A failed read is damage, unless it carries a [`ReadError`] of its own.
+/// Converts an I/O error to the [`ReadError`] that it wraps, or otherwise to `Damaged`.
 pub(super) fn unreadable(error: io::Error, doing: String) -> ReadError {
     error.downcast().unwrap_or_else(|error| ReadError::Damaged(format!("{doing}: {error}")))
 }
@@ -244,7 +244,7 @@ fn damaged(entry: &Entry, error: impl std::fmt::Display) -> ReadError {
     ReadError::Damaged(format!("entry {}: {error}", entry.id.index))
 }
 
-/// The records of an encrypted entry. The log has verified its checksum, so a failure is not damage that it could repair.
+/// Decrypts an entry. A failure is not reported as damage, because the log has verified the entry's checksum.
 async fn decrypt(entry: &Entry, epoch: u32, keys: &ShardKeys) -> Result<Batch, ReadError> {
     let key = keys.load(epoch).await?;
     command::decrypt(&entry.payload, &key, keys.shard).ok_or_else(|| {
@@ -273,7 +273,7 @@ impl Filling<'_> {
                 None => command::batch(&entry.payload).map_err(|e| damaged(entry, e))?,
                 Some(_) if self.page.records.len() >= self.count_max => return Ok(false),
                 Some(epoch) => match decrypt(entry, epoch, keys).await {
-                    // The next read begins here, and reports the error.
+                    // Return the page so far. The next read begins here, and reports the error.
                     Err(_) if !self.page.records.is_empty() => return Ok(false),
                     batch => batch?,
                 },

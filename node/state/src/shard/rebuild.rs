@@ -1,7 +1,7 @@
 //! Writes the logs of shards for a restored cluster, offline.
 //!
-//! Invariant: every old shard ends sealed, because the lost cluster may have given out any of its further sequence
-//! numbers. Must not know where an old log comes from.
+//! Invariant: every old shard ends sealed, because the lost cluster may have already assigned the sequence numbers that
+//! would come next. Must not know where an old log comes from.
 
 use std::future::ready;
 use std::io;

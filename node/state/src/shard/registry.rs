@@ -46,7 +46,7 @@ struct Inner {
     keys: Arc<dyn Keys>,
     responses: Responses,
     archive: OnceLock<Archive>,
-    /// What each shard takes and gives in a second, if that is limited.
+    /// The write and read quotas of each shard, if they are enforced.
     figures: Option<Arc<Figures>>,
     /// The window over which the load of a shard is observed.
     load_window: Duration,
@@ -57,8 +57,8 @@ struct Inner {
 }
 
 impl Shards {
-    /// Opens no shard yet. `me`: this node. `quotas`: what each shard takes and gives in a second. `load_window`: over
-    /// which the load of each shard is observed.
+    /// Creates an empty registry for the node `me`. `quotas` limit each shard's writes and reads, and `load_window` is
+    /// the period over which its load is observed.
     #[expect(clippy::too_many_arguments, reason = "one for each part")]
     pub fn new(
         groups: Groups,
@@ -119,8 +119,8 @@ impl Shards {
         self.inner.archive.get()
     }
 
-    /// Opens the shard's group on this node. `is_new`: the group may not have any entry on any replica yet. Does
-    /// nothing if the shard is open.
+    /// Opens the shard's group on this node. `is_new` means that possibly no replica has an entry yet. Does nothing if
+    /// the shard is open.
     #[boxed]
     pub async fn open(&self, shard: &Shard, is_new: bool) -> anyhow::Result<Handle> {
         let cell = self.inner.open.lock().entry(shard.group).or_default().clone();
@@ -203,8 +203,8 @@ impl Shards {
         }
     }
 
-    /// Opens a shard again whose group has stopped on this node, or was woken. Until it is open, its old handle reads what
-    /// had been applied. After an error this can be tried again.
+    /// Reopens a shard whose group has stopped on this node, or was woken from dormancy. Meanwhile its old handle still
+    /// serves the records that it had applied. This can be retried after an error.
     #[boxed]
     pub async fn reopen(&self, group: GroupId) -> anyhow::Result<()> {
         let old = self.get(group).with_context(|| format!("group {group} is not open here"))?;
@@ -263,7 +263,7 @@ impl Shards {
             self.archive().cloned(),
             closing,
         );
-        // Before it stands for election, which would wake its peers.
+        // Retire a closed shard before it can start an election, which would wake its dormant peers.
         if !shard.is_open() {
             handle.retire();
         }

@@ -58,8 +58,8 @@ impl End {
         }
     }
 
-    /// Adds commands that give up the objects which a `later` state of the shard had given up, because they may have been
-    /// deleted. Returns whether there are any.
+    /// Adds commands that release the archived objects which a `later` state of the shard has released, because they
+    /// may have been deleted. Returns whether there are any.
     #[doc(hidden)]
     pub fn release(&self, later: &ArchivedShard, log: &mut Refounding) -> io::Result<bool> {
         let Some(released) = released(ArchivedShard::decode(&*self.archived)?, later) else {
@@ -89,11 +89,11 @@ impl End {
     }
 }
 
-/// The next revision of `own`, without the objects that `later` has given up. `None` if there are none.
+/// The next revision of `own`, without the objects that `later` has released. `None` if there are none.
 fn released(mut own: ArchivedShard, later: &ArchivedShard) -> Option<ArchivedShard> {
     let kept_from =
         Some(later.kept_from.min(archived_end(&own))).filter(|it| *it > own.kept_from)?;
-    // The newest span stays, because its numbers continue.
+    // Keep the newest span even if it has expired, because new objects continue its numbering.
     let expired = own.spans.partition_point(|span| span.end <= kept_from);
     own.spans.drain(..expired.min(own.spans.len() - 1));
     let span = &mut own.spans[0];
@@ -158,7 +158,7 @@ impl Archived {
         self.0.applied().unwrap_or_default()
     }
 
-    /// How it ends.
+    /// The shard's state after its last archived entry.
     pub fn end(&self) -> End {
         End::of(&self.0)
     }

@@ -1,7 +1,7 @@
-//! What this node took in for a shard and gave out of it, as CloudWatch counts it, and the quota of its readers.
+//! Counts a shard's writes and reads on this node, as CloudWatch defines them, and enforces its read quota.
 //!
-//! Invariant: the counters only rise. The nodes of a cluster count apart: their sum is the shard's. Must not know who
-//! asks.
+//! Invariant: the counters only rise. Each node counts separately, and the shard's total is the sum over all nodes.
+//! Must not know who asks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tristream_base::quotas::{Figures, Reads};
 
-/// For how long the age of a reader's last record stands at least.
+/// The highest age of a record that was read is reported for one to two such periods.
 const AGE_STANDS: Duration = Duration::from_secs(60);
 
 /// The counters of a shard.
@@ -25,9 +25,9 @@ pub struct Told {
     pub outgoing_bytes: u64,
     #[expect(missing_docs, reason = "see above")]
     pub outgoing_records: u64,
-    /// Records that the shard's leader refused here, because the shard had taken enough.
+    /// Records that the shard's leader refused here, because the write quota was used up.
     pub refused_records: u64,
-    /// Reads that were refused here, because readers had had enough.
+    /// Reads that were refused here, because the read quota was used up.
     pub refused_reads: u64,
     /// The highest age of the last record of an answer, within the last minute or two.
     pub reader_age_ms: u64,
@@ -36,7 +36,7 @@ pub struct Told {
 pub(super) struct Tally {
     told: Mutex<Told>,
     ages: Mutex<Ages>,
-    /// Counted where the shard is led.
+    /// The read quota, which is charged only on the shard's leader.
     reads: Option<Mutex<Reads>>,
     /// Until when the leader told this node to refuse reads, in milliseconds after `begun`.
     closed_until: AtomicU64,
@@ -104,7 +104,7 @@ impl Tally {
         self.told.lock().refused_reads += 1;
     }
 
-    /// Counts an answer to a reader, or returns after which time there may be one. See [`Reads::admit`].
+    /// Charges a response to the read quota, or returns how long to wait. See [`Reads::admit`].
     pub(super) fn admit_read(&self, bytes: u64) -> Result<(), Duration> {
         match &self.reads {
             Some(reads) => reads.lock().admit(bytes, Instant::now()),
@@ -116,7 +116,7 @@ impl Tally {
         self.reads.is_some()
     }
 
-    /// Refuses reads at this node for so long.
+    /// Refuses reads at this node for `time`.
     pub(super) fn close_reads(&self, time: Duration) {
         let until = (self.begun.elapsed() + time).as_millis() as u64;
         self.closed_until.fetch_max(until, Ordering::Relaxed);

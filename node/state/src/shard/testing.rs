@@ -1,4 +1,4 @@
-//! Records, shards and calls for the tests of this floor.
+//! Records, shards and calls for the tests of this module.
 
 use bytes::Bytes;
 use tristream_proto::domain::{

@@ -1,7 +1,7 @@
 //! A feed that chooses its replica: this node's, or another one while this one is missing or behind.
 //!
-//! Invariant: a portion for a subscriber ends at the tip, and is not stale, only if it reaches an index that a quorum
-//! confirmed recently and after the feed began. Must not know who listens.
+//! Invariant: a subscriber is told that it is at the current tip only if it has reached an index that a quorum
+//! confirmed recently, and after the feed began. Must not know who listens.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::router::{Error, Router};
 /// How long a feed looks for a replica that it can read.
 const BROKEN_TIME: Duration = Duration::from_secs(10);
 const BROKEN_PAUSE: Duration = Duration::from_millis(100);
-/// After two silences of this length without a leader in sight, records may flow past this node.
+/// How often an idle feed checks for a leader. It fails after two misses in a row, as it may be missing records.
 const SIGHT_TIME: Duration = Duration::from_secs(5);
 
 /// A feed that goes on with another replica when one closes.
@@ -35,7 +35,7 @@ struct Lasting {
     position: RecordPosition,
     bytes_max: usize,
     feed: Option<Feed>,
-    /// The feed ends when this replica closes or fails, and goes on while it has no leader.
+    /// If set, the feed ends when this replica closes or fails, but continues while the shard has no leader.
     bound_to: Option<shard::Handle>,
     confirms_tips: bool,
     tips: Option<TipWatch>,
@@ -43,7 +43,7 @@ struct Lasting {
     is_behind: bool,
     broken_since: Option<Instant>,
     has_begun: bool,
-    /// The last portion ended at a tip that was not stale. Until then, a portion without records is news too.
+    /// Whether the last portion ended at a tip that was not stale. If not, reaching it yields even an empty portion.
     is_at_tip: bool,
     /// When another node last confirmed the tip, if all its pages since have ended there. The next read then waits for
     /// records.
@@ -53,9 +53,9 @@ struct Lasting {
 }
 
 impl Router {
-    /// The records of a shard from `position` on, as they are committed, in portions of about `bytes_max` bytes. It goes
-    /// on through changes of the shard's leader. It ends after the last record of a closed shard, or with an error: this
-    /// node cannot read the shard, or has had no leader of it in sight, for 10 s.
+    /// The records of a shard from `position` on, as they are committed, in portions of about `bytes_max` bytes. It
+    /// goes on through changes of the shard's leader. It ends after the last record of a closed shard, or with an
+    /// error: this node cannot read the shard, or has no contact with its leader, for 10 s.
     pub fn feed(
         &self,
         stream: Arc<Stream>,
@@ -166,7 +166,7 @@ impl Lasting {
         let (confirmed, began) = (self.confirmed_there.filter(is_recent), Instant::now());
         let how = wire::ReadShardRequest { waits: confirmed.is_some(), ..Default::default() };
         let read = match self.router.read_there(&self.shard, self.position, size, how).await {
-            // This node has had no memory for the page yet.
+            // This node had no memory for the page, so the caller tries again.
             Err(Error::Throttled(_)) => return Ok(None),
             read => read?,
         };
@@ -233,13 +233,13 @@ impl Lasting {
                 Tip::Unconfirmed => portion.is_stale = true,
             }
             if !page.at_tip {
-                // The subscriber must learn that it has reached the tip, even if no record lies before that.
+                // Yield the next portion even if it is empty, so that the subscriber learns when it is at the tip.
                 feed.progress = Progress::Begins;
             }
         }
         let is_news = page.at_tip || page.at_end || !page.records.is_empty() || !self.confirms_tips;
         if !is_news && !self.is_behind {
-            // The check may have seen a replica that has been reopened since.
+            // If the shard was reopened, the check saw the new replica, and this feed's handle will never catch up.
             if !feed.handle.wait_applied(page.next.index, BROKEN_PAUSE).await {
                 return Err(Error::Unavailable("the shard was reopened on this node".to_owned()));
             }

@@ -1,7 +1,7 @@
 //! Checks at intervals whether this node's replica of a shard keeps up, for all the feeds of that shard.
 //!
 //! A feed cannot ask for a barrier itself: it is not polled while its client does not read, and would then hold up the
-//! other reads. Invariant: a feed sees only checks that began after it did. Must not know what a feed does with them.
+//! other reads. Invariant: a feed sees only checks that began after the feed. Must not know what a feed does with them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const CONFIRM_TIME: Duration = Duration::from_secs(1);
 /// How long the replica may take to apply a confirmed entry.
 const CATCH_UP_TIME: Duration = Duration::from_millis(400);
-/// An older check proves nothing, for example after this process was paused.
+/// A check older than this is ignored. That happens, for example, after the process was paused.
 const AGE_MAX: Duration = Duration::from_secs(4);
 
 /// The result of a check.
@@ -50,7 +50,7 @@ struct Checks {
     wanted: Notify,
 }
 
-/// The checks of a shard go on while one of these lives.
+/// Receives the results of a shard's checks, which continue as long as any such watch exists.
 pub(super) struct TipWatch {
     last: watch::Receiver<Option<(Instant, Tip)>>,
     since: Instant,

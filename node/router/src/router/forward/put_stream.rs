@@ -1,7 +1,7 @@
-//! The one gRPC stream on which small puts for all shards go to a peer, without the cost of a call for each.
+//! The one gRPC stream on which small puts for all shards go to a peer, without the cost of an RPC for each.
 //!
-//! It opens in the background. Until then, and to an older program, puts go as calls. Invariant: a put is "not sent" only
-//! if it never entered the stream. Must not know what an answer means.
+//! It opens in the background. Until then, or if the peer's release is too old, puts are separate RPCs. Invariant: a
+//! put is "not sent" only if it never entered the stream. Must not know what an answer means.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use tristream_proto::wire::peer_client::PeerClient;
 
 use crate::router::gather::WasSent;
 
-/// Puts that wait for room in the stream's window of bytes.
+/// How many puts may be queued while flow control blocks the stream.
 const WAITING_MAX: usize = 32;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between the end of a stream, or a failure to open one, and the next attempt.
+/// The pause before the stream is opened again, after it has ended or failed to open.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The stream to one peer.
@@ -36,14 +36,14 @@ pub(super) struct PutStream {
 
 #[derive(Default)]
 struct State {
-    /// A task opens the stream, reads it, or pauses.
+    /// Whether a task is in charge of the stream: it is opening it, reading it, or pausing after a failure.
     is_tended: bool,
-    /// Set while it is open, with the time of its Hello.
+    /// The sender of puts, and when the Hello was sent. It is `None` unless the stream is open.
     puts: Option<(mpsc::Sender<wire::ForwardedPut>, Instant)>,
     unanswered: BTreeMap<u64, oneshot::Sender<wire::PutResponse>>,
 }
 
-/// The place of one put on an open stream.
+/// The right to send one put on an open stream, and to receive its response.
 pub(super) struct Turn<'a> {
     stream: &'a PutStream,
     id: u64,
@@ -52,7 +52,7 @@ pub(super) struct Turn<'a> {
     answer: oneshot::Receiver<wire::PutResponse>,
 }
 
-/// Marks the stream as closed when its reader ends, also with the node.
+/// Marks the stream as closed when its reading task ends, even if that task is cancelled.
 struct Reading<'a>(&'a PutStream);
 
 impl PutStream {
@@ -60,7 +60,7 @@ impl PutStream {
         PutStream { client, hello, ids: AtomicU64::new(0), state: Mutex::default() }
     }
 
-    /// A place on the stream. `None`: it is not open, and will be opened for later puts.
+    /// Returns a turn if the stream is open. Otherwise it is opened in the background for later puts.
     pub(super) fn turn(self: &Arc<Self>, tasks: &Tasks) -> Option<Turn<'_>> {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.is_tended, true) {

@@ -14,7 +14,7 @@ use tristream_base::net::{Listener, Net, Stream};
 
 use super::*;
 
-/// What a connection to the peer meets.
+/// How the fake peer treats a connection.
 #[derive(Clone, Copy)]
 enum Peer {
     /// No connection.
@@ -27,7 +27,7 @@ enum Peer {
     Swallows,
     /// A connection on which not even the probe gets a response.
     Frozen,
-    /// It serves the stream of puts, and no call: see `serve`.
+    /// It serves the stream of puts, but not single puts. See `serve`.
     Streams,
 }
 

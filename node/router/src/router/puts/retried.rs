@@ -74,7 +74,7 @@ impl Cluster for Retried<'_> {
         let Retried { router, throttles_new } = *self;
         Box::pin(async move {
             let answer = router.put_at(route, stream, shard, records, left, throttles_new).await;
-            // A deposed leader does not know what its successor has stored.
+            // Confirm a refusal with a barrier, because a deposed leader does not know what the new one has stored.
             let is_refused = match &answer {
                 Ok(PutAnswer::Stored(numbers)) => numbers.len() < records.len(),
                 Err(AttemptError::Final(error)) => matches!(

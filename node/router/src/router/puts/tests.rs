@@ -57,19 +57,19 @@ fn quarters(first: u128, last: u128) -> HashKeyRange {
     HashKeyRange { first: HashKey(first * QUARTER), last: HashKey(last * QUARTER + (QUARTER - 1)) }
 }
 
-/// Two halves.
+/// A stream of two shards, each with half of the key space.
 fn halves() -> Stream {
     stream(7, &[(0, quarters(0, 1), None), (1, quarters(2, 3), None)])
 }
 
-/// The first half split.
+/// The same stream after its first shard was split.
 fn split() -> Stream {
     let closed = (0, quarters(0, 1), Some(SECOND + 9));
     let (left, right) = ((2, quarters(0, 0), None), (3, quarters(1, 1), None));
     stream(8, &[closed, (1, quarters(2, 3), None), left, right])
 }
 
-/// And then its children merged.
+/// The same stream after the children of that split were merged.
 fn merged() -> Stream {
     let closed = Some(SECOND + 9);
     let (left, right) = ((2, quarters(0, 0), closed), (3, quarters(1, 1), closed));
@@ -77,12 +77,12 @@ fn merged() -> Stream {
     stream(9, &[parent, (1, quarters(2, 3), None), left, right, (4, quarters(0, 1), None)])
 }
 
-/// What a leader does with the next attempt, instead of what it should.
+/// A fault that a leader shows at the next attempt.
 enum Quirk {
     Says(AttemptError),
     /// It stores the records, and its answer is lost.
     Loses,
-    /// Its quota has room for so many records.
+    /// Its quota has room for this many records.
     Takes(usize),
 }
 
@@ -161,7 +161,7 @@ impl Fake {
 impl World {
     fn append(&mut self, stream: &Stream, shard: &Shard, records: &[Record]) -> PutAnswer {
         let group = shard.group.0;
-        // What was stored before is known to the children too, sealed or not.
+        // All fake shards share one dedupe window, so children know what their parents stored.
         let is_new = |record: &&Record| record.origin.is_none_or(|o| !self.known.contains_key(&o));
         if self.sealed.contains(&group) {
             return PutAnswer::Moved(next(stream.map_version()));
@@ -241,7 +241,7 @@ impl Cluster for Fake {
     }
 }
 
-/// A record per quarter named; its data is its place and its quarter.
+/// Makes one record for each given quarter of the key space, with the data `index/quarter`.
 fn records(of: &[u128]) -> Vec<Record> {
     let record = |(place, quarter): (usize, &u128)| Record {
         partition_key: PartitionKey::new("k").expect("a legal key"),
@@ -335,7 +335,7 @@ async fn two_reshards_in_a_row_are_followed() {
     };
     let (outcomes, ()) = tokio::join!(fake.put(records(&[0, 1, 0, 1]), LONG), publish);
     assert_eq!(shards_of(&outcomes), [4; 4]);
-    // Two shares by now: in order each, and in none between them.
+    // The split made two shares. Each keeps its order, but either may be stored first.
     let texts = fake.stored(14);
     let of = |quarter: &str| texts.iter().filter(|t| t.ends_with(quarter)).cloned().collect();
     let (left, right): (Vec<String>, Vec<String>) = (of("/0"), of("/1"));

@@ -24,7 +24,7 @@ pub(super) enum Step {
     Seal,
     /// Propose this inherit command.
     Inherit(Bytes),
-    /// Propose this fence. As a step it follows every batch that was built before its key was known.
+    /// Propose this fence. Going through the appender puts it after every batch that used an older key.
     Fence(Bytes),
 }
 

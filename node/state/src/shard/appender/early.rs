@@ -1,18 +1,18 @@
 //! Answers the puts of an entry before it is committed, when durability is turned down (docs/guides/durability.md).
 //!
 //! Invariant: only the answer is early. The entry stays in flight, and keeps its room in the queue, until Raft has its
-//! outcome: so a leader is never more than a few entries ahead of its quorum. Must not know the levels.
+//! outcome: so a leader is never more than a few entries ahead of its quorum. Must not know the durability level.
 
 use futures::future::BoxFuture;
 use tristream_proto::domain::SequenceNumber;
 
 use super::in_flight::{Content, Proposed};
 
-/// Resolves to the number that an entry's first record has if the entry is committed, as soon as its puts may be
-/// answered. `None`: they must wait for its outcome.
+/// Resolves as soon as an entry's puts may be acknowledged, to the sequence number that its first record will have if
+/// it commits. It resolves to `None` if the puts must wait for the commit after all.
 pub(super) type Early = BoxFuture<'static, Option<SequenceNumber>>;
 
-/// Waits for the outcome of an entry, and answers its puts meanwhile if they may be.
+/// Waits for the outcome of an entry, and acknowledges its puts earlier if the durability level allows.
 pub(super) async fn outcome<T>(
     mut proposed: Proposed,
     mut outcome: BoxFuture<'_, T>,

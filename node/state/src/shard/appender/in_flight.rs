@@ -42,7 +42,7 @@ pub(super) struct Entry {
     /// The cost of all its puts, as the queue counts it.
     pub(super) cost_bytes: usize,
     pub(super) put_count: usize,
-    /// The new records of each put, and their bytes.
+    /// For the metrics: how many new records each put has, and how many bytes.
     pub(super) incoming: (Samples, Samples),
     /// How many records were answered without being stored again.
     pub(super) repeated: usize,
@@ -88,7 +88,7 @@ impl PutInEntry {
     }
 }
 
-/// The records with an origin that are in an entry without an outcome, in this term: which entry, and where in it.
+/// Maps each record in flight in this term, by its origin (call ID and ordinal), to its entry and position.
 #[derive(Debug, Default)]
 pub(super) struct RecordsInFlight {
     records: HashMap<Origin, (u64, u32)>,
@@ -99,7 +99,7 @@ pub(super) struct RecordsInFlight {
 }
 
 impl RecordsInFlight {
-    /// An entry that contains one of these records, apart from those that were stored before.
+    /// Finds an entry in flight that contains one of these records, ignoring those that are already stored.
     pub(super) fn find(&self, records: &[Record], known: &Known) -> Option<u64> {
         if self.records.is_empty() {
             return None;
@@ -115,7 +115,7 @@ impl RecordsInFlight {
         self.pending.remove(&entry_id);
         let Some(origins) = self.by_entry.remove(&entry_id) else { return };
         if self.by_entry.is_empty() {
-            // Also frees the table, which a shard at rest would keep in the size of its largest entries.
+            // Replace the table to free its memory, which an idle shard would otherwise keep.
             self.records = HashMap::new();
             return;
         }
@@ -172,8 +172,8 @@ impl EntryBuilder<'_> {
         EntryBuilder { entry_id, batch, entry, in_flight }
     }
 
-    /// An entry without an outcome, perhaps this one, that contains records of the put. Which records of the put are
-    /// new is known only once that entry has ended.
+    /// Finds an entry in flight, or the one being built, that contains a record of the put. The put must wait for that
+    /// entry's outcome to know which of its records are new.
     pub(super) fn find_in_flight(&self, put: &Put<Reply>, known: &Known) -> Option<u64> {
         self.in_flight.find(&put.records, known)
     }
@@ -183,7 +183,7 @@ impl EntryBuilder<'_> {
         self.in_flight.lost.contains(&entry_id)
     }
 
-    /// Adds the new records of a put none of whose records is in flight.
+    /// Adds the new records of a put. None of them may be in flight.
     pub(super) fn add(&mut self, mut put: Put<Reply>, known: Known) {
         self.in_flight.pending.entry(self.entry_id).or_default().extend(put.reply.pending.take());
         self.entry.cost_bytes += put.cost_bytes();

@@ -1,9 +1,9 @@
 //! Limits the entries that all shards of this node have in flight, while its cores are busy.
 //!
 //! With many shards, nearly every put would be an entry of its own, and an entry costs as much as twenty records in it.
-//! Busy cores make puts wait in any case. The limit has them wait in their shard's queue, where they share the next
-//! entry. Invariant: the limit only delays a proposal, by at most [`WAIT_MAX`], and only if the cores were busy when the
-//! wait began. Must not know what an entry holds.
+//! Busy cores make puts wait in any case. The limit makes them wait in their shard's queue, where they share the next
+//! entry. Invariant: the limit only delays a proposal, by at most [`WAIT_MAX`], and only if the cores were busy when
+//! the wait began. Must not know what an entry holds.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tristream_base::clock::Clock;
 
-/// The limit, for each thread of the runtime. A lower one leaves cores idle, and a higher one gathers less.
+/// The limit, for each thread of the runtime. A lower one leaves cores idle, and a higher one batches less.
 pub(super) const ENTRIES_PER_THREAD: usize = 4;
 /// The longest wait for a turn, and the longest time for which an entry counts toward the limit.
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(100);
@@ -47,7 +47,7 @@ impl Pacer {
         Pacer(Arc::new(Semaphore::new(threads * ENTRIES_PER_THREAD)))
     }
 
-    /// A turn, or else the wait for one. Shards get their turns in the order in which they began to wait.
+    /// Returns a turn, or else a future that waits for one. Waiting shards are served in order.
     pub(super) fn turn(&self, clock: &dyn Clock) -> Result<Turn, BoxFuture<'static, Turn>> {
         let permit = self.0.clone().try_acquire_owned().ok();
         if permit.is_some() || !clock.are_cores_busy() {

@@ -1,7 +1,7 @@
 //! The calls that a shard's leader has admitted, and that its deduplication window may not have yet.
 //!
-//! Invariant: a call is pending from its admission until it is refused or its entry is applied. So whoever looks here
-//! first, and then in the window, misses no attempt. Must not know where a put waits.
+//! Invariant: a call is pending from its admission until it is refused or its entry is applied. So checking here first,
+//! and then the window, finds every earlier attempt. Must not know where a put waits.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -49,7 +49,7 @@ impl Drop for PendingPut {
     }
 }
 
-/// The call of each run of records. A forwarded put can combine several calls.
+/// Yields the call ID of each run of records. A forwarded put can combine several calls.
 fn calls(records: &[Record]) -> impl Iterator<Item = CallId> {
     let call = |record: &Record| record.origin.map(|origin| origin.call);
     records.chunk_by(move |a, b| call(a) == call(b)).filter_map(move |run| call(&run[0]))

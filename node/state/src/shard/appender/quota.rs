@@ -1,7 +1,7 @@
-//! What the shard's quota lets in of a put.
+//! Decides how many records of a put the shard's write quota admits.
 //!
-//! Invariant: records are let in from the first one on, without a gap. So the order of a key holds when the caller
-//! sends again what was refused. Records that were stored before cost nothing. Must not know how much the quota is.
+//! Invariant: the admitted records are a prefix of the put, so each key keeps its order when the caller resends the
+//! rest. Records that were stored before cost nothing. Must not know the size of the quota.
 
 use tokio::time::Instant;
 use tristream_base::quotas::Writes;
@@ -12,15 +12,15 @@ use crate::shard::queue::Put;
 
 /// A put, cut down to what may be stored.
 pub(super) enum Admitted {
-    /// With records to store.
+    /// The admitted part has new records.
     New(Put<Reply>, Known),
-    /// All that is left was stored before.
+    /// All admitted records were stored before.
     Known(Put<Reply>, Known),
-    /// Nothing.
+    /// No record was admitted.
     None(Put<Reply>),
 }
 
-/// Counts the new records of a put, as far as the quota has room. A caller that takes no part gets all or nothing.
+/// Charges a put's new records to the quota while it has room. Without `takes_part`, it admits all or none.
 pub(super) fn admit(
     quota: Option<&mut Writes>,
     mut put: Put<Reply>,
@@ -38,7 +38,7 @@ pub(super) fn admit(
             false => Admitted::None(put),
         };
     }
-    // What lies before a record that was stored before is not refused: the answer has no gaps.
+    // The answer cannot have gaps, so all records up to the last stored one are admitted, even over the quota.
     let certain = (0..count).rev().find(|at| is_known(*at)).map_or(0, |last| last + 1);
     let mut news = 0;
     let mut end = 0;

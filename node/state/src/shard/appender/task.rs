@@ -30,10 +30,10 @@ use crate::shard::machine::{self, Appended, Closed, Outcome};
 use crate::shard::queue::{Put, Queue};
 use crate::shard::{AppendError, checked, command};
 
-/// How many entries of one shard may be in flight: while one is synced, the next one is on its way. More would only
-/// be smaller, and an entry costs as much as twenty records in it.
+/// How many entries of one shard may be in flight: while one is synced, the next one is on its way. More entries would
+/// each be smaller, and the overhead of one equals that of twenty records.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 2;
-// The dedupe window remembers at least the entries that have just ended, for the puts that waited for them.
+// The dedupe window must have room for all entries in flight, because the puts that wait for them look there.
 const _: () = assert!(
     ENTRIES_IN_FLIGHT_MAX * tristream_proto::domain::limits::BATCH_RECORDS_MAX
         < crate::shard::dedupe_window::ROWS_MAX
@@ -61,7 +61,7 @@ struct Term {
     /// A seal was proposed, and may still take effect.
     is_sealing: bool,
     records_in_flight: RecordsInFlight,
-    /// What the shard may take; `None`: anything.
+    /// The shard's write quota, or `None` if it is unlimited.
     quota: Option<Writes>,
 }
 
@@ -214,8 +214,8 @@ impl Task {
         }
         let last_stamp = Timestamp::default();
         let records_in_flight = RecordsInFlight::default();
-        // The leader before this one may have granted everything up to the newest record. So a second is not granted
-        // twice, and what waited during the change finds room.
+        // Assume that the previous leader had used up the quota at its newest record, and refill it for the time since.
+        // No quota is then granted twice, and puts that waited for the election still find room.
         let idle = self.clock.now().since(self.target.last_arrival());
         let after = |figures: &Arc<Figures>| Writes::after(idle, figures, Instant::now());
         let quota = self.figures.as_ref().map(after);
@@ -283,9 +283,9 @@ impl Task {
         }
     }
 
-    /// Builds an entry from the new records of these puts; `None` when there are none, the disks have no room for
-    /// them, or their key is missing. Answers puts that were stored before (deduplication), and parks those that repeat an entry in flight. What
-    /// remains is new, so the quota counts it once, and what it refuses is certainly not stored.
+    /// Builds an entry from the new records of these puts. Returns `None` if there are none, the disks are full, or the
+    /// data key is missing. Puts that were stored before are answered, and those that repeat an entry in flight wait
+    /// for it. Only the rest reach the quota, so it counts each record once and refuses none that is stored.
     fn build_entry(&mut self, puts: Vec<Put<Reply>>) -> Option<(Entry, bytes::Bytes)> {
         let term = self.term.as_mut()?;
         let stamp = term.stamp(self.target.last_arrival(), self.clock.now());
@@ -400,7 +400,7 @@ impl Task {
     /// Answers all puts of an entry, in order, and frees their room in the queue.
     fn settle(&self, mut entry: Entry, stored: &Result<Appended, AppendError>) {
         self.inbox.with(|queue| queue.settle(entry.put_count, entry.cost_bytes));
-        // An entry whose outcome is unknown is usually committed, and its retries are then duplicates.
+        // Count an unknown outcome too: such an entry usually commits, and its retries are then not counted.
         if let Ok(_) | Err(AppendError::Unknown(_)) = stored {
             let (records, bytes) = entry.incoming;
             let samples = [
@@ -443,7 +443,7 @@ impl Drop for Task {
     }
 }
 
-/// The machine's reply to an entry of records.
+/// Converts the state machine's reply to an append into the result for its puts.
 fn stored(entry: &Entry, (id, reply): Applied) -> Result<Appended, AppendError> {
     match reply.outcome {
         Outcome::Appended(appended) => {

@@ -36,7 +36,7 @@ struct Script {
     no_room: bool,
     /// A real machine, so deduplication and seals are real.
     machine: ShardMachine,
-    /// Answers to the next proposals' placing; placed when empty.
+    /// The errors with which the next proposals are refused. If there are none, proposals are accepted.
     refusals: VecDeque<ProposeError>,
     proposed: VecDeque<Proposed>,
 }
@@ -186,7 +186,7 @@ impl Bench {
         self.send(records(texts)).await
     }
 
-    /// Sends a put and waits until it was let in.
+    /// Sends a put and waits until it is queued.
     async fn send(&self, put: Vec<Record>) -> tokio::task::JoinHandle<Answer> {
         let before = self.held();
         let put = self.send_within(put, LONG);
@@ -194,7 +194,7 @@ impl Bench {
         put
     }
 
-    /// An entry that another leader proposed is applied.
+    /// Applies an entry that another leader proposed.
     fn applied(&self, index: u64, command: &Bytes) {
         let id = EntryId { term: 1, node: NodeId(2), index };
         self.group.script.lock().machine.apply(id, command).expect("applies");
@@ -231,7 +231,7 @@ impl Proposed {
         command::outline(&self.command).expect("a command")
     }
 
-    /// Committed and applied as the entry at `index`.
+    /// Commits and applies the proposal as the entry at `index`.
     fn land(self, index: u64) {
         let id = EntryId { term: self.term, node: ME, index };
         let reply = self.script.lock().machine.apply(id, &self.command).expect("applies");
@@ -256,7 +256,7 @@ fn positions(numbers: &[SequenceNumber]) -> Vec<(u64, u32)> {
     numbers.iter().map(|n| (n.position().index, n.position().position)).collect()
 }
 
-/// Answers with the places that a put got.
+/// Waits for a put, and returns the entry index and position of each record.
 async fn places(put: tokio::task::JoinHandle<Answer>) -> Vec<(u64, u32)> {
     positions(&put.await.expect("no panic").expect("stored"))
 }
@@ -274,7 +274,7 @@ async fn puts_that_wait_share_an_entry_and_get_consecutive_numbers() {
         first.push(bench.put(&["a"]).await);
         until(|| bench.group.script.lock().proposed.len() == first.len()).await;
     }
-    // As many entries as may be are in flight, so the next two puts wait together.
+    // The limit of entries in flight is reached, so the next two puts wait together.
     let (fifth, sixth) = (bench.put(&["e", "f"]).await, bench.put(&["g"]).await);
     bench.settle().await;
     assert_eq!(bench.group.script.lock().proposed.len(), ENTRIES_IN_FLIGHT_MAX);
@@ -310,7 +310,7 @@ async fn stamps_never_fall_though_the_clock_does() {
         put.await.expect("no panic").expect("stored");
     }
     assert_eq!(stamps, [9_000, 9_500, 9_500]);
-    // A later term of this node begins from what was applied meanwhile.
+    // In a later term, timestamps continue from the entries that were applied meanwhile.
     bench.applied(5, &stored(12_000, records(&["k"])));
     bench.group.leader.send_replace(leading(4, true));
     let _put = bench.put(&["k"]).await;

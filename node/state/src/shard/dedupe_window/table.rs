@@ -1,7 +1,7 @@
 //! The rows of a window in the order of their age, and an index that finds those of a call.
 //!
-//! Invariant: each place has one row at most, and the index, the bytes and the span are those of the rows. Must not know
-//! when a row is too old.
+//! Invariant: each place has one row at most, and the index, the bytes and the span always match the rows. Must not
+//! know when a row is too old.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
@@ -20,7 +20,7 @@ pub(super) struct Table {
     first: u32,
     /// Serial numbers, by the hash of the row's call.
     by_call: HashTable<u32>,
-    /// Keyed, because clients choose the ids of their calls.
+    /// The hash has a random key, because clients choose their call IDs and could otherwise force collisions.
     hasher: RandomState,
     bytes: usize,
     span: Duration,
@@ -45,7 +45,7 @@ impl Table {
         self.bytes
     }
 
-    /// Time between the oldest row and the newest one, without long pauses.
+    /// Time between the oldest row and the newest one, with each gap capped at `PAUSE_MAX`.
     pub(super) fn span(&self) -> Duration {
         self.span
     }
@@ -61,18 +61,18 @@ impl Table {
         rows.filter(move |(_, row)| row.call == call)
     }
 
-    /// Adds rows. One replaces the row at its place: parts of a parent's window may overlap. The time grows with the
-    /// number of rows that are newer than these, which only a merge has.
+    /// Adds rows, and replaces any row with the same place, because parts of a parent's window may overlap. The cost
+    /// grows with the number of existing rows that are newer than these, which occurs only in a merge.
     pub(super) fn insert(&mut self, mut rows: Vec<(Place, Row)>) {
         let Some(oldest) = rows.iter().map(|(place, _)| *place).min() else { return };
         while self.rows.back().is_some_and(|(place, _)| *place >= oldest) {
             rows.extend(self.pop_newest());
         }
-        // Stable, so that the new row of a place comes first.
+        // The sort is stable, so a new row precedes an old one with the same place, and is the one that is kept.
         rows.sort_by_key(|(place, _)| *place);
         rows.dedup_by_key(|(place, _)| *place);
         if self.len() + rows.len() > self.rows.capacity() {
-            // Not twice as much: a ring touches all of its memory.
+            // Grow by an eighth instead of doubling, because a ring buffer eventually touches all of its memory.
             self.rows.reserve_exact(rows.len() + self.len() / 8);
         }
         rows.into_iter().for_each(|(place, row)| self.push(place, row));

@@ -4,12 +4,12 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Small enough to be reached.
+/// Limits that are small enough for the tests to reach.
 const SMALL: Bounds = Bounds { rows: 12, bytes: 1_000, age: Duration::from_millis(50) };
 const CALLS: u8 = 4;
 const ORDINALS: u16 = 6;
 
-/// An entry of a shard: how much later it comes, and its calls.
+/// An entry of a shard: the milliseconds since the previous entry, and its calls.
 type Step = (u64, Vec<(u8, Vec<u16>)>);
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -44,7 +44,7 @@ struct Remembered {
     row: (u64, u32),
 }
 
-/// Rows as the list has them: with their cost.
+/// The model of a window: a plain list of rows, each with its size.
 #[derive(Clone, Debug, Default)]
 struct Naive {
     rows: Vec<(usize, Vec<Remembered>)>,
@@ -88,7 +88,7 @@ impl Naive {
         }
     }
 
-    /// All numbers that this origin ever got and that are remembered, oldest first.
+    /// Returns the oldest sequence number that is remembered for this origin.
     fn find(&self, origin: Origin) -> Option<SequenceNumber> {
         let mut rows: Vec<_> = self.rows.iter().map(|(_, row)| row).collect();
         rows.sort_by_key(|row| (row[0].arrival, row[0].number.shard, row[0].row));
@@ -109,7 +109,7 @@ fn runs_of(calls: &[(u8, Vec<u16>)]) -> Vec<CallRun> {
         .collect()
 }
 
-/// The window of a shard that stored these entries, without bounds, and its list.
+/// The window of a shard that stored these entries, without bounds, and its model.
 fn remember(shard: u32, steps: &[Step]) -> (DedupeWindow, Naive) {
     let (mut window, mut naive) = <(DedupeWindow, Naive)>::default();
     let mut now = 1_000;
@@ -127,7 +127,7 @@ fn round_trip(window: &DedupeWindow) -> DedupeWindow {
     Rows::decode(&window.encode()).expect("its own rows").into_window()
 }
 
-/// All parts of a window, one behind the other, and up to where each goes.
+/// Returns all parts of a window in order, each with its last entry if another part follows.
 fn parts(window: &DedupeWindow, bytes_target: usize) -> Vec<(Bytes, Option<u64>)> {
     let mut parts = vec![window.part_to(0, bytes_target)];
     while let Some((_, Some(upto))) = parts.last() {
@@ -163,7 +163,7 @@ fn every_bound_takes_the_oldest_first_and_only_age_is_no_early_end() {
         (2_011, wide, 2, 0),
         (2_011, Bounds { rows: 1, ..wide }, 1, 1),
         (9_999, wide, 0, 0),
-        // Of a child that has no record of its own, the newest row tells the time.
+        // In a child without records of its own, ages are measured from the newest row.
         (0, Bounds { age: Duration::from_millis(15), ..wide }, 2, 0),
     ] {
         let mut window = filled();
@@ -243,7 +243,7 @@ proptest! {
             let learned = Rows::decode(rows).expect("rows").0;
             prop_assert!(learned.iter().all(|(_, row)| row.learned > after));
             if let Some(upto) = upto {
-                // A part ends with a whole entry, and beyond the target there is one at most.
+                // A part never splits an entry, and exceeds the target size by at most one entry.
                 prop_assert!(learned.iter().all(|(_, row)| row.learned <= *upto));
                 let before: usize = learned
                     .iter()
@@ -255,7 +255,7 @@ proptest! {
             }
             absorb(&mut child, rows, 100 + at as u64);
         }
-        // The same part again changes nothing but when it was learned.
+        // Absorbing a part again changes only the `learned` index of its rows.
         absorb(&mut child, &parts[again % parts.len()].0, 900);
         for origin in origins() {
             prop_assert_eq!(child.find(origin), naive.find(origin));
@@ -310,14 +310,14 @@ proptest! {
     fn rows_that_were_cut_off_are_refused(steps in steps(), cut in 0usize..200) {
         let rows = remember(3, &steps).0.encode();
         prop_assume!(cut < rows.len());
-        // A cut between two entries leaves fewer rows; any other is seen.
+        // A cut between two entries decodes to fewer rows. Any other cut is an error.
         let whole = remember(3, &steps).0.rows.len();
         let fewer = Rows::decode(&rows[..cut]).map_or(0, |rows| rows.0.len());
         prop_assert!(whole == 0 || fewer < whole);
     }
 }
 
-/// Such a pause between records is a clock that was set, or an idle shard. Neither is a reason to forget.
+/// A long gap between records means a jump of the clock or an idle shard. Neither may empty the window.
 #[test]
 fn a_pause_counts_for_a_minute_whatever_its_length_and_busy_minutes_count_in_full() {
     let minute = 60_000;

@@ -32,21 +32,21 @@ impl Handle {
         self.inner.group.inspect(ShardMachine::dispensable)
     }
 
-    /// The entries with the retained records that the archive lacks.
+    /// The range of entries whose records are retained but not yet archived.
     pub fn unarchived(&self) -> Range<u64> {
         self.inner
             .group
             .inspect(|it| it.unarchived_from()..it.newest().map_or(0, |(newest, _)| newest + 1))
     }
 
-    /// Their approximate size.
+    /// The approximate size of the entries that are not yet archived.
     pub fn unarchived_bytes(&self) -> u64 {
         Some(self.unarchived())
             .filter(|it| !it.is_empty())
             .map_or(0, |it| self.inner.group.bytes_from(it.start))
     }
 
-    /// When the oldest of them arrived, as of the last [`Handle::measure_backlog`].
+    /// When the oldest unarchived record arrived, as of the last [`Handle::measure_backlog`].
     pub fn unarchived_since(&self) -> Option<Timestamp> {
         let (_, arrival) = (*self.inner.backlog.lock())?;
         (!self.unarchived().is_empty()).then_some(arrival)
@@ -107,7 +107,7 @@ impl Handle {
         self.commit(archived).await
     }
 
-    /// The entries with records at the beginning of `range`, which it shortens.
+    /// Reads some entries from the start of `range`, advances it past them, and returns those with records.
     async fn appends(&self, range: &mut Range<u64>) -> anyhow::Result<Vec<LogEntry>> {
         let mut entries = self.export_entries(range.start, false).await?;
         let is_whole =
@@ -148,8 +148,8 @@ impl Handle {
         Ok(true)
     }
 
-    /// A restore or a recovery has continued a log without the entry that explains its purge. The records up to `newest` are
-    /// then under the former prefix, or else they had expired.
+    /// Handles records up to `newest` that are purged, although no entry says that they were archived or trimmed. That
+    /// can follow a restore or a recovery. They are either found under the `former` prefix, or count as expired.
     async fn find_purged(
         &self,
         archive: &Archive,
@@ -200,7 +200,7 @@ impl Handle {
         self.commit(ArchivedShard { local_from, ..archived }).await
     }
 
-    /// Gives up the objects whose records have all expired.
+    /// Removes the objects whose records have all expired from the shard's state, so that they can be deleted.
     #[boxed]
     pub async fn release_expired(&self, archive: &Archive) -> anyhow::Result<()> {
         let archived = self.archived();
@@ -208,7 +208,7 @@ impl Handle {
         self.commit(objects.without_expired(self.kept_from()).await?).await
     }
 
-    /// Stores a changed copy of the state, unless another change came first.
+    /// Commits a new revision of the shard's archive state. Fails if another change came first.
     async fn commit(&self, mut archived: ArchivedShard) -> anyhow::Result<()> {
         archived.revision += 1;
         let (command, term) = (command::archived(&archived), self.leadership().term);
@@ -252,8 +252,8 @@ impl Handle {
     }
 }
 
-/// The state in which only the entries `evicted` count as archived. The later ones go to a new span. Its numbers follow a gap,
-/// so that it neither meets a late upload nor passes for the rest of the old span.
+/// Resets the state so that only the entries `evicted` count as archived, and starts a new span for later ones. Its
+/// object numbers follow a gap, so that it cannot collide with a late upload or seem to continue the old span.
 fn rewound(mut archived: ArchivedShard, prefix: &str, evicted: Range<u64>) -> ArchivedShard {
     let (next, mut before) = (last_span(&mut archived, prefix).next + 2, evicted.start);
     archived.spans.retain_mut(|span| {

@@ -1,4 +1,4 @@
-//! Fences a shard, and loads the data key for a put.
+//! Proposes fences, which announce a data key in the shard's log, and loads the data key for a put.
 //!
 //! Must not know where keys are stored.
 

@@ -1,4 +1,4 @@
-//! Gives a backup the log of a shard, in turn with other readers of the disk. Must not know who asks.
+//! Exports a shard's log for a backup, taking turns with other readers of the disk. Must not know who asks.
 
 use std::io;
 

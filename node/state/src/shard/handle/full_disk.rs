@@ -3,7 +3,7 @@
 use super::Handle;
 
 impl Handle {
-    /// Lets this replica purge up to `index`, to which another one has applied a trim.
+    /// Lets this replica purge up to `index`, because another replica has applied a trim up to there.
     pub fn trimmed_elsewhere(&self, index: u64) {
         self.inner.group.trimmed_elsewhere(index);
     }

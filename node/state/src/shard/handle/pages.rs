@@ -1,7 +1,7 @@
 //! Reads pages of records within the node's budget for responses.
 //!
-//! Invariant: a page counts against the budget for as long as its first record lives, with room for its encoding. Must
-//! not know who gets the page.
+//! Invariant: a page counts against the budget for as long as its first record is in memory, and its cost includes the
+//! encoded response. Must not know who gets the page.
 
 use std::pin::pin;
 use std::task::Poll;
@@ -23,11 +23,11 @@ use crate::shard::machine::ShardMachine;
 use crate::shard::reader::{self, Extent};
 use crate::shard::{Page, ReadError};
 
-/// How long a reader waits for room.
+/// How long a read waits for a turn at the disk and for room in the budget.
 const ROOM_WAIT: Duration = Duration::from_secs(10);
-/// A read that takes longer, for example because it waits for a repair, leaves its turn at the disk to the next one.
+/// A read gives up its turn at the disk after this long, for example while it waits for a repair.
 const DISK_TURN: Duration = Duration::from_secs(1);
-/// The memory of a record beside its key and data, in a page and in the encoded response.
+/// The memory that a record takes besides its key and data, in the page and in the encoded response.
 const RECORD_COST_BYTES: usize = 512;
 /// A smaller page is copied if it was read from the disk or decrypted, so that it does not keep whole entries in memory.
 const COPY_BYTES_MAX: usize = 4 << 20;
@@ -35,16 +35,16 @@ const COPY_BYTES_MAX: usize = 4 << 20;
 /// The bounds of a page.
 #[derive(Clone, Copy)]
 pub struct Size {
-    /// The most records.
+    /// The maximum number of records.
     pub count_max: usize,
-    /// About the most bytes.
+    /// The approximate maximum number of bytes.
     pub bytes_max: usize,
     /// Whether the page may be smaller while memory is short.
     pub may_shrink: bool,
 }
 
 impl Size {
-    /// The records and bytes that the page may have now, and the room to set aside for it.
+    /// Returns the page's current limits on records and on bytes, and the memory to reserve for it.
     fn within(self, budget: &Responses) -> (usize, usize, usize) {
         let Size { count_max, bytes_max, may_shrink } = self;
         let bytes = if may_shrink { budget.page_bytes(bytes_max) } else { bytes_max };
@@ -61,7 +61,7 @@ fn cost(records: usize, bytes: usize) -> usize {
 
 impl Handle {
     /// Committed records from `from` on, as far as this replica knows them: at most `count_max` records and about
-    /// `bytes_max` bytes, and fewer while memory is short. There is at least one record where there is one.
+    /// `bytes_max` bytes, and fewer while memory is short. The first record is returned even if it exceeds the limit.
     ///
     /// # Errors
     /// `Busy` if the budget for responses has no room in time.
@@ -83,8 +83,8 @@ impl Handle {
         Ok(page)
     }
 
-    /// Like [`Handle::read`], with the entry `last` as the tip at the latest, for those who look at a shard and do not
-    /// consume it. It counts in no metric, and waits rather than giving a smaller page.
+    /// Like [`Handle::read`], but reads no further than the entry `last`. It is for inspecting a shard, so it counts in
+    /// no metric, and waits for memory instead of returning a smaller page.
     #[boxed]
     pub async fn peek(
         &self,
@@ -102,7 +102,7 @@ impl Handle {
         last.is_some_and(|last| last >= from && last.index >= self.kept_from())
     }
 
-    /// When the first record that a read from `from` would find arrived. It usually reads two entries at most.
+    /// The arrival time of the first retained record at or after `from`. It usually reads two entries at most.
     #[boxed]
     pub async fn arrival_from(&self, from: RecordPosition) -> Result<Option<Timestamp>, ReadError> {
         let (log, from) = (&self.tiers(), self.resumed(from).await);
@@ -125,7 +125,7 @@ impl Handle {
         unattended(&self.inner.tasks, async move { handle.fill(from, last, size).await }).await?
     }
 
-    /// Waits for the archive before the read takes a turn at the disk or room for its response.
+    /// Fetches the first block from the archive in advance, so that this wait holds no disk turn or memory.
     #[boxed]
     async fn fetch_first_block(&self, from: RecordPosition, wait: Wait) -> Result<(), ReadError> {
         self.within_horizon(|extent: Extent| async move {
@@ -155,7 +155,7 @@ impl Handle {
             )
             .await?;
         }
-        // The cost of a page that turned out larger than its share.
+        // If a page turns out larger than its reservation, the next round reserves this much.
         let mut needed = 0;
         let is_on_disk = || !group.is_in_memory(from.index.max(self.kept_from()));
         loop {
@@ -226,8 +226,8 @@ pub(in crate::shard) async fn fetch<
     }
 }
 
-/// Runs a read to its end. The caller is not polled while its client does not read, and that must not hold up those
-/// behind it in line.
+/// Finishes a read in a task of its own if it has to wait. The caller is not polled while its client is stalled, and
+/// would otherwise block the reads that are queued after it.
 pub(in crate::shard) async fn unattended<T: Send + 'static>(
     tasks: &Tasks,
     read: impl Future<Output = T> + Send + 'static,
@@ -256,7 +256,7 @@ fn key_and_data_bytes(record: &StoredRecord) -> usize {
     record.partition_key.as_str().len() + record.data.len()
 }
 
-/// Gives a record memory of its own.
+/// Copies a record's key and data, so that it does not keep the buffer of its whole entry in memory.
 fn detach(record: &mut StoredRecord) {
     record.data = Bytes::copy_from_slice(&record.data);
     if let Some(key) = PartitionKey::or_absent(record.partition_key.as_str()) {

@@ -10,8 +10,8 @@ use crate::shard::machine::ShardMachine;
 
 impl Handle {
     /// Drops the dedupe window, and lets the group fall dormant. Only for a shard whose children have opened (the
-    /// metadata shows it as closed), because they need both. Does nothing and returns `false` while the shard is not
-    /// sealed on this replica.
+    /// metadata shows it as closed), because until then they need its window and its leader. Does nothing and returns
+    /// `false` while the shard is not sealed on this replica.
     pub fn retire(&self) -> bool {
         let is_sealed = self.inner.group.amend(ShardMachine::drop_window);
         if is_sealed {
@@ -21,18 +21,18 @@ impl Handle {
         is_sealed
     }
 
-    /// Whether the shard needs no leader here.
+    /// Whether this replica is retired, so that it serves reads without a leader.
     pub fn is_retired(&self) -> bool {
         self.inner.group.is_retired()
     }
 
     /// The read barrier of a retired shard, which needs no quorum: no record follows.
     pub fn last_barrier(&self) -> Option<u64> {
-        // The machine has the seal, whereas the published index lags while a snapshot is being made durable.
+        // Ask the state machine, because the published index can lag behind the seal while a snapshot is being synced.
         self.is_retired().then(|| self.inner.group.inspect(ShardMachine::applied_index))?
     }
 
-    /// Has a retired shard elect a leader, or keep it for a moment longer. A dormant one gets another handle for that.
+    /// Makes a retired shard elect a leader, or keep it a little longer. A dormant one is reopened with a new handle.
     pub fn wake(&self) {
         if self.is_retired() {
             self.inner.group.want_leader();
@@ -44,12 +44,12 @@ impl Handle {
         self.inner.group.is_woken()
     }
 
-    /// The group does not fall dormant here while the result lives.
+    /// Keeps the group from becoming dormant on this node until the result is dropped.
     pub fn keep_awake(&self) -> impl Send + use<> {
         self.inner.group.keep_awake()
     }
 
-    /// Goes on where the shard's former handle was.
+    /// Takes over from the handle that this one replaces: it stays retired, and knows why it was woken.
     pub(in crate::shard) fn succeed(&self, former: &Handle) {
         if former.is_retired() && self.retire() {
             self.inner.group.succeed(&former.inner.group);

@@ -22,10 +22,10 @@ use crate::shard::{Opening, Page, Shards};
 
 const ME: NodeId = NodeId(1);
 const LONG: Duration = Duration::from_secs(60);
-/// In milliseconds: a little after the shards' creation.
+/// The time in milliseconds, a little after the shards were created.
 const NOW: u64 = 1_790_000_005_000;
 
-/// Stands still until it is set.
+/// A clock that moves only when the test sets it.
 struct StillClock(AtomicU64);
 
 impl Clock for StillClock {
@@ -116,7 +116,7 @@ async fn merge(bench: &Bench) -> [Handle; 3] {
         let inherited = merged.inherit(inheritance, LONG).await.expect("inherits");
         assert!(!inherited.opened);
     }
-    // What comes between the copy and the seal comes with the seal.
+    // A call that is stored after the copy reaches the child in the window part that the seal returns.
     put(&parents[0], sent(9, &[0])).await;
     let mut inheritance = Inheritance::default();
     let (mut closed, mut last_arrival, mut ends) = (0, Timestamp(0), vec![]);

@@ -19,13 +19,13 @@ use crate::shard::ReadError;
 use crate::shard::machine::ShardMachine;
 use crate::shard::reader::Entries;
 
-/// The most blank entries that one read makes up for those that the archive omits.
+/// The archive omits entries without records. A read fills such a gap with at most this many blank entries.
 const BLANKS_MAX: u64 = 4_096;
 
 /// The log of a shard.
 pub(super) struct Tiers<'a> {
     shard: &'a Handle,
-    /// For a page, whether it has read anything. It then ends at a block that is not in memory.
+    /// Set only for a page: whether it has read anything yet. If so, it ends instead of waiting for the archive.
     has_begun: Option<AtomicBool>,
 }
 
@@ -60,14 +60,14 @@ impl Handle {
         Ok(self.purged_state().await?.0)
     }
 
-    /// The first entry of the local log, if `from` is purged but no record from there on is.
+    /// Returns the first local entry if `from` is in the purged part of the log, but after its last record.
     async fn local_after(&self, from: RecordPosition) -> Option<u64> {
         self.archive_of(from.index)?;
         let ((local_from, _), records_end) = self.purged_state().await.ok()?;
         (records_end <= from && from.index < local_from).then_some(local_from)
     }
 
-    /// Moves a position after the last purged record out of that record's entry, which only the archive has.
+    /// If `from` is just after the last purged record, moves it to the next entry, to avoid reading the archive.
     #[boxed]
     pub(super) async fn resumed(&self, from: RecordPosition) -> RecordPosition {
         match from.position > 0 && self.local_after(from).await.is_some() {
@@ -95,7 +95,7 @@ impl Handle {
         Ok(found)
     }
 
-    /// Consecutive entries from `from` on, without the local log. Only their indexes and payloads are real.
+    /// Reads consecutive entries from the archive. They have real indexes and payloads, but no terms or timestamps.
     #[boxed]
     pub(super) async fn read_archived(
         &self,
@@ -136,7 +136,7 @@ impl Handle {
 
     #[boxed]
     async fn find_in_tiers(&self, archive: &Archive, time: Timestamp) -> io::Result<Option<u64>> {
-        // In this order, so that a purge in between is noticed.
+        // Search the local log before reading the purge point, so that a purge in between is noticed.
         let local = self.inner.group.find_stamp(time.0).await?;
         let ((_, newest), kept_from) = (self.purge_point().await?, self.kept_from());
         if newest.is_none_or(|(index, arrival)| index < kept_from || arrival < time) {
@@ -157,7 +157,7 @@ impl Entries for Tiers<'_> {
         let has_begun = self.has_begun.as_ref().is_some_and(|it| it.swap(true, Ordering::Relaxed));
         let archive = match shard.archive_of(from) {
             Some(archive) => archive,
-            // The entry may be purged in this moment, or be damaged on all replicas.
+            // Fall back to the archive, because the entry may just have been purged, or be damaged on all replicas.
             None => match (group.read(from, bytes_max).await, &shard.inner.archive) {
                 (Err(_), Some(archive))
                     if from < archived_end(&group.inspect(ShardMachine::archived)) =>

@@ -27,13 +27,13 @@ pub struct Retained {
     pub trimmed: Option<u64>,
     /// Entry and stamp of the newest record, trimmed or not; `None` before the first.
     pub newest: Option<(u64, Timestamp)>,
-    /// The seal, if the shard is sealed. No record follows it.
+    /// The index of the seal, if the shard is sealed. No record follows it.
     pub sealed: Option<u64>,
     /// The newest applied entry.
     pub applied: Option<u64>,
     /// The last entry that the newest checkpoint of this replica covers.
     pub checkpointed: Option<u64>,
-    /// Up to this entry this replica's log is purged.
+    /// The last entry that this replica has purged.
     pub purged: Option<u64>,
 }
 
@@ -91,7 +91,7 @@ impl Handle {
         }
         let retained = self.retained();
         let is_last = retained.newest.is_some_and(|(newest, _)| newest <= upto);
-        // The entries after the last record have none, so they can be trimmed, too.
+        // If the newest record expires, also trim the entries after it, which hold no records.
         let upto = retained.applied.filter(|_| is_last).unwrap_or(upto);
         let trim = async {
             let last = match self.last_sequence_number() {
@@ -124,8 +124,8 @@ impl Handle {
         self.within_horizon(look).await
     }
 
-    /// An entry up to which all records that readers see are stamped before `time`, and none behind it; `None` when
-    /// there is no such record.
+    /// Returns the entry up to which a trim would remove exactly the records that arrived before `time`, or `None` if
+    /// no retained record is that old.
     #[boxed]
     pub async fn last_before(&self, time: Timestamp) -> Result<Option<u64>, ReadError> {
         let retained = self.retained();
@@ -146,7 +146,7 @@ impl Handle {
         Ok(kept.index.checked_sub(1).filter(|&upto| Some(upto) > retained.trimmed))
     }
 
-    /// Checkpoints the state into this replica's log, unless the newest checkpoint is as new.
+    /// Checkpoints the state into this replica's log, unless the newest checkpoint is up to date.
     #[boxed]
     pub async fn checkpoint(&self) -> io::Result<()> {
         self.inner.group.checkpoint().await

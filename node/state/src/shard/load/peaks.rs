@@ -1,4 +1,4 @@
-//! The highest rate within a window, each second's averaged with the four before.
+//! Tracks the highest rate within a window, as a moving average over five seconds.
 //!
 //! It is averaged because puts that are stopped for a moment (by a split of this or another shard, an election, a slow
 //! disk) all come at once afterwards. With single seconds, each split would cause the peak that demands the next one.
@@ -10,9 +10,9 @@ use std::time::Duration;
 /// How many past seconds can still be added to: a put counts in the second in which it came, and is stored within its
 /// deadline.
 const RECENT_SECONDS: usize = 16;
-/// A rate is the mean of so many seconds.
+/// A rate is the mean of this many seconds.
 const MEAN_SECONDS: u64 = 5;
-/// The window is divided into so many parts. Of each only the highest rate is kept.
+/// The window is divided into this many parts. Of each only the highest rate is kept.
 const PARTS: u64 = 64;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -65,7 +65,7 @@ impl Peaks {
         }
     }
 
-    /// Highest bytes and highest records per second, when `second` is the present one.
+    /// The peak rates of bytes and of records per second, in the window that ends with `second`.
     pub(super) fn largest(&self, second: u64) -> (u64, u64) {
         // The window is the present second and those before it.
         let oldest = (second + 1).saturating_sub(self.window_seconds) / self.part_seconds;
@@ -77,7 +77,7 @@ impl Peaks {
     }
 }
 
-/// The place of `number`, cleared when it held an older one; `None` when it holds a newer one.
+/// Returns the ring's slot for `number`, cleared if it held an older number, or `None` if it holds a newer one.
 fn at(ring: &mut [Tally], number: u64) -> Option<&mut Tally> {
     let place = place(ring.len(), number);
     let tally = &mut ring[place];
@@ -116,11 +116,11 @@ mod tests {
         let mut peaks = peaks(60);
         for second in 10..30 {
             peaks.add(second, if second == 20 { 0 } else { 1000 }, 1);
-            // What the stop of a second held back.
+            // The puts that were stalled in second 20 arrive in second 21.
             peaks.add(second, if second == 21 { 1000 } else { 0 }, 0);
         }
         assert_eq!(peaks.largest(30), (1200, 1), "not by two");
-        // But a second five times as high is one of twice as much.
+        // One second at six times the usual rate doubles the five-second mean.
         peaks.add(30, 6000, 1);
         assert_eq!(peaks.largest(30).0, 2000);
     }
@@ -148,7 +148,7 @@ mod tests {
         }
         peaks.add(10, 150, 4);
         assert_eq!(peaks.largest(15), (50, 1));
-        // Its second's place was given away long ago.
+        // A put is ignored once a later second has taken over its slot.
         peaks.add(10 + RECENT_SECONDS as u64, 1, 1);
         peaks.add(10, 5000, 1);
         assert_eq!(peaks.largest(27), (50, 1));

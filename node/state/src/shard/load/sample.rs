@@ -1,4 +1,4 @@
-//! An even sample of what came in within a sliding window, each in proportion to its weight.
+//! A weighted random sample of the keys that arrived within a sliding window.
 //!
 //! Every item draws a rank from an exponential distribution of rate `weight`; the sample are the
 //! items of the `SAMPLE_MAX` lowest ranks (Efraimidis and Spirakis, "Weighted random sampling with
@@ -17,13 +17,13 @@ use tristream_proto::domain::HashKey;
 /// Size of the sample. The rank of the median of 1,024 keys differs by more than 5 % from that of the true median
 /// only once in 700 times (standard error 1.6 %).
 const SAMPLE_MAX: usize = 1024;
-/// The window is divided into so many slices.
+/// The window is divided into this many slices.
 const SLICES: u32 = 8;
 
 /// A sampled key. Orders by rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pick {
-    /// A positive float's bits, which order as the float does.
+    /// The bits of a positive float, which sort in the same order as the float.
     pub(super) rank: u64,
     pub(super) key: HashKey,
 }
@@ -80,7 +80,7 @@ impl Sample {
             return None;
         }
         self.pass = self.exponential() / below;
-        // The exponential of rate `weight`, given that it is below.
+        // Draw from the exponential distribution of rate `weight`, conditioned on a result less than `below`.
         let within = self.uniform() * -(-weight * below).exp_m1();
         Some((-(-within).ln_1p() / weight).to_bits())
     }
@@ -105,12 +105,12 @@ impl Sample {
         }
         if slice == newest && at.lowest.len() == SAMPLE_MAX {
             self.below = at.lowest.peek().map(|highest| f64::from_bits(highest.rank));
-            // The old value was drawn for another bound. It may be drawn anew, as the exponential has no memory.
+            // The bound has changed, so draw again. That adds no bias, because the distribution is memoryless.
             self.pass = self.exponential() / self.below.unwrap_or(1.0);
         }
     }
 
-    /// The sampled keys, rising.
+    /// The sampled keys, sorted.
     pub(super) fn keys(&self) -> Vec<HashKey> {
         let mut picks: Vec<Pick> =
             self.slices.iter().flat_map(|slice| slice.lowest.iter().copied()).collect();
@@ -139,7 +139,7 @@ impl Sample {
         }
     }
 
-    /// In (0, 1].
+    /// Draws a uniform random number in (0, 1].
     fn uniform(&mut self) -> f64 {
         // SplitMix64 (Steele, Lea and Flood).
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -150,7 +150,7 @@ impl Sample {
         ((z >> 11) + 1) as f64 / (1u64 << 53) as f64
     }
 
-    /// Exponential of rate 1.
+    /// Draws from the exponential distribution of rate 1.
     fn exponential(&mut self) -> f64 {
         -self.uniform().ln()
     }
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn every_item_of_the_window_has_the_same_chance() {
-        // 80,000 items over 8 slices, the first ones busier: each key range has its share.
+        // 80,000 items arrive over 8 slices. The first four get three quarters of them, and so of the sample.
         let mut sample = Sample::new(WINDOW, 1);
         for second in 0..8u64 {
             let count = if second < 4 { 15_000 } else { 5_000 };

@@ -53,7 +53,7 @@ fn another_term_begins_anew() {
     let later = now + Duration::from_secs(10);
     put(&load, 1, later, &[record(1, 900)]);
     assert_eq!(load.observed(1, later).peak_bytes, 180);
-    // A put of a term that nobody asked about.
+    // A put is not counted in a term that is not being observed.
     put(&load, 2, later, &[record(1, 900)]);
     assert_eq!(load.observed(1, later).peak_bytes, 180);
     assert_eq!(load.observed(2, later), Observed::default());
@@ -91,8 +91,8 @@ fn two_runs_sample_the_same() {
     assert_eq!(run(), run());
 }
 
-/// Measures what the observation costs each put, and prints it:
-/// `cargo test --release -p tristream-node --lib load::tests::the_cost -- --ignored --nocapture`.
+/// Measures what the observation costs each put, and prints it: `cargo test --release -p tristream-state --lib
+/// load::tests::the_cost -- --ignored --nocapture`.
 #[test]
 #[ignore = "a measurement"]
 #[allow(clippy::disallowed_methods, reason = "measures real time")]

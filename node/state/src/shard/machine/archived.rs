@@ -1,4 +1,4 @@
-//! What a shard's state says about the archive, and that state in a restore point. Pure.
+//! The part of a shard's state that describes its archive, and how the state is saved in a restore point. Pure.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ impl ShardMachine {
         }
     }
 
-    /// Declares that all records are only in these objects, which may also hold later ones.
+    /// Marks all records as stored only in the objects of `archived`, and ignores any later records in them.
     pub(in crate::shard) fn move_to(&mut self, mut archived: ArchivedShard) {
         let end = self.applied_index().map_or(0, |applied| applied + 1);
         archived.spans.iter_mut().for_each(|span| span.end = span.end.min(end));
@@ -55,7 +55,7 @@ impl ShardMachine {
         self.archived = Some(Arc::new(archived));
     }
 
-    /// This state for a restore point, once all its records are archived or expired in the `later` one.
+    /// Converts this state for a restore point. In the `later` state, all its records must be archived or expired.
     pub(in crate::shard) fn cut(mut self, later: &ShardMachine) -> ShardCut {
         self.move_to(ArchivedShard::clone(&later.archived()));
         (self.trimmed, self.expired) = (later.trimmed.min(self.applied_index()), later.expired);

@@ -70,7 +70,7 @@ pub(super) fn encode(machine: &ShardMachine) -> Bytes {
     out.put_u64_le(machine.sealed.map_or(0, |sealed| sealed.closed_second));
     out.put_u64_le(machine.sealed.map_or(0, |sealed| sealed.last_arrival.0));
     out.put_u64_le(machine.sealed.map_or(0, |sealed| sealed.end));
-    // Two at most.
+    // A shard has at most two parents, so the count fits into a byte.
     out.put_u8(machine.parents.len() as u8);
     for (parent, upto) in &machine.parents {
         out.put_u32_le(parent.index());

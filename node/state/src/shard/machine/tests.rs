@@ -37,7 +37,7 @@ fn outcome(machine: &mut ShardMachine, index: u64, command: &Bytes) -> Outcome {
     machine.apply(at(index), command).expect("applies").outcome
 }
 
-/// A parent that stored call 7 at 4 and was sealed at 6.
+/// A parent that stored `call` in entry 4, and was sealed by entry 6.
 fn parent(id: u32, call: u8) -> ShardMachine {
     let mut parent = ShardMachine::new(&Shard { id: ShardId::from(id), ..shard() });
     parent.apply(at(4), &append_of(1_790_000_005_500, sent(call, &[0, 1]))).expect("applies");
@@ -120,7 +120,7 @@ fn a_seal_ends_the_shard_and_the_second_one_does_nothing() {
     };
     assert_eq!(machine.sealed(), Some(sealed));
     let (records, newest) = (machine.records(), machine.last_sequence_number());
-    // An append that meets it has no effect, whatever its stamp.
+    // An append after the seal has no effect, whatever its stamp.
     let refused = outcome(&mut machine, 7, &append_of(1, sent(8, &[0])));
     assert_eq!(refused, Outcome::NoEffect(Closed::Sealed));
     assert_eq!((machine.records(), machine.last_sequence_number()), (records, newest));
@@ -155,7 +155,7 @@ fn a_child_opens_when_it_has_all_its_parents_knew() {
     let early = outcome(&mut machine, 3, &inherit(&[left.window(0)], both.clone()));
     assert_eq!(early, progress(false, 6, 0), "one parent is missing");
     assert_eq!(machine.closed(), Some(Closed::Waiting));
-    // A part that begins behind what is here would leave a gap.
+    // A part that begins after what the child has received would leave a gap.
     let gap = WindowPart { after: 1, ..right.window(0) };
     assert_eq!(outcome(&mut machine, 4, &inherit(&[gap], both.clone())), progress(false, 6, 0));
     let opened = outcome(&mut machine, 5, &inherit(&[right.window(0)], both.clone()));
@@ -165,7 +165,7 @@ fn a_child_opens_when_it_has_all_its_parents_knew() {
     assert_eq!(machine.newest_arrival(), None, "it has no record of its own");
     assert_eq!(found(&machine, 7, 1), Some((3, 4, 1)));
     assert_eq!(found(&machine, 8, 0), Some((4, 4, 0)));
-    // Everything again, with another opening: nothing happens.
+    // Repeating the inheritance changes nothing, even with a different opening.
     let later = Opening { creation_second: 1_790_000_999, ..opening(&[(3, 6), (4, 6)]) };
     let again = inherit(&[left.window(0), right.window(0)], Some(later));
     assert_eq!(outcome(&mut machine, 6, &again), progress(true, 6, 6));
@@ -268,7 +268,7 @@ fn a_child_that_waits_is_not_trimmed_and_a_sealed_shard_is() {
 fn a_large_window_makes_checkpoints_rare() {
     let mut machine = ShardMachine::new(&shard());
     assert_eq!(machine.checkpoint_every_bytes(), 1 << 20);
-    // Rows of every other ordinal take most room.
+    // Ordinals that are not consecutive make the largest rows.
     let odd: Vec<u16> = (0..5_000).map(|i| i * 2).collect();
     for call in 0..=255 {
         machine.apply(at(call.into()), &append_of(50, sent(call, &odd))).expect("applies");

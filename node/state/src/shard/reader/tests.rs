@@ -24,7 +24,7 @@ impl Entries for Script {
         Ok(self.entries[from..].iter().take(self.per_read).cloned().collect())
     }
 
-    // As early as it may be.
+    // Returns the earliest index that the trait's contract allows.
     async fn find(&self, time: Timestamp) -> io::Result<Option<u64>> {
         let stamp = |entry: &Entry| command::stamp_ms(&entry.payload);
         let young = |entry: &Entry| stamp(entry) > 0 && stamp(entry) >= time.0;
@@ -93,7 +93,7 @@ fn at(index: u64, position: u32) -> RecordPosition {
     RecordPosition { index, position }
 }
 
-/// All that is applied, of a shard without parents.
+/// The extent of a shard without parents that has applied its log up to `applied`.
 fn upto(applied: Option<u64>) -> Extent {
     Extent {
         first: shard().starting_sequence_number(),
@@ -174,8 +174,7 @@ async fn a_page_holds_all_there_is_and_ends_at_the_tip() {
 
 #[tokio::test]
 async fn a_page_stops_before_what_is_not_applied() {
-    // The log gives more than is known to be applied only when it grew meanwhile; the tip is judged
-    // by what was known.
+    // The log may grow during a read. The page still ends at the index that was applied when the read began.
     let log = Script { per_read: 1, ..sample() };
     let page = read(&log, 1, at(0, 0), 100).await;
     assert_eq!((keys(&page), page.next, page.at_tip), (vec!["a", "b"], at(2, 0), true));
@@ -237,8 +236,8 @@ async fn times_lead_to_the_first_record_not_older() {
     assert_eq!(seek_time(&log, &upto(Some(3)), Timestamp(2_500)).await, Ok(at(4, 0)));
 }
 
-/// An inherit and an opening at 2, records at 4 and 6, a seal at 7; what lies at 1 and 9 was never
-/// stored.
+/// A child's log that opens at entry 2, has records at 4 and 6, and is sealed at 7. The appends at 1 and 9 had no
+/// effect.
 fn childhood() -> (Script, Extent) {
     let mut log = log(&[
         None,
@@ -283,7 +282,7 @@ async fn a_page_shows_what_lies_between_the_opening_and_the_seal() {
 async fn below_the_horizon_nothing_is_read_and_readers_go_on_at_it() {
     let whole = sample();
     let extent = |kept_from| Extent { kept_from, ..upto(Some(6)) };
-    // A log that would fail where it was purged.
+    // This log fails every read of its purged part.
     let purged = |kept_from: u64| Purged { script: sample(), kept_from };
     let shown: [(u64, &[&str]); 4] =
         [(1, &["a", "b", "c", "d", "e"]), (2, &["c", "d", "e"]), (5, &["d", "e"]), (6, &[])];

@@ -11,7 +11,7 @@ async fn a_put_that_is_sent_again_keeps_its_numbers_and_is_not_stored_again() {
     assert_eq!(positions(&first), [(3, 0), (3, 1), (3, 2)]);
     let again = bench.send_within(sent(7, &[0, 1, 4]), LONG).await.expect("no panic");
     assert_eq!(again, Ok(first));
-    // In another order, as another router may group them.
+    // Retry the records in another order, as another router might.
     let again = bench.send_within(sent(7, &[4, 0]), LONG).await.expect("no panic");
     assert_eq!(again.map(|numbers| positions(&numbers)), Ok(vec![(3, 2), (3, 0)]));
     assert!(bench.group.script.lock().proposed.is_empty());
@@ -56,7 +56,7 @@ async fn a_put_whose_call_is_on_its_way_waits_and_shares_what_becomes_of_it() {
     let second = bench.send(sent(7, &[0, 1])).await;
     bench.settle().await;
     assert!(bench.group.script.lock().proposed.is_empty(), "it waits");
-    // Others need not wait with it.
+    // Other calls are not held up by the waiting put.
     let other = bench.send(sent(8, &[0])).await;
     let other_proposed = bench.proposed().await;
     proposed.land(3);
@@ -97,7 +97,7 @@ async fn when_nobody_knows_of_the_first_attempt_nobody_knows_of_the_second() {
         assert_eq!(answer, Err(AppendError::Unknown("deposed".to_owned())));
     }
     assert_eq!(bench.held(), 0);
-    // While the term lasts it may yet land, so a third must not be proposed.
+    // The entry may still commit in this term, so a third attempt must not be proposed.
     let third = bench.send_within(sent(7, &[0]), LONG).await.expect("no panic");
     assert!(matches!(third, Err(AppendError::Unknown(_))), "{third:?}");
     assert!(bench.group.script.lock().proposed.is_empty());

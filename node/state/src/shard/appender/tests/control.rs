@@ -1,4 +1,4 @@
-//! Seals and openings among the puts.
+//! Tests how sealing and opening a shard interact with puts.
 
 use super::*;
 use crate::shard::Opening;

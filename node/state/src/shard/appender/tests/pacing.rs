@@ -20,7 +20,7 @@ impl Clock for Cores {
     }
 }
 
-/// A node with `others` idle shards, whose first shards have reached the limit with one entry each.
+/// Creates shards with one entry in flight each, up to the node's limit, and `others` idle shards.
 async fn at_the_limit(are_busy: bool, others: usize) -> (Vec<(Bench, Proposed)>, Vec<Bench>) {
     let depth = Arc::new(Depth::new(Arc::new(Metrics::new()), 1 << 30));
     let clock: Arc<dyn Clock> = Arc::new(Cores { are_busy });

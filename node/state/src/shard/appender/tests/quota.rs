@@ -1,8 +1,8 @@
-//! What a shard takes in a second, in time that only the test moves.
+//! Tests a shard's write quota in simulated time.
 
 use super::*;
 
-/// Ten records a second.
+/// A shard with a quota of ten records per second.
 fn slow() -> Bench {
     let figures = Figures { write_records_per_second: 10, ..Figures::default() };
     limited_bench(&shard(), leading(1, true), Some(Arc::new(figures)))
@@ -15,7 +15,7 @@ impl Bench {
         tokio::time::advance(time).await;
     }
 
-    /// Sends a put and stores what is proposed of it, at `index`. Returns the places of its records.
+    /// Sends a put, and commits its entry, if any, at `index`. Returns the positions of the stored records.
     async fn stored(&self, put: Vec<Record>, index: u64) -> Result<Vec<(u64, u32)>, AppendError> {
         let answer = self.send_within(put, LONG);
         self.settle().await;

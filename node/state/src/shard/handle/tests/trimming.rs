@@ -72,7 +72,7 @@ async fn what_expired_is_gone_for_readers_and_iterators_go_on_at_the_horizon() {
         let page = handle.read(found, 1, usize::MAX).await.expect("readable");
         assert_eq!(page.records[0].partition_key.as_str(), "3.0", "{time}");
     }
-    // A call whose record expired is remembered all the same.
+    // A call is still deduplicated after its record has expired.
     assert_eq!(put(&handle, sent(0, &[0])).await[0].position().index, entries[0]);
     assert_eq!(handle.records(), 6);
 }
@@ -116,8 +116,7 @@ async fn a_replica_trimmed_without_a_checkpoint_in_time_is_purged_by_the_next_on
     bench.purged_to(checkpointed).await;
 }
 
-/// Puts with checkpoints between them, and a trim that falls between two checkpoints. Gives the entries
-/// of the records, and the checkpoints.
+/// Puts records with checkpoints between them. Returns the indexes of the records and of the checkpoints.
 async fn history(bench: &Bench, handle: &Handle) -> (Vec<u64>, Vec<u64>) {
     let (mut entries, mut checkpoints) = (vec![], vec![]);
     for call in 0..12u8 {
@@ -136,7 +135,7 @@ async fn a_purge_ends_at_a_checkpoint_and_never_takes_what_is_shown() {
     let handle = bench.open(3, &shard()).await;
     let (entries, checkpoints) = history(&bench, &handle).await;
     assert_eq!(handle.purge_trimmed(LONG).await.expect("open"), None, "nothing is trimmed");
-    // Records 0 to 5 go; checkpoints lie at the records 1, 4, 7, 10.
+    // Records 0 to 5 expire. The checkpoints are at records 1, 4, 7 and 10.
     assert_eq!(trim(&handle, 6_000).await, Some(entries[6] - 1));
     assert_eq!(handle.purge_trimmed(LONG).await.expect("open"), Some(checkpoints[1]));
     bench.purged_to(checkpoints[1]).await;
@@ -144,7 +143,7 @@ async fn a_purge_ends_at_a_checkpoint_and_never_takes_what_is_shown() {
     assert_eq!(shown(&handle).await, kept);
     let left: Vec<u64> = bench.log.group(GROUP).checkpoints().iter().map(|id| id.index).collect();
     assert_eq!(left, checkpoints[1..], "a replica that is behind can be given the first of them");
-    // Puts and seals go on.
+    // Puts and seals still work after the purge.
     put_at(&bench, &handle, 20, 20_000).await;
     let (sealed, _) = handle.seal(0, LONG).await.expect("seals");
     assert_eq!(trim(&handle, 30_000).await, handle.retained().trimmed);
@@ -159,7 +158,7 @@ async fn a_purge_ends_at_a_checkpoint_and_never_takes_what_is_shown() {
     assert_eq!(refused, Err(AppendError::Sealed));
 }
 
-/// Everything but the newest entry, which is a new leader's own.
+/// The state without the applied index, which changes when a new leader adds its blank entry.
 fn all_but_applied(machine: &ShardMachine) -> impl PartialEq + std::fmt::Debug + use<> {
     let rows = machine.window(0).rows;
     let counters = (machine.records(), machine.last_arrival(), machine.last_sequence_number());
@@ -175,12 +174,12 @@ async fn whichever_checkpoint_a_replica_starts_from_its_state_is_the_same() {
     put(&handle, [sent(3, &[0]), sent(30, &[0, 2])].concat()).await;
     let before = state(&handle);
 
-    // From the newest checkpoint, of which the trim is no part.
+    // Restart from the newest checkpoint, which was taken before the trim.
     let bench = bench.restarted().await;
     let handle = bench.open(3, &shard()).await;
     assert_eq!(all_but_applied(&state(&handle)), all_but_applied(&before));
     assert_eq!(handle.retained().checkpointed, Some(checkpoints[3]));
-    // From the purge point, as a replica that is given a snapshot: newer ones are taken away.
+    // Start from the checkpoint at the purge point, like a replica that receives a snapshot.
     handle.purge_trimmed(LONG).await.expect("open");
     bench.purged_to(checkpoints[1]).await;
     let log = bench.log.group(GROUP);
@@ -188,7 +187,7 @@ async fn whichever_checkpoint_a_replica_starts_from_its_state_is_the_same() {
     let snapshot = log.read_checkpoint(at).await.expect("readable").expect("kept");
     let tail = log.read(at.index + 1..u64::MAX, usize::MAX).await.expect("readable");
     let mut replica = ShardMachine::new(handle.shard());
-    // The head is the group's: its length, then the members.
+    // Skip the Raft group's header, which consists of its length and the members.
     let head = u32::from_le_bytes(snapshot[..4].try_into().expect("four bytes")) as usize;
     replica.restore(snapshot.slice(4 + head..)).expect("a checkpoint of a shard");
     assert_eq!(replica.applied_index(), Some(at.index));
@@ -215,7 +214,7 @@ async fn readers_that_meet_a_purge_go_on_at_the_horizon() {
             loop {
                 let (found, page) = keys(&handle).await;
                 assert!(found.len() <= 100);
-                // Records go at the front only.
+                // Records disappear only from the start of the shard.
                 let first = page.records.first().map_or(last, |r| r.sequence_number.counter);
                 assert!(first >= last, "{first} after {last}");
                 last = first;
