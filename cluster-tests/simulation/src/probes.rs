@@ -11,6 +11,7 @@ use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
+use tristream_proto::domain::limits;
 use tristream_raw_http::event_stream::{Answer, subscribe};
 use tristream_raw_http::{dynamodb_over, exchange, kinesis_over};
 use turmoil::net::TcpStream;
@@ -22,8 +23,8 @@ use super::receivers::active_queue;
 
 const NAME: &str = "probes";
 const STREAM_ARN: &str = "arn:aws:kinesis:us-east-1:000000000000:stream/probes";
-/// A stream has no more consumers.
-const CONSUMERS_MAX: usize = 20;
+/// The queue counts toward the stream's limit of consumers.
+const CONSUMERS_MAX: usize = limits::CONSUMERS_MAX - 1;
 /// A record takes several packets, so that a link must carry more than pulses.
 const RECORD_BYTES: usize = 9_000;
 const PAUSE: Duration = Duration::from_millis(200);
@@ -176,8 +177,12 @@ impl Client<'_> {
     async fn use_shards(&self) -> anyhow::Result<()> {
         let consumer = format!("consumer-{}", self.node % CONSUMERS_MAX);
         let consumer = json!({ "StreamARN": STREAM_ARN, "ConsumerName": consumer });
-        let _ = self.call("RegisterStreamConsumer", consumer.clone()).await;
-        let consumer = self.call("DescribeStreamConsumer", consumer).await?;
+        let registered = self.call("RegisterStreamConsumer", consumer.clone()).await;
+        let described = self.call("DescribeStreamConsumer", consumer).await;
+        let consumer = described.map_err(|error| match registered {
+            Ok(_) => error,
+            Err(cause) => cause.context(error),
+        })?;
         let open = json!({ "StreamName": NAME, "ShardFilter": { "Type": "AT_LATEST" } });
         let listed = self.call("ListShards", open).await?;
         let shards =
