@@ -52,6 +52,8 @@ pub(super) fn policy() -> &'static str {
     static POLICY: LazyLock<String> = LazyLock::new(|| {
         let (_, rest) = include_str!("page/index.html").split_once("<script>").unwrap_or_default();
         let (script, _) = rest.split_once("</script>").unwrap_or_default();
+        // A browser hashes the script with these line endings, whichever the checkout had.
+        let script = &script.replace("\r\n", "\n");
         format!(
             "default-src 'self'; script-src 'self' 'sha256-{}'; base-uri 'none'; form-action 'none'; \
              frame-ancestors 'none'; require-trusted-types-for 'script'",
