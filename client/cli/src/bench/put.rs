@@ -28,8 +28,8 @@ pub(super) const WARM_UP: Duration = Duration::from_secs(2);
 const HELP: &str = "\
 The benchmark creates a stream, puts records for --seconds, and deletes the stream. A record counts
 once it is acknowledged, that is, durable on two of three nodes. Each call carries --batch records
-and uses the native client or, with --http, PutRecord or PutRecords on each node in turn. CORES is
-the CPU time of the nodes and of this command, in core-seconds per million records. The exit code is
+and uses the native client or, with --http, PutRecord or PutRecords on each node in turn. CPU US is
+the CPU time of the nodes and of this command, in microseconds per record. The exit code is
 0 only if every record was acknowledged.
 
 Examples:
@@ -323,7 +323,7 @@ impl Report {
         let Args { calls, batch, bytes, shards, .. } = args;
         let way = if args.http { "HTTP" } else { "native client" };
         let cost = self.cost.per_million(self.tally.acked);
-        let heads = ["RECORDS/S", "MIB/S", "P50 MS", "P99 MS", "MAX MS", "CORES: NODES", "CLIENT"];
+        let heads = ["RECORDS/S", "MIB/S", "P50 MS", "P99 MS", "MAX MS", "CPU US: NODES", "CLIENT"];
         let mut table = Table::new(&heads.map(|head| (head, Align::Right)), 0);
         let latency = &self.tally.latency;
         let millis = |time: Duration| format!("{:.1}", time.as_secs_f64() * 1e3);
