@@ -37,8 +37,7 @@ pub use wake::{end_halt, halt_of};
 /// What `--help` adds to the flags.
 const HELP: &str = "\
 Faults require nodes that run with --enable-faults. They end after one minute, after --for, which is
-at most ten minutes, or with heal. A node that kills or stops itself needs a supervisor, such as
-`tristream up`, Docker or systemd. If `tristream up` runs the cluster on this machine, pause and
+at most ten minutes, or with heal. If `tristream up` runs the cluster on this machine, pause and
 kill signal its processes directly, and by default last until they are healed.
 --node (or --az) takes names of nodes. The first node of a zone is named after the zone; to affect a
 whole zone, list all its nodes. Messages within a zone are never affected.

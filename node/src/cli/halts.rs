@@ -1,19 +1,27 @@
 //! Lets faults kill, stop, pause and wipe the process of `tristream node`.
 //!
+//! Supervisors delay restarts, Docker and Kubernetes for longer each time. So a node exits only under `tristream up`, which
+//! restarts it at once, and otherwise replaces its own process.
+//!
 //! Invariant: no other code lends a node its process, so a program that embeds one is never halted.
 
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
+use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tristream_base::faults::{Declined, Halt, Host, LocalKind};
-use tristream_cli::own_halt::{self, OwnProcess};
+use tristream_cli::own_halt::{self, Life, OwnProcess};
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{FaultToken, Siblings};
+use tristream_cli::{FaultToken, Siblings, pid_file};
 use tristream_server::config::Config;
 use tristream_server::node::Node;
+
+use super::restart;
 
 /// `EX_TEMPFAIL`, after which a supervisor restarts the process.
 pub(super) const STOPPED: u8 = 75;
@@ -60,6 +68,27 @@ impl Halts {
         self.stop.notified()
     }
 
+    /// Ends the process after such a stop.
+    pub(super) fn end_stopped(&self, signals: &mut StopSignals) -> ExitCode {
+        if !self.is_under_up() && signals.next().now_or_never().is_none() {
+            self.replace_process(restart::gracefully);
+        }
+        STOPPED.into()
+    }
+
+    fn is_under_up(&self) -> bool {
+        let up = self.config.data_dir.parent().and_then(pid_file::up);
+        up.is_some() && up == rustix::process::getppid()
+    }
+
+    /// Returns only if it has failed, so that the restart is left to a supervisor.
+    fn replace_process(&self, restart: fn() -> anyhow::Error) {
+        // The ID stays valid, and would say that the node is running.
+        let _ = std::fs::remove_file(self.config.data_dir.join(pid_file::NAME));
+        let error = restart();
+        tracing::error!("{error}");
+    }
+
     fn process(&self) -> OwnProcess {
         let Config { data_dir, peer_listen, fault_token, .. } = &*self.config;
         let listen = peer_listen.as_ref().unwrap_or(&self.config.own().peer);
@@ -70,12 +99,6 @@ impl Halts {
 
 impl Host for Halts {
     fn check(&self, kind: LocalKind) -> Result<(), Declined> {
-        if matches!(kind, LocalKind::Pause | LocalKind::Wipe) && std::process::id() == 1 {
-            return Err(Declined::invalid(
-                "this node is process 1 of its container, which cannot be paused: start the container with \
-                 --init, or the pod with shareProcessNamespace",
-            ));
-        }
         if kind.destroys() && Siblings::of(&self.config.data_dir).is_some_and(|it| it.is_wiping()) {
             return Err(Declined::NotNow("another wipe is in progress".to_owned()));
         }
@@ -84,7 +107,16 @@ impl Host for Halts {
 
     fn halt(&self, kind: LocalKind, last: Duration) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
+            Life::count_halt();
             let process = self.process();
+            let is_marked = || match kind {
+                LocalKind::Kill | LocalKind::PowerLoss => process.mark_down(last).is_ok(),
+                LocalKind::Wipe => process.mark_wiped(last).is_ok(),
+                _ => false,
+            };
+            if !self.is_under_up() && is_marked() {
+                self.replace_process(restart::at_once);
+            }
             match kind {
                 LocalKind::Kill => process.kill(last),
                 // Its disk is off, so the node must end even if it cannot be kept down.
@@ -98,6 +130,10 @@ impl Host for Halts {
                 }
             }
         })
+    }
+
+    fn describe(&self) -> Value {
+        json!(Life::own())
     }
 
     fn halted<'a>(&'a self, peer: &'a str) -> BoxFuture<'a, Option<Halt>> {

@@ -13,6 +13,7 @@ mod fake_process;
 mod halts;
 mod listen;
 mod node;
+mod restart;
 mod restore;
 mod security;
 mod streams;

@@ -3,7 +3,6 @@
 
 mod proxy;
 
-use std::ffi::CString;
 use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
@@ -26,11 +25,11 @@ use tristream_server::node::{CannotListen, Node, Options};
 use super::archive::ArchiveFlags;
 use super::certificates::{Files, NameFlag};
 use super::exit::Refusal;
-use super::halts::{self, FaultFlags, Halts};
+use super::halts::{FaultFlags, Halts};
 use super::security::{self, SecurityFlags};
 use super::streams::{self, StreamFlag};
 use super::tuning::Tuning;
-use super::{listen, tls_file};
+use super::{listen, restart, tls_file};
 pub(super) use proxy::KEY_FILE;
 use proxy::ProxyFlags;
 
@@ -156,6 +155,10 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     raise_descriptors();
     // Before anything starts, so that an early signal also stops the node gracefully.
     let mut signals = StopSignals::listen()?;
+    // Nothing inside a container can pause its process 1.
+    if config.enable_faults && std::process::id() == 1 {
+        return restart::as_child(&mut signals).await;
+    }
     let Some(halts) = Halts::begin(&args.faults, &mut config, &mut signals).await? else {
         return Ok(ExitCode::SUCCESS);
     };
@@ -177,7 +180,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         Err(error) => return args.fail(Stop::of(&error), advise(error, &data_dir)),
     };
     node.metrics().register_collector(screen::log::DroppedLines);
-    let (stopped_by_fault, mut code) = (halts.lend(&node), ExitCode::SUCCESS);
+    let (stopped_by_fault, mut is_fault) = (halts.lend(&node), false);
     let _pid_file = PidFile::write(&data_dir)
         .with_context(|| format!("cannot write {}", data_dir.join(pid_file::NAME).display()))?;
     if let Some(siblings) = Siblings::of(&data_dir).filter(|_| allows_faults) {
@@ -195,7 +198,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let failure = tokio::select! {
         reason = node.failure() => Some(reason),
         () = stopped_by_fault => {
-            code = halts::STOPPED.into();
+            is_fault = true;
             None
         }
         error = streams::create_and_report(&streams, &node, report) => Some(format!("{error:#}")),
@@ -205,22 +208,11 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let stop = node.stop_reason();
     node.shutdown().await;
     match failure {
-        Some(_) if stop == Some(Stop::Recovery) => Err(restart()),
+        Some(_) if stop == Some(Stop::Recovery) => Err(restart::gracefully()),
         Some(reason) => args.fail(stop, anyhow!("node {name} had to stop: {reason}")),
-        None => Ok(code),
+        None if is_fault => Ok(halts.end_stopped(&mut signals)),
+        None => Ok(ExitCode::SUCCESS),
     }
-}
-
-/// Replaces this process by the same command, so that no supervisor is needed. A rejoin is over by now.
-///
-/// The standard library's `exec` first makes SIGPIPE fatal again, while other threads may still write to closed sockets.
-fn restart() -> anyhow::Error {
-    let words = std::env::args_os().filter(|word| word != "--rejoin");
-    // The arguments of a process cannot contain a NUL.
-    let words = Vec::from_iter(words.flat_map(|word| CString::new(word.into_encoded_bytes())));
-    screen::log::flush();
-    let Err(error) = nix::unistd::execvp(words.first().map_or(c"", CString::as_c_str), &words);
-    anyhow!("the node cannot restart itself ({}): start it again", io::Error::from(error))
 }
 
 /// This node's part of what the system allows.

@@ -1,15 +1,17 @@
 //! How the process of a node kills, pauses and wipes itself.
 //!
-//! Before it dies, it leaves a marker in its data directory. The process that its supervisor starts next waits out the
+//! Before it dies, it leaves a marker in its data directory. Its next process waits out the
 //! marker's time before it opens any port. A paused process can do nothing, so a child pauses it, and then resumes it, or
 //! deletes its data and kills it. Invariant: no halt outlasts ten minutes, whatever the clock does.
 
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
+use std::sync::LazyLock;
 use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context, ensure};
+use parking_lot::Mutex;
 use rustix::process::{Signal, getpid, getppid, kill_process};
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
@@ -27,10 +29,42 @@ const DOWN_MS_MAX: u64 = 600_000;
 /// identity goes last, so that what remains after a failure is never taken for a new node.
 const DATA_FILES: [&str; 4] = ["ages", "marks", "watermark", "identity.toml"];
 
+/// The other zones were known to have the data when a wipe began, so a process that starts later than this deletes nothing.
+const WIPE_WITHIN_MS: u64 = 10_000;
+
+static LIFE: LazyLock<Mutex<Life>> =
+    LazyLock::new(|| Mutex::new(Life { lineage: rand::random(), halts: 0 }));
+
+/// What a process passes on to the next one if a fault ends it, and only then.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Life {
+    /// Random.
+    pub lineage: u32,
+    /// How many faults have ended or paused the processes of this lineage.
+    pub halts: u64,
+}
+
+impl Life {
+    /// That of this process.
+    pub fn own() -> Life {
+        *LIFE.lock()
+    }
+
+    /// Counts a fault that is about to halt this process.
+    pub fn count_halt() {
+        LIFE.lock().halts += 1;
+    }
+}
+
 #[derive(Default, Serialize, Deserialize)]
 struct Marker {
     down_until_ms: u64,
     was_wiped: bool,
+    /// When a wipe began that the next process must carry out.
+    wipe_at_ms: Option<u64>,
+    life: Option<Life>,
 }
 
 impl Marker {
@@ -44,10 +78,6 @@ impl Marker {
         let path = dir.join(MARKER);
         fs::write(&path, serde_json::to_vec(self)?)
             .with_context(|| format!("cannot write {}", path.display()))
-    }
-
-    fn lasting(last: Duration, was_wiped: bool) -> Marker {
-        Marker { down_until_ms: when::now().0 + last.as_millis() as u64, was_wiped }
     }
 }
 
@@ -68,6 +98,8 @@ pub struct OwnProcess {
     pid: i32,
     dir: PathBuf,
     listener: Listener,
+    #[serde(default = "Life::own")]
+    life: Life,
 }
 
 impl OwnProcess {
@@ -75,13 +107,27 @@ impl OwnProcess {
     pub fn new(name: &str, dir: &Path, listen: &str, token: Option<&str>, is_open: bool) -> Self {
         let (name, address, proof) = (name.to_owned(), listen.to_owned(), token.map(wake::proof));
         let listener = Listener { name, address, proof, is_open };
-        OwnProcess { pid: getpid().as_raw_nonzero().get(), dir: dir.to_owned(), listener }
+        OwnProcess {
+            pid: getpid().as_raw_nonzero().get(),
+            dir: dir.to_owned(),
+            listener,
+            life: Life::own(),
+        }
+    }
+
+    fn marker(&self, last: Duration, was_wiped: bool) -> Marker {
+        let down_until_ms = when::now().0 + last.as_millis() as u64;
+        Marker { down_until_ms, was_wiped, wipe_at_ms: None, life: Some(self.life) }
     }
 
     /// Waits until the node may start, and returns whether it was wiped. `None` after a signal, or if the directory
     /// was deleted meanwhile.
     pub async fn stay_down(&self, signals: &mut StopSignals) -> anyhow::Result<Option<bool>> {
         let Some(marker) = Marker::read(&self.dir) else { return Ok(Some(false)) };
+        *LIFE.lock() = marker.life.unwrap_or(self.life);
+        if marker.wipe_at_ms.is_some_and(|at| at.abs_diff(when::now().0) < WIPE_WITHIN_MS) {
+            delete_data(&self.dir)?;
+        }
         let left = marker.down_until_ms.saturating_sub(when::now().0).min(DOWN_MS_MAX);
         let left = Duration::from_millis(left);
         screen::say(format!("FAULT: this node stays down for {left:?}, or until it is healed"));
@@ -97,7 +143,13 @@ impl OwnProcess {
 
     /// Keeps the next process of this node down until `last` from now.
     pub fn mark_down(&self, last: Duration) -> anyhow::Result<()> {
-        Marker::lasting(last, false).write(&self.dir)
+        self.marker(last, false).write(&self.dir)
+    }
+
+    /// The same, and has that process delete the node's data first.
+    #[doc(hidden)]
+    pub fn mark_wiped(&self, last: Duration) -> anyhow::Result<()> {
+        Marker { wipe_at_ms: Some(when::now().0), ..self.marker(last, true) }.write(&self.dir)
     }
 
     /// Kills this process. Returns only with an error.
@@ -149,7 +201,7 @@ pub(super) async fn hold_parent() -> anyhow::Result<ExitCode> {
     let held = async {
         wait_until("the node to pause", || is_paused() || parent().is_none()).await?;
         if wipes && is_paused() {
-            Marker::lasting(last, true).write(&node.dir)?;
+            node.marker(last, true).write(&node.dir)?;
             end = Signal::KILL;
             // Threads finish the system calls that they have begun.
             sleep(CHECK_PAUSE).await;

@@ -135,7 +135,11 @@ where
         if !has_token && let Err(refused) = head.observe("ListFaults").await {
             return refused;
         }
-        return told(StatusCode::OK, &json!({ "faults": control.faults.list_all() }));
+        let mut listing = json!({ "faults": control.faults.list_all() });
+        if let Some(host) = control.faults.host() {
+            listing["process"] = host.describe();
+        }
+        return told(StatusCode::OK, &listing);
     }
     // Browsers add this header to every such request of a page.
     if headers.contains_key(ORIGIN) {

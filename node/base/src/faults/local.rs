@@ -34,6 +34,12 @@ pub trait Host: Send + Sync + 'static {
 
     /// Ends that halt, and returns whether there was one. `is_entitled` allows the use of this node's token.
     fn end_halt<'a>(&'a self, peer: &'a str, is_entitled: bool) -> BoxFuture<'a, bool>;
+
+    /// What the fault API says about this process, so that a test can tell a fault from a crash.
+    #[doc(hidden)]
+    fn describe(&self) -> Value {
+        Value::Null
+    }
 }
 
 /// Keeps all other faults in the cluster from destroying data until it is dropped.

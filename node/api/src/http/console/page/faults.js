@@ -64,7 +64,7 @@ function drawForm() {
   else if (go.disabled) fill('caution', 'This fault needs a stream. Create one first.');
   else if (chosen() === 'flip_bit') fill('caution', `This corrupts a record on the disk of ${target()[0].name}, which repairs it from another zone.`);
   else if (kind.value === 'calls') fill('caution', 'This affects the Kinesis API, but not native clients.');
-  else fill('caution', !cluster.folder && ['kill', 'power_loss', 'stop'].includes(kind.value) ? 'The node returns only if a supervisor, such as Docker or systemd, restarts its process.' : '');
+  else fill('caution', '');
 }
 
 function imposedOn({ name, halted, faults }) {
