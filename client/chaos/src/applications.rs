@@ -7,7 +7,7 @@ use tristream_checker::history::{Event, History, Position, with};
 
 use crate::availability::{Experience, OPEN, Span};
 use crate::cluster::{Cluster, Node, within};
-use crate::load::live::Live;
+use crate::load::live::{Live, POLLER};
 use crate::load::native::Native;
 use crate::load::producers::Producers;
 use crate::load::raw::Raw;
@@ -20,6 +20,11 @@ const CALLS_AFTER: usize = 5;
 /// Precedes the name of a node in that of a producer that stays on it.
 pub(crate) const AT: &str = "at-";
 
+/// Whether the client that these words begin with uses the endpoint, if there is one.
+pub(crate) fn uses_endpoint(words: &str) -> bool {
+    words.starts_with("endpoint-") || words.starts_with(subscriber::NAME)
+}
+
 impl Cluster {
     /// Two native producers, three that use the endpoint, and one on a node of each zone. Without an endpoint, those three go
     /// from node to node, so that retries still reach other nodes.
@@ -31,7 +36,9 @@ impl Cluster {
         for number in 0..3 {
             let (name, client) = match &self.endpoint {
                 Some(endpoint) => ("endpoint", Raw::like_an_sdk(endpoint.clone())),
-                None => ("http", Raw::new(self.ports(), number * self.nodes.len() / 3, 5)),
+                None => {
+                    ("http", Raw::new(self.ports(), number * self.nodes.len() / 3, 5).balanced())
+                }
             };
             clients.push((format!("{name}-{number}"), Box::new(client)));
         }
@@ -58,14 +65,19 @@ impl Run<'_> {
             Ok(())
         })
         .await?;
-        // After a loss, a reader may be ahead of its shard.
-        let readers = Live::READERS.into_iter().chain(self.subscriber());
-        let readers = Vec::from_iter(readers.filter(|_| self.cluster.durability.is_full()));
+        let readers = Vec::from_iter(Live::READERS.into_iter().chain(self.consumers()));
         let calm = begun..self.now_ms();
         within(self.served_again_within(), async || {
             let is_due = |wait: &Span| wait.end == OPEN && calm.contains(&wait.start);
-            let lags =
-                |it: &&str| with(&self.history, |all| deliveries(all, it).iter().any(is_due));
+            let lags = |reader: &&str| {
+                with(&self.history, |all| match self.cluster.durability.is_full() {
+                    true => deliveries(all, reader).iter().any(is_due),
+                    // After a loss, a reader may be ahead of its shard.
+                    false => {
+                        !all.events().any(|it| matches!(it, Event::Read(by, _) if by == reader))
+                    }
+                })
+            };
             let unserved = Vec::from_iter(readers.iter().copied().filter(lags));
             ensure!(
                 unserved.is_empty(),
@@ -77,11 +89,11 @@ impl Run<'_> {
         .await
     }
 
-    /// What the producers and the subscriber have gone through until now.
+    /// What the producers and the consumers have gone through until now.
     pub(crate) fn experiences(&self, producers: &Producers) -> Vec<Experience> {
         let (mut all, now) = (producers.experiences(), self.now_ms());
         all.iter_mut().for_each(|it| it.node = it.name.strip_prefix(AT).map(str::to_owned));
-        all.extend(self.subscriber().map(|name| {
+        all.extend(self.consumers().map(|name| {
             let waits = with(&self.history, |history| deliveries(history, name)).into_iter();
             // Nobody can be sent a record that a lower durability has lost.
             let waits = waits.filter(|wait| wait.end < OPEN || self.cluster.durability.is_full());
@@ -92,9 +104,11 @@ impl Run<'_> {
         all
     }
 
-    /// The name of the subscriber, unless it was skipped.
-    fn subscriber(&self) -> Option<&'static str> {
-        Some(subscriber::NAME).filter(|name| !self.skipped.borrow().contains_key(name))
+    /// The readers whose waits count: the subscriber unless it was skipped, and the poller if there is an endpoint.
+    fn consumers(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let subscriber =
+            Some(subscriber::NAME).filter(|name| !self.skipped.borrow().contains_key(name));
+        subscriber.into_iter().chain(self.cluster.endpoint.as_ref().map(|_| POLLER))
     }
 }
 

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tristream_checker::history::{Census, Replica};
 use tristream_checker::promises::three_copies_again::flaw;
 use tristream_cli::backup::request_point;
+use tristream_cli::own_halt::Life;
 use tristream_cli::{endpoints, first_shortfall};
 use tristream_client::domain::{Durability, GroupId, NodeId, StreamName};
 use tristream_client::wire::ClusterStatusResponse as Status;
@@ -46,6 +48,14 @@ pub(crate) struct Node {
     pub(crate) port: Port,
 }
 
+/// What a node says of its faults.
+#[derive(Default, Deserialize)]
+pub(crate) struct Listing {
+    pub(crate) faults: Vec<Value>,
+    /// `None` from a node that is starting, is embedded, or has an older version.
+    pub(crate) process: Option<Life>,
+}
+
 /// The nodes of each zone.
 pub(crate) fn zones(nodes: &[Node]) -> Vec<&[Node]> {
     nodes.chunk_by(|one, other| one.zone == other.zone).collect()
@@ -58,7 +68,7 @@ pub(crate) async fn eventually<T>(
     within(RECOVERY_LIMIT, attempt).await
 }
 
-/// The same with another limit. An attempt counts for a quarter of it at most, because this process may have been stalled.
+/// The same with another limit.
 pub(crate) async fn within<T>(
     limit: Duration,
     mut attempt: impl AsyncFnMut() -> anyhow::Result<T>,
@@ -71,8 +81,13 @@ pub(crate) async fn within<T>(
             Err(why) if spent >= limit => bail!("after {limit:?}, {why:#}"),
             Err(_) => sleep(RETRY_PAUSE).await,
         }
-        spent += begun.elapsed().min(limit / 4);
+        spent += unstalled(begun, limit);
     }
+}
+
+/// What one step of a wait counts toward its limit: a quarter at most, because this process may have been stalled.
+pub(crate) fn unstalled(begun: Instant, limit: Duration) -> Duration {
+    begun.elapsed().min(limit / 4)
 }
 
 impl Cluster {
@@ -104,7 +119,7 @@ impl Cluster {
             name: node.name().to_owned(),
             zone: node.az.clone(),
             peer: node.peer.clone(),
-            port: Port { address: node.kinesis.clone(), key: key.clone() },
+            port: Port { address: node.kinesis.clone(), key: key.clone(), is_tls: false },
         });
         self.nodes = nodes.collect();
         self.nodes.sort_by_key(|node| (node.zone.clone(), node.name.len(), node.name.clone()));
@@ -123,7 +138,8 @@ impl Cluster {
             ensure!(
                 !tristream_cli::are_faults_disabled(&body),
                 "faults are disabled on {name}. Restart the cluster in one of these ways:\n  \
-                 TRISTREAM_ENABLE_FAULTS=1 docker compose up -d\n  tristream up --enable-faults\n  \
+                 docker compose --env-file deploy/faults.env up -d   (or with \
+                 TRISTREAM_ENABLE_FAULTS=1 in .env)\n  tristream up --enable-faults\n  \
                  tristream node --enable-faults ...   (on every machine)"
             );
             ensure!(
@@ -135,9 +151,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Takes the endpoint at this address (`host:port`), if it leads to this cluster.
-    pub(crate) async fn use_endpoint(&mut self, address: &str) -> anyhow::Result<()> {
-        let port = Port { address: address.to_owned(), ..self.nodes[0].port.clone() };
+    /// Takes this endpoint, if it leads to this cluster.
+    pub(crate) async fn use_endpoint(&mut self, port: Port) -> anyhow::Result<()> {
+        let port = Port { key: self.nodes[0].port.key.clone(), ..port };
         ensure!(port.cluster().await? == self.id, "it leads to another cluster");
         self.endpoint = Some(port);
         Ok(())
@@ -174,23 +190,33 @@ impl Cluster {
         tristream_cli::end_halt(&node.peer, self.token.as_deref()).await
     }
 
+    /// Whether the node says that a fault keeps it down or paused.
+    pub(crate) async fn is_halted(&self, node: &Node) -> bool {
+        tristream_cli::halt_of(&node.peer, self.token.as_deref()).await.is_some()
+    }
+
+    /// How many faults have halted the node, if it says so.
+    pub(crate) async fn halts(&self, node: &Node) -> Option<u64> {
+        Some(self.faults(node).await.ok()?.process?.halts)
+    }
+
     /// The active faults of a node, whoever has injected them.
-    pub(crate) async fn faults(&self, node: &Node) -> anyhow::Result<Vec<Value>> {
-        let mut listed =
+    pub(crate) async fn faults(&self, node: &Node) -> anyhow::Result<Listing> {
+        let listed =
             node.port.faults(Method::GET, "", self.token.as_deref(), String::new()).await?;
-        Ok(serde_json::from_value(listed.body.get_mut("faults").context("no list")?.take())?)
+        Ok(serde_json::from_value(listed.body)?)
     }
 
     /// Whether the node reports that this fault has affected something.
     pub(crate) async fn has_hit(&self, node: &Node, id: u64) -> bool {
-        let faults = self.faults(node).await.unwrap_or_default();
+        let faults = self.faults(node).await.unwrap_or_default().faults;
         faults.iter().any(|fault| fault["id"] == id && fault["hits"].as_u64() > Some(0))
     }
 
     /// Whether a fault may still be active. A paused node keeps its faults, and a killed one does not.
     pub(crate) async fn still_has(&self, node: &Node, id: u64) -> bool {
         match self.faults(node).await {
-            Ok(faults) => faults.iter().any(|fault| fault["id"] == id),
+            Ok(listed) => listed.faults.iter().any(|fault| fault["id"] == id),
             Err(_) => node.port.health("/healthz", STATUS_PAUSE).await != Health::Gone,
         }
     }
@@ -289,7 +315,7 @@ impl Node {
         let Node { name, port, .. } = self;
         eventually(async || match port.health(path, Duration::from_secs(5)).await {
             Health::Serving => Ok(()),
-            Health::Gone => bail!("{name} is down: start it, and let a supervisor restart it"),
+            Health::Gone => bail!("{name} is down, or this command cannot reach it: see its log"),
             Health::Silent | Health::Unhealthy => bail!("{name} fails {path}: see its log"),
         })
         .await

@@ -18,6 +18,7 @@ use tristream_client::StreamStatus;
 use tristream_client::domain::StreamName;
 
 use crate::cluster::{Cluster, RECOVERY_LIMIT, within};
+use crate::port::Port;
 use crate::run::{Load, Run, failure};
 use crate::scenarios::{SCENARIOS, Scenario};
 use crate::schedule::Plan;
@@ -26,9 +27,9 @@ use crate::testbed::how_to_delete_table;
 use crate::watch::Watch;
 
 const HELP: &str = "\
-The cluster must run with faults enabled, and a supervisor such as `tristream up`, Docker or systemd
-must restart its nodes. The command writes only to a stream and a table of its own, but its faults
-interrupt every client of the cluster. Ctrl-C heals the faults, and they expire if the command dies.
+The cluster must run with faults enabled. The command writes only to a stream and a table of its
+own, but its faults interrupt every client of the cluster. Ctrl-C heals the faults, and they expire
+if the command dies. A node that dies without a fault fails the run.
 
 The exit status is 0 if every fault hit, every tested promise held and every expectation was met, 1
 if not, 2 if the run could not begin, and 130 if it was interrupted without a violation.
@@ -77,13 +78,16 @@ pub struct Arguments {
     #[arg(long, value_name = "STREAM", requires = "faults_only")]
     watch: Option<StreamName>,
     /// The one endpoint for all nodes, which some of the clients use. By default that of
-    /// `tristream up`.
+    /// `tristream up`. HTTPS trusts the system's authorities and those in AWS_CA_BUNDLE.
     #[arg(long, env = "TRISTREAM_URL", value_name = "URL")]
     url: Option<String>,
     /// While two zones can communicate, every client of the endpoint or of a healthy node must be
     /// served again within this time. One random fault lasts longer. The default is 15s.
     #[arg(long, value_name = "TIME", value_parser = recover_within)]
     recover_within: Option<Duration>,
+    /// Do not fail if a node dies without a fault, because you kill and restart nodes yourself.
+    #[arg(long)]
+    allow_deaths: bool,
     /// Write the HTML report to this file. By default chaos-SEED.html, in TRISTREAM_REPORT_DIR or
     /// the current directory, with a further number if that file exists.
     #[arg(long, value_name = "FILE")]
@@ -91,7 +95,7 @@ pub struct Arguments {
     /// Write the recording to this file. That of a failed run is always kept, beside the report.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Print the result as one JSON object.
+    /// Print the result, or the error, as one JSON object.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -112,6 +116,17 @@ fn recover_within(text: &str) -> Result<Duration, String> {
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+    let ended = Box::pin(test(arguments)).await;
+    if arguments.json
+        && let Err(error) = &ended
+    {
+        // The caller also reports it on standard error.
+        let _ = screen::line(json!({"clean": false, "error": format!("{error:#}")}).to_string());
+    }
+    ended
+}
+
+async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let script = match arguments.scenario.as_deref() {
         Some("list") => return list(arguments.json).map(|()| ExitCode::SUCCESS),
         name => name.map(script).transpose()?,
@@ -154,6 +169,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let plan = script.map_or(Plan::Random, Plan::Script);
     let mut run = Run::new(&cluster, plan, seed, length, &|line| screen::say(line));
     run.recover_within = load.as_ref().map(|_| arguments.recover_within.unwrap_or(RECOVER_WITHIN));
+    run.allows_deaths = arguments.allow_deaths;
     let stop = run.stop.clone();
     let abandoned = async {
         signals.next().await;
@@ -173,6 +189,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         let faults = Box::pin(async {
             let mut report = run.faults_only().await;
             report.not_healed = failure(run.recover().await);
+            run.add_deaths(&mut report).await;
             report
         });
         Ok(match watch {
@@ -248,27 +265,24 @@ async fn connect(arguments: &Arguments, script: Option<&Script>) -> anyhow::Resu
 
 async fn find_endpoint(arguments: &Arguments, cluster: &mut Cluster) -> anyhow::Result<()> {
     if let Some(url) = arguments.url.as_deref().filter(|url| !url.is_empty()) {
-        let uri = url
-            .parse::<http::Uri>()
-            .ok()
-            .filter(|it| it.scheme_str() == Some("http") && it.path() == "/");
-        let address =
-            uri.and_then(|it| Some(format!("{}:{}", it.host()?, it.port_u16().unwrap_or(80))));
-        let address = address.with_context(|| {
-            format!("--url must be like http://127.0.0.1:4560, without TLS or a path, not {url:?}")
+        let port = Port::at(url).with_context(|| {
+            format!(
+                "--url must be like http://HOST:4560 or https://HOST, without a path, not {url:?}"
+            )
         })?;
-        let used = within(ENDPOINT_WAIT, async || cluster.use_endpoint(&address).await).await;
-        used.with_context(|| format!("cannot use --url {url}"))?;
+        let used = within(ENDPOINT_WAIT, async || cluster.use_endpoint(port.clone()).await).await;
+        let advice = if port.is_tls { " (AWS_CA_BUNDLE adds a certificate authority)" } else { "" };
+        used.with_context(|| format!("cannot use --url {url}{advice}"))?;
     } else if let Some((host, port)) = cluster.nodes[0].port.address.clone().rsplit_once(':') {
         let usual = (host == "127.0.0.1" && port == UP_PORTS.0).then_some(UP_PORTS.1);
         if let Some(port) = arguments.endpoints.saved_endpoint_port().or(usual).filter(|it| *it > 0)
         {
             // `up` runs without its endpoint if the port is in use.
-            let _ = cluster.use_endpoint(&format!("{host}:{port}")).await;
+            let _ = cluster.use_endpoint(Port::from(&format!("{host}:{port}"))).await;
         }
     }
     screen::say(match &cluster.endpoint {
-        Some(endpoint) => format!("some clients use the endpoint http://{}", endpoint.address),
+        Some(endpoint) => format!("some clients use the endpoint {}", endpoint.url()),
         None => "no endpoint for all nodes is known, so none is tested (see --url)".to_owned(),
     });
     Ok(())
@@ -299,6 +313,7 @@ fn load(
     command.extend(arguments.scenario.iter().map(|name| format!(" --scenario {name}")));
     command
         .extend(arguments.recover_within.map(|it| format!(" --recover-within {}s", it.as_secs())));
+    command.extend(arguments.allow_deaths.then_some(" --allow-deaths"));
     let mut load = Load::new(stream.parse()?, history, command);
     load.keeps_reports = arguments.report.is_none();
     let length = length + script.map(Script::length).unwrap_or_default();

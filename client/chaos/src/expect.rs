@@ -4,9 +4,12 @@ use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::availability::{OPEN, Span, overlap};
+use crate::deaths::Death;
 use crate::fault::Kind;
 use crate::inject::Injected;
 use crate::judgement::PROMISES;
+use crate::monitor::Foreign;
 use crate::summary::seconds;
 use crate::verdict::Report;
 
@@ -30,6 +33,26 @@ pub(crate) struct Expectation {
     pub(crate) met: bool,
 }
 
+/// Adds expectations to `all`. A scenario's limits do not apply while somebody else adds faults to it.
+fn noting(all: &mut Vec<Expectation>, is_disturbed: bool) -> impl FnMut(bool, String, String) {
+    move |met, expected, mut observed| {
+        if is_disturbed && !met {
+            observed += ", which a foreign fault excuses";
+        }
+        all.push(Expectation { expected, observed, met: met || is_disturbed });
+    }
+}
+
+impl Report {
+    /// Whether somebody else is known to have injected a harmful fault, or to have killed a node, within `window`.
+    fn is_disturbed(&self, window: &Span) -> bool {
+        let injected =
+            self.foreign_faults.iter().filter(|it| it.silent.is_none() && !it.zones.is_empty());
+        let killed = self.deaths.iter().filter(|it| it.allowed).map(Death::span);
+        injected.map(Foreign::span).chain(killed).any(|span| overlap(&span, window) > 0)
+    }
+}
+
 impl Expect {
     pub(crate) fn parse(value: Value, is_of_event: bool) -> anyhow::Result<Expect> {
         ensure!(value.is_object(), "it must be an object");
@@ -48,9 +71,9 @@ impl Expect {
     /// Checks these expectations of a script, and those of each of its events.
     pub(crate) fn check(&self, report: &Report) -> Vec<Expectation> {
         let mut all = Vec::new();
-        let mut note = |met, expected, observed| all.push(Expectation { expected, observed, met });
-        for event @ Injected { expect, what, at_ms, failover_ms, stalled_ms, .. } in &report.events
-        {
+        for (event, window) in report.events.iter().zip(report.windows()) {
+            let Injected { expect, what, at_ms, failover_ms, stalled_ms, .. } = event;
+            let mut note = noting(&mut all, report.is_disturbed(&window));
             let during = format!(" during \"{what}\" at {}", seconds(*at_ms));
             let of_script = self.new_leader_within.filter(|_| event.kind != Kind::Split);
             if let Some(limit) = expect.new_leader_within.or(of_script) {
@@ -65,7 +88,14 @@ impl Expect {
             }
             expect.check_clients(event.wait_ms, event.failed_calls, &during, &mut note);
         }
-        self.check_clients(report.wait_ms, report.failed_calls, "", &mut note);
+        let is_disturbed = report.is_disturbed(&(0..OPEN));
+        self.check_clients(
+            report.wait_ms,
+            report.failed_calls,
+            "",
+            &mut noting(&mut all, is_disturbed),
+        );
+        let mut note = |met, expected, observed| all.push(Expectation { expected, observed, met });
         if let Some(least) = self.reshards {
             note(
                 report.reshards >= least,

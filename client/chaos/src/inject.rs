@@ -15,7 +15,7 @@ use tristream_client::domain::ShardId;
 use tristream_client::recording::{FaultKind, Note};
 
 use crate::availability::{OPEN, Span, Trouble};
-use crate::cluster::{RECOVERY_LIMIT, eventually};
+use crate::cluster::{RECOVERY_LIMIT, eventually, unstalled};
 use crate::expect::Expect;
 use crate::fault::{Fault, Kind, Part, names};
 use crate::leaders::{Leaders, led_by};
@@ -138,6 +138,7 @@ impl Run<'_> {
         what: &str,
     ) -> anyhow::Result<()> {
         let kind = fault.kind;
+        let halts_before = self.count_halts(kind, parts).await;
         let begins = Instant::now() + notice(kind).unwrap_or_default();
         let ids = join_all(parts.iter().map(|part| self.begin(fault, part))).await;
         // If only some nodes have accepted it, it still has to end at those.
@@ -166,7 +167,13 @@ impl Run<'_> {
             never = failover => never,
         };
         self.note(format!("over: {what}"), Note::FaultEnds { id });
-        let hit = hits.iter().all(|hit| !matches!(hit, Ok(false)));
+        let mut hit = hits.iter().all(|hit| !matches!(hit, Ok(false)));
+        // On a busy machine, a short halt can pass between two probes.
+        if !hit && let Some(before) = halts_before {
+            let after = self.count_halts(kind, parts).await;
+            hit =
+                after.is_some_and(|after| after.iter().zip(before).all(|(now, then)| *now > then));
+        }
         let (interrupted, expect) = (self.stop.is_cancelled(), fault.expect.clone());
         let is_everywhere = accepted.len() == self.cluster.nodes.len();
         let event = Injected::new(kind, &what, at_ms..self.now_ms());
@@ -189,6 +196,12 @@ impl Run<'_> {
         };
         self.say(&format!("  {} {end}", names(parts.iter().map(|part| part.node))));
         refusal
+    }
+
+    /// How often each node has been halted, if this kind of fault does that.
+    async fn count_halts(&self, kind: Kind, parts: &[Part<'_>]) -> Option<Vec<u64>> {
+        let counts = halts(kind).then(|| parts.iter().map(|part| self.cluster.halts(part.node)))?;
+        join_all(counts).await.into_iter().collect()
     }
 
     /// Tells the monitor of a part, and requests it. Returns what [`Self::request`] does, with the part's place there.
@@ -240,16 +253,22 @@ impl Run<'_> {
             Kind::Wipe => Some(eventually(async || self.cluster.id(part.node).await).await?),
             _ => None,
         };
-        let until = Instant::now() + RECOVERY_LIMIT;
+        let mut spent = Duration::ZERO;
         while !self.stop.is_cancelled() {
+            let (begun, is_patient) = (Instant::now(), spent < RECOVERY_LIMIT);
             let Response { status, body, .. } =
-                self.cluster.inject(part.node, order.to_string()).await?;
+                match self.cluster.inject(part.node, order.to_string()).await {
+                    // The node may just have been killed by somebody else.
+                    Err(_) if is_patient => Response::new(503, false, b""),
+                    response => response?,
+                };
             match status {
                 200..300 => return wiped.or(body["id"].as_u64()).context("it has no ID").map(Some),
                 // The node is starting, or it destroys nothing until the other zones have caught up.
-                409 | 503 if Instant::now() < until => sleep(5 * POLL_PAUSE).await,
+                409 | 503 if is_patient => sleep(5 * POLL_PAUSE).await,
                 _ => bail!("{} refused it ({status}): {}", part.node.name, body["error"]),
             }
+            spent += unstalled(begun, RECOVERY_LIMIT);
         }
         Ok(None)
     }
@@ -299,7 +318,7 @@ impl Run<'_> {
             let (name, left) =
                 (&node.name, end.saturating_duration_since(Instant::now()).as_secs());
             self.say(&format!("  unless {name} accepts the fault token, it returns in {left} s"));
-            // A killed node accepts this only once its supervisor has restarted it.
+            // A killed node accepts this only once its next process runs.
             while Instant::now() < end && !self.cluster.end_halt(node).await {
                 sleep(POLL_PAUSE).await;
             }

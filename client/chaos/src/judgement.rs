@@ -9,10 +9,12 @@ use tristream_checker::losses::{self, Losses};
 use tristream_checker::promises::{self, About, Verdict};
 use tristream_client::recording::Note;
 
+use crate::applications::uses_endpoint;
 use crate::availability::{self, Experience, OPEN, Span};
 use crate::fault::Kind;
 use crate::load::reshards;
 use crate::pauses::Pauses;
+use crate::port::Port;
 use crate::run::Run;
 use crate::testbed::{GROUP, ITERATORS, TABLE};
 use crate::verdict::Report;
@@ -134,7 +136,14 @@ impl Report {
             verdicts.push(if anywhere.broken > 0 { anywhere } else { everywhere });
             let faults: Vec<Span> = hits().map(|it| it.at_ms..it.until_ms).collect();
             let limit = run.recover_within.map(|limit| limit.as_millis() as u64);
-            verdicts.extend(limit.map(|limit| conditions.check(clients, &faults, limit)));
+            let served = limit.map(|limit| conditions.check(clients, &faults, limit));
+            if served
+                .as_ref()
+                .is_some_and(|it| it.broken > 0 && it.told.iter().all(|it| uses_endpoint(it)))
+            {
+                self.suspect_endpoint = run.cluster.endpoint.as_ref().map(Port::url);
+            }
+            verdicts.extend(served);
             verdicts.push(verdict(HEALS, 1, self.not_healed.iter().cloned().collect()));
             for (name, needs) in PROMISES {
                 let is_tested = |it: &Verdict| it.checked > 0 || needs == Needs::Nothing;

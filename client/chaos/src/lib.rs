@@ -9,7 +9,7 @@
 //! | the phases of a run, and its result | `run.rs`, `verdict.rs`, `summary.rs` |
 //! | promises and expectations | `judgement.rs`, `availability.rs`, `pauses.rs`, `expect.rs` |
 //! | which fault comes when | `fault.rs`, `schedule.rs`, `script.rs`, `scenarios.rs` |
-//! | injecting faults, and observing their effects | `inject.rs`, `leaders.rs`, `monitor.rs` |
+//! | injecting faults, and observing their effects | `inject.rs`, `leaders.rs`, `monitor.rs`, `deaths.rs` |
 //! | producers, readers and reshards | `load.rs`, `applications.rs` |
 //! | the clients of iterators, tables and consumer groups | `workloads.rs`, `testbed.rs` |
 //! | following a stream of the user's | `watch.rs` |
@@ -19,6 +19,7 @@ mod applications;
 mod availability;
 mod cluster;
 mod command;
+mod deaths;
 mod expect;
 mod fault;
 mod inject;

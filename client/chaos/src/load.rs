@@ -11,6 +11,7 @@ pub mod producers;
 pub mod raw;
 pub mod reading;
 pub(crate) mod reshards;
+mod retries;
 pub(crate) mod subscriber;
 
 use anyhow::Context;

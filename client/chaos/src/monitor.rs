@@ -9,13 +9,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde::Serialize;
 use serde_json::Value;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tristream_checker::history::with;
 use tristream_cli::screen;
 use tristream_client::recording::{FaultKind, Note};
 
 use crate::availability::{Conditions, OPEN, Span, Trouble};
 use crate::cluster::Node;
+use crate::deaths::Death;
 use crate::port::Health;
 use crate::run::Run;
 use crate::summary::seconds;
@@ -23,7 +24,7 @@ use crate::summary::seconds;
 const PAUSE: Duration = Duration::from_millis(200);
 /// A pause that ends later than this is a stall.
 const STALL_MS: u64 = 700;
-const PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 /// Stands for the ID of a fault that a node cannot list, because it is down or paused.
 const HALTED: u64 = u64::MAX;
 /// Messages or disks that are no slower than this excuse nothing.
@@ -36,6 +37,9 @@ pub(crate) struct Monitor {
     unhealthy: BTreeMap<String, Vec<Span>>,
     pub(crate) own: Vec<Own>,
     pub(crate) foreign: Vec<Foreign>,
+    /// By node: its lineage, and when it was last seen.
+    pub(crate) lineages: BTreeMap<String, (u32, u64)>,
+    pub(crate) deaths: Vec<Death>,
 }
 
 /// The part of one of this run's faults at one node.
@@ -55,7 +59,16 @@ pub(crate) struct Foreign {
     pub(crate) until_ms: u64,
     pub(crate) what: String,
     #[serde(skip)]
-    zones: Vec<String>,
+    pub(crate) zones: Vec<String>,
+    /// The node, if all that is known is that it does not respond.
+    #[serde(skip)]
+    pub(crate) silent: Option<String>,
+}
+
+impl Foreign {
+    pub(crate) fn span(&self) -> Span {
+        self.at_ms..self.until_ms
+    }
 }
 
 /// The [`Trouble::zones`] of a request to the fault API, or of a fault that a node lists. Empty if it is no trouble.
@@ -79,9 +92,11 @@ impl Monitor {
             let whole = whole_at.iter().copied().find(|at| *at >= end).unwrap_or(OPEN);
             Trouble { span: start..if *is_wipe { whole } else { end }, ..trouble.clone() }
         });
-        let foreign = self.foreign.iter();
+        // A node that dies by itself excuses nothing.
+        let unexpected = || self.deaths.iter().filter(|death| !death.allowed);
         let foreign =
-            foreign.map(|it| Trouble { span: it.at_ms..it.until_ms, zones: it.zones.clone() });
+            self.foreign.iter().filter(|it| !unexpected().any(|death| death.explains(it)));
+        let foreign = foreign.map(|it| Trouble { span: it.span(), zones: it.zones.clone() });
         let troubles = own.chain(foreign).filter(|it| !it.zones.is_empty()).collect();
         Conditions { stalls: self.stalls.clone(), unhealthy: self.unhealthy.clone(), troubles }
     }
@@ -128,9 +143,8 @@ impl Run<'_> {
         let mut known = BTreeMap::<u64, Option<usize>>::new();
         loop {
             let asked_ms = self.now_ms();
-            let listing = timeout(PATIENCE, self.cluster.faults(node));
             let (health, listed) =
-                tokio::join!(node.port.health("/readyz?node", PATIENCE), listing);
+                tokio::join!(node.port.health("/readyz?node", PATIENCE), self.look_at(node));
             let passes = health == Health::Serving;
             self.monitor.borrow_mut().note_health(node, passes, asked_ms, self.now_ms());
             // After this pause, a stall that explains a timeout has been noted.
@@ -138,8 +152,8 @@ impl Run<'_> {
             let was_stalled =
                 self.monitor.borrow().stalls.last().is_some_and(|it| it.end > asked_ms);
             let faults: BTreeMap<u64, Value> = match (listed, health) {
-                (Ok(Ok(all)), _) => {
-                    all.into_iter().filter_map(|it| Some((it["id"].as_u64()?, it))).collect()
+                (Some(all), _) => {
+                    all.faults.into_iter().filter_map(|it| Some((it["id"].as_u64()?, it))).collect()
                 }
                 (_, Health::Gone | Health::Silent) if !was_stalled => {
                     let kept = known.keys().filter(|_| health == Health::Silent);
@@ -173,7 +187,9 @@ impl Run<'_> {
         with(&self.history, |it| {
             it.note(Note::FaultBegins { id, kind, zones, what: what.clone() })
         });
-        foreign.push(Foreign { at_ms, until_ms: OPEN, what, zones: troubled_zones(node, fault) });
+        let (zones, silent) =
+            (troubled_zones(node, fault), fault.is_null().then(|| node.name.clone()));
+        foreign.push(Foreign { at_ms, until_ms: OPEN, what, zones, silent });
         foreign.len() - 1
     }
 

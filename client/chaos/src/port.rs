@@ -10,7 +10,7 @@ use http::request::Builder;
 use http::{Method, Request};
 use hyper::body::Incoming;
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tristream_cli::when;
 use tristream_client::Signer;
 use tristream_http::{Connection, Limits};
@@ -20,13 +20,17 @@ use tristream_proto::sigv4::{NATIVE_SERVICE, OWN_REGION};
 const LIMITS: Limits = Limits::new(Duration::from_secs(15), 32 << 20);
 /// The address of a stopped container neither accepts nor refuses a connection.
 const CONNECT: Limits = Limits::new(Duration::from_secs(2), 0);
+const CONNECT_TLS: Limits = Limits::new(Duration::from_secs(5), 0);
 const PROBE_CONNECT: Limits = Limits::new(Duration::from_millis(500), 0);
+/// As in the health checks of a load balancer.
+const CHECK_PAUSE: Duration = Duration::from_millis(500);
 
 /// The Kinesis port of a node.
 #[derive(Clone, Debug)]
 pub struct Port {
     pub(crate) address: String,
     pub(crate) key: Option<Signer>,
+    pub(crate) is_tls: bool,
 }
 
 /// An AWS API that the port serves.
@@ -40,6 +44,8 @@ pub enum Service {
 pub struct Response {
     pub(crate) status: u16,
     pub(crate) is_stale: bool,
+    /// The pause that the server asks for before a retry.
+    pub(crate) retry_after: Option<Duration>,
     /// A string if it is not JSON.
     pub(crate) body: Value,
 }
@@ -93,13 +99,22 @@ impl Service {
 impl Response {
     pub fn new(status: u16, is_stale: bool, body: &[u8]) -> Response {
         let text = |_| String::from_utf8_lossy(body).into();
-        Response { status, is_stale, body: serde_json::from_slice(body).unwrap_or_else(text) }
+        let body = serde_json::from_slice(body).unwrap_or_else(text);
+        Response { status, is_stale, retry_after: None, body }
     }
 
     pub(crate) async fn read(response: http::Response<Incoming>) -> anyhow::Result<Response> {
         let (head, body) = response.into_parts();
         let is_stale = head.headers.get("x-tristream-stale").is_some_and(|it| it == "true");
-        Ok(Response::new(head.status.as_u16(), is_stale, &LIMITS.read(body).await?))
+        let pause = head.headers.get("x-amz-retry-after");
+        let retry_after =
+            pause.and_then(|ms| ms.to_str().ok()?.parse().ok()).map(Duration::from_millis);
+        let body = LIMITS.read(body).await?;
+        Ok(Response { retry_after, ..Response::new(head.status.as_u16(), is_stale, &body) })
+    }
+
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.exception().ends_with("ExceededException")
     }
 
     /// The name of its exception; empty if it has none.
@@ -120,11 +135,51 @@ impl Response {
 impl From<&String> for Port {
     /// The port of an open cluster at this address (`host:port`).
     fn from(address: &String) -> Port {
-        Port { address: address.clone(), key: None }
+        Port { address: address.clone(), key: None, is_tls: false }
     }
 }
 
 impl Port {
+    /// The port at a URL without a user, a path or a query.
+    pub(crate) fn at(url: &str) -> Option<Port> {
+        let uri =
+            url.parse::<http::Uri>().ok().filter(|it| it.path() == "/" && it.query().is_none())?;
+        let (is_tls, usual) = match uri.scheme_str()? {
+            "http" => (false, 80),
+            "https" => (true, 443),
+            _ => return None,
+        };
+        let host = uri.host().filter(|host| !host.is_empty())?;
+        let port: u16 = match uri.authority()?.as_str().strip_prefix(host)? {
+            "" => usual,
+            rest => rest.strip_prefix(':')?.parse().ok()?,
+        };
+        Some(Port { address: format!("{host}:{port}"), key: None, is_tls })
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("{}://{}", if self.is_tls { "https" } else { "http" }, self.address)
+    }
+
+    /// Gives a call up if this node fails its health check meanwhile, as a load balancer would. A client that could use another
+    /// node would otherwise measure its own timeout.
+    pub(crate) async fn while_healthy<T>(
+        &self,
+        call: impl Future<Output = anyhow::Result<T>>,
+    ) -> anyhow::Result<T> {
+        let failed = async {
+            sleep(CHECK_PAUSE).await;
+            while self.health("/readyz?node", 2 * CHECK_PAUSE).await == Health::Serving {
+                sleep(CHECK_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            result = call => result,
+            () = Box::pin(failed) => Err(anyhow!("{} fails its health check", self.address)),
+        }
+    }
+
     pub(crate) async fn kinesis(&self, head: Builder, body: &Value) -> anyhow::Result<Response> {
         self.send(head, Service::Kinesis.scope(), body.to_string()).await
     }
@@ -185,7 +240,10 @@ impl Port {
     }
 
     pub(crate) async fn connect(&self) -> anyhow::Result<Connection> {
-        Connection::open(&self.address, CONNECT).await
+        match self.is_tls {
+            true => Connection::open_tls(&self.address, CONNECT_TLS).await,
+            false => Connection::open(&self.address, CONNECT).await,
+        }
     }
 
     /// Sends a request, signed for `service` if there is a key, and waits for the head of its response.
@@ -196,7 +254,7 @@ impl Port {
         service: Option<&str>,
         body: String,
     ) -> anyhow::Result<http::Response<Incoming>> {
-        let Port { address, key } = self;
+        let Port { address, key, .. } = self;
         if let Some((key, service)) = key.as_ref().zip(service) {
             let key = key.prepare(address, &mut head).await?;
             let (scope, now) = ((OWN_REGION, service), when::now());
@@ -214,5 +272,33 @@ impl Port {
     ) -> anyhow::Result<Response> {
         let (mut connection, head) = (self.connect().await?, head.header(CONNECTION, "close"));
         Response::read(self.begin(&mut connection, head, service, body).await?).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn a_url_is_understood_completely_or_refused() {
+        let mut rng = SmallRng::seed_from_u64(1);
+        for _ in 0..2_000 {
+            // The first two choices of each part are valid.
+            let parts = [
+                ["http://", "https://", "ftp://", ""],
+                ["a.test", "[::1]", "a@a", "a b"],
+                ["", ":4560", ":65536", ":x"],
+                ["", "/", "/path", "?query"],
+            ];
+            let chosen = parts.map(|all| (all, rng.random_range(0..4_usize)));
+            let words @ [scheme, host, port, _] = chosen.map(|(all, at)| all[at]);
+            let usual = if scheme == "http://" { ":80" } else { ":443" };
+            let whole = [scheme, host, if port.is_empty() { usual } else { port }].concat();
+            let expected = chosen.iter().all(|(_, at)| *at < 2).then_some(whole);
+            assert_eq!(Port::at(&words.concat()).map(|it| it.url()), expected, "{words:?}");
+        }
     }
 }

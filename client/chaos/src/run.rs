@@ -25,7 +25,7 @@ use crate::availability::{Conditions, Experience};
 use crate::cluster::{Cluster, Node, RECOVERY_LIMIT, eventually};
 use crate::inject::Injected;
 use crate::leaders::{self, Leaders};
-use crate::load::live::Live;
+use crate::load::live::{Live, POLLER};
 use crate::load::producers::{PADDING_LARGE, PADDING_SMALL, Pace, Producers};
 use crate::load::subscriber::{self, Subscriber};
 use crate::load::{PutClient, phases, reading, reshards};
@@ -96,6 +96,8 @@ pub struct Run<'a> {
     pub(crate) events: RefCell<Vec<Injected>>,
     /// The limit of a client's wait. Without it, availability is not tested.
     pub(crate) recover_within: Option<Duration>,
+    /// Whether the user kills nodes during the run.
+    pub(crate) allows_deaths: bool,
     pub(crate) monitor: RefCell<Monitor>,
     /// The times at which every replica had caught up.
     whole_at: RefCell<Vec<u64>>,
@@ -127,6 +129,7 @@ impl<'a> Run<'a> {
             notes,
             events,
             recover_within,
+            allows_deaths: false,
             monitor,
             whole_at,
             skipped,
@@ -135,6 +138,7 @@ impl<'a> Run<'a> {
 
     /// Injects the faults without any load, and returns as soon as the last one is over.
     pub async fn faults_only(&self) -> Report {
+        self.look_at_all().await;
         let mut report = tokio::select! {
             report = Box::pin(self.faults()) => report,
             never = leaders::of_cluster(self.cluster, &self.leaders) => match never {},
@@ -182,12 +186,17 @@ impl<'a> Run<'a> {
     ) -> anyhow::Result<Report> {
         let Run { cluster, history, seed, .. } = self;
         let (name, count) = (load.stream.to_string(), clients.len());
+        self.look_at_all().await;
         self.wait_active(&name).await?;
         // Without the permission to read, the run could judge nothing.
         reading::read_all(&cluster.nodes[0].port, &name, "this command", &Shared::default())
             .await?;
         let mut live = Live::start(cluster.ports(), &name, history).await?;
         live.add_native(&cluster.new_client()?, &load.stream, history).await?;
+        if let Some(endpoint) = &cluster.endpoint {
+            let added = live.add_poller(POLLER, vec![endpoint.clone()], &name, history).await;
+            added.with_context(|| format!("cannot read through {}", endpoint.url()))?;
+        }
         let padding = match &self.plan {
             Plan::Script(script) if script.needs_large_records() => PADDING_LARGE,
             _ => PADDING_SMALL,
@@ -196,8 +205,9 @@ impl<'a> Run<'a> {
             Producers::start_padded(clients, &name, *seed, load.pace, padding, history);
         phases::warm_up(&mut producers).await?;
         let subscriber = Subscriber::register(cluster.subscribers_port().0, &name).await;
+        let readers = 4 + usize::from(cluster.endpoint.is_some());
         self.say(&format!(
-            "{count} producers, 4 readers and a consumer group use the new stream {name}"
+            "{count} producers, {readers} readers and a consumer group use the new stream {name}"
         ));
         let testbed = Real::new(self, &load.stream);
         let (mut report, clients, recovered) = tokio::select! {
@@ -207,7 +217,8 @@ impl<'a> Run<'a> {
         };
         self.add_foreign_faults(&mut report);
         report.failures.extend(testbed.failures.take());
-        let readers = Live::READERS.into_iter().chain([subscriber::NAME]);
+        let poller = cluster.endpoint.as_ref().map(|_| POLLER);
+        let readers = Live::READERS.into_iter().chain([subscriber::NAME]).chain(poller);
         with(history, |history| readers.for_each(|reader| history.reader_ends(reader)));
         testbed.clean_up().await;
         let recovered = recovered.and(self.wait_active(&name).await);
@@ -218,6 +229,7 @@ impl<'a> Run<'a> {
         let read = Box::pin(self.read_back(&name)).await;
         let is_read = read.is_ok();
         report.not_healed = failure(recovered.and(read));
+        Box::pin(self.add_deaths(&mut report)).await;
         self.say("checking every record");
         report.judge(self, &clients, is_read);
         if let Plan::Script(script) = &self.plan

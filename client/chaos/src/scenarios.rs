@@ -40,7 +40,7 @@ pub(crate) const SCENARIOS: [Scenario; 15] = [
             {"at": 7000, "fault": "isolate", "node": "leader", "lasts": 5000},
             {"at": 12000, "fault": "wait", "until": "whole"},
             {"at": 13000, "fault": "one_way", "from": "leader", "lasts": 5000},
-            {"at": 112000, "fault": "wait", "until": "whole"},
+            {"at": 18000, "fault": "wait", "until": "whole"},
             {"at": 19000, "fault": "one_way", "from": "leader", "lasts": 5000}]"#,
     },
     Scenario {
@@ -142,3 +142,17 @@ pub(crate) const SCENARIOS: [Scenario; 15] = [
             {"at": 2000, "fault": "split"}]"#,
     },
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::script::Script;
+
+    #[test]
+    fn every_wait_comes_between_two_faults() {
+        for scenario in SCENARIOS {
+            let steps = Script::parse(&scenario.text()).unwrap().steps.len();
+            assert_eq!(steps, scenario.script.matches("\"wait\"").count() + 1, "{}", scenario.name);
+        }
+    }
+}

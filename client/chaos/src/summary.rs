@@ -30,8 +30,7 @@ impl Report {
                 (times.map(time), if it.hit { "yes" } else { "NO" });
             let failed = it.failed_calls.map_or("-".to_owned(), |calls| calls.to_string());
             let mut foreign = self.foreign_faults.iter();
-            let is_shared =
-                foreign.any(|other| overlap(&(other.at_ms..other.until_ms), &window) > 0);
+            let is_shared = foreign.any(|other| overlap(&other.span(), &window) > 0);
             let what = format!("{}{}", it.what, if is_shared { " *" } else { "" });
             rows.push((it.at_ms, row([&at, hit, &leaders, &pause, &wait, &failed, &what])));
         }
@@ -111,6 +110,9 @@ impl Report {
                     if self.has_only_lost() { "" } else { ", and further promises were broken" };
                 format!("FAILED: {durability} lost {lost} of the acknowledged records{others}")
             }
+            false if self.deaths.iter().any(|it| !it.allowed) && !self.has_evidence() => {
+                "FAILED: a node was lost without a fault".into()
+            }
             false if self.has_unexplained_violation() => "FAILED: a promise was broken".into(),
             false if self.has_failed() => "FAILED: the test could not be completed".into(),
             false if self.has_unmet_expectation() => "FAILED: an expectation was not met".into(),
@@ -133,6 +135,13 @@ impl fmt::Display for Report {
                 "{acked} records acked, {unknown} outcomes unknown, {errors} calls failed ({excused} \
                  at unhealthy nodes), {reshards} reshards, seed {seed}\n{}",
                 self.losses
+            )?;
+        }
+        if let Some(url) = &self.suspect_endpoint {
+            writeln!(
+                f,
+                "Only clients of {url} waited too long, so check that endpoint first. It must pass \
+                 on every operation, and close the connections of a node that fails /readyz?node."
             )?;
         }
         self.failures.iter().try_for_each(|failure| writeln!(f, "FAILED: {failure}"))?;

@@ -20,6 +20,7 @@ use tristream_cli::{screen, when};
 use tristream_client::domain::Durability;
 use tristream_client::recording::{Note, Run as Head};
 
+use crate::deaths::Death;
 use crate::expect::Expectation;
 use crate::fault::Kind;
 use crate::inject::Injected;
@@ -129,6 +130,9 @@ pub struct Report {
     pub(crate) failed_calls: Option<u64>,
     pub(crate) expectations: Vec<Expectation>,
     pub(crate) foreign_faults: Vec<Foreign>,
+    pub(crate) deaths: Vec<Death>,
+    /// The URL of the endpoint, if only its clients waited too long.
+    pub(crate) suspect_endpoint: Option<String>,
     pub(crate) watch: Option<Findings>,
 }
 
@@ -168,6 +172,8 @@ impl Report {
             failed_calls: None,
             expectations: Vec::new(),
             foreign_faults: Vec::new(),
+            deaths: Vec::new(),
+            suspect_endpoint: None,
             watch: None,
         }
     }

@@ -25,6 +25,7 @@ use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -145,6 +146,19 @@ impl Connection {
     /// Connects to `address` (`host:port`).
     pub async fn open(address: &str, limits: Limits) -> anyhow::Result<Connection> {
         let opening = async { Self::over(Box::new(connect(address).await?), address).await };
+        limits.in_time(opening).await.with_context(|| format!("cannot reach {address}"))
+    }
+
+    /// Like [`Connection::open`], with TLS that trusts what [`tls`] trusts.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn open_tls(address: &str, limits: Limits) -> anyhow::Result<Connection> {
+        let opening = async {
+            let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+            let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
+            let stream = tls()?.connect(name, connect(address).await?).await?;
+            Self::over(Box::new(stream), address).await
+        };
         limits.in_time(opening).await.with_context(|| format!("cannot reach {address}"))
     }
 

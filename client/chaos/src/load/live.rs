@@ -11,17 +11,22 @@ use tokio::time::sleep;
 use tristream_checker::history::{Event, Shared, Tip, with};
 use tristream_client::domain::{Retry, StreamName};
 use tristream_client::{Client, Start};
+use tristream_http::Connection;
 
 use super::native;
-use super::reading::{Children, Page, follow_all, oldest, shards};
-use crate::port::{Port, operation};
+use super::reading::{Children, Page, follow_all, iterator_after, shards};
+use crate::port::{Port, Response, operation};
 
 /// Between two calls for a shard.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The longest further pause after a throttle. It is random, so that readers share the quota of a shard.
+const THROTTLE_PAUSE: Duration = Duration::from_secs(1);
 /// A reader of more shards calls less often, so that it does not saturate the nodes.
 const SHARDS_PER_PAUSE: usize = 32;
 /// The name of the reader that polls with GetRecords.
 pub const LIVE: &str = "live";
+/// The name of the one that does so through the endpoint.
+pub(crate) const POLLER: &str = "endpoint-poller";
 const NATIVE: &str = "live-native";
 
 /// Readers at work.
@@ -36,13 +41,25 @@ impl Live {
         stream: &str,
         history: &Shared,
     ) -> anyhow::Result<Live> {
-        let ports: Vec<Port> = ports.into_iter().map(Into::into).collect();
+        let mut live = Live(JoinSet::new());
+        live.add_poller(LIVE, ports.into_iter().map(Into::into).collect(), stream, history).await?;
+        Ok(live)
+    }
+
+    /// Adds a reader that polls at these ports.
+    pub(crate) async fn add_poller(
+        &mut self,
+        name: &'static str,
+        ports: Vec<Port>,
+        stream: &str,
+        history: &Shared,
+    ) -> anyhow::Result<()> {
         let roots = shards(ports.first().context("there is no node")?, stream).await?;
         let pause = PAUSE * u32::try_from(roots.len().div_ceil(SHARDS_PER_PAUSE))?;
-        let poller = Poller { ports, stream: stream.to_owned(), pause, history: history.clone() };
-        let mut readers = JoinSet::new();
-        readers.spawn(poller.run(roots.into_iter().map(|root| root.shard).collect()));
-        Ok(Live(readers))
+        let poller =
+            Poller { name, ports, stream: stream.to_owned(), pause, history: history.clone() };
+        self.0.spawn(poller.run(roots.into_iter().map(|root| root.shard).collect()));
+        Ok(())
     }
 
     /// Adds a reader to which the nodes push the records.
@@ -84,6 +101,7 @@ impl Live {
 }
 
 struct Poller {
+    name: &'static str,
     ports: Vec<Port>,
     stream: String,
     pause: Duration,
@@ -95,28 +113,50 @@ impl Poller {
         follow_all(roots, |shard, turn| self.follow(shard, turn)).await
     }
 
+    /// With one port, the reader keeps its connection as an SDK does.
+    async fn get_records(
+        &self,
+        port: &Port,
+        kept: &mut Option<Connection>,
+        iterator: &str,
+    ) -> Option<Response> {
+        let (head, request) = (operation("GetRecords"), json!({"ShardIterator": iterator}));
+        match self.ports.len() {
+            1 => port.kinesis_over(kept, head, &request).await.ok(),
+            _ => port.kinesis(head, &request).await.ok(),
+        }
+    }
+
     /// Reads a shard to its end, and returns its children. An iterator is valid at every node, so the reader moves on to
     /// the next node whenever it gets no records.
     async fn follow(&self, shard: String, mut turn: usize) -> anyhow::Result<Children> {
-        let (mut iterator, mut upto) = (None, None);
+        let (mut iterator, mut upto, mut kept) = (None, None, None);
         loop {
             let port = &self.ports[turn % self.ports.len()];
             if iterator.is_none() {
-                iterator = oldest(port, &self.stream, &shard).await.ok();
+                iterator = iterator_after(port, &self.stream, &shard, upto.as_ref()).await.ok();
             }
             let (mut records, asked) = (Vec::new(), with(&self.history, |it| it.events().len()));
-            if iterator.is_some()
-                && let request = json!({"ShardIterator": iterator})
-                && let Ok(response) = port.kinesis(operation("GetRecords"), &request).await
-                && response.status == 200
+            let response = match &iterator {
+                Some(iterator) => self.get_records(port, &mut kept, iterator).await,
+                None => None,
+            };
+            if response.as_ref().is_some_and(Response::is_throttled) {
+                sleep(THROTTLE_PAUSE.mul_f64(rand::random())).await;
+            } else if response
+                .as_ref()
+                .is_some_and(|it| it.exception() == "ExpiredIteratorException")
             {
+                iterator = None;
+            } else if let Some(response) = response.filter(|it| it.status == 200) {
                 let children;
                 Page { records, next: iterator, children } = Page::parse(&shard, &response.body)?;
-                let events = records.iter().map(|record| Event::Read(LIVE, record.clone()));
+                let events = records.iter().map(|record| Event::Read(self.name, record.clone()));
                 with(&self.history, |history| events.for_each(|event| history.push(event)));
                 upto = records.last().map(|record| record.position.number.clone()).or(upto);
                 if response.body["MillisBehindLatest"] == 0 {
-                    let tip = Tip { reader: LIVE, shard: shard.clone(), asked, upto: upto.clone() };
+                    let tip =
+                        Tip { reader: self.name, shard: shard.clone(), asked, upto: upto.clone() };
                     with(&self.history, |history| history.note_tip(tip));
                 }
                 if iterator.is_none() {

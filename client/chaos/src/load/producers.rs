@@ -17,6 +17,7 @@ use tristream_checker::history::{Event, RecordId, Shared, with};
 
 use super::{Failure, Outcome, Put, PutClient};
 use crate::availability::{Experience, Span};
+use crate::cluster::unstalled;
 
 /// Keys of a producer: enough that each has some in every one of a few shards.
 const KEYS: u32 = 8;
@@ -162,19 +163,21 @@ impl Producers {
     /// Waits until `count` more records were acked.
     pub async fn wait_acks(&mut self, count: usize, limit: Duration) -> anyhow::Result<()> {
         let enough = self.acks() + count;
-        let until = Instant::now() + limit;
+        let mut spent = Duration::ZERO;
         while self.acks() < enough {
             if let Some(ended) = self.tasks.try_join_next() {
                 ended??;
             }
             let (acks, complaints) = (self.acks(), self.complaints());
             anyhow::ensure!(
-                Instant::now() < until,
+                spent < limit,
                 "after {limit:?}, {acks} of {enough} records are acknowledged; {} calls failed: {}",
                 complaints.len(),
                 complaints.last().map_or("no error", |last| &last.failure.why)
             );
+            let begun = Instant::now();
             tokio::time::sleep(Duration::from_millis(10)).await;
+            spent += unstalled(begun, limit);
         }
         Ok(())
     }

@@ -10,15 +10,12 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use tristream_http::Connection;
 
+use super::retries::{self, Retries};
 use super::{Failure, Outcome, Put, PutClient, is_retryable, says_nothing_stored};
 use crate::port::{self, Port};
 
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
-
-/// In the standard retry mode of the AWS SDKs, the pause is random up to this time, which doubles with each attempt.
-const SDK_BACKOFF: Duration = Duration::from_secs(1);
-const SDK_ATTEMPTS: u32 = 3;
 
 /// A client of the Kinesis API.
 pub struct Raw {
@@ -26,27 +23,31 @@ pub struct Raw {
     turn: usize,
     attempts: u32,
     repeats_parts: bool,
-    is_like_an_sdk: bool,
-    kept: Option<Connection>,
+    style: Style,
+}
+
+enum Style {
+    Plain,
+    Balanced,
+    Sdk { kept: Option<Connection>, retries: Retries },
 }
 
 impl Raw {
     /// One that begins at the node `first` of `ports`, and sends a call up to `attempts` times.
     pub fn new(ports: impl IntoIterator<Item: Into<Port>>, first: usize, attempts: u32) -> Raw {
         let ports = ports.into_iter().map(Into::into).collect();
-        Raw {
-            ports,
-            turn: first,
-            attempts,
-            repeats_parts: false,
-            is_like_an_sdk: false,
-            kept: None,
-        }
+        Raw { ports, turn: first, attempts, repeats_parts: false, style: Style::Plain }
     }
 
     /// One that keeps its connection to one address, and backs off between its attempts.
     pub(crate) fn like_an_sdk(port: Port) -> Raw {
-        Raw { is_like_an_sdk: true, ..Raw::new([port], 0, SDK_ATTEMPTS) }
+        let style = Style::Sdk { kept: None, retries: Retries::default() };
+        Raw { style, ..Raw::new([port], 0, retries::ATTEMPTS) }
+    }
+
+    /// Also leaves a node that fails its health check during a call.
+    pub(crate) fn balanced(self) -> Raw {
+        Raw { style: Style::Balanced, ..self }
     }
 
     /// Also repeats a call of which only some records failed. The shards recognize those that they have stored.
@@ -64,12 +65,16 @@ impl Raw {
                 .header("amz-sdk-invocation-id", &invocation)
                 .header("amz-sdk-request", counted);
             let port = &self.ports[self.turn % self.ports.len()];
-            let sent = match self.is_like_an_sdk {
-                true => port.kinesis_over(&mut self.kept, head, &body).await,
-                false => port.kinesis(head, &body).await,
+            let sent = match &mut self.style {
+                Style::Plain => port.kinesis(head, &body).await,
+                Style::Balanced => port.while_healthy(Box::pin(port.kinesis(head, &body))).await,
+                Style::Sdk { kept, .. } => port.kinesis_over(kept, head, &body).await,
             };
-            last = match sent {
+            last = match &sent {
                 Ok(answer) if answer.status == 200 => {
+                    if let Style::Sdk { retries, .. } = &mut self.style {
+                        retries.note_success(attempt);
+                    }
                     let outcomes = outcomes(&answer.body, records)?;
                     match outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
                         Some(failure) if self.repeats_parts => Failure::unknown(&failure.why),
@@ -83,10 +88,11 @@ impl Raw {
                 break;
             }
             self.turn += 1;
-            let pause = match self.is_like_an_sdk && attempt < self.attempts {
-                true => (SDK_BACKOFF * (1 << (attempt - 1))).mul_f64(rand::random()),
-                false => PAUSE,
+            let pause = match &mut self.style {
+                Style::Sdk { retries, .. } => retries.pause(attempt, sent.as_ref().ok()),
+                _ => Some(PAUSE),
             };
+            let Some(pause) = pause else { break };
             tokio::time::sleep(pause).await;
         }
         Ok(super::all(records.len(), &last))

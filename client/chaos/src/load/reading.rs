@@ -13,10 +13,11 @@ use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryFutureExt};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
-use tristream_checker::history::{Event, ShardSeen, Shared, Stored, with};
+use tristream_checker::history::{Event, SequenceNumber, ShardSeen, Shared, Stored, with};
 use tristream_client::domain::HashKeyRange;
 
 use super::position;
+use crate::cluster::unstalled;
 use crate::port::{Port, Response, operation};
 
 /// How many empty responses in a row a node may give while it says that there is more, or that it may be stale.
@@ -75,7 +76,7 @@ pub(crate) async fn call(port: &Port, name: &str, body: Value) -> anyhow::Result
     loop {
         let (is_throttled, is_final, error) = match port.kinesis(operation(name), &body).await {
             Ok(response) if response.status == 200 => return Ok(response),
-            Ok(it) => (it.exception().ends_with("ExceededException"), it.status < 500, it.error()),
+            Ok(it) => (it.is_throttled(), it.status < 500, it.error()),
             Err(error) => (false, false, error),
         };
         match is_throttled {
@@ -94,9 +95,19 @@ pub(crate) async fn is_active(port: &Port, stream: &str) -> anyhow::Result<bool>
     Ok(summary.body["StreamDescriptionSummary"]["StreamStatus"] == "ACTIVE")
 }
 
-/// An iterator at the oldest record.
-pub(crate) async fn oldest(port: &Port, stream: &str, shard: &str) -> anyhow::Result<String> {
-    let body = json!({"StreamName": stream, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON"});
+/// An iterator after this record, or else at the oldest.
+pub(crate) async fn iterator_after(
+    port: &Port,
+    stream: &str,
+    shard: &str,
+    record: Option<&SequenceNumber>,
+) -> anyhow::Result<String> {
+    let mut body =
+        json!({"StreamName": stream, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON"});
+    if let Some(record) = record {
+        body["ShardIteratorType"] = "AFTER_SEQUENCE_NUMBER".into();
+        body["StartingSequenceNumber"] = record.to_string().into();
+    }
     text(&call(port, "GetShardIterator", body).await?.body, "ShardIterator")
 }
 
@@ -178,9 +189,10 @@ async fn read_shard(
     shard: &ShardSeen,
     children: BTreeSet<&String>,
 ) -> anyhow::Result<Vec<Stored>> {
-    let mut iterator = oldest(port, stream, &shard.shard).await?;
-    let (mut records, mut empty, mut since) = (Vec::new(), 0, Instant::now());
+    let mut iterator = iterator_after(port, stream, &shard.shard, None).await?;
+    let (mut records, mut empty, mut spent) = (Vec::new(), 0, Duration::ZERO);
     loop {
+        let asked = Instant::now();
         let response = call(port, "GetRecords", json!({"ShardIterator": iterator})).await?;
         let page = Page::parse(&shard.shard, &response.body)?;
         empty = if page.records.is_empty() { empty + 1 } else { 0 };
@@ -198,8 +210,9 @@ async fn read_shard(
             if shard.open && behind == 0 && !response.is_stale {
                 return Ok(records);
             }
-            since = if empty == 1 { Instant::now() } else { since };
-            let is_patient = empty <= EMPTY_PAGES_MAX && since.elapsed() < EMPTY_TIME_MAX;
+            spent =
+                if empty == 1 { Duration::ZERO } else { spent + unstalled(asked, EMPTY_TIME_MAX) };
+            let is_patient = empty <= EMPTY_PAGES_MAX && spent < EMPTY_TIME_MAX;
             ensure!(is_patient, "{empty} empty responses, {behind} ms behind");
             sleep(EMPTY_PAUSE).await;
         }

@@ -40,10 +40,18 @@ impl Subscriber<'_> {
         let summary = call(port, "DescribeStreamSummary", json!({"StreamName": stream})).await?;
         let arn = &summary.body["StreamDescriptionSummary"]["StreamARN"];
         let request = json!({"StreamARN": arn, "ConsumerName": NAME});
-        let mut registered = call(port, "RegisterStreamConsumer", request).await?;
+        let consumer = match call(port, "RegisterStreamConsumer", request.clone()).await {
+            Ok(registered) => registered.body["Consumer"]["ConsumerARN"].clone(),
+            // An attempt that timed out may have registered it.
+            Err(error) => {
+                let found =
+                    call(port, "DescribeStreamConsumer", request).await.map_err(|_| error)?;
+                found.body["ConsumerDescription"]["ConsumerARN"].clone()
+            }
+        };
         let roots = eventually(async || shards(port, stream).await).await?;
         let roots = roots.into_iter().map(|root| root.shard).collect();
-        Ok(Subscriber { port, consumer: registered.body["Consumer"]["ConsumerARN"].take(), roots })
+        Ok(Subscriber { port, consumer, roots })
     }
 
     /// Reads until it is dropped, or until a response cannot be right.

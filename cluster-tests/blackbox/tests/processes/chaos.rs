@@ -4,6 +4,8 @@
 #![allow(clippy::print_stdout)]
 
 mod command;
+mod deaths;
+mod endpoint;
 mod verdicts;
 
 use std::time::Duration;

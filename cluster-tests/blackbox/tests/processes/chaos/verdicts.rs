@@ -11,7 +11,7 @@ use tristream_blackbox::clusters::processes::Cluster;
 
 use super::command::{Running, has_only_the_users_stream, run, start, tristream};
 
-async fn start_with_endpoint(flags: &str, script: Value) -> anyhow::Result<Cluster> {
+pub(super) async fn start_with_endpoint(flags: &str, script: Value) -> anyhow::Result<Cluster> {
     let port = ports::free(1, None)?;
     let cluster =
         start(&format!("--enable-faults --no-worker --endpoint-port {port} {flags}")).await?;
@@ -20,11 +20,11 @@ async fn start_with_endpoint(flags: &str, script: Value) -> anyhow::Result<Clust
 }
 
 /// A script whose only fault does no harm.
-fn mild(lasts: u64) -> Value {
+pub(super) fn mild(lasts: u64) -> Value {
     json!([{"at": 0, "fault": "slow_zone", "node": 0, "at_least": 1, "lasts": lasts}])
 }
 
-fn has_all(text: &str, parts: &[&str]) -> anyhow::Result<()> {
+pub(super) fn has_all(text: &str, parts: &[&str]) -> anyhow::Result<()> {
     let missing = parts.iter().find(|part| !text.contains(**part));
     missing.map_or(Ok(()), |part| Err(anyhow::anyhow!("{part:?} is not in:\n{text}")))
 }
