@@ -3,13 +3,15 @@
 //! A request that is not gRPC gets a 400 that names the right port. A call that is addressed to the
 //! host name of another node ends its connection: nodes and clients of release 0.4.0 do not check
 //! whom they have reached, and resolve a name again only when they reconnect. Must not look into a call.
+//!
+//! A call with an `Origin` header comes from a web page, which must not use a port that is published on loopback.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::future::{Either, Ready, ready};
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, ORIGIN};
 use http::{HeaderValue, Request, Response, StatusCode};
 use tonic::Status;
 use tonic::body::Body;
@@ -39,6 +41,12 @@ impl<S> Screen<S> {
             *response.status_mut() = StatusCode::BAD_REQUEST;
             let json = HeaderValue::from_static("application/json");
             response.headers_mut().insert(CONTENT_TYPE, json);
+            return Some(response);
+        }
+        if request.headers().contains_key(ORIGIN) {
+            let mut response =
+                Status::permission_denied("web pages may not use the peer port").into_http();
+            *response.status_mut() = StatusCode::FORBIDDEN;
             return Some(response);
         }
         let dialed = request.uri().authority()?.as_str();

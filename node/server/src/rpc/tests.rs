@@ -172,3 +172,21 @@ async fn http_and_tls_clients_learn_the_right_port() {
     let body = response.collect().await.expect("a body").to_bytes();
     assert!(String::from_utf8_lossy(&body).contains(ADVICE), "{body:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn calls_from_web_pages_are_refused() {
+    let tasks = Tasks::new();
+    let (port, _) = open(usize::MAX, &tasks);
+    let mut caller = connect(&port, &tasks).await;
+    for method in ["Peer/Probe", "Tristream/Put"] {
+        for origin in [None, Some("https://app.example"), Some("http://localhost"), Some("null")] {
+            let mut request = http::Request::post(format!("http://node/tristream.v1.{method}"))
+                .header("content-type", "application/grpc");
+            if let Some(origin) = origin {
+                request = request.header("origin", origin);
+            }
+            let response = caller.send_request(request.body(Empty::new()).unwrap()).await.unwrap();
+            assert_eq!(response.status(), if origin.is_some() { 403 } else { 200 }, "{origin:?}");
+        }
+    }
+}
