@@ -154,6 +154,12 @@ impl Connections {
 
     /// The same for a stub of any service.
     pub(crate) fn route(&self, address: &str) -> Result<Route, Error> {
+        let aliases = self.directory.lock().aliases(address);
+        let aliases = aliases.iter().map(|alias| self.link(alias)).collect::<Result<_, _>>()?;
+        Ok(Route::new(self.link(address)?, aliases))
+    }
+
+    fn link(&self, address: &str) -> Result<Arc<Link>, Error> {
         let mut links = self.links.lock();
         let link = match links.get(address) {
             Some(link) => link.clone(),
@@ -169,12 +175,14 @@ impl Connections {
                     connect_timeout: self.connect_timeout,
                     directory: self.directory.clone(),
                     opening: Mutex::default(),
+                    has_worked: Default::default(),
+                    last_opened: Mutex::default(),
                 });
                 links.insert(address.to_owned(), link.clone());
                 link
             }
         };
-        Ok(Route::new(link))
+        Ok(link)
     }
 }
 

@@ -90,6 +90,7 @@ impl Onlooker {
             }
             sleep(ANSWER_TIME).await;
         };
+        connections.learn(&nodes);
         let (questions, sights, changes) = Default::default();
         let (stream, unheard) = (stream.clone(), (0..nodes.len()).collect());
         let receiving = (0..nodes.len()).map(|at| (at, None)).collect();

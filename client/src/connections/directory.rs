@@ -82,6 +82,24 @@ impl Directory {
         all
     }
 
+    /// The given addresses that may be aliases of `address`: those that no node advertises.
+    pub(super) fn aliases(&self, address: &str) -> Vec<String> {
+        if self.given.iter().any(|given| given == address) {
+            return Vec::new();
+        }
+        let is_advertised = |given: &String| self.nodes.values().any(|it| it.address == *given);
+        self.given.iter().filter(|given| !is_advertised(given)).cloned().collect()
+    }
+
+    /// Whether `node` is the member of the client's cluster that advertises `address`.
+    pub(super) fn advertises(&self, node: &Identity, address: &str) -> bool {
+        let mut of_zone = self.nodes.values().filter(|it| it.zone == node.zone);
+        // An unknown id may be that of the successor of a zone's only node.
+        let only = of_zone.next().filter(|_| of_zone.next().is_none());
+        self.cluster.as_ref() == Some(&node.cluster)
+            && self.nodes.get(&node.id).or(only).is_some_and(|it| it.address == address)
+    }
+
     /// Records the outcome of an attempt to connect to `address`.
     pub(super) fn reached(&mut self, address: &str, identity: Option<&Identity>) {
         let cluster = identity.map(|node| node.cluster.clone()).filter(|name| !name.is_empty());
@@ -108,7 +126,8 @@ impl Directory {
         // The caller may reach the cluster by other addresses than those that its nodes report.
         let has_given = self.given.iter().all(is_taken)
             && !reported().any(|address| self.given.contains(address));
-        reported().all(is_gone) && (has_majority || has_given)
+        let is_left = self.given.iter().any(|given| self.found.get(given) == Some(&self.cluster));
+        !is_left && reported().all(is_gone) && (has_majority || has_given)
     }
 
     /// Whether calls for `address` may be sent to `node`, which responds there.
@@ -147,5 +166,12 @@ mod tests {
         };
         assert!(!accepts("a:1", 4));
         assert!(accepts("a:1", 1) && accepts("a:1", 7) && accepts("balancer:1", 4));
+        let found =
+            |id| Identity { cluster: "ours".to_owned(), zone: "a".to_owned(), id: NodeId(id) };
+        directory.reached("balancer:1", Some(&found(4)));
+        assert_eq!(
+            [1, 4, 7].map(|id| directory.advertises(&found(id), "a2:1")),
+            [false, true, false]
+        );
     }
 }

@@ -4,6 +4,10 @@
 //! and the next call resolves the name again. Opening continues in the background when a call stops
 //! waiting, so a slow lookup ends eventually. Every failure here but a denied probe is a `ConnectError`,
 //! since nothing was sent. Must not know what the calls are.
+//!
+//! A node's advertised address may be unreachable, as `az-a:5567` is from the host of a compose cluster. Until that
+//! address has worked once, calls for it may use an *alias*: a given address at which the same node has identified itself.
+//! The advertised address takes precedence, because a given one may be a load balancer.
 
 use std::error::Error as _;
 use std::io;
@@ -13,12 +17,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::body::Body;
 use tonic::codegen::StdError;
 use tonic::codegen::http::{Request, Response};
@@ -36,6 +41,8 @@ use crate::error::{Error, root_cause};
 
 /// A node must complete the TLS handshake within this time, and then identify itself within the same.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often an advertised address is tried while an alias is in use.
+const ADVERTISED_RETRY: Duration = Duration::from_secs(30);
 
 type Opening = Shared<BoxFuture<'static, Result<Arc<Session>, Failure>>>;
 
@@ -57,6 +64,10 @@ pub(super) struct Link {
     pub(super) directory: Arc<Mutex<Directory>>,
     /// The newest attempt to connect, or its result.
     pub(super) opening: Mutex<Option<Opening>>,
+    /// When that attempt began.
+    pub(super) last_opened: Mutex<Option<Instant>>,
+    /// Whether the address has ever led to the right node.
+    pub(super) has_worked: AtomicBool,
 }
 
 /// One connection.
@@ -71,12 +82,14 @@ pub(super) struct Session {
 #[derive(Clone)]
 pub(crate) struct Route {
     link: Arc<Link>,
+    /// The links that may lead to the same node.
+    aliases: Vec<Arc<Link>>,
     was_sent: Option<Arc<AtomicBool>>,
 }
 
 impl Route {
-    pub(super) fn new(link: Arc<Link>) -> Route {
-        Route { link, was_sent: None }
+    pub(super) fn new(link: Arc<Link>, aliases: Vec<Arc<Link>>) -> Route {
+        Route { link, aliases, was_sent: None }
     }
 
     /// Also returns a function that tells whether a call over this route has been handed to a connection.
@@ -96,14 +109,14 @@ impl Service<Request<Body>> for Route {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let Route { link, was_sent } = self.clone();
+        let Route { link, aliases, was_sent } = self.clone();
         Box::pin(async move {
-            match link.channel().await {
-                Ok(mut channel) => {
+            match link.session_or_alias(&aliases).await {
+                Ok(session) => {
                     if let Some(was_sent) = was_sent {
                         was_sent.store(true, Ordering::Relaxed);
                     }
-                    channel.call(request).await
+                    session.channel.clone().call(request).await
                 }
                 Err(Failure::Unreachable(why)) => Err(ConnectError(why.into()).into()),
                 Err(Failure::Denied(status)) => Err(status.into()),
@@ -113,7 +126,53 @@ impl Service<Request<Body>> for Route {
 }
 
 impl Link {
-    async fn channel(self: &Arc<Self>) -> Result<NodeChannel, Failure> {
+    /// A connection to the node that advertises this address.
+    async fn session_or_alias(
+        self: &Arc<Self>,
+        aliases: &[Arc<Link>],
+    ) -> Result<Arc<Session>, Failure> {
+        if aliases.is_empty() || self.has_worked.load(Ordering::Relaxed) {
+            return self.session().await;
+        }
+        let is_same_node = |session: &Arc<Session>| {
+            let identity = session.identity.as_ref();
+            identity.is_some_and(|node| self.directory.lock().advertises(node, &self.address))
+        };
+        if let Some(session) = aliases.iter().filter_map(|it| it.established()).find(is_same_node) {
+            if self.last_opened.lock().is_none_or(|last| last.elapsed() >= ADVERTISED_RETRY) {
+                // This starts an attempt in the background, without waiting for it.
+                self.session().now_or_never();
+            }
+            return Ok(session);
+        }
+        let mut attempts = FuturesUnordered::from_iter(aliases.iter().map(Link::session));
+        let mut advertised = Box::pin(self.session());
+        let mut failure = None;
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut advertised, if failure.is_none() => match result {
+                    Err(Failure::Unreachable(why)) => failure = Some(why),
+                    other => return other,
+                },
+                Some(result) = attempts.next() => match result {
+                    Ok(session) if is_same_node(&session) => return Ok(session),
+                    _ => {}
+                },
+                else => break,
+            }
+        }
+        let why = failure.unwrap_or_default();
+        Err(Failure::Unreachable(format!("{why}, and no given address leads to this node")))
+    }
+
+    /// The connection, if it is open now.
+    fn established(&self) -> Option<Arc<Session>> {
+        let session = self.opening.lock().as_ref()?.peek()?.clone().ok()?;
+        Some(session).filter(|session| !session.is_closed.load(Ordering::Relaxed))
+    }
+
+    async fn session(self: &Arc<Self>) -> Result<Arc<Session>, Failure> {
         let opening = self.current();
         let session = match opening.peek() {
             Some(opened) => opened.clone(),
@@ -121,13 +180,13 @@ impl Link {
                 Err(Failure::Unreachable("timed out while resolving or connecting".to_owned()))
             }),
         }?;
-        let Some(identity) = &session.identity else { return Ok(session.channel.clone()) };
+        let Some(identity) = &session.identity else { return Ok(session) };
         let verdict = self.directory.lock().check(&self.address, identity);
         // A node without a cluster refuses the call, and must identify itself again for the next.
         if verdict.is_err() || identity.cluster.is_empty() {
             self.opening.lock().take_if(|current| current.ptr_eq(&opening));
         }
-        verdict.map(|()| session.channel.clone()).map_err(Failure::Unreachable)
+        verdict.map(|()| session).map_err(Failure::Unreachable)
     }
 
     /// The connection that is open or opening. Begins a new one if there is none.
@@ -140,11 +199,16 @@ impl Link {
             None => false,
         });
         let open = || {
+            *self.last_opened.lock() = Some(Instant::now());
             let link = self.clone();
             let opening = async move {
                 let session = link.open().await;
                 let identity = session.as_ref().ok().and_then(|session| session.identity.as_ref());
-                link.directory.lock().reached(&link.address, identity);
+                let mut directory = link.directory.lock();
+                directory.reached(&link.address, identity);
+                let is_right =
+                    identity.is_none_or(|node| directory.advertises(node, &link.address));
+                link.has_worked.fetch_or(session.is_ok() && is_right, Ordering::Relaxed);
                 session.map(Arc::new)
             };
             let opening = opening.boxed().shared();

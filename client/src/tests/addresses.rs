@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom;
 use tokio::time::sleep;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -19,6 +22,8 @@ use crate::client::answer;
 use crate::{Client, Connection, Connector, Error, Options};
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
+/// Addresses that no node advertises.
+const PUBLISHED: [&str; 3] = ["host:1", "host:2", "host:3"];
 
 /// Three names. An address is `CLUSTER/ZONE`, and the node there serves whoever reaches it.
 #[derive(Clone, Default)]
@@ -28,6 +33,7 @@ struct Network(Arc<Mutex<State>>);
 struct State {
     names: BTreeMap<String, String>,
     lookup_time: Duration,
+    lookups: usize,
     wires: Vec<tokio::task::AbortHandle>,
 }
 
@@ -41,7 +47,15 @@ impl Network {
 
     fn point(&self, addresses: [&str; 3]) {
         let names = ZONES.map(|zone| format!("{zone}:1"));
-        self.0.lock().names = names.into_iter().zip(addresses.map(str::to_owned)).collect();
+        self.0.lock().names.extend(names.into_iter().zip(addresses.map(str::to_owned)));
+    }
+
+    /// Points the ports of the host at these addresses.
+    fn publish(&self, addresses: [&str; 3]) {
+        self.0
+            .lock()
+            .names
+            .extend(PUBLISHED.map(str::to_owned).into_iter().zip(addresses.map(str::to_owned)));
     }
 
     fn client(&self, given: &[&str]) -> Client {
@@ -68,7 +82,8 @@ impl Network {
             }
         });
         let connector = connector.with_resolver(move |name| {
-            let state = resolver.0.lock();
+            let mut state = resolver.0.lock();
+            state.lookups += 1;
             let (address, time) = (state.names[&name].clone(), state.lookup_time);
             async move {
                 sleep(time).await;
@@ -202,4 +217,58 @@ async fn a_call_that_was_sent_stays_in_doubt_and_no_node_is_asked_after_the_dead
     let options = Options { deadline: Duration::from_secs(1), ..Options::default() };
     let error = any(&network.client_with(&["a:1", "b:1", "c:1"], options)).await.unwrap_err();
     assert_eq!(error, Error::Unknown("a:1: no response within 1000 ms".to_owned()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_node_is_reached_at_whichever_published_port_leads_to_it() {
+    const OURS: [&str; 3] = ["ours/a", "ours/b", "ours/c"];
+    for advertised in [["down"; 3], ["theirs/a", "down", "down"], ["ours/b", "ours/c", "ours/a"]] {
+        let network = Network::default();
+        network.publish(OURS);
+        let client = network.client(&PUBLISHED);
+        any(&client).await.unwrap();
+        for seed in 0..20 {
+            let mut all = ["ours/a", "ours/b", "ours/c", "theirs/b", "down"];
+            all.shuffle(&mut SmallRng::seed_from_u64(seed));
+            let published = [all[0], all[1], all[2]];
+            network.publish(published);
+            network.restart(advertised).await;
+            for (id, node) in (1..).zip(OURS) {
+                let found = reached(&client, id).await.map_err(|error| error.is_unreachable());
+                let expected = published.contains(&node).then(|| node.to_owned()).ok_or(true);
+                assert_eq!(found, expected, "{advertised:?}, {published:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_advertised_address_is_tried_rarely_and_takes_over_once_it_works() {
+    let network = Network::default();
+    network.point(["down"; 3]);
+    network.publish(["ours/a"; 3]);
+    let client = network.client(&["host:1"]);
+    any(&client).await.unwrap();
+    for _ in 0..20 {
+        reached(&client, 1).await.unwrap();
+    }
+    assert_eq!(network.0.lock().lookups, 2);
+    network.point(["ours/a", "ours/b", "ours/c"]);
+    sleep(Duration::from_secs(31)).await;
+    reached(&client, 1).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    network.restart(["down"; 3]).await;
+    assert!(reached(&client, 1).await.is_err(), "the load balancer is no longer used");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_behind_tunnels_ignores_a_local_cluster_at_the_advertised_addresses() {
+    let network = Network::default();
+    network.point(["local/a", "local/b", "local/c"]);
+    network.publish(["ours/a", "ours/b", "ours/c"]);
+    let client = network.client(&PUBLISHED);
+    any(&client).await.unwrap();
+    for id in [1, 2, 3, 1, 2, 3] {
+        assert!(reached(&client, id).await.unwrap().starts_with("ours/"));
+    }
 }
