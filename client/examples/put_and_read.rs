@@ -7,8 +7,7 @@
 //! ```
 
 use anyhow::Context;
-use tristream_client::domain::{PartitionKey, Record, StreamName};
-use tristream_client::{Client, Options, Start};
+use tristream_client::{Client, Options, Record, Start, StreamName};
 
 #[tokio::main]
 #[allow(clippy::print_stdout)]
@@ -18,16 +17,10 @@ async fn main() -> anyhow::Result<()> {
     let nodes = ["127.0.0.1:5567", "127.0.0.1:5568", "127.0.0.1:5569"];
     let client = Client::connect(nodes, Options::default())?;
 
-    // From here on: what comes after is ours, and perhaps others'.
     let mut consumer = client.consumer(&stream, Start::Latest).await?;
-    for _ in 0..consumer.shards().len() {
-        consumer.next().await.context("no shard")??;
-    }
 
     for i in 0..10 {
-        let key = PartitionKey::new(&format!("customer-{i}")).context("a key")?;
-        let data = format!("order {i}").into();
-        let record = Record { partition_key: key, explicit_hash_key: None, origin: None, data };
+        let record = Record::new(format!("customer-{i}"), format!("order {i}"))?;
         let number = client.put(&stream, record).await?;
         println!("stored   {} {number}", number.shard);
     }

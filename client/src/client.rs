@@ -67,7 +67,10 @@ pub struct StreamSummary {
 
 impl Client {
     /// Makes a client that first asks the nodes at `addresses` (`host:port` of their peer ports) and learns the
-    /// others from them. It opens no connection yet, so the first call shows whether the cluster answers.
+    /// others from them. It opens no connection yet, so the first call shows whether the cluster responds.
+    ///
+    /// If the addresses that the nodes advertise are unreachable, as they are from the host of a compose cluster, give one
+    /// address for every node, in any order. The client finds out which node is at each.
     pub fn connect<A: Into<String>>(
         addresses: impl IntoIterator<Item = A>,
         options: Options,
@@ -77,6 +80,27 @@ impl Client {
 
     /// Like [`connect`](Self::connect), for a secured cluster. Every connection uses TLS, also one that
     /// `Options::connector` opens, and every call is signed.
+    ///
+    /// It needs `ca.pem` from the cluster's secrets directory, and an access key. Under compose, these commands export the
+    /// certificate and print the root key. Give an application a key of its own, from `tristream key create`.
+    ///
+    /// ```sh
+    /// docker compose exec -T az-a cat /var/lib/tristream-secrets/ca.pem >ca.pem
+    /// docker compose exec -T az-a cat /var/lib/tristream-secrets/credentials
+    /// ```
+    ///
+    /// ```no_run
+    /// use tristream_client::{Access, Client, Credentials, Options};
+    ///
+    /// let credentials = Credentials {
+    ///     access_key_id: std::env::var("AWS_ACCESS_KEY_ID")?,
+    ///     secret_access_key: std::env::var("AWS_SECRET_ACCESS_KEY")?,
+    /// };
+    /// let access = Access::new(&std::fs::read_to_string("ca.pem")?, credentials)?;
+    /// let nodes = ["127.0.0.1:5567", "127.0.0.1:5568", "127.0.0.1:5569"];
+    /// let client = Client::connect_secure(nodes, Options::default(), access)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn connect_secure<A: Into<String>>(
         addresses: impl IntoIterator<Item = A>,
         options: Options,
@@ -99,7 +123,7 @@ impl Client {
     }
 
     /// Creates a stream. With `None` the cluster chooses the number of shards. The stream may still be `Creating`
-    /// when this returns.
+    /// when this returns: see [`wait_until_active`](Self::wait_until_active).
     pub async fn create_stream(&self, name: &StreamName, shards: Option<u32>) -> Result<(), Error> {
         let request = wire::CreateStreamRequest {
             name: name.to_string(),
@@ -112,6 +136,34 @@ impl Client {
         .await?;
         self.inner.maps.forget_meaning(name);
         Ok(())
+    }
+
+    /// Waits until a stream is [`Active`](StreamStatus::Active), after it was created or resharded.
+    ///
+    /// # Errors
+    /// [`Error::NotActive`] if the stream is being deleted or is still not active after `limit`, and any error of
+    /// [`describe_stream`](Self::describe_stream). The last request may outlast `limit` by [`Options::deadline`].
+    pub async fn wait_until_active(
+        &self,
+        name: &StreamName,
+        limit: Duration,
+    ) -> Result<Arc<StreamDescription>, Error> {
+        let (begun, mut retries) = (Instant::now(), Retries::new(Policy::Always, self.options()));
+        loop {
+            let stream = self.describe_stream(name).await?;
+            match stream.status {
+                StreamStatus::Active => return Ok(stream),
+                StreamStatus::Deleting => {
+                    return Err(Error::NotActive(format!("{name} is being deleted")));
+                }
+                status if begun.elapsed() >= limit => {
+                    return Err(Error::NotActive(format!(
+                        "{name} is still {status:?} after {limit:?}"
+                    )));
+                }
+                _ => sleep(retries.wait(self.draw())).await,
+            }
+        }
     }
 
     /// Begins to delete a stream.
@@ -238,6 +290,9 @@ impl Client {
     }
 
     /// Reads one shard: the stored records from `start` on, then each new record when it is committed.
+    ///
+    /// It connects at the first [`Subscription::next`]. With [`Start::Latest`], await that event, which arrives without waiting
+    /// for a record, before you put records that the subscription must see.
     pub async fn subscribe(
         &self,
         stream: &StreamName,
@@ -258,12 +313,20 @@ impl Client {
 
     /// Starts a [`Consumer`], which reads all shards of a stream, through splits and merges. `start` must not be a
     /// sequence number, because that belongs to a single shard.
+    ///
+    /// With [`Start::Latest`], the consumer reads every record that is put after this call returns. If a shard is unavailable
+    /// until the deadline, [`Consumer::next`] reports that error, and the shard begins at its tip once it is back.
     pub async fn consumer(&self, stream: &StreamName, start: Start) -> Result<Consumer, Error> {
         if matches!(start, Start::At(_) | Start::After(_)) {
             let what = "a sequence number belongs to one shard: subscribe to that shard";
             return Err(Error::Invalid(what.to_owned()));
         }
-        Ok(Consumer::walk(self.clone(), &*self.describe_stream(stream).await?, start))
+        let mut consumer =
+            Consumer::walk(self.clone(), &*self.describe_stream(stream).await?, start);
+        if start == Start::Latest {
+            consumer.fix_positions().await;
+        }
+        Ok(consumer)
     }
 
     pub(crate) fn looks(&self) -> &Looks {

@@ -5,12 +5,14 @@
 //! does.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::FuturesUnordered;
+use futures::{Stream, StreamExt};
 use tokio::time::{Instant, sleep, timeout};
 use tristream_proto::domain::{Incarnation, MapVersion, Retry, ShardId, StreamName};
 
@@ -30,6 +32,22 @@ const REFUSALS_MAX: u32 = 5;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
 
 /// Reads all shards of a stream, through splits and merges, or a chosen set of shards.
+///
+/// The records of each partition key arrive in order, also across a failover. A consumer stores no checkpoints; for
+/// those, see [`Member`](crate::Member). It is also a [`futures::Stream`] of the same events as [`next`](Self::next).
+///
+/// ```no_run
+/// # use tristream_client::*;
+/// # async fn example(client: Client, stream: StreamName) -> Result<(), Box<dyn std::error::Error>> {
+/// let mut consumer = client.consumer(&stream, Start::TrimHorizon).await?;
+/// while let Some(event) = consumer.next().await {
+///     // An event without records is a heartbeat.
+///     for record in event?.records {
+///         println!("{}: {:?}", record.partition_key.as_str(), record.data);
+///     }
+/// }
+/// # Ok(()) }
+/// ```
 pub struct Consumer {
     walk: Option<Walk>,
     open: FuturesUnordered<BoxFuture<'static, Progress>>,
@@ -104,8 +122,21 @@ impl Consumer {
             reading: vec![],
             gaps: BTreeMap::new(),
         };
-        consumer.advance();
+        consumer.add_ready_shards();
         consumer
+    }
+
+    /// Fixes the position in every shard of a new consumer, also in those that must wait for their turn.
+    pub(crate) async fn fix_positions(&mut self) {
+        let all_fit = self.parked.len() <= self.open_max;
+        let mut fixing = FuturesUnordered::new();
+        for subscription in &mut self.parked {
+            if fixing.len() == self.open_max {
+                fixing.next().await;
+            }
+            fixing.push(subscription.fix_position(all_fit));
+        }
+        while fixing.next().await.is_some() {}
     }
 
     /// The shards that are being read. Shards that have ended are not among them, nor children whose parents are
@@ -146,18 +177,26 @@ impl Consumer {
         self.gaps.pop_first().map(|(_, gap)| gap)
     }
 
-    /// Starts the subscriptions that may start.
-    fn advance(&mut self) {
+    /// Queues a subscription for each shard whose parents have ended.
+    fn add_ready_shards(&mut self) {
         if let Some(walk) = &mut self.walk {
             while let Some((shard, start)) = walk.walker.next() {
                 self.reading.push(shard.id);
                 let (client, stream) = (walk.client.clone(), walk.stream.clone());
                 self.parked.push_back(Subscription::new(client, stream, &shard, start));
             }
-            if !walk.listing && !walk.refused.is_empty() {
-                walk.listing = true;
-                self.open.push(list(walk));
-            }
+        }
+    }
+
+    /// Starts the subscriptions that may start.
+    fn advance(&mut self) {
+        self.add_ready_shards();
+        if let Some(walk) = &mut self.walk
+            && !walk.listing
+            && !walk.refused.is_empty()
+        {
+            walk.listing = true;
+            self.open.push(list(walk));
         }
         while self.open.len() < self.open_max
             && let Some(subscription) = self.parked.pop_front()
@@ -286,6 +325,15 @@ impl Consumer {
             read(Instant::now(), subscription).await
         };
         self.open.push(again.boxed());
+    }
+}
+
+impl Stream for Consumer {
+    type Item = Result<Event, Error>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        // The future has no state of its own, and `open` keeps the waker.
+        pin!(Consumer::next(self.get_mut())).poll(context)
     }
 }
 

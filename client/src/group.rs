@@ -18,6 +18,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::stream::{self, BoxStream, StreamExt};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -98,6 +99,23 @@ impl GroupOptions {
 ///
 /// A background task keeps the membership alive, so a batch may take any time. If the runtime cannot run that task for
 /// a second, the member loses its shards and joins again.
+///
+/// ```no_run
+/// # use tristream_client::*;
+/// # async fn example(client: Client, stream: StreamName) -> Result<(), Box<dyn std::error::Error>> {
+/// let mut options = GroupOptions::default();
+/// options.start = Start::TrimHorizon;
+/// let mut member = client.group_with(&stream, "billing", options).await?;
+/// loop {
+///     let batch = member.next().await?;
+///     for record in &batch.records {
+///         println!("{:?}", record.data);
+///     }
+///     // Commit after the work, so that a crash repeats records instead of skipping them.
+///     batch.commit().await?;
+/// }
+/// # }
+/// ```
 pub struct Member {
     id: String,
     batches: mpsc::Receiver<Batch>,
@@ -183,6 +201,19 @@ impl Member {
     pub fn next_gap(&self) -> impl Future<Output = Option<Gap>> + use<> {
         let gaps = self.gaps.clone();
         async move { gaps.lock().await.recv().await }
+    }
+
+    /// The batches as a [`futures::Stream`], which ends after an error with [`Retry::Never`]. Dropping the stream leaves
+    /// the group, so keep it until its batches are committed.
+    pub fn into_stream(self) -> BoxStream<'static, Result<Batch, Error>> {
+        stream::unfold(Some(self), |member| async {
+            let mut member = member?;
+            let batch = member.next().await;
+            let goes_on = !batch.as_ref().is_err_and(is_final);
+            Some((batch, goes_on.then_some(member)))
+        })
+        .fuse()
+        .boxed()
     }
 
     /// The next batch of any of the member's shards. Each shard has one batch out at a time, so batches may be processed

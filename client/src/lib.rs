@@ -1,24 +1,79 @@
-//! The native client of Tristream: hashes partition keys itself, and sends each record over gRPC straight to the
-//! leader of its shard.
+//! The Rust client of Tristream, a self-hosted Kinesis Data Streams. It sends each record straight to the leader of its
+//! shard, and follows failovers, splits and merges.
 //!
-//! ```text
-//!  producer  (lanes)   many records, in order per key     consumer  (walker)   all shards, parents first
-//!     |                                                      |
-//!    put                one request to one shard          subscription         one shard, to its end
-//!       \                                                  /
-//!        client            one call: finds a node, and retries
-//!       /   |   \
-//!  map_cache connections retry        the shard map | one channel per node | when to try again
+//! ```sh
+//! cargo add tristream-client --path ../tristream/client    # the path leads into a checkout of Tristream
+//! cargo add tokio --features macros,rt-multi-thread
 //! ```
 //!
-//! `group` reads the shards that the cluster assigns to a member of a consumer group, each through a subscription.
-//! `cursor` keeps the positions of a consumer that reads all shards together.
-//! `access` encrypts the connections to a secured cluster, and signs the calls.
-//! `aggregate` unpacks the aggregated records of the Kinesis Producer Library for all kinds of reader.
+//! Start a cluster with `docker compose up -d` or `tristream up`. This program then creates a stream, puts a record and
+//! reads it back:
 //!
-//! Invariant: after an unknown outcome the client repeats a put only with the same origins, by which the shard
-//! recognises the records (and never without `Options::retry_unknown`). Must not know Raft, logs, or more of a node
-//! than its addresses.
+//! ```no_run
+//! use std::time::Duration;
+//!
+//! use tristream_client::{Client, Error, Options, Record, Start, StreamName};
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let nodes = ["127.0.0.1:5567", "127.0.0.1:5568", "127.0.0.1:5569"];
+//!     let client = Client::connect(nodes, Options::default())?;
+//!
+//!     let stream: StreamName = "orders".parse()?;
+//!     match client.create_stream(&stream, Some(4)).await {
+//!         Ok(()) | Err(Error::AlreadyExists(_)) => {}
+//!         Err(error) => return Err(error.into()),
+//!     }
+//!     client.wait_until_active(&stream, Duration::from_secs(30)).await?;
+//!
+//!     let mut consumer = client.consumer(&stream, Start::Latest).await?;
+//!     let number = client.put(&stream, Record::new("alice", "one coffee")?).await?;
+//!     println!("stored in {} as {number}", number.shard);
+//!
+//!     while let Some(event) = consumer.next().await {
+//!         if let Some(record) = event?.records.first() {
+//!             println!("read {}", String::from_utf8_lossy(&record.data));
+//!             break;
+//!         }
+//!     }
+//!     Ok(())
+//! }
+//! ```
+//!
+//! # Where to go next
+//!
+//! | To | See |
+//! |---|---|
+//! | Write many records, in order for each key | [`Producer`] |
+//! | Read a whole stream | [`Consumer`] |
+//! | Share a stream among processes, with checkpoints | [`Member`] |
+//! | Read one shard | [`Client::subscribe`] |
+//! | Connect to a secured cluster | [`Client::connect_secure`] |
+//! | Change deadlines and buffer sizes | [`Options`] |
+//!
+//! # Errors
+//!
+//! The client retries a call until [`Options::deadline`], and the shard stores a retried put only once. If the call still
+//! fails, [`Error::retry`] tells whether another attempt can succeed, and [`Error::effect`] whether it may have taken effect.
+
+// The layers of this crate:
+//
+//  producer  (lanes)   many records, in order per key     consumer  (walker)   all shards, parents first
+//     |                                                      |
+//    put                one request to one shard          subscription         one shard, to its end
+//       \                                                  /
+//        client            one call: finds a node, and retries
+//       /   |   \
+//  map_cache connections retry        the shard map | one channel per node | when to try again
+//
+// `group` reads the shards that the cluster assigns to a member of a consumer group, each through a subscription.
+// `cursor` keeps the positions of a consumer that reads all shards together.
+// `access` encrypts the connections to a secured cluster, and signs the calls.
+// `aggregate` unpacks the aggregated records of the Kinesis Producer Library for all kinds of reader.
+//
+// Invariant: after an unknown outcome the client repeats a put only with the same origins, by which the shard
+// recognises the records (and never without `Options::retry_unknown`). Must not know Raft, logs, or more of a node
+// than its addresses.
 
 mod access;
 mod aggregate;
@@ -62,6 +117,7 @@ pub use producer::{Producer, Receipt};
 #[doc(hidden)]
 pub use signer::Signer;
 pub use subscription::{End, Event, Start, Subscription};
+pub use tristream_proto::domain::{Record, StreamName};
 pub use tristream_proto::sigv4::Credentials;
 pub use tristream_proto::{domain, recording, status, wire};
 #[doc(hidden)]

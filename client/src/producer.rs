@@ -9,10 +9,12 @@
 //! still stored.
 
 mod driver;
+mod tally;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -23,29 +25,58 @@ use crate::error::Error;
 use crate::lanes::Keyed;
 use crate::map_cache::StreamDescription;
 use driver::Driver;
+use tally::{Pending, Tally};
 
 /// Calls in the channel to the driver. A semaphore bounds their bytes.
 const HAND_OVER_MAX: usize = 1024;
 
 type Outcome = Result<SequenceNumber, Error>;
 
-/// Stores the records of one stream, those of each key in the order in which they were sent.
+/// Writes many records to one stream, in order for each partition key.
+///
+/// It batches the records by shard, and retries through failovers, splits and merges. A record that fails does not stop
+/// the later ones. End with [`finish`](Self::finish): dropping a producer discards its unsent records, and logs a warning
+/// through `tracing`.
+///
+/// ```no_run
+/// # use tristream_client::*;
+/// # async fn example(client: Client, stream: StreamName) -> Result<(), Box<dyn std::error::Error>> {
+/// let producer = client.producer(&stream).await?;
+/// for order in 0..1000 {
+///     producer.send(Record::new("alice", format!("order {order}"))?).await;
+/// }
+/// // Await a receipt only if you need the outcome of that record.
+/// let receipt = producer.send(Record::new("bob", "order 1000")?).await;
+/// println!("stored as {}", receipt.await?);
+/// producer.finish().await?;
+/// # Ok(()) }
+/// ```
 pub struct Producer {
     sender: mpsc::Sender<Vec<Item>>,
     /// Counts the small puts.
     puts: AtomicU64,
     room: Arc<Semaphore>,
     room_bytes: usize,
+    tally: Tally,
     driver: JoinSet<()>,
 }
 
-/// The future outcome of a record that was sent.
+/// Await it for the sequence number or the error of a record. Dropping it does not cancel the record.
 pub struct Receipt(oneshot::Receiver<Outcome>);
 
 impl Receipt {
     /// Waits until the record is durable or has failed.
     pub async fn outcome(self) -> Outcome {
         self.0.await.unwrap_or_else(|_| Err(dropped()))
+    }
+}
+
+impl IntoFuture for Receipt {
+    type Output = Outcome;
+    type IntoFuture = BoxFuture<'static, Outcome>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.outcome())
     }
 }
 
@@ -58,10 +89,11 @@ impl Producer {
         let room_bytes = client.options().waiting_bytes_max.clamp(1, Semaphore::MAX_PERMITS >> 1);
         let room_bytes = room_bytes.min(u32::MAX as usize);
         let (sender, input) = mpsc::channel(HAND_OVER_MAX);
+        let tally = Tally::new(stream.name.clone());
         let mut driver = JoinSet::new();
         driver.spawn(Driver::new(client, stream).run(Some(input)));
         let (room, puts) = (Arc::new(Semaphore::new(room_bytes)), AtomicU64::new(0));
-        Producer { sender, puts, room, room_bytes, driver }
+        Producer { sender, puts, room, room_bytes, tally, driver }
     }
 
     /// Stores the records of a small put, those of one shard in one request. Their outcomes have to come until then.
@@ -89,8 +121,13 @@ impl Producer {
     pub async fn send(&self, record: Record) -> Receipt {
         let (reply, receipt) = oneshot::channel();
         let room = self.room_for(std::slice::from_ref(&record)).await;
-        // The channel does not close while `self` exists. If it did, the receipt would report the dropped `reply`.
-        let _ = self.sender.send(vec![Item::new(record, reply, room)]).await;
+        // The record is counted after the last wait, because the caller may cancel this future.
+        let slot = self.sender.reserve().await;
+        let item = Item { pending: Some(self.tally.add()), ..Item::new(record, reply, room) };
+        // If the driver's runtime has shut down, both the receipt and `flush` report the dropped item.
+        if let Ok(slot) = slot {
+            slot.send(vec![item]);
+        }
         Receipt(receipt)
     }
 
@@ -99,7 +136,25 @@ impl Producer {
         self.room.clone().acquire_many_owned(bytes as u32).await.ok()
     }
 
-    /// Waits until every record has its outcome, then ends the producer.
+    /// Waits until every record sent so far is stored or has failed. Calls of [`send`](Self::send) wait meanwhile.
+    ///
+    /// # Errors
+    /// The error of the first record that has ever failed in this producer, so `Ok` always means that all its records are
+    /// stored. The receipts tell which records failed.
+    pub async fn flush(&self) -> Result<(), Error> {
+        // Each record holds some room until it has its outcome.
+        let _all_room = self.room.acquire_many(self.room_bytes as u32).await;
+        self.tally.result()
+    }
+
+    /// Waits for all records like [`flush`](Self::flush), with the same result, and ends the producer.
+    pub async fn finish(self) -> Result<(), Error> {
+        let result = self.flush().await;
+        self.close().await;
+        result
+    }
+
+    /// Like [`finish`](Self::finish), but only the receipts report failures.
     pub async fn close(mut self) {
         drop(self.sender);
         while self.driver.join_next().await.is_some() {}
@@ -149,6 +204,8 @@ struct Item {
     /// The small put of which it is a part. That caller withdraws it by going away.
     put: Option<u64>,
     reply: oneshot::Sender<Outcome>,
+    /// Set for the records of `Producer::send`.
+    pending: Option<Pending>,
     _room: Option<OwnedSemaphorePermit>,
 }
 
@@ -165,6 +222,7 @@ impl Item {
             company_max: usize::MAX,
             put: None,
             reply,
+            pending: None,
             _room: room,
         }
     }
@@ -181,7 +239,14 @@ impl Item {
             )),
             _ => error.clone(),
         };
-        let _ = self.reply.send(Err(error));
+        self.settle(Err(error));
+    }
+
+    fn settle(self, outcome: Outcome) {
+        if let Some(pending) = self.pending {
+            pending.settle(&outcome);
+        }
+        let _ = self.reply.send(outcome);
     }
 }
 

@@ -6,11 +6,12 @@
 
 use std::time::Duration;
 
+use futures::stream::{self, BoxStream, StreamExt};
 use tokio::time::{Instant, timeout};
 use tonic::Streaming;
 use tristream_proto::domain::{
-    HashKeyRange, MapVersion, NodeId, SequenceNumber, Shard, ShardId, StoredRecord, StreamName,
-    Timestamp,
+    HashKeyRange, MapVersion, NodeId, Retry, SequenceNumber, Shard, ShardId, StoredRecord,
+    StreamName, Timestamp,
 };
 use tristream_proto::wire::{self, subscribe_request::From as WireFrom};
 
@@ -78,6 +79,8 @@ pub struct Subscription {
     /// What the nodes said since then.
     asked: Asked,
     ended: bool,
+    /// What `fix_position` has read, until `next` returns it.
+    read_ahead: Option<Box<Result<Option<Event>, Error>>>,
     /// The newest gap, and the one that `take_gap` has last returned.
     gap: Option<Gap>,
     taken_gap: Option<Gap>,
@@ -98,6 +101,7 @@ impl Subscription {
             failing_since: None,
             asked: Asked::default(),
             ended: false,
+            read_ahead: None,
             gap: None,
             taken_gap: None,
         }
@@ -122,6 +126,9 @@ impl Subscription {
     /// when that failed for the whole deadline or a retry makes no sense. After an error other than `Retry::Never`
     /// the next call continues at the same position. Dropping the future loses no event.
     pub async fn next(&mut self) -> Result<Option<Event>, Error> {
+        if let Some(outcome) = self.read_ahead.take() {
+            return *outcome;
+        }
         if self.ended {
             return Ok(None);
         }
@@ -148,6 +155,24 @@ impl Subscription {
     /// [`UnpackedEvent::user_records`] unpacks the aggregated records.
     pub async fn next_unpacked(&mut self) -> Result<Option<UnpackedEvent>, Error> {
         Ok(self.next().await?.map(|event| UnpackedEvent { event, range: self.range() }))
+    }
+
+    /// The events as a [`futures::Stream`], which ends with the shard or after an error with [`Retry::Never`].
+    pub fn into_stream(self) -> BoxStream<'static, Result<Event, Error>> {
+        stream::unfold(Some(self), |subscription| async {
+            let mut subscription = subscription?;
+            let event = subscription.next().await.transpose()?;
+            let is_final = event.as_ref().is_err_and(|error| error.retry() == Retry::Never);
+            Some((event, (!is_final).then_some(subscription)))
+        })
+        .fuse()
+        .boxed()
+    }
+
+    /// Reads the first event, which names the position, and keeps it or the error for `next`.
+    pub(crate) async fn fix_position(&mut self, stays_open: bool) {
+        self.read_ahead = Some(Box::new(self.next().await));
+        self.open.take_if(|_| !stays_open);
     }
 
     /// The records that were skipped since the last call because they had expired. Call it after each event. Records

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod fake;
+mod lifecycle;
 mod puts;
 mod reads;
 mod resharding;

@@ -132,7 +132,7 @@ impl Driver {
             Ended::Stored(numbers) => {
                 self.lanes.done(shard);
                 for (number, item) in numbers.into_iter().zip(items) {
-                    let _ = item.reply.send(Ok(number));
+                    item.settle(Ok(number));
                 }
             }
             // One record may have been the reason: the others must not share its fate.

@@ -73,6 +73,8 @@ pub(super) struct State {
     /// Subscriptions are served what is stored, not feeds.
     pub(super) live: bool,
     pub(super) described: usize,
+    /// Each description takes the first of these. After them, the stream is active.
+    pub(super) statuses: VecDeque<wire::StreamStatus>,
     /// Take nothing more; their children are not in the map.
     pub(super) sealed: BTreeSet<ShardId>,
     /// What was stored, by origin: children remember it of their parents.
@@ -250,6 +252,7 @@ impl Node {
     fn describe(&self, name: String) -> wire::DescribeStreamResponse {
         let mut state = self.state.lock();
         state.described += 1;
+        let status = state.statuses.pop_front().unwrap_or(wire::StreamStatus::Active);
         let shard = |shard: &Shard| wire::Shard {
             leader: match state.leaders_untold {
                 true => 0,
@@ -261,7 +264,7 @@ impl Node {
             name,
             incarnation: state.incarnation,
             on_demand: false,
-            status: wire::StreamStatus::Active.into(),
+            status: status.into(),
             created_ms: 1,
             map_version: state.map_version,
             shards: state.shards.iter().map(shard).collect(),

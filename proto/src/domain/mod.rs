@@ -25,7 +25,7 @@ pub use ids::{
 };
 pub use iterator::{IteratorError, ShardIterator, TokenKey};
 pub use read::{ReadFrom, StoredRecord};
-pub use record::{Batch, BatchError, CallRun, PartitionKey, Record};
+pub use record::{Batch, BatchError, CallRun, InvalidPartitionKey, PartitionKey, Record};
 pub use sequence_number::{InvalidSequenceNumber, RecordPosition, SequenceNumber};
 pub use shard_map::{InvalidShardMap, Shard, ShardMap};
 pub use time::Timestamp;

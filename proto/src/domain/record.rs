@@ -80,7 +80,28 @@ pub struct Record {
     pub origin: Option<Origin>,
 }
 
+/// The text is empty, or too long for a partition key.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a partition key has 1 to 256 characters, not {characters}")]
+pub struct InvalidPartitionKey {
+    characters: usize,
+}
+
 impl Record {
+    /// Creates a record. Records with the same partition key go to the same shard.
+    ///
+    /// # Errors
+    /// The key is empty, or has more than 256 characters.
+    pub fn new(
+        partition_key: impl AsRef<str>,
+        data: impl Into<Bytes>,
+    ) -> Result<Record, InvalidPartitionKey> {
+        let key = partition_key.as_ref();
+        let partition_key = PartitionKey::new(key)
+            .ok_or_else(|| InvalidPartitionKey { characters: key.chars().count() })?;
+        Ok(Record { partition_key, explicit_hash_key: None, data: data.into(), origin: None })
+    }
+
     /// Where the record falls in the key space.
     pub fn hash_key(&self) -> HashKey {
         self.explicit_hash_key.unwrap_or_else(|| HashKey::of(self.partition_key.as_str()))
