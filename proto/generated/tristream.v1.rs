@@ -448,6 +448,9 @@ pub struct ClusterStatusResponse {
     /// Absent without an archive.
     #[prost(message, optional, tag = "13")]
     pub archive: ::core::option::Option<ArchiveStatus>,
+    /// How long the collecting node delays each message to another zone; 0 if it does not.
+    #[prost(uint64, tag = "14")]
+    pub zone_delay_ms: u64,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

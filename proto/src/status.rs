@@ -37,6 +37,9 @@ pub struct Cluster {
     /// Present only with an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     archive: Option<ArchiveStatus>,
+    /// Present only if the messages between zones are delayed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone_delay_ms: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -141,6 +144,7 @@ impl From<ClusterStatusResponse> for Cluster {
             tables: status.tables.map(Group::from),
             outages: status.outages,
             archive: status.archive,
+            zone_delay_ms: Some(status.zone_delay_ms).filter(|ms| *ms > 0),
         }
     }
 }

@@ -120,6 +120,9 @@ fn show(status: &wire::ClusterStatusResponse, faults: &Faults, colours: Colours)
     lines.extend(status.outages.iter().map(|line| colours.bad(line)));
     lines
         .extend(Durability::from_wire(&status.durability).warning().map(|line| colours.bad(&line)));
+    if let ms @ 1.. = status.zone_delay_ms {
+        lines.push(format!("the zones are {ms} ms apart in each direction (--zone-delay-ms)"));
+    }
     lines.push(String::new());
     lines.extend(bold_head(&nodes::table(status), colours));
     lines.extend(archive(status));

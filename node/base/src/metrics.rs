@@ -164,6 +164,7 @@ pub struct Metrics {
     faults_on: Family<Fault, Gauge>,
     faults: Family<Fault, Counter>,
     fault_hits: Family<Fault, Counter>,
+    zone_delay_seconds: Gauge<f64, AtomicU64>,
     reported: cloudwatch::Reported,
 }
 
@@ -259,6 +260,7 @@ impl Metrics {
             faults_on: Family::default(),
             faults: Family::default(),
             fault_hits: Family::default(),
+            zone_delay_seconds: Gauge::default(),
             reported: cloudwatch::Reported::default(),
         };
         metrics.register();
@@ -436,6 +438,16 @@ impl Metrics {
     /// A network fault affected a message or a connection.
     pub fn observe_fault_hit(&self, fault: &'static str) {
         self.fault_hits.get_or_create(&Fault { fault }).inc();
+    }
+
+    pub(crate) fn set_zone_delay(&self, delay: Duration) {
+        self.zone_delay_seconds.set(delay.as_secs_f64());
+    }
+
+    /// How long this node delays each message to another zone.
+    #[doc(hidden)]
+    pub fn zone_delay_ms(&self) -> u64 {
+        (self.zone_delay_seconds.get() * 1e3).round() as u64
     }
 
     /// Number of active faults of a kind.

@@ -55,6 +55,8 @@ pub(super) struct Health {
     pub(super) durability: String,
     /// For how much longer it is drained.
     pub(super) drained_ms: u64,
+    /// How long it delays each message to another zone.
+    pub(super) zone_delay_ms: u64,
     /// The size of its replicas, if it has an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) local_bytes: Option<u64>,
@@ -98,6 +100,7 @@ impl Console {
             is_disk_low: parts.groups.room().storage().is_some_and(|disk| disk.is_low),
             durability: parts.groups.copies().levels().set.to_string(),
             drained_ms: parts.groups.drained_for().as_millis() as u64,
+            zone_delay_ms: parts.metrics.zone_delay_ms(),
             local_bytes: parts.router.archive().map(|_| parts.groups.stored_bytes()),
         };
         let (led, lags, missing) = self.led_here();

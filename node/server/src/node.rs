@@ -53,6 +53,7 @@ pub struct Options {
     proxy_port: Option<(String, http::Proxies)>,
     keyed_proxy: Option<http::Proxies>,
     archive: Option<tristream_archive::Settings>,
+    zone_delay: Duration,
 }
 
 impl Options {
@@ -80,6 +81,12 @@ impl Options {
     #[doc(hidden)]
     pub fn trusting_all_sdks(self, trusts_all_sdks: bool) -> Options {
         Options { trusts_all_sdks, ..self }
+    }
+
+    /// Delays every message to another zone, if faults are enabled.
+    #[doc(hidden)]
+    pub fn with_zone_delay(self, zone_delay: Duration) -> Options {
+        Options { zone_delay, ..self }
     }
 
     /// For a simulated [`World`]: omits the audit log, which writes real files, and also the console, jobs and lag.
@@ -120,8 +127,15 @@ impl Node {
         mut world: World,
         options: Options,
     ) -> anyhow::Result<Node> {
-        let Options { reported, proxy_port, keyed_proxy, core_only, archive, trusts_all_sdks } =
-            options;
+        let Options {
+            reported,
+            proxy_port,
+            keyed_proxy,
+            core_only,
+            archive,
+            trusts_all_sdks,
+            zone_delay,
+        } = options;
         config.validate()?;
         let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
         let own = config.own().clone();
@@ -133,6 +147,7 @@ impl Node {
         let clients_net = world.net.clone();
         let kinesis_listener = bind(&*clients_net, &kinesis_at, "Kinesis").await?;
         let faults = config.enable_faults.then(|| faults(&config, &world, &metrics, &tasks));
+        let faults = faults.map(|faults| faults.with_zone_delay(zone_delay));
         if let Some(faults) = &faults {
             tracing::warn!("fault injection is enabled on this node: POST /admin/v1/faults");
             world.disk = faults.on_disk(world.disk.clone());

@@ -21,6 +21,7 @@ mod tls_file;
 mod tuning;
 mod up;
 mod variables;
+mod zone_delay;
 
 use std::io;
 use std::process::ExitCode;

@@ -29,6 +29,7 @@ use super::halts::{FaultFlags, Halts};
 use super::security::{self, SecurityFlags};
 use super::streams::{self, StreamFlag};
 use super::tuning::Tuning;
+use super::zone_delay::ZoneDelay;
 use super::{listen, restart, tls_file};
 pub(super) use proxy::KEY_FILE;
 use proxy::ProxyFlags;
@@ -136,6 +137,8 @@ pub(super) struct Args {
     archive: ArchiveFlags,
     #[command(flatten)]
     faults: FaultFlags,
+    #[command(flatten)]
+    zone_delay: ZoneDelay,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -171,6 +174,8 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let options = args.proxy.apply(Options::reporting(reported), args.config.as_deref())?;
     let options = options.with_archive(args.archive.of_node(args.config.as_deref())?);
     let options = options.trusting_all_sdks(args.dedupe_all_sdks);
+    let zone_delay = args.zone_delay.of_node(args.config.as_deref(), allows_faults)?;
+    let options = options.with_zone_delay(zone_delay);
     let started = tokio::select! {
         started = Node::start_with(config, World::real(), options) => started,
         () = signals.next() => return Ok(ExitCode::SUCCESS),

@@ -21,6 +21,7 @@ mod worker;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use tokio::signal::unix::{SignalKind, signal};
@@ -32,6 +33,7 @@ use super::archive::ArchiveFlags;
 use super::certificates::NameFlag;
 use super::streams::StreamFlag;
 use super::tuning::Tuning;
+use super::zone_delay::ZoneDelay;
 use super::{listen, security};
 use endpoint::Endpoint;
 use layout::Layout;
@@ -139,6 +141,8 @@ pub(super) struct Args {
     #[command(flatten)]
     tuning: Tuning,
     #[command(flatten)]
+    zone_delay: ZoneDelay,
+    #[command(flatten)]
     archive: ArchiveFlags,
 }
 
@@ -170,7 +174,15 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let lacking = arrival::notice(&layout.places, args.rejoin.as_deref())?;
     let configs = Vec::from_iter(layout.places.iter().map(|place| place.config.as_path()));
     let archive = args.archive.of_cluster(&configs).await?;
+    let mut zone_delay = Duration::ZERO;
+    for place in &layout.places {
+        zone_delay = args.zone_delay.of_node(Some(&place.config), layout.allows_faults(place)?)?;
+    }
     layout.write()?;
+    args.zone_delay.save(&layout.dir)?;
+    if let ms @ 1.. = zone_delay.as_millis() {
+        screen::say(format!("tristream: the zones are {ms} ms apart, until --zone-delay-ms 0"));
+    }
     if let Some(archive) = archive {
         configs
             .iter()

@@ -21,6 +21,11 @@ pub enum Note {
         /// The value of the setting, such as `quorum-fsync`.
         durability: String,
     },
+    /// The cluster delays every message between its zones.
+    ZoneDelay {
+        /// The delay in each direction, in milliseconds.
+        ms: u64,
+    },
     /// A part of the run begins, and ends the one before it.
     Phase {
         /// In a word or two.

@@ -50,7 +50,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Notes the durability that the cluster has at the beginning, if it answers before the command ends. At a level that
+/// Notes the initial durability and zone delay, if the cluster responds before the command ends. At a level that
 /// can lose records, goes on to note the `logs`, which cost the nodes more than the other requests.
 async fn durability(
     writer: &Writer,
@@ -60,6 +60,9 @@ async fn durability(
     if let Ok(status) = client.cluster_status().await {
         let level = Durability::from_wire(&status.durability);
         writer.note(Note::Durability { durability: level.to_string() })?;
+        if status.zone_delay_ms > 0 {
+            writer.note(Note::ZoneDelay { ms: status.zone_delay_ms })?;
+        }
         while !level.is_full()
             && let Some(log) = logs.next().await
         {

@@ -4,6 +4,7 @@ mod calls;
 mod power;
 mod remote;
 mod responses;
+mod zone_delay;
 
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Faults, Flow};
@@ -106,7 +106,10 @@ impl Link {
             }
             // The peer is unknown until the connection's first request is read.
             let delay = match self.caller.zone() {
-                Some(zone) => self.faults.message_delay(zone, flow),
+                Some(zone) => {
+                    let lasting = self.faults.zone_delay(zone, flow);
+                    self.faults.message_delay(zone, flow).map(|injected| injected + lasting)
+                }
                 None => Some(Duration::ZERO),
             };
             let Some(delay) = delay else { return self.over.cancel() };
@@ -152,7 +155,7 @@ impl Link {
     ) {
         while let Some(Message { due, bytes, _room }) = messages.recv().await {
             if due > Instant::now() {
-                sleep_until(due).await;
+                self.faults.wait_until(due).await;
             }
             self.wait_open(flow).await;
             let written = async {

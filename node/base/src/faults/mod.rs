@@ -17,6 +17,7 @@ mod local;
 mod local_rule;
 mod rule;
 mod width;
+mod zone_delay;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,6 +47,7 @@ pub const FAULTS_MAX: usize = 32;
 #[derive(Clone)]
 pub struct Faults {
     inner: Arc<Inner>,
+    zone_delay: Duration,
 }
 
 struct Inner {
@@ -126,7 +128,7 @@ impl Faults {
         let on = watch::Sender::new(Arc::default());
         let (local, power, made) = Default::default();
         let inner = Inner { peers, others, on, local, power, made, entropy, metrics, tasks };
-        Faults { inner: Arc::new(inner) }
+        Faults { inner: Arc::new(inner), zone_delay: Duration::ZERO }
     }
 
     /// Imposes a fault at once. It ends by itself when its time is over.

@@ -215,5 +215,10 @@ impl Metrics {
             "Messages, connections, disk operations and calls that injected faults affected",
             self.fault_hits.clone(),
         );
+        r.register(
+            "zone_delay_seconds",
+            "Delay that this node adds to each message to another zone",
+            self.zone_delay_seconds.clone(),
+        );
     }
 }

@@ -116,6 +116,7 @@ impl Router {
             moves: moves.or_else(|| self.unreported_moves()),
             move_bytes_per_second: self.view().move_bytes_per_second.unwrap_or(0),
             collected_by: members.me.0,
+            zone_delay_ms: self.inner.shards.metrics().zone_delay_ms(),
             is_planning,
             outages: Vec::new(),
             archive,

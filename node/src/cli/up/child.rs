@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tristream_cli::InitialStreams;
 
 use super::layout::Place;
-use crate::cli::streams;
+use crate::cli::{streams, zone_delay};
 
 /// Lines of the log that are shown when a node fails, and the bytes in which they are searched.
 const TAIL_LINES: usize = 12;
@@ -47,6 +47,7 @@ impl Child {
             .args(is_secure.then_some("--secure"))
             .env("NO_COLOR", "1")
             .env_remove("TRISTREAM_PROXY_LISTEN")
+            .env_remove(zone_delay::VARIABLE)
             .env("TRISTREAM_NODES_ON_MACHINE", nodes.to_string())
             .env(streams::VARIABLE, streams.to_string())
             .stdin(Stdio::null())

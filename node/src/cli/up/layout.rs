@@ -156,6 +156,14 @@ impl Layout {
         }))
     }
 
+    /// Whether a node will have faults enabled once its settings are written.
+    pub(super) fn allows_faults(&self, place: &Place) -> anyhow::Result<bool> {
+        Ok(match self.unwritten.iter().find(|(it, _)| it.number == place.number) {
+            Some((_, text)) => Config::parse(text)?.enable_faults,
+            None => Config::load(&place.config)?.enable_faults,
+        })
+    }
+
     /// Writes the settings that are missing or that flags have changed.
     pub(super) fn write(&self) -> anyhow::Result<()> {
         self.unwritten.iter().try_for_each(|(place, text)| write_settings(place, text))

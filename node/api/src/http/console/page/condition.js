@@ -24,6 +24,13 @@ export function durability() {
   return `Durability is reduced on ${listed(weak.map(({ name, health }) => `${name} (${health.durability})`))}. The nodes disagree: use the same setting on all of them.`;
 }
 
+/** Empty unless a node delays its messages to other zones. */
+export function zoneDelay() {
+  const delays = cluster.zones.filter(({ health }) => health).map(({ health }) => health.zone_delay_ms ?? 0);
+  const [least, most] = [Math.min(...delays), Math.max(0, ...delays)];
+  return most ? `The zones are ${least < most ? `${least} to ` : ''}${most} ms apart in each direction (--zone-delay-ms).` : '';
+}
+
 function ofMoves({ name, moves }) {
   const time = moves.seconds_left ? `, about ${lasting(moves.seconds_left * SECOND)}` : '';
   const left = moves.bytes_left ? `${bytes(moves.bytes_left)} left${time}.` : 'the rest have two copies.';

@@ -1,7 +1,7 @@
 // The frame around the views, and the beat: ask the node, draw, wait. A page that nobody sees asks nothing.
 
 import * as clusterView from './cluster.js';
-import { durability, troubles } from './condition.js';
+import { durability, troubles, zoneDelay } from './condition.js';
 import * as consumers from './consumers.js';
 import { $, all, fill, link, offer } from './dom.js';
 import * as empty from './empty.js';
@@ -44,6 +44,7 @@ function draw() {
   document.title = `${worst || lost ? '(!) ' : ''}Tristream ${tab}, from ${cluster.me.name}`;
   fill('served', `from ${cluster.me.name}`);
   fill('durability', durability());
+  fill('zone-delay', zoneDelay());
   fill('alert', (isOfStream && worst) || (failure?.message ?? ''));
   // Without the figures, which would have it read aloud every second.
   fill('news', worst.replace(/ for \d+\s\w+|^[\d,.]+ /, '').replace(/ has [\d,]+ of .*/, ' is receiving its replicas.'));
