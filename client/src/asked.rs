@@ -1,17 +1,17 @@
-//! What each node said in the course of one call, so that the call's error names all of them, and not the last alone.
+//! Collects the error of each node during one call, so that the call's error can name all of them.
 //!
-//! Must not know whether a call goes on.
+//! Must not know whether a call is retried.
 
 use crate::error::Error;
 
-/// The last words of the nodes that one call asked.
+/// The latest error of each node that a call has tried.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Asked {
     words: Vec<(String, Error)>,
 }
 
 impl Asked {
-    /// `node` gave this error, or none came from it at all.
+    /// Records the error that `node` returned, or the failure to reach it.
     pub(crate) fn note(&mut self, node: String, error: &Error) {
         self.words.retain(|(other, _)| *other != node);
         self.words.push((node, error.clone()));
@@ -21,7 +21,7 @@ impl Asked {
         self.words.is_empty()
     }
 
-    /// The error of the call, which ends with `last`. Nobody is named in an error that is about the request itself.
+    /// The error of a call whose last attempt failed with `last`. An error about the request itself names no node.
     pub(crate) fn conclude(&self, last: Error) -> Error {
         let text = self.text();
         // Only the leader knows that space is lacking, and the other nodes refer to it.
@@ -41,7 +41,7 @@ impl Asked {
         self.words.iter().any(|(_, error)| !error.is_unreachable())
     }
 
-    /// `A: what it says; B and C: what both say`. Those that answered come first.
+    /// Formats the errors as `A: error; B and C: shared error`. Nodes that responded come first.
     fn text(&self) -> String {
         let mut said: Vec<(String, Vec<&str>)> = vec![];
         let (reached, silent): (Vec<_>, Vec<_>) =

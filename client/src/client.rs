@@ -1,7 +1,7 @@
-//! `Client`: the calls to a cluster, and the search for a node that answers them.
+//! `Client`: the calls to a cluster, and the search for a node that serves them.
 //!
-//! Owns the calls that any node can answer: these try the nodes in turn. For puts and subscriptions it names the node
-//! to ask, which is the shard's leader if known. Must not know how records are gathered.
+//! Owns the calls that any node can serve: these try the nodes in turn. For puts and subscriptions it names the node
+//! to ask, which is the shard's leader if known. Must not know how records are batched.
 
 mod control;
 mod group_admin;
@@ -52,7 +52,7 @@ struct Inner {
     looks: Looks,
 }
 
-/// A stream in the answer of `Client::list_streams`.
+/// A stream in the response of `Client::list_streams`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamSummary {
     /// Its name.
@@ -109,7 +109,7 @@ impl Client {
         Client::new(addresses.into_iter().map(Into::into).collect(), options, Some(access))
     }
 
-    /// What [`connect_secure`](Self::connect_secure) was given.
+    /// The certificate authority and key that were passed to [`connect_secure`](Self::connect_secure).
     pub fn access(&self) -> Option<&Access> {
         self.inner.connections.access.as_ref()
     }
@@ -202,7 +202,7 @@ impl Client {
         self.describe_from(name, MapVersion(0)).await
     }
 
-    /// The same, but the node waits a moment until it has a shard map of `version` or newer.
+    /// Like `describe_stream`, but the node waits briefly for a shard map of `version` or newer.
     async fn describe_from(
         &self,
         name: &StreamName,
@@ -239,7 +239,7 @@ impl Client {
             )));
         }
         if meant.is_some_and(|meant| meant != stream.name) {
-            // Its name now finds the stream of another account or region.
+            // The name now refers to a stream of another account or region.
             self.inner.maps.forget_name(name);
             return Err(Error::StreamNotFound(name.to_string()));
         }
@@ -247,7 +247,7 @@ impl Client {
         Ok(self.inner.maps.insert(stream))
     }
 
-    /// Nodes, groups, leaders and lag, as one node collected them.
+    /// Returns the nodes, and the leader and lag of each Raft group, as collected by one node.
     pub async fn cluster_status(&self) -> Result<wire::ClusterStatusResponse, Error> {
         let status = self
             .ask(Policy::Always, |mut node| async move {
@@ -379,7 +379,7 @@ impl Client {
     }
 
     /// The stream with a shard map of at least this version. Waits until there is one, and returns only errors after
-    /// which a retry makes no sense.
+    /// which a retry cannot succeed.
     pub(crate) async fn stream_from(
         &self,
         name: &StreamName,
@@ -391,7 +391,7 @@ impl Client {
         }
     }
 
-    /// The same, but never from the cache.
+    /// Like `stream_from`, but bypasses the cache.
     pub(crate) async fn describe_until(
         &self,
         name: &StreamName,
@@ -433,7 +433,7 @@ impl Client {
         Ok((None, inner.connections.stub(&addresses[attempt % addresses.len()])?))
     }
 
-    /// Notes what a node that was asked about a shard said.
+    /// Adds a node's error to those of the current call.
     pub(crate) fn note(&self, asked: &mut Asked, node: Option<NodeId>, error: &Error) {
         let name = node.map(|node| self.inner.connections.name_of(node));
         asked.note(name.unwrap_or_else(|| "a node".to_owned()), error);
@@ -478,7 +478,7 @@ impl Client {
         step
     }
 
-    /// Asks one node after the other until one answers. Asking all nodes once counts as one attempt.
+    /// Asks one node after the other until one responds. Asking all nodes once counts as one attempt.
     async fn ask<T, F, Fut>(&self, policy: Policy, question: F) -> Result<T, Error>
     where
         F: Fn(Stub) -> Fut,
@@ -487,7 +487,7 @@ impl Client {
         self.ask_over(policy, move |route| question(stub(route))).await
     }
 
-    /// The same for a call of any service.
+    /// Like `ask`, for a call of any gRPC service.
     pub(crate) async fn ask_over<T, F, Fut>(&self, policy: Policy, question: F) -> Result<T, Error>
     where
         F: Fn(Route) -> Fut,
@@ -530,7 +530,8 @@ impl Client {
                     return Err(asked.conclude(last));
                 }
             }
-            // An attempt that is cut short ends in doubt, where this one certainly had no effect.
+            // Do not start an attempt that the deadline would interrupt. Its outcome would be unknown, whereas the call
+            // has had no effect so far.
             let whole = match policy {
                 Policy::Always => until,
                 Policy::OnlyWithoutEffect => until - longest.min(options.deadline),

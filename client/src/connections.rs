@@ -26,15 +26,15 @@ use crate::options::Options;
 
 /// HTTP/2 keep-alive: after this time without data the client pings the node, ...
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// ... and closes the connection after this time without an answer, so that a call to a node that is cut off does not
+/// ... and closes the connection after this time without a response, so that a call to a node that is cut off does not
 /// wait for its whole deadline.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// HTTP/2 window of a stream: what a node sends of a subscription before anybody reads it.
+/// The HTTP/2 stream window, which limits the unread bytes of one subscription.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// HTTP/2 window of a connection: the largest that there is. Else subscriptions that lie unread would use it up, and no
-/// answer to a put would get through.
+/// The HTTP/2 connection window is the maximum. Otherwise unread subscriptions could fill it, and block the responses
+/// to puts.
 const CONNECTION_WINDOW_BYTES: u32 = i32::MAX.unsigned_abs();
-/// Greatest number of channels. A cluster has up to 48 nodes, and each may have several addresses.
+/// The maximum number of channels. A cluster has up to 48 nodes, and each may have several addresses.
 const CHANNELS_MAX: usize = 256;
 
 /// A client stub on a shared channel.
@@ -82,7 +82,7 @@ impl Connections {
         })
     }
 
-    /// Takes the nodes that a node reported, and closes the connections to those that have left.
+    /// Updates the list of nodes, and closes the connections to those that have left.
     pub(crate) fn learn(&self, nodes: &[wire::NodeAddress]) {
         let reported = nodes.iter().filter(|node| !node.peer.is_empty()).map(|node| {
             (NodeId(node.node), Node { zone: node.az.clone(), address: node.peer.clone() })
@@ -118,12 +118,12 @@ impl Connections {
         }
     }
 
-    /// The same, of the node with this id.
+    /// Like `name`, for the node with this id.
     pub(crate) fn name_of(&self, node: NodeId) -> String {
         self.address_of(node).map_or_else(|| format!("node {node}"), |address| self.name(&address))
     }
 
-    /// All known addresses, beginning with the one that answered last.
+    /// All known addresses, beginning with the one that responded last.
     pub(crate) fn addresses(&self) -> Vec<String> {
         let directory = self.directory.lock();
         let mut all = directory.all();
@@ -132,7 +132,7 @@ impl Connections {
         all
     }
 
-    /// Makes the node at `address`, which answered, the first to be asked.
+    /// Makes the node at `address`, which responded, the first to be asked.
     pub(crate) fn prefer(&self, address: &str) {
         let mut directory = self.directory.lock();
         if let Some(at) = directory.all().iter().position(|known| known == address) {
@@ -152,7 +152,7 @@ impl Connections {
         self.route(address).map(stub)
     }
 
-    /// The same for a stub of any service.
+    /// Like `stub`, but returns the transport, which suits any gRPC service.
     pub(crate) fn route(&self, address: &str) -> Result<Route, Error> {
         let aliases = self.directory.lock().aliases(address);
         let aliases = aliases.iter().map(|alias| self.link(alias)).collect::<Result<_, _>>()?;

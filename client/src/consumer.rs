@@ -251,7 +251,7 @@ impl Consumer {
     }
 
     fn go_on(&mut self, since: Instant, mut subscription: Subscription, may_wait: bool) {
-        // A shard that was never read does not wait for one that has nothing more.
+        // A shard at its tip yields at once to one that has not been read yet.
         let is_due = |next: &Subscription| !next.was_parked || since.elapsed() >= TURN;
         if may_wait && self.parked.front().is_some_and(is_due) {
             subscription.park();
@@ -274,7 +274,7 @@ impl Consumer {
         }
     }
 
-    /// Handles the answer to a request for the stream's shards.
+    /// Handles the response to a request for the stream's shards.
     fn listed(&mut self, outcome: Result<Arc<StreamDescription>, Error>) -> Option<Error> {
         let walk = self.walk.as_mut()?;
         walk.listing = false;
@@ -302,7 +302,7 @@ impl Consumer {
         None
     }
 
-    /// Decides about a shard that a node refused as invalid. If it has expired, its children are read next.
+    /// Handles a shard that a node refused as invalid. If it has expired, its children are read next.
     fn judge(&mut self, stream: &StreamDescription, subscription: Subscription, error: Error) {
         let Some(walk) = &mut self.walk else { return };
         let shard = subscription.shard();
@@ -345,7 +345,7 @@ fn read(since: Instant, mut subscription: Subscription) -> BoxFuture<'static, Pr
     .boxed()
 }
 
-/// Asks for the stream's shards, by a map that has all those that the consumer knows.
+/// Fetches a shard map that is at least as new as every shard that the consumer knows.
 fn list(walk: &Walk) -> BoxFuture<'static, Progress> {
     let (client, stream, version) = (walk.client.clone(), walk.stream.clone(), walk.map_version);
     async move {

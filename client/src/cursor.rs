@@ -15,10 +15,10 @@ use crate::group::{Commit, GroupOptions};
 use crate::retry::Policy;
 use crate::subscription::Start;
 
-/// How much of a shard is done.
+/// How far a shard has been processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The records with higher numbers are not done. It need not be the number of a record.
+    /// Records with higher sequence numbers are unprocessed. A record with this number need not exist.
     pub after: SequenceNumber,
     /// The shard is closed and all its records are done.
     pub is_ended: bool,
@@ -31,7 +31,7 @@ impl Position {
         Position { after, is_ended: false }
     }
 
-    /// Where a subscription to the records that are not done begins.
+    /// The start of a subscription that reads the unprocessed records.
     pub fn start(self) -> Start {
         let SequenceNumber { shard, creation_second, .. } = self.after;
         Start::At(SequenceNumber::of_place(shard, creation_second, self.after.position_after()))
@@ -45,7 +45,7 @@ pub struct Cursor {
     pub instance: u64,
     /// Rises whenever an operator seeks the group.
     pub generation: u64,
-    /// What the last store has left. It is empty in a new group.
+    /// The note of the last [`store`](Self::store). It is empty in a new group.
     pub note: String,
     /// The stored positions. A shard without one is unread.
     pub positions: BTreeMap<ShardId, Position>,

@@ -62,7 +62,7 @@ pub enum Error {
     /// The request may have taken effect, or may still do so.
     #[error("outcome unknown: {0}")]
     Unknown(String),
-    /// The answer is not understood; the node may have another version. The request may have taken effect.
+    /// The response is not understood; the node may have another version. The request may have taken effect.
     #[error("invalid response: {0}")]
     Protocol(String),
 }
@@ -129,12 +129,12 @@ impl Error {
         }
     }
 
-    /// The error for an attempt without an answer in time.
+    /// The error for an attempt without a response in time.
     pub(crate) fn from_silence(waited: Duration) -> Error {
         Error::Unknown(format!("no response within {} ms", waited.as_millis()))
     }
 
-    /// The error for the caller when the deadline ends after this one, which would permit a retry.
+    /// Converts a retryable error into the one that the caller gets at the deadline.
     pub(crate) fn at_deadline(self, deadline: Duration) -> Error {
         match self {
             unreachable if unreachable.is_unreachable() => unreachable,
@@ -230,7 +230,7 @@ impl From<wire::Refusal> for Error {
     }
 }
 
-/// The refusal of an answer as an error.
+/// The refusal of a response as an error.
 pub(crate) fn accepted(refusal: Option<wire::Refusal>) -> Result<(), Error> {
     refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
 }

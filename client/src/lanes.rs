@@ -11,7 +11,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use tristream_proto::domain::{HashKey, HashKeyRange, ShardId, ShardMap};
 
-/// Requests in flight at a time. Those for thousands of shards at once would all miss their deadlines together.
+/// The limit on concurrent requests. Without it, requests to thousands of shards would all miss their deadlines.
 pub(crate) const IN_FLIGHT_MAX: usize = 512;
 
 /// An item with a hash key and a size.
@@ -20,7 +20,7 @@ pub(crate) trait Keyed {
     fn hash_key(&self) -> HashKey;
     /// Its size in a request.
     fn bytes(&self) -> usize;
-    /// With how many items, itself included, it may be in a request.
+    /// The maximum number of items in a request that contains this one.
     fn company_max(&self) -> usize {
         usize::MAX
     }
@@ -30,7 +30,8 @@ pub(crate) trait Keyed {
     }
 }
 
-/// What has a shard map. Lanes keep it, so that those of a single put cost nothing for each shard of the stream.
+/// An owner of a shard map. Lanes share the map instead of copying it, so the cost of a put does not grow with the
+/// number of shards.
 pub(crate) trait Mapped {
     /// The map.
     fn map(&self) -> &ShardMap;
@@ -45,7 +46,7 @@ pub(crate) struct Lanes<T, M> {
     /// Requests in flight to shards that are closed in the current map.
     leaving: BTreeMap<ShardId, HashKeyRange>,
     held: BTreeSet<ShardId>,
-    /// The lane that took the last free place. Those after it go first, so that all get their turn.
+    /// The lane whose request reached `IN_FLIGHT_MAX`. The lanes after it are served first, so that none starves.
     last: Option<ShardId>,
 }
 
@@ -88,7 +89,7 @@ impl<T: Keyed, M: Mapped> Lanes<T, M> {
             company_max = company_max.min(item.company_max());
             taken.extend(lane.pop_front());
         }
-        // Those that belong with what stays go in the next request, unless they fill this one by themselves.
+        // Keep the items of one put together for the next request, unless they alone fill this one.
         if let Some(next) = lane.front()
             && let Some(last) = taken.iter().rposition(|item: &T| !item.belongs_with(next))
         {

@@ -72,7 +72,7 @@
 // `aggregate` unpacks the aggregated records of the Kinesis Producer Library for all kinds of reader.
 //
 // Invariant: after an unknown outcome the client repeats a put only with the same origins, by which the shard
-// recognises the records (and never without `Options::retry_unknown`). Must not know Raft, logs, or more of a node
+// recognizes the records (and never without `Options::retry_unknown`). Must not know Raft, logs, or more of a node
 // than its addresses.
 
 mod access;

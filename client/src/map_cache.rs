@@ -14,7 +14,7 @@ use tristream_proto::wire;
 
 use crate::error::Error;
 
-/// Greatest number of cached streams. When it is reached, the cache is cleared.
+/// The maximum number of cached streams. When it is reached, the cache is cleared.
 const STREAMS_MAX: usize = 4096;
 
 /// The status of a stream.
@@ -22,9 +22,9 @@ const STREAMS_MAX: usize = 4096;
 pub enum StreamStatus {
     /// Its shards are being opened.
     Creating,
-    /// It takes and serves records.
+    /// It accepts and serves records.
     Active,
-    /// It takes and serves records, while its shards are being split or merged.
+    /// It accepts and serves records, while its shards are being split or merged.
     Updating,
     /// It is being deleted.
     Deleting,
@@ -43,7 +43,7 @@ pub struct StreamDescription {
     pub created: Timestamp,
     /// Its shards.
     pub map: ShardMap,
-    /// The leader of each shard at the time of the answer, in the order of `map.shards()`.
+    /// The leader of each shard at the time of the response, in the order of `map.shards()`.
     pub leaders: Vec<Option<NodeId>>,
 }
 
@@ -74,7 +74,7 @@ impl TryFrom<wire::Stream> for StreamDescription {
             .map_err(|error| bad(error.to_string()))?;
         let map = ShardMap::new(MapVersion(stream.map_version), shards)
             .map_err(|error| bad(error.to_string()))?;
-        // Older nodes tell one name only.
+        // Older nodes do not report the full name.
         let name = if stream.full_name.is_empty() { stream.name } else { stream.full_name };
         Ok(StreamDescription {
             name: StreamName::try_from(name).map_err(|error| bad(error.to_string()))?,
@@ -99,7 +99,7 @@ pub(crate) struct MapCache {
 #[derive(Default)]
 struct State {
     streams: HashMap<StreamName, Arc<StreamDescription>>,
-    /// Which stream a plain name meant when it was first asked for. It goes on to mean that one, also after its end.
+    /// The full name to which each plain name first resolved. It is kept even after that stream is deleted.
     meant: HashMap<StreamName, StreamName>,
     leaders: HashMap<GroupId, NodeId>,
     /// The replicas as last reported. A map keeps its version when they move.
@@ -112,12 +112,12 @@ impl MapCache {
         state.streams.get(state.meant.get(name).unwrap_or(name)).cloned()
     }
 
-    /// The stream that this name means, once that is known.
+    /// The full name to which this name has resolved, if any.
     pub(crate) fn meant(&self, name: &StreamName) -> Option<StreamName> {
         self.state.lock().meant.get(name).cloned()
     }
 
-    /// The name means this stream from now on, and so does the stream's full name.
+    /// Binds both the plain name and the full name to this stream.
     pub(crate) fn means(&self, name: &StreamName, stream: &StreamName) {
         let mut state = self.state.lock();
         for name in [name, stream] {
@@ -125,12 +125,12 @@ impl MapCache {
         }
     }
 
-    /// The name may mean another stream: the caller creates one.
+    /// Unbinds a name, because the caller has created a new stream with it.
     pub(crate) fn forget_meaning(&self, name: &StreamName) {
         self.state.lock().meant.remove(name);
     }
 
-    /// Adds the answer of a node. Returns the newest known map, because a node that lags may send an older one.
+    /// Adds the response of a node. Returns the newest known map, because a node that lags may send an older one.
     pub(crate) fn insert(&self, fresh: StreamDescription) -> Arc<StreamDescription> {
         let mut state = self.state.lock();
         if state.streams.len() >= STREAMS_MAX {
@@ -185,7 +185,7 @@ impl MapCache {
         self.state.lock().leaders.insert(group, leader);
     }
 
-    /// Takes from `leaders` the hints for those groups whose hint is `former`.
+    /// Replaces each leader hint that names `former` with the one in `leaders`.
     pub(crate) fn replace_leader(&self, former: NodeId, leaders: &HashMap<GroupId, NodeId>) {
         let mut state = self.state.lock();
         for (group, leader) in leaders {

@@ -1,7 +1,7 @@
 //! Watches a stream's shards and leaders for a recording, by asking every node several times a second.
 //!
-//! Invariants: each node has one question under way, so a silent one delays no news of the others; no connection or
-//! cache is shared with a client, so watching does not change where that sends. Must not know where notes go.
+//! Invariants: each node has its own request in flight, so an unresponsive node does not delay the others. No
+//! connection or cache is shared with a client, so watching does not affect its routing. Must not know where notes go.
 
 mod logs;
 
@@ -22,9 +22,9 @@ use tristream_proto::wire::{
 use crate::connections::{Connections, Stub};
 use crate::{Access, Error, Options, StreamDescription};
 
-/// Between a node's answer and the next question. Each shard adds a millisecond, since it makes the answer longer.
+/// The pause between two requests to a node. Each shard adds a millisecond, since it makes the response longer.
 const PAUSE: Duration = Duration::from_millis(100);
-/// A node that takes longer is silent.
+/// A node that takes longer counts as unresponsive.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// Watches one stream.
@@ -41,7 +41,7 @@ pub struct Onlooker {
     /// The moves that were last noted.
     routes: Vec<Route>,
     questions: FuturesUnordered<BoxFuture<'static, (usize, Option<DescribeStreamResponse>)>>,
-    /// The nodes whose first question is under way.
+    /// The nodes whose first request is still in flight.
     unheard: BTreeSet<usize>,
     sights: BTreeMap<usize, Sight>,
     changes: Changes,
@@ -49,7 +49,7 @@ pub struct Onlooker {
     receiving: BTreeMap<usize, Option<u64>>,
 }
 
-/// What came of one question.
+/// The result of one request to a node.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Look {
@@ -59,11 +59,11 @@ pub struct Look {
     pub name: String,
     /// Whether the node has been removed from the cluster, so that its silence means nothing.
     pub is_removed: bool,
-    /// Whether it answered in time.
+    /// Whether it responded in time.
     pub answered: bool,
-    /// Whether it answered only that it is unavailable, as it does until it has joined its cluster.
+    /// Whether it reported only that it is unavailable, as it does until it has joined its cluster.
     pub is_unavailable: bool,
-    /// What has changed since the look before.
+    /// The changes since the previous `Look`.
     pub notes: Vec<Note>,
 }
 
@@ -73,7 +73,7 @@ impl Onlooker {
         Onlooker::connect_with(addresses, stream, None).await
     }
 
-    /// The same, for a secured cluster if there is an `access`.
+    /// Like [`connect`](Self::connect), and also for a secured cluster if `access` is given.
     pub async fn connect_with(
         addresses: Vec<String>,
         stream: &StreamName,
@@ -119,7 +119,7 @@ impl Onlooker {
         &self.nodes
     }
 
-    /// The note that comes before all others.
+    /// The note that lists the watched nodes. Record it before all others.
     pub fn watching(&self) -> Note {
         Note::Watching { zones: self.names.clone() }
     }
@@ -160,7 +160,7 @@ impl Onlooker {
         notes
     }
 
-    /// Waits for the next answer of any node, or for its silence. Cancel safe.
+    /// Waits until any node responds or times out. Cancel safe.
     pub async fn look(&mut self) -> Look {
         let (at, answer) = self.questions.select_next_some().await;
         let (zone, answered, mut pause) = (self.nodes[at].az.clone(), answer.is_some(), PAUSE);
@@ -180,7 +180,7 @@ impl Onlooker {
         }
         self.ask_after(at, pause);
         self.unheard.remove(&at);
-        // Until each node has had its say, a shard may have a leader that nobody has heard yet.
+        // Wait for the first result of every node, because any of them may lead a shard.
         let sights = self.sights.values().filter(|_| self.unheard.is_empty());
         notes.extend(self.changes.notes(&sights.collect::<Vec<_>>()));
         let (name, is_removed) = (self.names[at].clone(), self.unlisted.contains(&at));

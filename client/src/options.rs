@@ -11,8 +11,7 @@ use crate::connector::Connector;
 pub struct Options {
     /// Deadline of a call, with all its attempts.
     pub deadline: Duration,
-    /// How long one attempt waits for the answer of its node. For calls that may be repeated: reads, and puts with
-    /// `retry_unknown`.
+    /// The timeout of one attempt. It applies to calls that can be retried: reads, and puts with `retry_unknown`.
     pub attempt_timeout: Duration,
     /// Deadline for opening a connection.
     pub connect_timeout: Duration,
@@ -20,20 +19,20 @@ pub struct Options {
     pub silence_max: Duration,
     /// Upper bound of the random pause before the first retry. It doubles with each retry.
     pub backoff_min: Duration,
-    /// Greatest value of that bound.
+    /// The limit up to which that bound doubles.
     pub backoff_max: Duration,
     /// Repeat a put whose outcome is unknown, until the deadline; after that the caller gets `Error::Unknown`. The
-    /// shard recognises a repeated put and answers with the sequence number of the first, so the record is stored
+    /// shard recognizes a repeated put and responds with the sequence number of the first, so the record is stored
     /// once. It remembers a put for 10 minutes, 65,536 calls and 8 MiB, also through splits and merges. On by
     /// default.
     pub retry_unknown: bool,
-    /// Bytes of records without an outcome that a producer holds. When they are reached, `Producer::send` waits.
+    /// The limit on the bytes of unacknowledged records in a producer. At the limit, `Producer::send` waits.
     pub waiting_bytes_max: usize,
-    /// Greatest number of records in a request to a shard.
+    /// The maximum number of records in a request to a shard.
     pub request_records_max: usize,
-    /// Bytes of a request to a shard. Only a request with a single record may be larger.
+    /// The maximum size of a request to a shard, in bytes. Only a request with a single record may be larger.
     pub request_bytes_max: usize,
-    /// Shards that a consumer reads at a time. If there are more, they take turns.
+    /// The maximum number of shards that a consumer reads at a time. If there are more, they take turns.
     pub subscriptions_max: usize,
     /// Opens the connections, in place of the operating system's TCP.
     pub connector: Option<Connector>,

@@ -1,4 +1,4 @@
-//! `Producer`: stores many records. It gathers them by shard, keeps one request per shard in flight, and bounds their
+//! `Producer`: stores many records. It batches them by shard, keeps one request per shard in flight, and bounds their
 //! bytes.
 //!
 //! A `Producer` runs a `Driver` in a task of its own; `put_to` runs one in the caller's task until all records have their
@@ -27,7 +27,7 @@ use crate::map_cache::StreamDescription;
 use driver::Driver;
 use tally::{Pending, Tally};
 
-/// Calls in the channel to the driver. A semaphore bounds their bytes.
+/// The capacity of the channel to the driver. A semaphore limits the bytes in it.
 const HAND_OVER_MAX: usize = 1024;
 
 type Outcome = Result<SequenceNumber, Error>;
@@ -96,8 +96,8 @@ impl Producer {
         Producer { sender, puts, room, room_bytes, tally, driver }
     }
 
-    /// Stores the records of a small put, those of one shard in one request. Their outcomes have to come until then.
-    /// Dropping the future withdraws them, while that is possible. `None`: there was no room until then.
+    /// Stores the records of a small put by the deadline `until`, with one request per shard. Dropping the future
+    /// cancels the unsent records. Returns `None` if the buffer stayed full until the deadline.
     pub(crate) async fn put_until(
         &self,
         records: Vec<Record>,
@@ -116,8 +116,8 @@ impl Producer {
         Some(outcomes(receipts).await)
     }
 
-    /// Accepts a record, and waits first while too many bytes are without an outcome. The receipt gives the outcome
-    /// of the record. Records that one task sends one after the other keep their order per key.
+    /// Queues a record, and returns a receipt for its outcome. It waits only while the buffer is full or a flush is in
+    /// progress. Records that one task sends keep their order for each partition key.
     pub async fn send(&self, record: Record) -> Receipt {
         let (reply, receipt) = oneshot::channel();
         let room = self.room_for(std::slice::from_ref(&record)).await;
@@ -199,9 +199,10 @@ struct Item {
     until: Option<Instant>,
     /// An attempt to store it had an unknown outcome.
     doubtful: bool,
-    /// With how many records it may be in a request: fewer and fewer while such a request is refused as invalid.
+    /// The maximum number of records in its request. It is halved whenever a request is refused as invalid, to isolate
+    /// the invalid record.
     company_max: usize,
-    /// The small put of which it is a part. That caller withdraws it by going away.
+    /// The small put to which it belongs. If that caller drops its future, the record is not sent.
     put: Option<u64>,
     reply: oneshot::Sender<Outcome>,
     /// Set for the records of `Producer::send`.
@@ -263,7 +264,7 @@ impl Keyed for Item {
         self.company_max
     }
 
-    /// Else a record could fail, and a later one of its key and call be stored.
+    /// A put stays in one request. Otherwise one record could fail while a later one with the same key is stored.
     fn belongs_with(&self, next: &Item) -> bool {
         self.put.is_some() && self.put == next.put
     }

@@ -1,8 +1,8 @@
 //! One request to one shard: finds the leader, and retries until the records are stored or no retry is allowed.
 //!
-//! Every record has the same origin in each attempt, by which the shard recognises it; so an attempt with an unknown
+//! Every record has the same origin in each attempt, by which the shard recognizes it; so an attempt with an unknown
 //! outcome may be repeated. Invariant: after an unknown outcome the request stays doubtful until an attempt succeeds.
-//! Must not know how records are gathered, nor how they are routed by another map.
+//! Must not know how records are batched, nor how they are routed by another map.
 
 use std::time::Duration;
 
@@ -19,11 +19,11 @@ use crate::map_cache::StreamDescription;
 use crate::retry::{Policy, Retries, Step};
 use crate::successor::{follow_moves, successor_of};
 
-/// Time that the client waits for an answer after the deadline that it gave the node. The node's answer at its
+/// Time that the client waits for a response after the deadline that it gave the node. The node's response at its
 /// deadline says more than a timeout of the client.
 const ANSWER_GRACE: Duration = Duration::from_secs(1);
 
-/// What a line carries at least. An attempt has more time for what is larger than a usual request.
+/// The lowest bandwidth that the client expects. It determines the extra time for an unusually large request.
 const LINE_BYTES_PER_SECOND: u32 = 5 << 20;
 
 /// How a request ended.
@@ -35,7 +35,7 @@ pub(crate) enum Ended {
     Stale(MapVersion),
     /// The deadline has passed. The error would have permitted a retry.
     Late(Error),
-    /// A retry makes no sense, or is not allowed.
+    /// A retry cannot succeed, or is not allowed.
     Refused(Error),
 }
 
@@ -118,7 +118,7 @@ pub(crate) async fn store(
     }
 }
 
-/// The time that large records may take on their way.
+/// The extra time for transmitting large records.
 fn transfer(records: &[Record]) -> Duration {
     let bytes: usize = records.iter().map(Record::bytes).sum();
     let beyond = bytes.saturating_sub(BATCH_BYTES_TARGET).min(PUT_RECORDS_BYTES_MAX) as u32;
@@ -130,13 +130,13 @@ fn transfer(records: &[Record]) -> Duration {
 struct Limits {
     /// Deadline that the node gets.
     deadline: Duration,
-    /// How long the client waits for the answer.
+    /// How long the client waits for the response.
     answer: Duration,
 }
 
 impl Limits {
-    /// An attempt that may be repeated gets a part of the time, because the node may be paused. Otherwise it gets
-    /// all.
+    /// An attempt that can be retried gets only part of the remaining time, because the node may be paused. Any other
+    /// attempt gets all of it.
     fn new(policy: Policy, attempt_timeout: Duration, rest: Duration) -> Limits {
         match policy {
             Policy::OnlyWithoutEffect => Limits { deadline: rest, answer: rest + ANSWER_GRACE },
@@ -176,7 +176,7 @@ async fn put_once(
     numbers(&response, shard, records.len())
 }
 
-/// The sequence numbers in an answer, one per record.
+/// The sequence numbers in a response, one per record.
 fn numbers(
     response: &wire::PutResponse,
     shard: &Shard,

@@ -11,8 +11,8 @@ use tristream_proto::domain::{Effect, Retry};
 use crate::error::Error;
 use crate::options::Options;
 
-/// Hints in a row that are followed without a pause. It bounds the requests to two nodes that name each other as
-/// leader.
+/// How many leader hints in a row are followed without a pause. This limits the request rate when two nodes name each
+/// other as leader.
 const HOPS_MAX: u32 = 3;
 
 /// After which errors the call is repeated.
@@ -20,7 +20,7 @@ const HOPS_MAX: u32 = 3;
 pub(crate) enum Policy {
     /// Only after errors that prove that the request had no effect.
     OnlyWithoutEffect,
-    /// Also after an unknown outcome: for reads, and for puts that the shard recognises.
+    /// Also after an unknown outcome: for reads, and for puts that the shard recognizes.
     Always,
 }
 

@@ -1,8 +1,8 @@
-//! Small puts of many callers at a time: the first few go in requests of their own, the others together. A put is small
-//! if it has few records for each shard: a single record, or a batch that scatters over many shards.
+//! Batches the small puts of concurrent callers. The first few get their own requests, and the rest share requests. A
+//! put is small if it has few records per shard: a single record, or a batch that is spread over many shards.
 //!
-//! Invariant: a lone put waits for no other. Must not know how records are gathered: a [`Producer`] does that, which the
-//! callers that wait for it share.
+//! Invariant: a put without concurrent ones is sent at once. Must not know how records are batched: a shared
+//! [`Producer`] does that.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
@@ -18,12 +18,12 @@ use crate::map_cache::StreamDescription;
 use crate::options::Options;
 use crate::producer::{self, Producer};
 
-/// Single puts to a stream at a time that have requests of their own.
+/// How many concurrent single-record puts to a stream get their own requests.
 const SINGLES_ALONE_MAX: usize = 4;
-/// A request with so many records is worth an entry of its own, which costs the nodes as much as they do.
+/// A log entry costs the nodes about as much as this many records, so larger requests gain little from batching.
 const RECORDS_WORTH_AN_ENTRY: usize = 20;
 
-/// A stream as long as it is not created anew, and which of its puts.
+/// An incarnation of a stream, and a kind of put.
 type Key = (StreamName, Incarnation, Kind);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -40,7 +40,7 @@ pub(crate) struct SmallPuts {
 
 #[derive(Default)]
 struct Puts {
-    /// The requests of the puts that go alone.
+    /// The number of requests in flight that are not shared.
     alone: usize,
     together: Weak<Producer>,
 }
@@ -92,8 +92,8 @@ fn small(
     stream: &StreamDescription,
     records: &[Record],
 ) -> Option<(Kind, usize)> {
-    // Who sets an origin may repeat a put while the first one is under way: they must not be in one request. And who
-    // judges unknown outcomes must not get one because of another caller's deadline.
+    // A caller that sets origins may retry a put that is still in flight, and the two must not share a request. A
+    // caller that handles unknown outcomes itself must not get one because of another caller's deadline.
     if !options.retry_unknown || records.iter().any(|record| record.origin.is_some()) {
         return None;
     }
@@ -116,7 +116,7 @@ fn small(
     is_scattered(shards.len()).then_some((Kind::Batch, shards.len()))
 }
 
-/// Places for the requests of a put that goes alone, or else the producer that takes it.
+/// Reserves separate requests for a put, or else returns the shared producer that must send it.
 fn enter<'a>(
     client: &'a Client,
     stream: &Arc<StreamDescription>,
@@ -131,7 +131,7 @@ fn enter<'a>(
     let puts = streams.entry(key.clone()).or_default();
     let goes_alone = match kind {
         Kind::Single => puts.alone < SINGLES_ALONE_MAX,
-        // Once batches go together, one that went alone would take as many requests as all the others.
+        // While batches share requests, a separate batch would need as many requests as all the others together.
         Kind::Batch if puts.together.strong_count() > 0 => false,
         Kind::Batch => puts.alone == 0 || puts.alone + requests <= IN_FLIGHT_MAX,
     };

@@ -76,7 +76,7 @@ pub struct Subscription {
     retries: Retries,
     attempt: usize,
     failing_since: Option<Instant>,
-    /// What the nodes said since then.
+    /// The errors of the nodes since `failing_since`.
     asked: Asked,
     ended: bool,
     /// What `fix_position` has read, until `next` returns it.
@@ -123,7 +123,7 @@ impl Subscription {
     }
 
     /// The next event, or `None` after the last one, which has an `end`. Reconnects by itself, and returns an error
-    /// when that failed for the whole deadline or a retry makes no sense. After an error other than `Retry::Never`
+    /// when that failed for the whole deadline or a retry cannot succeed. After an error other than `Retry::Never`
     /// the next call continues at the same position. Dropping the future loses no event.
     pub async fn next(&mut self) -> Result<Option<Event>, Error> {
         if let Some(outcome) = self.read_ahead.take() {
@@ -284,7 +284,7 @@ struct Place {
 }
 
 impl Place {
-    /// What to ask the next node for.
+    /// The position at which the next connection starts.
     fn ask_from(&self) -> WireFrom {
         match (self.next, self.last, self.start) {
             // Also before the first record: a second request for `Latest` would skip the records in between.
@@ -454,7 +454,7 @@ mod tests {
         assert_eq!(take(&mut place, event(&[1], Some(20))), Ok(vec![1]));
         assert_eq!(take(&mut place, event(&[], Some(5))), Ok(vec![]));
         assert_eq!(place.ask_from(), WireFrom::AtSequenceNumber(number(20).to_string()));
-        // A node that names no place: its records are past the place known, which is of no use then.
+        // This event has no position, and its records are past the known one, which is therefore dropped.
         assert_eq!(take(&mut place, event(&[25], None)), Ok(vec![25]));
         assert_eq!(place.ask_from(), WireFrom::AfterSequenceNumber(number(25).to_string()));
     }

@@ -1,8 +1,9 @@
-//! Finds out whether a node that owes an answer still leads: it may be paused or cut off while its connection stands.
-//! Also finds the replicas of a shard that has moved.
+//! Detects that an unresponsive leader has been replaced, since a paused or partitioned node can keep its connection
+//! open. Also finds the replicas of a shard that has moved.
 //!
-//! Invariant: however many requests wait, the client looks once at a time for each stream, at one of the other replicas,
-//! whose answer names the leaders of all shards. A silent node is waited for once, not once for each shard that it led.
+//! A *look* is a request to another replica for the leaders of all shards of a stream. Invariant: each stream has at
+//! most one look in flight, however many requests wait. The client waits for an unresponsive node once, not once per
+//! shard.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -18,15 +19,15 @@ use crate::connections::Stub;
 use crate::error::Error;
 use crate::map_cache::StreamDescription;
 
-/// After such a silence the client looks for the first time, ...
+/// How long a request waits for its response before the first look.
 const SILENCE: Duration = Duration::from_millis(500);
-/// ... and again after a pause of at least this. The waiting requests read the newest answer as often.
+/// The shortest pause between looks. Waiting requests check the latest result at this interval.
 const PAUSE_MIN: Duration = Duration::from_millis(40);
 /// The pause is this many times as long as the look took, so that a large stream does not keep a node busy.
 const PAUSE_TIMES: u32 = 4;
 /// How long a look may take, and the longest pause.
 const LOOK_TIMEOUT: Duration = Duration::from_millis(200);
-/// For so long after a silent node was found replaced, the requests to it wait only for `PAUSE_MIN`.
+/// For this long after an unresponsive leader was replaced, other requests to it wait only for `PAUSE_MIN`.
 const DOUBT: Duration = Duration::from_secs(2);
 /// A look that nobody needs any more is forgotten after this time.
 const KEPT: Duration = Duration::from_secs(10);
@@ -48,9 +49,9 @@ struct Look {
     next: Instant,
     /// How many looks have begun. It chooses the replica, so that the looks of different requests ask each in turn.
     count: usize,
-    /// When the look began that has ended last.
+    /// The start time of the last completed look.
     begun: Instant,
-    /// The leaders that the asked node knew; empty if it gave no answer.
+    /// The leaders that the asked node knew; empty if it gave no response.
     leaders: HashMap<GroupId, NodeId>,
 }
 
@@ -128,7 +129,7 @@ pub(crate) async fn follow_moves(
 }
 
 impl Looks {
-    /// Gives a node its time to answer, before the first look.
+    /// Waits for the time in which the node should respond, before the first look.
     async fn wait_for(&self, node: NodeId) {
         sleep(PAUSE_MIN).await;
         let mut replaced = self.replaced.subscribe();
@@ -141,8 +142,8 @@ impl Looks {
         self.replaced.send_replace(Some((node, Instant::now())));
     }
 
-    /// The present time and the number of the look, if the caller is to look now. If it never ends its look, another
-    /// request looks after the timeout.
+    /// Returns the current time and the number of the look if the caller should start one. If the caller never
+    /// completes it, another request takes over after the timeout.
     fn begin(&self, stream: &StreamName) -> Option<(Instant, usize)> {
         let (now, mut streams) = (Instant::now(), self.streams.lock());
         if streams.get(stream).is_some_and(|look| now < look.next) {
@@ -163,7 +164,7 @@ impl Looks {
         }
     }
 
-    /// The leader by a look that began after `since`.
+    /// The leader according to a look that began after `since`.
     fn leader(&self, stream: &StreamName, group: GroupId, since: Instant) -> Option<NodeId> {
         let streams = self.streams.lock();
         let look = streams.get(stream).filter(|look| look.begun > since)?;

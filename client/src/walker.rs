@@ -25,7 +25,7 @@ use crate::subscription::Start;
 pub struct Walker {
     start: Start,
     shards: BTreeMap<ShardId, Known>,
-    /// Those of them that may be read next.
+    /// The shards that may be read next.
     ready: BTreeSet<ShardId>,
     /// Shards that were read to their ends, or lie before the start.
     done: BTreeMap<ShardId, HashKeyRange>,
@@ -35,7 +35,7 @@ pub struct Walker {
 struct Known {
     shard: Shard,
     state: State,
-    /// It was there when the walk began.
+    /// Whether the shard was in the initial listing.
     first: bool,
 }
 
@@ -64,7 +64,7 @@ impl Walker {
         for shard in listing {
             let belongs = match start {
                 Start::Latest => shard.is_open(),
-                // The stamps of a closed shard's records are not after its closed second.
+                // No record of a closed shard has a timestamp after the second in which it closed.
                 Start::Timestamp(time) => {
                     shard.closed_second.is_none_or(|closed| closed >= time.seconds())
                 }
@@ -83,7 +83,7 @@ impl Walker {
     /// Adds the shards of a listing, which may be older than what the walker knows.
     pub(crate) fn learn<'a>(&mut self, listing: impl IntoIterator<Item = &'a Shard>) {
         let mut listing: Vec<&Shard> = listing.into_iter().collect();
-        // Children first: a shard is past if one of its children is.
+        // Add children first, because a shard is skipped if one of its children has been started.
         listing.sort_by_key(|shard| std::cmp::Reverse(shard.id));
         listing.into_iter().for_each(|shard| self.hear(shard));
         self.promote(None);

@@ -30,7 +30,7 @@ impl Client {
         .await
     }
 
-    /// Begins to merge two neighbouring shards. The range of `adjacent` must follow that of `shard`.
+    /// Begins to merge two adjacent shards. The range of `adjacent` must follow that of `shard`.
     pub async fn merge_shards(
         &self,
         stream: &StreamName,
@@ -49,7 +49,7 @@ impl Client {
         .await
     }
 
-    /// Begins to bring a stream to `target` open shards (at least 1) of equal ranges.
+    /// Begins to reshard a stream into `target` open shards (at least 1) with equal hash key ranges.
     pub async fn update_shard_count(&self, stream: &StreamName, target: u32) -> Result<(), Error> {
         let request = wire::UpdateShardCountRequest { stream: stream.to_string(), target };
         self.ask(Policy::OnlyWithoutEffect, |mut node| {
@@ -59,7 +59,7 @@ impl Client {
         .await
     }
 
-    /// Changes whether the cluster autoscales the stream. It is no error if the stream is in this mode already.
+    /// Turns autoscaling of the stream on or off. It also succeeds if the stream is already in that mode.
     pub async fn update_stream_mode(
         &self,
         stream: &StreamName,

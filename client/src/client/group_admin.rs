@@ -22,7 +22,7 @@ impl Client {
         self.list_lags(wire::ListGroupLagsRequest { only_jobs: false }).await
     }
 
-    /// The same for the groups of deliveries and mappings, each with its `job`.
+    /// The lag of the groups of deliveries and mappings, each with its `job`.
     pub async fn job_lags(&self) -> Result<Vec<GroupLag>, Error> {
         let mut groups = self.list_lags(wire::ListGroupLagsRequest { only_jobs: true }).await?;
         groups.retain(|group| group.job.is_some());

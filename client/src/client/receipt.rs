@@ -1,4 +1,4 @@
-//! The call that asks for the receipt of a stored record. Any node answers.
+//! The call that asks for the receipt of a stored record. Any node responds.
 
 use tristream_proto::domain::{SequenceNumber, StreamName};
 use tristream_proto::wire;

@@ -29,7 +29,7 @@ macro_rules! call {
 }
 
 impl Client {
-    /// How far the cluster and each of its nodes are secured.
+    /// The security stage of the cluster and of each node.
     pub async fn describe_security(&self) -> Result<wire::DescribeSecurityResponse, Error> {
         call!(self, Policy::Always, describe_security, wire::DescribeSecurityRequest {})
     }
@@ -59,7 +59,7 @@ impl Client {
         call!(self, Policy::Always, list_access, wire::ListAccessRequest {})
     }
 
-    /// Decides a user's request without carrying it out.
+    /// Checks whether a user's policies allow a request, without executing it.
     pub async fn check_access(
         &self,
         request: wire::CheckAccessRequest,

@@ -13,7 +13,7 @@ pub(super) struct Identity {
     /// Empty until the node has joined a cluster.
     pub(super) cluster: String,
     pub(super) zone: String,
-    /// 0 until then, and in releases up to 0.4.0.
+    /// 0 until the node has joined a cluster, and in releases up to 0.4.0.
     pub(super) id: NodeId,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Directory {
     pub(super) nodes: BTreeMap<NodeId, Node>,
     /// The addresses of nodes that were replaced or removed. Cached shard maps still name them.
     former: BTreeMap<NodeId, String>,
-    /// Index of the address that is asked first: the one that answered last.
+    /// Index of the address that is asked first: the one that responded last.
     pub(super) first: usize,
     cluster: Option<String>,
     /// The cluster that each address led to at the last attempt, if any.
@@ -66,7 +66,7 @@ impl Directory {
         self.nodes.iter().find(|(_, it)| it.address == *address).map_or(node, |(id, _)| *id)
     }
 
-    /// The same node with its zone and address, if they are known.
+    /// The zone and address of `node` or its successor, if they are known.
     pub(super) fn get(&self, node: NodeId) -> Option<&Node> {
         self.nodes.get(&self.current(node))
     }

@@ -54,7 +54,7 @@ pub(super) enum Failure {
     Denied(Status),
 }
 
-/// The way to one `host:port`.
+/// Opens and holds the connection to one `host:port`.
 pub(super) struct Link {
     pub(super) address: String,
     pub(super) endpoint: Endpoint,
@@ -78,7 +78,7 @@ pub(super) struct Session {
     is_closed: Arc<AtomicBool>,
 }
 
-/// A link as the service below a stub.
+/// The transport of a gRPC stub, which sends each call over a link.
 #[derive(Clone)]
 pub(crate) struct Route {
     link: Arc<Link>,

@@ -13,7 +13,7 @@ use crate::subscription::Event;
 
 #[derive(Default)]
 pub(super) struct Buffer {
-    /// Each with the time at which it was read.
+    /// The records, each with the time at which it was read.
     records: VecDeque<(StoredRecord, Instant)>,
     bytes: usize,
     /// All records with lower counters were read, or have expired.

@@ -25,7 +25,7 @@ pub(super) enum Standing {
     Failed(Error),
 }
 
-/// The ways to `Member::next`.
+/// The channels that deliver batches, errors and gaps to the `Member`.
 #[derive(Clone)]
 pub(super) struct Outlets {
     pub(super) batches: mpsc::Sender<Batch>,
@@ -54,7 +54,8 @@ struct Driver {
     shared: Arc<Shared>,
     /// The cluster of the first assignment.
     cluster: Option<String>,
-    /// The newest epoch in which the member has held each shard, and the way to that holder while it is assigned.
+    /// For each shard, the newest epoch in which the member has held it, and the channel to its holder while it is
+    /// assigned.
     leases: BTreeMap<ShardId, (u64, Option<watch::Sender<Wish>>)>,
     holders: JoinSet<()>,
     failures: mpsc::Sender<Error>,

@@ -48,11 +48,11 @@ pub(super) enum Wish {
 pub(super) struct Holder {
     shared: Arc<Shared>,
     shard: Shard,
-    /// All that the steps have in common.
+    /// The fields that are the same in all of this holder's requests.
     request: wire::StepRequest,
     instance: u64,
     generation: u64,
-    /// The stored bounds.
+    /// The batch bounds that the cluster has stored.
     position: SequenceNumber,
     upto: Option<(SequenceNumber, u32)>,
     wishes: watch::Receiver<Wish>,
@@ -140,7 +140,7 @@ impl Holder {
         *self.wishes.borrow() == Wish::Release
     }
 
-    /// Waits for records, a new wish, or the time `due`.
+    /// Waits for records, a change of the assignment, or the time `due`.
     async fn wait(&mut self, due: Option<Instant>) -> Result<(), Error> {
         tokio::select! {
             biased;

@@ -20,7 +20,8 @@ use crate::subscription::Subscription;
 const TURN: Duration = Duration::from_secs(1);
 /// The pause after a node has refused the shard, or has had no leader for it.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Nodes refuse an expired shard until its lease is removed. Only so many refusals in a row are reported.
+/// Nodes refuse an expired shard until its lease is removed, so an error is reported only after this many refusals in a
+/// row.
 const REFUSALS_MAX: u32 = 100;
 
 pub(super) struct Reader {

@@ -30,7 +30,7 @@ pub(super) struct Session {
     retries: Retries,
     /// Since when the member has been without a session, or since that was last reported.
     failing_since: Option<Instant>,
-    /// What the nodes have said in that time.
+    /// The errors of the nodes since then.
     asked: Asked,
 }
 
@@ -110,7 +110,7 @@ impl Session {
                 self.join.instance = Some(assignment.instance);
                 (self.failing_since, self.asked) = (None, Asked::default());
                 self.retries = Retries::new(Policy::Always, self.client.options());
-                // Steps are quickest at the leader.
+                // Send checkpoints to the leader too, so that they need not be forwarded.
                 self.client.connections().prefer(address);
                 assign(assignment)?;
             } else if self.failing_since.is_some_and(|since| since.elapsed() >= deadline) {
@@ -137,7 +137,8 @@ impl Session {
     }
 }
 
-/// The address of `leader`. If it is not known, the tables may have moved to new nodes, of which the node at `asked` tells.
+/// The address of `leader`. If it is unknown, the lease tables may have moved to new nodes, so this fetches the list of
+/// nodes from `asked`.
 async fn find(
     client: &Client,
     join: &wire::GroupJoin,

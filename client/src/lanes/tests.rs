@@ -175,8 +175,8 @@ fn random_map(random: &mut SmallRng, next: &mut u32, old: &[(u32, u32)]) -> Vec<
     open
 }
 
-/// A random walk of pushes, answers, lost answers and map changes. The shards behind are simulated: they
-/// store a request or refuse it, an answer may be lost, and what was stored before is not stored again.
+/// A random walk of pushes, answers, lost responses and map changes. The shards behind are simulated: they
+/// store a request or refuse it, a response may be lost, and what was stored before is not stored again.
 /// Every key's items are stored once and in order.
 #[test]
 fn keys_keep_their_order_whatever_happens() {
@@ -207,7 +207,7 @@ fn keys_keep_their_order_whatever_happens() {
                 match random.random_range(0..10) {
                     // Refused: perhaps because of a map that came in meanwhile.
                     0 | 1 => lanes.put_back(at, items, random.random_bool(0.7)),
-                    // The answer is lost: all is sent again.
+                    // The response is lost: all is sent again.
                     2 => {
                         store(&items);
                         lanes.put_back(at, items, false);

@@ -135,7 +135,7 @@ impl Driver {
                     item.settle(Ok(number));
                 }
             }
-            // One record may have been the reason: the others must not share its fate.
+            // A single record may be the cause, so retry in halves to store the valid ones.
             Ended::Refused(error @ Error::Invalid(_)) if items.len() > 1 && !error.is_denied() => {
                 let half = items.len() / 2;
                 items.iter_mut().for_each(|item| item.company_max = half);
@@ -149,7 +149,7 @@ impl Driver {
                 self.put_back(shard, items, until.max(Instant::now()), &error, false);
             }
             Ended::Stale(known) => {
-                // Newer than the map by which the request was routed, also if the node names an older one.
+                // Wait for a newer map than the one that routed the request, even if the node reports an older version.
                 let wanted = known.max(MapVersion(map_version.0 + 1));
                 let hold = self.stream.map.version() < wanted;
                 if hold {
@@ -217,8 +217,8 @@ impl Driver {
         }
     }
 
-    /// The records that are to be sent. The others have waited beyond their deadlines, or are of small puts whose callers
-    /// have gone: these must not be stored later than what the callers put since.
+    /// Fails the records whose deadline has passed, drops those of cancelled puts, and returns the rest. A cancelled
+    /// put must not be stored after its caller's later puts.
     fn still_wanted(&self, items: Vec<Item>) -> Vec<Item> {
         let now = Instant::now();
         let (late, rest): (Vec<Item>, Vec<Item>) =

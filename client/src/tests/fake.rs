@@ -1,5 +1,5 @@
 //! A fake cluster for tests: gRPC servers that share one script. It seals and splits shards when a test
-//! tells it to, recognises records by their origins, loses answers, and lets nodes fall silent.
+//! tells it to, recognizes records by their origins, loses responses, and lets nodes fall silent.
 
 mod serving;
 

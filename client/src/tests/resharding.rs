@@ -1,4 +1,4 @@
-//! Tests splits, merges and lost answers: no record is stored twice, the caller sees no error, and the records of
+//! Tests splits, merges and lost responses: no record is stored twice, the caller sees no error, and the records of
 //! every key are stored and read in order.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -239,7 +239,7 @@ async fn nothing_is_lost_doubled_or_overtaken_through_many_reshards() {
     }
 }
 
-/// Sends `count` records of ten keys while now and then an answer is lost. Every one is acked.
+/// Sends `count` records of ten keys while now and then a response is lost. Every one is acked.
 async fn write(fake: &Fake, client: &Client, random: &mut SmallRng, count: usize) {
     let producer = client.producer(&orders()).await.expect("a stream");
     let mut receipts = vec![];
