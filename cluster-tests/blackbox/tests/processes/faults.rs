@@ -2,6 +2,7 @@
 
 mod calls;
 mod power;
+mod published;
 mod remote;
 mod responses;
 mod zone_delay;
