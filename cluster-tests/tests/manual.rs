@@ -24,6 +24,8 @@ mod running;
 mod settings;
 #[path = "manual/shell.rs"]
 mod shell;
+#[path = "manual/your_program.rs"]
+mod your_program;
 
 use page::{Page, pages};
 

@@ -18,6 +18,7 @@ use tristream_client::StreamStatus;
 use tristream_client::domain::StreamName;
 
 use crate::cluster::{Cluster, RECOVERY_LIMIT, within};
+use crate::fault_log;
 use crate::port::Port;
 use crate::run::{Load, Run, failure};
 use crate::scenarios::{SCENARIOS, Scenario};
@@ -71,7 +72,7 @@ pub struct Arguments {
     #[arg(long, value_name = "NAME|FILE")]
     scenario: Option<String>,
     /// Only inject faults, to test your own application. No stream is created.
-    #[arg(long, conflicts_with_all = ["report", "history", "recover_within"])]
+    #[arg(long, conflicts_with_all = ["report", "recover_within"])]
     faults_only: bool,
     /// With --faults-only, follow this stream from every zone without writing, and report its gaps,
     /// equal records, order and consumer lag.
@@ -93,6 +94,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
     /// Write the recording to this file. That of a failed run is always kept, beside the report.
+    /// With --faults-only, append the faults to it, for `tristream verify`.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
     /// Print the result, or the error, as one JSON object.
@@ -192,10 +194,14 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             run.add_deaths(&mut report).await;
             report
         });
-        Ok(match watch {
-            Some(watch) => watch.during(&run, faults).await,
-            None => faults.await,
-        })
+        let watched = Box::pin(async {
+            match watch {
+                Some(watch) => watch.during(&run, faults).await,
+                None => faults.await,
+            }
+        });
+        let (path, stream) = (arguments.history.as_deref(), arguments.watch.as_ref());
+        fault_log::during(&run, path, stream, watched).await.context(UNCHANGED)
     };
     let report = tokio::select! {
         report = Box::pin(finished) => report?,

@@ -33,7 +33,11 @@ pub(crate) async fn of_stream(
 ) -> anyhow::Result<Infallible> {
     let access = cluster.client.access().cloned();
     let mut onlooker = Onlooker::connect_with(cluster.peers(), stream, access).await?;
-    onlooker.take_status(cluster.client.cluster_status().await?);
+    let status = cluster.client.cluster_status().await?;
+    if let ms @ 1.. = status.zone_delay_ms {
+        with(history, |history| history.note(Note::ZoneDelay { ms }));
+    }
+    onlooker.take_status(status);
     with(history, |history| history.note(onlooker.watching()));
     let mut open = BTreeMap::<String, (u128, u128)>::new();
     let mut logs = onlooker.logs();

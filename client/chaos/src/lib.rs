@@ -5,14 +5,14 @@
 //!
 //! | part | file |
 //! |---|---|
-//! | the commands | `command.rs`, `verify.rs`, `report.rs` |
+//! | the commands | `command.rs`, `verify.rs`, `report.rs`, `durability.rs` |
 //! | the phases of a run, and its result | `run.rs`, `verdict.rs`, `summary.rs` |
 //! | promises and expectations | `judgement.rs`, `availability.rs`, `pauses.rs`, `expect.rs` |
 //! | which fault comes when | `fault.rs`, `schedule.rs`, `script.rs`, `scenarios.rs` |
 //! | injecting faults, and observing their effects | `inject.rs`, `leaders.rs`, `monitor.rs`, `deaths.rs` |
 //! | producers, readers and reshards | `load.rs`, `applications.rs` |
 //! | the clients of iterators, tables and consumer groups | `workloads.rs`, `testbed.rs` |
-//! | following a stream of the user's | `watch.rs` |
+//! | following a stream of the user's, and recording its faults | `watch.rs`, `fault_log.rs` |
 //! | calls to the nodes | `cluster.rs`, `port.rs` |
 
 mod applications;
@@ -20,8 +20,10 @@ mod availability;
 mod cluster;
 mod command;
 mod deaths;
+mod durability;
 mod expect;
 mod fault;
+mod fault_log;
 mod inject;
 mod judgement;
 mod leaders;
@@ -63,10 +65,12 @@ pub use verdict::{Count, Promise, Report};
 pub enum Command {
     /// Kill, pause and partition the nodes of a cluster under load, and check every record.
     Chaos(Box<command::Arguments>),
-    /// Check the recordings of `put --history` and `tail --history`.
+    /// Check the recordings of your own program, `put --history` and `tail --history`.
     Verify(verify::Arguments),
     /// Turn a recording into an HTML report.
     Report(report::Arguments),
+    /// Measure the latency and the losses of each durability level, on temporary clusters.
+    Durability(durability::Arguments),
 }
 
 impl Command {
@@ -78,6 +82,7 @@ impl Command {
                 Command::Chaos(arguments) => Box::pin(command::run(&arguments)).await,
                 Command::Verify(arguments) => verify::run(&arguments).map(code),
                 Command::Report(arguments) => report::run(&arguments).map(code),
+                Command::Durability(arguments) => Box::pin(durability::run(&arguments)).await,
             };
             ended.unwrap_or_else(|error| {
                 screen::say(format!("{NAME}: {error:#}"));

@@ -1,4 +1,4 @@
-//! `verify`: judges recordings of `tristream put --history` and `tristream tail --history`.
+//! `verify`: judges recordings of applications, `tristream put --history` and `tristream tail --history`.
 //!
 //! Must not know what a promise is.
 
@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
+use tristream_checker::recording::trial::{Mistake, Trial};
 use tristream_checker::recording::{Case, Judgement, Recording, Ruling, Settings, Story};
 use tristream_checker::report::Proof;
-use tristream_cli::when;
+use tristream_cli::{screen, when};
 
 use super::report;
 
@@ -19,8 +20,10 @@ const HELP: &str = "\
 A recording is made with `tristream put STREAM ... --history FILE` and read back with \
 `tristream tail STREAM --from trim-horizon --no-follow --history FILE`; one file may hold both, \
 and several runs. The order of events within a file is reliable; clocks of different files are \
-compared only to tell whether a reader began after an acknowledgement. The exit status is 0 if \
-no promise is broken, 1 if one is, 2 if the files are not recordings of one stream.";
+compared only to tell whether a reader began after an acknowledgement, and to order the work of a \
+group. Your own program can write a recording too: see docs/guides/your-program.md. The exit status \
+is 0 if nothing is wrong, 1 after a broken promise or a mistake of the application, 2 if the files \
+are not recordings of one stream.";
 
 /// Arguments of `verify`.
 #[derive(Debug, Args)]
@@ -57,21 +60,28 @@ impl Recordings {
     }
 }
 
-/// Judges the recordings. Gives whether no promise is broken.
+/// Judges the recordings. Gives whether nothing is wrong.
 pub fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let Recordings { files, output, .. } = &arguments.recordings;
     let recording = Recording::read(files)?;
     let judged = recording.judge(&arguments.recordings.settings())?;
-    let clean = judged.is_clean();
+    let proof = Proof::new(&recording, &judged);
+    let clean = judged.is_clean() && proof.application.iter().all(|it| it.mistakes.is_empty());
     let text = if arguments.json {
         let mut json = serde_json::to_value(&judged)?;
         json["clean"] = json!(clean);
+        if let Some(trial) = &proof.application {
+            json["application"] = json!(trial);
+            json["verdict"] = json!(proof.verdict);
+        }
         json.to_string()
+    } else if let Some(trial) = &proof.application {
+        [in_words(&judged), trial_in_words(trial), proof.verdict.clone()].join("\n\n")
     } else {
         in_words(&judged)
     };
     writeln!(std::io::stdout(), "{text}")?;
-    match report::write(&Proof::new(&recording, &judged), files, output.as_deref()) {
+    match report::write(&proof, files, output.as_deref()) {
         Err(error) if output.is_some() => return Err(error),
         page => report::mention(page),
     }
@@ -94,6 +104,19 @@ fn in_words(judged: &Judgement) -> String {
         lines.extend(case_in_words(case));
     }
     lines.join("\n")
+}
+
+fn trial_in_words(Trial { ordered, processed, unreached, mistakes, .. }: &Trial) -> String {
+    let mut text = format!(
+        "application: {ordered} puts checked for order, {processed} records processed, {unreached} not reached"
+    );
+    for Mistake { name, undecided, count, first, remedy, .. } in mistakes {
+        let (ruling, first) =
+            (if *undecided { "UNDECIDED" } else { "MISTAKE" }, screen::harmless(first));
+        text +=
+            &format!("\n{name:<24}{ruling:<16}{count} found\n    {first}\n    remedy: {remedy}");
+    }
+    text
 }
 
 fn case_in_words(case: &Case) -> Vec<String> {

@@ -53,7 +53,7 @@ pub struct RecordId(pub usize);
 
 /// A sequence number as text, ordered as the number it is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct SequenceNumber(String);
+pub struct SequenceNumber(pub(crate) String);
 
 impl SequenceNumber {
     /// From its decimal form; none if `text` is not one.

@@ -6,7 +6,8 @@
 //!
 //! | part | file |
 //! |---|---|
-//! | reads lines | `recording.rs` |
+//! | reads lines | `recording.rs`, `recording/parsing.rs` |
+//! | judges the application that wrote them | `recording/trial.rs` |
 //! | writes a history as lines | `recording/writing.rs` |
 //! | makes one history, and tells records of equal data apart | `recording/assembly.rs` |
 //! | judges the promises, and names the lines that each breach is about | `recording/judgement.rs` |
@@ -14,19 +15,23 @@
 
 mod assembly;
 mod judgement;
+mod parsing;
 mod story;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod trial;
 mod writing;
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use tristream_client::recording::{Data, Event, FORMAT, Line, Note, Run};
 
 pub use judgement::{Case, Judgement, Ruling, Settings, Story, judge};
+pub(crate) use parsing::Act;
 pub use story::story;
 pub use writing::{FaultNote, append, write, write_with_faults};
 
@@ -48,6 +53,7 @@ struct Place {
     file: usize,
     number: usize,
     line: Line,
+    act: Option<Act>,
 }
 
 impl Recording {
@@ -55,9 +61,9 @@ impl Recording {
     pub fn read(paths: &[PathBuf]) -> anyhow::Result<Recording> {
         let (mut files, mut torn) = (Vec::new(), 0);
         for (number, path) in paths.iter().enumerate() {
-            let text = std::fs::read_to_string(path);
+            let text = std::fs::read(path);
             let text = text.with_context(|| format!("cannot read {}", path.display()))?;
-            let (lines, halves) = parse(number, path, &text)?;
+            let (lines, halves) = parsing::parse(number, path, &text)?;
             torn += halves;
             files.push(lines);
         }
@@ -68,6 +74,11 @@ impl Recording {
     /// All lines, in their order.
     pub fn lines(&self) -> impl Iterator<Item = &Line> {
         self.lines.iter().map(|place| &place.line)
+    }
+
+    /// For each of these lines, what it says if only applications write it.
+    pub(crate) fn acts(&self) -> impl Iterator<Item = Option<&Act>> {
+        self.lines.iter().map(|place| place.act.as_ref())
     }
 
     /// The programs that recorded, as far as they say so.
@@ -84,34 +95,6 @@ impl Recording {
     }
 }
 
-fn parse(file: usize, path: &Path, text: &str) -> anyhow::Result<(Vec<Place>, usize)> {
-    let (mut lines, mut half, mut torn) = (Vec::new(), None, 0);
-    for (number, text) in (1..).zip(text.lines()) {
-        if text.is_empty() {
-            continue;
-        }
-        let line = match serde_json::from_str::<Line>(text) {
-            Ok(line) => line,
-            Err(error) if half.is_none() => {
-                half = Some((number, error));
-                continue;
-            }
-            Err(error) => bail!("{}:{number}: {error}", path.display()),
-        };
-        if let Some((number, error)) = half.take() {
-            // A recorder was killed while it wrote this line. The next one ended the line before it began its own.
-            ensure!(
-                matches!(line.event, Event::Begin { .. }),
-                "{}:{number}: {error}",
-                path.display()
-            );
-            torn += 1;
-        }
-        lines.push(Place { file, number, line });
-    }
-    Ok((lines, torn + usize::from(half.is_some())))
-}
-
 /// Every recorder begins once, in one file, and all are of one stream, which this gives.
 fn check(files: &[Vec<Place>], paths: &[PathBuf]) -> anyhow::Result<String> {
     let mut streams: HashSet<&str> = HashSet::new();
@@ -124,14 +107,15 @@ fn check(files: &[Vec<Place>], paths: &[PathBuf]) -> anyhow::Result<String> {
                 ensure!(*format <= FORMAT, "{}: format {format} is not known here", at());
                 ensure!(
                     home.insert(by, place.file).is_none(),
-                    "{}: {by} begins again: is a file named twice?",
+                    "{}: {by} begins again: is a file named twice, or do two files use this name?",
                     at()
                 );
-                streams.insert(stream);
+                // A recording of faults alone names no stream.
+                streams.extend(Some(stream.as_str()).filter(|name| !name.is_empty()));
             }
             _ => ensure!(
                 home.get(by) == Some(&place.file),
-                "{}: {by} never began: no line `begin` of it stands before this one",
+                "{}: {by} never began: its first line in this file must be a `start` or `begin`",
                 at()
             ),
         }
@@ -139,6 +123,9 @@ fn check(files: &[Vec<Place>], paths: &[PathBuf]) -> anyhow::Result<String> {
     let mut streams: Vec<&str> = streams.into_iter().collect();
     streams.sort_unstable();
     match streams[..] {
+        [] if !home.is_empty() => {
+            bail!("no stream is named in {}: add the files of the application", list(paths))
+        }
         [] => bail!("nothing is recorded in {}", list(paths)),
         [one] => Ok(one.to_owned()),
         [one, other, ..] => {

@@ -9,6 +9,7 @@
 //! | each promise in words, and the sentence on top | `report/verdicts.rs`, `report/wording.rs` |
 //! | the steps that show a breach | `report/story.rs` |
 //! | the replicas' logs around the first lost record | `report/logs.rs`, `report/picture/logs.rs` |
+//! | one key as intended, stored and processed | `report/picture/rows.rs` |
 //! | who watched the nodes when, and their faults | `report/nodes.rs` |
 //! | shards from birth to close, and their leaders | `report/shards.rs` |
 //! | the calls of each producer; times without acks | `report/calls.rs`; `report/gaps.rs` |
@@ -40,6 +41,7 @@ use anyhow::Context;
 use serde::Serialize;
 use tristream_client::recording::{Event, Note};
 
+use crate::recording::trial::Trial;
 use crate::recording::{Judgement, Recording};
 
 pub use page::is_page;
@@ -51,6 +53,9 @@ pub struct Proof {
     pub verdict: String,
     /// Whether no promise is broken and nothing else failed.
     pub clean: bool,
+    /// The verdict on the application, if one has written some of the lines.
+    #[doc(hidden)]
+    pub application: Option<Trial>,
     length: u64,
     head: head::Head,
     promises: Vec<verdicts::Promise>,
@@ -82,12 +87,19 @@ impl Proof {
         let calls = calls::Calls::of(&run, &verdicts::accused(&promises));
         let head = head::Head::of(&run, judgement);
         let faults = nodes.faults.iter().filter(|fault| !fault.foreign).count();
-        let verdict = verdicts::sentence(&promises, &head, faults);
-        let clean = head.failures.is_empty() && !promises.iter().any(verdicts::Promise::is_broken);
+        let mut verdict = verdicts::sentence(&promises, &head, faults);
+        let mut clean =
+            head.failures.is_empty() && !promises.iter().any(verdicts::Promise::is_broken);
+        let application = Trial::of(recording, judgement);
+        if let Some(trial) = &application {
+            verdict = verdicts::blame(trial, &promises, &verdict);
+            clean &= trial.mistakes.is_empty();
+        }
         let (length, latencies, readers) = (run.length, latency::of(&run), readers::of(&run));
         Proof {
             verdict,
             clean,
+            application,
             length,
             head,
             promises,

@@ -14,19 +14,19 @@ use super::running::{run, script_of};
 
 const FOLDER: &str = "docs/guides/lessons";
 const HELD: &str = "Every tested promise held";
-/// What a lesson prints, its picture if it has one, and words in that.
-type Teaches = (&'static [&'static str], Option<&'static str>, &'static [&'static str]);
-const LESSONS: [Teaches; 7] = [
-    (&["ON DISK AT THE ACK"], Some("acks.svg"), &[HELD, "3 records", "cut off", "latency"]),
-    (&[HELD], Some("failover.svg"), &["az-a", "cut off", "class=\"zone"]),
-    (&["each number is in its place"], Some("split.svg"), &[HELD]),
+/// What a lesson prints, its pictures, and words in each of them.
+type Teaches = (&'static [&'static str], &'static [&'static str], &'static [&'static str]);
+const LESSONS: [Teaches; 9] = [
+    (&["ON DISK AT THE ACK"], &["acks.svg"], &[HELD, "3 records", "cut off", "latency"]),
+    (&[HELD], &["failover.svg"], &["az-a", "cut off", "class=\"zone"]),
+    (&["each number is in its place"], &["split.svg"], &[HELD]),
     (
         &["4 attempts, 2 records", "no response", "before the retry: 3", "after the retry: 3"],
-        None,
+        &[],
         &[],
     ),
-    (&["exit status 1"], Some("bug.svg"), &["missing", "too early", "slow disk"]),
-    (&["all nodes have every replica"], Some("replace.svg"), &[HELD, "class=\"fault", "copying"]),
+    (&["exit status 1"], &["bug.svg"], &["missing", "too early", "slow disk"]),
+    (&["all nodes have every replica"], &["replace.svg"], &[HELD, "class=\"fault", "copying"]),
     (
         &[
             "Every order of events keeps",
@@ -35,10 +35,22 @@ const LESSONS: [Teaches; 7] = [
             "exit status 1",
             "Step 8 is not possible",
         ],
-        Some("order.svg"),
+        &["order.svg"],
         &["9. The controller crashes", "waiting forever"],
     ),
+    (
+        &["crashed at record 4"],
+        &["race.svg", "child.svg", "gap.svg"],
+        &["not the cluster", "bad middle"],
+    ),
+    (&["ISOLATED LEADER"], &["durability.svg"], &["zones 30 ms apart"]),
 ];
+/// The verdicts of lesson 8, in their order.
+const VERDICTS: &str = "concurrent_puts none resent_failed_records none child_before_parent none \
+                        checkpoint_before_work repeat_after_restart none";
+/// `.ci/compose lessons` measures all twelve clusters of lesson 9.
+const TWO_CLUSTERS: &str =
+    "tristream durability --levels quorum-fsync,leader-memory --delays-ms 30";
 
 #[tokio::test]
 #[ignore = "slow: .ci/run processes"]
@@ -53,25 +65,56 @@ async fn lessons_do_what_they_say() -> anyhow::Result<()> {
     lessons.try_for_each_concurrent(at_once, |(page, teaches)| take(page, teaches, redraw)).await
 }
 
-async fn take(lesson: &Page, (says, picture, shows): Teaches, redraw: bool) -> anyhow::Result<()> {
+async fn take(lesson: &Page, (says, pictures, shows): Teaches, redraw: bool) -> anyhow::Result<()> {
     let up_arguments = vec!["--enable-faults".to_owned()];
     let mut cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
     let folder = tempfile::tempdir()?;
     std::os::unix::fs::symlink(cluster.data_dir(), folder.path().join("tristream-data"))?;
+    std::os::unix::fs::symlink(binary::workspace_root().join("docs"), folder.path().join("docs"))?;
     let (peers, kinesis) = (cluster.peers().join(","), cluster.kinesis("az-a")?);
     let ports =
         format!("export TRISTREAM_ENDPOINTS={peers} AWS_ENDPOINT_URL_KINESIS=http://{kinesis}");
     let name = lesson.path.display();
     let script = script_of(lesson, is_script).with_context(|| format!("{name} has no block"))?;
+    let script = script.replace("tristream durability", TWO_CLUSTERS);
     let printed = run(&format!("{ports}\n{script}"), &cluster, None, folder.path()).await;
     let printed = printed.with_context(|| cluster.last_words())?;
     ensure!(says.iter().all(|words| printed.contains(words)), "{name} does not print {says:?}");
-    let Some(picture) = picture else { return cluster.kill_all().await };
-    ensure!(lesson.text.contains(&format!("]({picture})")), "{name} does not show {picture}");
-    let drawn = std::fs::read_to_string(folder.path().join(picture))?;
-    ensure!(shows.iter().all(|words| drawn.contains(words)), "not all of {shows:?} in {drawn}");
-    if redraw {
-        std::fs::write(binary::workspace_root().join(FOLDER).join(picture), drawn)?;
+    if script.contains("ordering.sh") {
+        ensure!(verdicts(&printed) == VERDICTS, "{name} gives {}", verdicts(&printed));
+    }
+    let is_shortened = script.contains(TWO_CLUSTERS);
+    if is_shortened {
+        check_costs(&printed)?;
+    }
+    for picture in pictures {
+        ensure!(lesson.text.contains(&format!("]({picture})")), "{name} does not show {picture}");
+        let drawn = std::fs::read_to_string(folder.path().join(picture))?;
+        ensure!(shows.iter().all(|words| drawn.contains(words)), "not all of {shows:?} in {drawn}");
+        if redraw && !is_shortened {
+            std::fs::write(binary::workspace_root().join(FOLDER).join(picture), drawn)?;
+        }
     }
     cluster.kill_all().await
+}
+
+fn verdicts(printed: &str) -> String {
+    let verdicts = printed.lines().filter_map(|line| match line.split_once("MISTAKE") {
+        Some((name, _)) => Some(name.trim()),
+        None => {
+            line.starts_with("No mistake was found in the application. Every").then_some("none")
+        }
+    });
+    Vec::from_iter(verdicts).join(" ")
+}
+
+fn check_costs(printed: &str) -> anyhow::Result<()> {
+    let rows = printed.lines().filter(|line| line.starts_with("30 ms"));
+    let numbers = rows.flat_map(str::split_whitespace).flat_map(str::parse::<f64>);
+    let [_, median, _, 0.0, 0.0, _, _, _, power, isolation] = Vec::from_iter(numbers)[..] else {
+        anyhow::bail!("quorum-fsync has lost records, or a row is missing");
+    };
+    ensure!(median >= 60.0, "a quorum cannot respond sooner than a round trip");
+    ensure!(power > 0.0 && isolation > 0.0, "leader-memory has survived a fault");
+    Ok(())
 }

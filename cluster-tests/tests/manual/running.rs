@@ -25,7 +25,7 @@ use super::page::{Block, Page, pages};
 /// What a block's mark calls this test.
 const OWN_NAME: &str = "manual";
 /// All blocks of a page together.
-const PAGE_LIMIT: Duration = Duration::from_secs(180);
+const PAGE_LIMIT: Duration = Duration::from_secs(300);
 /// What `tristream up` listens on when nobody says otherwise.
 const DEFAULT_PORTS: (u16, u16) = (4567, 5567);
 

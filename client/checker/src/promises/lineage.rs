@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, HashMap};
 use crate::history::{Event, History, Position, SequenceNumber, ShardSeen};
 
 /// Shards and their parents.
-pub(super) struct Lineage<'a> {
+pub(crate) struct Lineage<'a> {
     shards: BTreeMap<&'a str, &'a ShardSeen>,
     generations: HashMap<&'a str, usize>,
 }
 
 impl<'a> Lineage<'a> {
     /// From all lists of shards. Each shard is as it was seen first; `ranges_tile` checks that only its end changes.
-    pub(super) fn of(history: &'a History) -> Lineage<'a> {
+    pub(crate) fn of(history: &'a History) -> Lineage<'a> {
         let mut shards = BTreeMap::new();
         for event in history.events() {
             let Event::Map(map) = event else { continue };
@@ -33,7 +33,7 @@ impl<'a> Lineage<'a> {
     }
 
     /// A shard that some list showed.
-    pub(super) fn get(&self, shard: &str) -> Option<&'a ShardSeen> {
+    pub(crate) fn get(&self, shard: &str) -> Option<&'a ShardSeen> {
         self.shards.get(shard).copied()
     }
 
@@ -43,7 +43,7 @@ impl<'a> Lineage<'a> {
     }
 
     /// Whether `shard` is `ancestor`, or came from it.
-    pub(super) fn descends(&self, shard: &str, ancestor: &str) -> bool {
+    pub(crate) fn descends(&self, shard: &str, ancestor: &str) -> bool {
         let mut open = vec![shard];
         while let Some(shard) = open.pop() {
             if shard == ancestor {

@@ -12,7 +12,7 @@ mod expired;
 pub mod groups_deliver_in_order;
 pub mod heals_when_calm;
 pub mod iterators_begin_as_asked;
-mod lineage;
+pub(crate) mod lineage;
 pub mod no_phantom_records;
 pub mod nothing_stored_twice;
 pub mod old_epochs_are_fenced;

@@ -94,7 +94,7 @@ pub(super) fn assemble(recording: &Recording, settings: &Settings) -> anyhow::Re
     Ok(assembly)
 }
 
-fn position(shard: &str, number: &str) -> anyhow::Result<Position> {
+pub(super) fn position(shard: &str, number: &str) -> anyhow::Result<Position> {
     let number = SequenceNumber::parse(number)
         .with_context(|| format!("{number:?} is no sequence number"))?;
     Ok(Position { shard: shard.to_owned(), number })
@@ -108,7 +108,9 @@ impl<'a> Survey<'a> {
     fn id(&self, place: &Place, record: u64) -> anyhow::Result<RecordId> {
         let by = place.line.by.as_str();
         let id = self.ids.get(&(by, record)).copied();
-        id.with_context(|| format!("record {record} of {by} was never sent"))
+        id.with_context(|| {
+            format!("record {record} of {by} was never sent: write its `invoke` first")
+        })
     }
 
     fn take(&mut self, place: &'a Place) -> anyhow::Result<()> {

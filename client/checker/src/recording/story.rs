@@ -84,7 +84,7 @@ fn line(history: &History, place: usize, at: Duration, event: &Event) -> String 
         _ => CLIENTS,
     };
     let (at_ms, by, event) = (0, by.to_owned(), written(history, place, event));
-    let place = Place { file: 0, number: 0, line: Line { at_ms, by, event } };
+    let place = Place { file: 0, number: 0, line: Line { at_ms, by, event }, act: None };
     format!("{:>8.3}  {place}", at.as_secs_f64())
 }
 

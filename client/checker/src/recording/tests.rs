@@ -1,5 +1,6 @@
 //! Hand-made recordings: a correct one, one breach per promise, and what cannot be judged.
 
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};

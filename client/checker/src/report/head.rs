@@ -27,6 +27,7 @@ pub(super) struct Head {
     pub(super) durability: Option<String>,
     /// The durability is less than the full one, or was so at some time.
     pub(super) turned_down: bool,
+    pub(super) zone_delay_ms: u64,
     pub(super) acked: usize,
     unknown: usize,
     /// When each begins, and its name.
@@ -53,6 +54,7 @@ impl Head {
                     head.turned_down = durability != FULL_DURABILITY;
                     head.durability = Some(durability.clone());
                 }
+                Note::ZoneDelay { ms } => head.zone_delay_ms = *ms,
                 Note::Phase { name } => head.phases.push((at, name.clone())),
                 Note::Failed { what } => head.failures.push(what.clone()),
                 Note::Lost(loss) => head.losses.push(loss.clone()),

@@ -29,7 +29,7 @@ const SCRIPT: &str = concat!(
 pub(super) fn html(proof: &Proof) -> anyhow::Result<String> {
     let json = serde_json::to_string(proof)?.replace('<', "\\u003c");
     let body = BODY.replace("{style}", STYLE).replace("{verdict}", &escaped(&proof.verdict));
-    let body = body.replace("{logs}", &picture::of_logs(proof));
+    let body = body.replace("{logs}", &picture::of_details(proof));
     Ok(format!(
         "{OPENING}{body}<script type=\"application/json\" id=\"proof\">{json}</script>\n\
          <script type=\"module\">\n{SCRIPT}</script>\n"

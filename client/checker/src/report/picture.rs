@@ -4,6 +4,7 @@
 //! Invariants: it has no script and its own background; its marks mean what those of the page do. Must not judge.
 
 mod logs;
+mod rows;
 
 use super::calls::Outcome;
 use super::latency::{self, Put};
@@ -33,12 +34,15 @@ struct Picture<'a> {
 pub(super) fn svg(proof: &Proof) -> String {
     let mut picture = Picture { proof, marks: Vec::new(), y: 8.0 };
     picture.head();
-    picture.nodes();
-    picture.shards();
-    picture.acks();
-    picture.latencies();
-    picture.axis();
-    proof.logs.iter().for_each(|logs| picture.logs(logs));
+    // Without faults, the time axis says little about an application.
+    if proof.application.is_none() || !proof.nodes.faults.is_empty() {
+        picture.nodes();
+        picture.shards();
+        picture.acks();
+        picture.latencies();
+        picture.axis();
+    }
+    picture.details();
     let (height, title, marks) = (picture.y, escaped(&proof.verdict), picture.marks.join("\n"));
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" role="img">
@@ -52,15 +56,23 @@ pub(super) fn svg(proof: &Proof) -> String {
     )
 }
 
-/// The logs alone, as an element for the page; empty if there are none.
-pub(super) fn of_logs(proof: &Proof) -> String {
-    let Some(logs) = &proof.logs else { return String::new() };
+/// The rows of keys and the logs alone, as an element for the page; empty if there are none.
+pub(super) fn of_details(proof: &Proof) -> String {
     let mut picture = Picture { proof, marks: Vec::new(), y: 0.0 };
-    picture.logs(logs);
+    picture.details();
+    if picture.marks.is_empty() {
+        return String::new();
+    }
     format!(r#"<svg viewBox="13 0 {RIGHT} {}">{}</svg>"#, picture.y, picture.marks.join("\n"))
 }
 
 impl Picture<'_> {
+    fn details(&mut self) {
+        let Proof { application, logs, .. } = self.proof;
+        application.iter().flat_map(|trial| &trial.pictures).for_each(|rows| self.rows(rows));
+        logs.iter().for_each(|logs| self.logs(logs));
+    }
+
     fn head(&mut self) {
         let Proof { verdict, clean, head, .. } = self.proof;
         let turned_down = head.durability.iter().filter(|_| head.turned_down);
@@ -68,7 +80,11 @@ impl Picture<'_> {
             turned_down.map(|level| ("bad", format!("Durability is turned down to {level}.")));
         let lines = verdict.split_inclusive(": ").zip([if *clean { "title" } else { "bad" }, ""]);
         for (class, line) in warning.chain(lines.map(|(line, class)| (class, line.to_owned()))) {
-            self.text(class, 14.0, 14.0, &line);
+            self.text(class, 14.0, 14.0, &cut(&line, 120));
+            self.y += 17.0;
+        }
+        if let ms @ 1.. = head.zone_delay_ms {
+            self.text("soft", 14.0, 14.0, &format!("The zones are {ms} ms apart."));
             self.y += 17.0;
         }
         self.y += 8.0;

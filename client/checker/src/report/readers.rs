@@ -9,6 +9,7 @@ use serde::Serialize;
 use tristream_client::recording::{Event, Note};
 
 use super::{Span, Timeline};
+use crate::recording::Act;
 
 /// Readers that are shown: the last ones, which read back what the others may not have.
 const LANES_MAX: usize = 12;
@@ -37,22 +38,42 @@ struct Progress<'a> {
 }
 
 pub(super) fn of(run: &Timeline<'_>) -> Vec<Reader> {
-    let all = run.events().filter_map(|(at, by, event)| match event {
-        Event::Reading { from_oldest } => Some((at, by, *from_oldest)),
-        _ => None,
-    });
-    let all: Vec<_> = all.collect();
+    let mut all = Vec::<(&str, Span, bool)>::new();
+    for ((at, by, event), act) in run.events().zip(run.recording.acts()) {
+        let span = || Span { from: at, to: run.ends[by] };
+        match (event, act) {
+            (Event::Reading { from_oldest }, _) => all.push((by, span(), *from_oldest)),
+            // All runs of an application's consumer share a lane.
+            (_, Some(Act::Processed { group, .. })) => {
+                match all.iter_mut().find(|it| it.0 == group) {
+                    Some((_, known, _)) => known.to = known.to.max(at),
+                    None => all.push((group, span(), true)),
+                }
+            }
+            _ => {}
+        }
+    }
     let shown = all.iter().skip(all.len().saturating_sub(LANES_MAX));
-    shown.map(|&(from, name, from_oldest)| follow(run, name, from, from_oldest)).collect()
+    shown.map(|&(name, span, from_oldest)| follow(run, name, span, from_oldest)).collect()
 }
 
-fn follow(run: &Timeline<'_>, name: &str, from: u64, from_oldest: bool) -> Reader {
-    let span = Span { from, to: run.ends[name] };
+fn follow(run: &Timeline<'_>, name: &str, span: Span, from_oldest: bool) -> Reader {
+    let from = span.from;
     let grain = span.length() / POINTS_MAX + 1;
     let mut reader = Reader { name: name.to_owned(), span, ended: false, points: Vec::new() };
     let mut shards: HashMap<&str, Progress<'_>> = HashMap::new();
     let (mut read, mut behind) = (0, 0);
-    for (at, by, event) in run.events().filter(|(at, ..)| *at <= span.to) {
+    let lines = run.events().zip(run.recording.acts());
+    for ((at, by, event), act) in lines.filter(|((at, ..), _)| *at <= span.to) {
+        let (by, got) = match (event, act) {
+            (Event::Observed { shard, sequence_number, .. }, _) => {
+                (by, Some((shard, sequence_number)))
+            }
+            (_, Some(Act::Processed { group, at })) => {
+                (group.as_str(), Some((&at.shard, &at.number.0)))
+            }
+            _ => (by, None),
+        };
         match event {
             Event::Ok { shard, sequence_number, .. } if from_oldest || at >= from => {
                 let Progress { place, beyond } = shards.entry(shard).or_default();
@@ -60,7 +81,7 @@ fn follow(run: &Timeline<'_>, name: &str, from: u64, from_oldest: bool) -> Reade
                 behind += usize::from(number > *place && beyond.insert(number));
             }
             _ if by != name => continue,
-            Event::Observed { shard, sequence_number, .. } => {
+            _ if let Some((shard, sequence_number)) = got => {
                 let Progress { place, beyond } = shards.entry(shard).or_default();
                 *place = (sequence_number.len(), sequence_number.as_str());
                 while beyond.first().is_some_and(|first| first <= place) {

@@ -12,6 +12,7 @@ use super::Timeline;
 use super::head::Head;
 use super::story::Step;
 use super::wording::{DURABLE, OCCASIONAL, PROMISES, SURVIVE, Words, counted, how_to_test, listed};
+use crate::recording::trial::Trial;
 use crate::recording::{Judgement, Ruling};
 
 #[derive(Debug, Serialize)]
@@ -111,6 +112,34 @@ pub(super) fn accused(promises: &[Promise]) -> HashSet<(&str, u64)> {
         records.map(|name| (name.by.as_str(), name.record)).collect()
     };
     Some(of(false)).filter(|records| !records.is_empty()).unwrap_or_else(|| of(true))
+}
+
+/// Who is at fault in the run of an application. `of_cluster` is the [`sentence`] about the cluster alone.
+pub(super) fn blame(trial: &Trial, promises: &[Promise], of_cluster: &str) -> String {
+    let [certain, undecided] = [false, true].map(|undecided| {
+        let chosen = trial.mistakes.iter().filter(|it| it.undecided == undecided);
+        listed(&Vec::from_iter(chosen.map(|it| it.title.to_lowercase())))
+    });
+    let is_read_back = promises.iter().any(|it| it.promise == SURVIVE && it.ruling == Ruling::Held);
+    match (promises.iter().any(Promise::is_broken), !certain.is_empty()) {
+        (true, true) => format!("The cluster and the application are both at fault. {of_cluster}"),
+        (true, false) => format!("The cluster is at fault. {of_cluster}"),
+        (_, true) if is_read_back => {
+            format!("The application is at fault, not the cluster: {certain}.")
+        }
+        (_, true) => format!("The application is at fault: {certain}."),
+        _ if !undecided.is_empty() => format!("Undecided: {undecided}."),
+        _ if trial.ordered + trial.processed == 0 => {
+            format!("The application did nothing that could be checked. {of_cluster}")
+        }
+        _ if trial.unreached > 0 => {
+            let left = counted(trial.unreached as u64, "[record|records]");
+            format!(
+                "No mistake was found, but the application has yet to process {left}. {of_cluster}"
+            )
+        }
+        _ => format!("No mistake was found in the application. {of_cluster}"),
+    }
 }
 
 /// How the run went.

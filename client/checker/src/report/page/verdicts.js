@@ -15,11 +15,12 @@ function facts() {
     kind !== 'simulate' && new Date(head.began).toJSON()?.replace(/T(.{5}).*/, ' $1 UTC'),
     kind && `version ${head.runs[0].version}`,
     head.durability && `durability ${head.durability}`,
+    head.zone_delay_ms && `zones ${head.zone_delay_ms} ms apart`,
     head.seed && `seed ${head.seed}`,
     duration(proof.length),
     !proof.clean && `${counted(head.acked, 'record')} acked`,
     head.unknown && counted(head.unknown, 'unknown outcome'),
-    proof.watches.length && counted(moves, 'change of leader', 'changes of leader'),
+    proof.watches.length && (moves || !proof.application) && counted(moves, 'change of leader', 'changes of leader'),
     foreign && `${counted(foreign, 'foreign fault')} that this run did not inject`,
     reshards && counted(reshards, 'split or merge', 'splits and merges'),
     longest && `a shard without acks for up to ${duration(longest)}`,
@@ -81,11 +82,19 @@ function promiseEntry({ promise, name, ruling, evidence, damage, breach, story: 
 const titled = (title, entries) => entries.length && [html('h2', {}, title), html('ul', {}, entries)];
 const ruled = ruling => proof.promises.filter(promise => promise.ruling === ruling).map(promiseEntry);
 
+function application({ mistakes, ordered, processed, unreached }) {
+  const entries = undecided => mistakes.filter(mistake => mistake.undecided === undecided).map(({ name, title, count, first, remedy }) =>
+    entry('broken', title, html('p', { title: name }, `${counted(count, 'record')}. The first: ${first}.`), html('p', {}, html('b', {}, 'Remedy: '), remedy)));
+  const checked = html('p', {}, `${counted(ordered, 'put')} checked for order, ${counted(processed, 'record')} processed, ${digits(unreached)} not reached.`);
+  const clean = entry(ordered + processed ? 'held' : 'not_applicable', 'No mistake was found', checked);
+  return [titled('The application', mistakes.length ? entries(false) : [clean]), titled('Undecided', entries(true))];
+}
+
 byId('durability').hidden = !head.turned_down;
 setChildren(byId('durability'), html('b', {}, 'Durability is turned down to ', html('bdi', {}, head.durability), '.'),
   ' An ack of this cluster does not mean that two disks have the record.');
 setChildren(byId('head'), facts(), commands(), head.shortest && shortest(head.shortest), head.losses.length && losses());
-setChildren(byId('breaches'), titled('Promises that are broken', ruled('broken')),
+setChildren(byId('breaches'), titled('Promises that are broken', ruled('broken')), proof.application && application(proof.application),
   titled('Failures', head.failures.map(failure => entry('broken', 'The run failed', html('p', {}, failure)))));
 setChildren(byId('promises'), titled('Promises that held', ruled('held')), titled('Not tested by this run', ruled('not_applicable')));
 draw();

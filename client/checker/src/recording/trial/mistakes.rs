@@ -1,0 +1,103 @@
+//! The mistakes of applications, with their names and remedies.
+
+use serde::Serialize;
+
+/// All occurrences of one mistake.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Mistake {
+    /// Its name in the manual.
+    pub name: &'static str,
+    /// The same in words.
+    pub title: &'static str,
+    /// Whether the cluster may have caused it instead.
+    pub undecided: bool,
+    /// How many records it has affected.
+    pub count: u64,
+    /// The first of them.
+    pub first: String,
+    /// What to do about it.
+    pub remedy: &'static str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    ConcurrentPuts,
+    ResentFailed,
+    ResentStored,
+    ChildBeforeParent,
+    OutOfOrder,
+    CheckpointBeforeWork,
+    Skipped,
+    RepeatAfterRestart,
+    ProcessedTwice,
+    UnexplainedGap,
+    NotStored,
+}
+
+impl Kind {
+    pub(super) fn describe(self, count: u64, first: String) -> Mistake {
+        let (name, title, remedy) = match self {
+            Kind::ConcurrentPuts => (
+                "concurrent_puts",
+                "Concurrent puts with one key",
+                "Wait for a record's acknowledgment before you send the next one of its key.",
+            ),
+            Kind::ResentFailed => (
+                "resent_failed_records",
+                "Failed records were resent behind later ones",
+                "Put at most one record of each key into a call, and resend it until it is \
+                 acknowledged before you send the next.",
+            ),
+            Kind::ResentStored => (
+                "resent_stored_record",
+                "A resent record was stored and processed twice",
+                "Give each record an ID, and let the consumer skip the IDs that it has processed.",
+            ),
+            Kind::ChildBeforeParent => (
+                "child_before_parent",
+                "A child shard was read before its parent had ended",
+                "Start on a shard only after you have processed all of its parents to their ends.",
+            ),
+            Kind::OutOfOrder => (
+                "processed_out_of_order",
+                "A shard's records were processed out of order",
+                "Finish each record before you begin the next one of its key.",
+            ),
+            Kind::CheckpointBeforeWork => (
+                "checkpoint_before_work",
+                "A checkpoint before the work left a gap",
+                "Checkpoint a record only after its work is done.",
+            ),
+            Kind::Skipped => (
+                "skipped_records",
+                "Stored records were skipped",
+                "Begin at TRIM_HORIZON, and resume after the last processed record, never at LATEST.",
+            ),
+            Kind::RepeatAfterRestart => (
+                "repeat_after_restart",
+                "Work was repeated after a restart",
+                "Make the work idempotent, or save its result and the checkpoint in one transaction.",
+            ),
+            Kind::ProcessedTwice => (
+                "processed_twice",
+                "One run processed a record twice",
+                "After an error, resume with AFTER_SEQUENCE_NUMBER of the last processed record.",
+            ),
+            Kind::UnexplainedGap => (
+                "unexplained_gap",
+                "Acknowledged records were either lost or skipped",
+                "Read the stream back with `tristream tail STREAM --from trim-horizon --no-follow \
+                 --history FILE`, and verify that file too.",
+            ),
+            Kind::NotStored => (
+                "not_in_stream",
+                "A processed record is not in the stream",
+                "Check that the line has the shard ID and sequence number as they were returned. \
+                 If so, the record has expired or the cluster has lost it.",
+            ),
+        };
+        let undecided = matches!(self, Kind::UnexplainedGap | Kind::NotStored);
+        Mistake { name, title, undecided, count, first, remedy }
+    }
+}
