@@ -51,8 +51,10 @@ async fn the_example_passes_under_faults() -> anyhow::Result<()> {
 #[ignore = "needs boto3: .ci/run aws-cli"]
 async fn a_loss_at_leader_memory_is_blamed_on_the_cluster() -> anyhow::Result<()> {
     let (printed, report) = trial("leader-memory", |script| {
-        let script =
-            script.replace("--faults-only", "--faults-only --scenario power-loss --watch trial");
+        let script = script.replace(
+            "--faults-only",
+            "--faults-only --scenario power-loss --minutes 0.8 --watch trial",
+        );
         script.replace("trial.html", "trial.html || echo \"exit status $?\"")
     })
     .await?;

@@ -43,7 +43,7 @@ impl Temporary {
         );
         // The variables of the user's own cluster, such as its archive, must not apply.
         let variables = std::env::vars_os()
-            .filter(|(name, _)| !name.to_string_lossy().starts_with("TRISTREAM_"));
+            .filter(|(name, _)| !name.to_string_lossy().starts_with("TRISTREAM"));
         let up = Command::new(std::env::current_exe()?)
             .args(flags.split(' '))
             .current_dir(&dir.0)
