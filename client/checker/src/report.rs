@@ -93,6 +93,9 @@ impl Proof {
         let application = Trial::of(recording, judgement);
         if let Some(trial) = &application {
             verdict = verdicts::blame(trial, &promises, &verdict);
+            if head.turned_down && promises.iter().any(verdicts::Promise::is_loss) {
+                verdict += " The remedy is the durability quorum-fsync.";
+            }
             clean &= trial.mistakes.is_empty();
         }
         let (length, latencies, readers) = (run.length, latency::of(&run), readers::of(&run));

@@ -59,6 +59,7 @@ async fn a_loss_at_leader_memory_is_blamed_on_the_cluster() -> anyhow::Result<()
     })
     .await?;
     ensure!(printed.contains("The cluster is at fault") && printed.contains("exit status 1"));
+    ensure!(printed.contains("The remedy is the durability quorum-fsync"));
     ensure!(report.contains("× lost") && report.contains(r#""mistakes":[]"#));
     Ok(())
 }

@@ -36,6 +36,10 @@ impl Promise {
         self.ruling == Ruling::Broken
     }
 
+    pub(super) fn is_loss(&self) -> bool {
+        self.promise == SURVIVE && self.is_broken()
+    }
+
     fn new(words: &Words, finding: &Finding, note: Option<&str>) -> Promise {
         let ruling = match (finding.broken, finding.checked) {
             (0, 0) => Ruling::NotApplicable,
