@@ -92,6 +92,9 @@ impl Proof {
             head.failures.is_empty() && !promises.iter().any(verdicts::Promise::is_broken);
         let application = Trial::of(recording, judgement);
         if let Some(trial) = &application {
+            if clean && head.acked == 0 {
+                verdict = "No acknowledgment was recorded, so losses were not tested.".to_owned();
+            }
             verdict = verdicts::blame(trial, &promises, &verdict);
             if head.turned_down && promises.iter().any(verdicts::Promise::is_loss) {
                 verdict += " The remedy is the durability quorum-fsync.";

@@ -191,6 +191,14 @@ fn the_application_is_not_blamed_for_what_the_cluster_does() {
 }
 
 #[test]
+fn a_consumer_is_judged_without_the_lines_of_its_producer() {
+    let mut lines = generated("child_before_parent", 1);
+    lines.retain(|line| line["by"] != "p");
+    let mistakes = prove(text(&lines)).unwrap().application.unwrap().mistakes;
+    assert!(mistakes.iter().any(|it| it.name == "child_before_parent"));
+}
+
+#[test]
 fn the_rows_mark_the_flaw_and_show_keys_as_text() {
     let dir = tempfile::tempdir().unwrap();
     for (flaw, mark) in [("none", ""), ("concurrent_puts", "link late"), ("loses", "× lost")] {
