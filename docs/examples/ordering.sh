@@ -1,5 +1,6 @@
-# shellcheck shell=bash
 # The parts of lesson 8's application. They call the Kinesis API with curl, and record what they do for `tristream verify`.
+# Handlers run inside the subshell of `consume`, and all formats are literals of this file.
+# shellcheck shell=bash disable=SC2030,SC2031,SC2059
 
 # begin NAME: starts an experiment with a new stream of one shard, and replaces the files of an earlier one.
 begin() {
