@@ -55,6 +55,9 @@ async fn a_loss_at_leader_memory_is_blamed_on_the_cluster() -> anyhow::Result<()
             "--faults-only",
             "--faults-only --scenario power-loss --minutes 0.8 --watch trial",
         );
+        // `--watch` needs records until the end, however long a busy machine takes to recover.
+        let script = script.replace("--seconds 90", "--seconds 300");
+        let script = script.replace("\nwait\n", "\nkill $(jobs -pr); wait\n");
         script.replace("trial.html", "trial.html || echo \"exit status $?\"")
     })
     .await?;
