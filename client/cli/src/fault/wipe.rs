@@ -24,8 +24,8 @@ pub(super) const WIPED: &str = "killed, and its data deleted; a new node replace
                                 follow that with `tristream moves --wait`";
 const IDENTITY: &str = "identity.toml";
 /// The files that are not data: settings, messages, and those by which the process is found.
-const KEPT: [&str; 6] =
-    ["node.toml", "endpoint.key", "tls.toml", "node.log", pid_file::NAME, "LOCK"];
+const KEPT: [&str; 7] =
+    ["node.toml", "endpoint.key", "tls.toml", "archive.toml", "node.log", pid_file::NAME, "LOCK"];
 
 pub(super) async fn run(
     endpoints: &Endpoints,
@@ -103,8 +103,8 @@ mod tests {
     fn only_the_data_within_the_directory_is_deleted() {
         let root = tempfile::tempdir().expect("a directory");
         let at = |path: &str| root.path().join(path);
-        let (gone, kept) =
-            (["b/log/1.seg", "b/marks", "b/identity.toml"], ["b/node.toml", "a/log/1.seg"]);
+        let gone = ["b/log/1.seg", "b/marks", "b/identity.toml"];
+        let kept = ["b/node.toml", "b/archive.toml", "a/log/1.seg"];
         for path in gone.into_iter().chain(kept).map(at) {
             fs::create_dir_all(path.parent().expect("a parent")).expect("created");
             fs::write(path, "").expect("written");
@@ -112,6 +112,6 @@ mod tests {
         std::os::unix::fs::symlink(at("a"), at("b/link")).expect("linked");
         delete_data(&at("b")).expect("deleted");
         assert_eq!(gone.map(|path| at(path).exists()), [false; 3]);
-        assert_eq!(kept.map(|path| at(path).exists()), [true; 2]);
+        assert_eq!(kept.map(|path| at(path).exists()), [true; 3]);
     }
 }
