@@ -48,8 +48,9 @@ ENV TRISTREAM_DATA_DIR=/var/lib/tristream
 ENV TRISTREAM_UP_LISTEN=0.0.0.0
 ENV TRISTREAM_UP_DIR=/var/lib/tristream/tristream-data
 EXPOSE 4560 4567 5567 6567
-# Healthy means that the node serves requests and has the streams of TRISTREAM_STREAMS.
-HEALTHCHECK --interval=3s --timeout=3s --start-period=20s --retries=5 CMD ["bash", "-c", \
+# Healthy means that the node serves requests and has the streams of TRISTREAM_STREAMS. A new node waits for the other two, and
+# `up --wait` gives up on an unhealthy one, so the start may take long.
+HEALTHCHECK --interval=3s --timeout=3s --start-period=5m --retries=5 CMD ["bash", "-c", \
     "exec 3<>/dev/tcp/127.0.0.1/4567 && printf 'GET /readyz HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [ \"$status\" = 200 ]"]
 ENTRYPOINT ["tristream"]
 CMD ["node"]
