@@ -31,6 +31,9 @@ are not recordings of one stream.";
 pub struct Arguments {
     #[command(flatten)]
     recordings: Recordings,
+    /// Fail unless each consumer of your program has processed every record.
+    #[arg(long)]
+    all_processed: bool,
     /// Print one JSON object instead of a table.
     #[arg(long)]
     json: bool,
@@ -65,7 +68,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let Recordings { files, output, .. } = &arguments.recordings;
     let recording = Recording::read(files)?;
     let judged = recording.judge(&arguments.recordings.settings())?;
-    let proof = Proof::new(&recording, &judged);
+    let proof = Proof::demanding(&recording, &judged, arguments.all_processed);
     let clean = judged.is_clean() && proof.application.iter().all(|it| it.mistakes.is_empty());
     let text = if arguments.json {
         let mut json = serde_json::to_value(&judged)?;
@@ -106,9 +109,13 @@ fn in_words(judged: &Judgement) -> String {
     lines.join("\n")
 }
 
-fn trial_in_words(Trial { ordered, processed, unreached, mistakes, .. }: &Trial) -> String {
+fn trial_in_words(trial: &Trial) -> String {
+    let Trial { ordered, processed, unreached, unreached_shards, mistakes, .. } = trial;
     let mut text = format!(
         "application: {ordered} puts checked for order, {processed} records processed, {unreached} not reached"
+    );
+    text.extend(
+        unreached_shards.iter().map(|it| format!("\n    unfinished: {}", screen::harmless(it))),
     );
     for Mistake { name, undecided, count, first, remedy, .. } in mistakes {
         let (ruling, first) =

@@ -73,6 +73,12 @@ pub struct Proof {
 impl Proof {
     /// Of a recording and its judgement.
     pub fn new(recording: &Recording, judgement: &Judgement) -> Proof {
+        Proof::demanding(recording, judgement, false)
+    }
+
+    /// The same. With `all_processed`, a record that a consumer has not reached is a mistake.
+    #[doc(hidden)]
+    pub fn demanding(recording: &Recording, judgement: &Judgement, all_processed: bool) -> Proof {
         let run = Timeline::new(recording);
         let nodes = nodes::Nodes::of(&run);
         let shards = shards::of(&run, &nodes);
@@ -90,10 +96,14 @@ impl Proof {
         let mut verdict = verdicts::sentence(&promises, &head, faults);
         let mut clean =
             head.failures.is_empty() && !promises.iter().any(verdicts::Promise::is_broken);
-        let application = Trial::of(recording, judgement);
+        let application = Trial::of(recording, judgement, all_processed);
         if let Some(trial) = &application {
             if clean && head.acked == 0 {
                 verdict = "No acknowledgment was recorded, so losses were not tested.".to_owned();
+            } else if clean && trial.unconfirmed > 0 {
+                let left =
+                    wording::counted(trial.unconfirmed as u64, "acked [record was|records were]");
+                verdict = format!("Not proven: {left} not read back by a `tail`.");
             }
             verdict = verdicts::blame(trial, &promises, &verdict);
             if head.turned_down && promises.iter().any(verdicts::Promise::is_loss) {

@@ -29,7 +29,7 @@ const EVENTS: [(&str, &[&str]); 7] = [
 /// A line that only applications write. The checks of the cluster's promises do not see it.
 #[derive(Clone, Debug)]
 pub(crate) enum Act {
-    Start,
+    Start { group: Option<String> },
     Processed { group: String, at: Position },
     Checkpoint { group: String, at: Position },
 }
@@ -114,7 +114,8 @@ impl Starts {
                 let (count, group) = self.0.entry(by.clone()).or_default();
                 *count += 1;
                 object["group"].as_str().unwrap_or(&by).clone_into(group);
-                (Event::Begin { format: FORMAT, stream: text("stream").to_owned() }, Act::Start)
+                let act = Act::Start { group: object["group"].as_str().map(str::to_owned) };
+                (Event::Begin { format: FORMAT, stream: text("stream").to_owned() }, act)
             }
             "processed" => (Event::Note(Note::Other), Act::Processed { group, at: at()? }),
             "checkpoint" => (Event::Note(Note::Other), Act::Checkpoint { group, at: at()? }),

@@ -9,7 +9,7 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde::Serialize;
 
@@ -31,6 +31,10 @@ pub struct Trial {
     pub processed: usize,
     /// Records beyond the point at which a consumer stopped.
     pub unreached: usize,
+    /// Their shards.
+    pub unreached_shards: BTreeSet<String>,
+    /// Acknowledged records that no independent reader has reached.
+    pub unconfirmed: usize,
     /// What went wrong, apart from the cluster's promises.
     pub mistakes: Vec<Mistake>,
     #[serde(skip)]
@@ -53,18 +57,29 @@ struct Court<'a> {
 }
 
 impl Trial {
-    /// Returns `None` unless an application has written some of the lines.
-    pub(crate) fn of(recording: &Recording, judgement: &Judgement) -> Option<Trial> {
-        recording.acts().flatten().next()?;
+    /// Returns `None` unless an application has written some of the lines. With `all_processed`, no record may be left.
+    pub(crate) fn of(
+        recording: &Recording,
+        judgement: &Judgement,
+        all_processed: bool,
+    ) -> Option<Trial> {
+        if !all_processed {
+            recording.acts().flatten().next()?;
+        }
         let assembly = assemble(recording, &Settings::default()).ok()?;
-        let facts = &Facts::of(recording, &assembly, judgement);
+        let mut facts = Facts::of(recording, &assembly, judgement);
+        if all_processed && facts.consumers.is_empty() {
+            facts.consumers.push(Consumer { group: "the application", ..Consumer::default() });
+        }
+        let facts = &facts;
         let mut court = Court { facts, trial: Trial::default(), found: BTreeMap::new() };
         court.puts();
         for (number, consumer) in facts.consumers.iter().enumerate() {
             court.work(number, consumer);
-            court.gaps(number, consumer);
+            court.gaps(number, consumer, all_processed);
         }
         let Court { mut trial, found, .. } = court;
+        trial.unconfirmed = facts.stored.len() - facts.read_back.len();
         let lost = facts.records.iter().position(|record| record.is_lost);
         trial.pictures.extend(lost.map(|it| Rows::of(facts, "Lost by the cluster", [it; 2], 0)));
         for (kind, (count, Instance { records, consumer, what })) in found {
@@ -146,7 +161,7 @@ impl Court<'_> {
     }
 
     /// A consumer must have processed one copy of each record that it has passed.
-    fn gaps(&mut self, number: usize, consumer: &Consumer<'_>) {
+    fn gaps(&mut self, number: usize, consumer: &Consumer<'_>, all_processed: bool) {
         let facts = self.facts;
         let (mut done, mut of_key) = (HashSet::new(), HashMap::new());
         let (mut first, mut of_shard, mut of_run) =
@@ -154,18 +169,19 @@ impl Court<'_> {
         for step in &consumer.processed {
             first.entry(&step.at.shard).or_insert(step.at);
             raise(of_shard.entry(&step.at.shard).or_insert(step.at), step.at);
-            raise(of_run.entry((step.by, &step.at.shard)).or_insert(step.at), step.at);
+            let lowest = of_run.entry((step.by, &step.at.shard)).or_insert(step.at);
+            *lowest = step.at.min(*lowest);
             if let Some(&id) = facts.stored.get(step.at) {
                 done.insert(id);
                 raise(of_key.entry(facts.records[id].key).or_insert(step.at), step.at);
             }
         }
-        // The checkpoints beyond the last work of their run, each with the position of that work.
-        let mut early = Vec::new();
+        // The last checkpoint of each run and shard. It explains no gap before the first work of its run.
+        let mut saved = BTreeMap::new();
         for step in &consumer.checkpoints {
             raise(of_shard.entry(&step.at.shard).or_insert(step.at), step.at);
             let worked = of_run.get(&(step.by, &step.at.shard)).copied();
-            early.extend((worked < Some(step.at)).then_some((worked, step)));
+            saved.insert((step.by, &step.at.shard), (worked, step));
         }
         for (at, id) in facts.in_order() {
             let record = &facts.records[id];
@@ -178,10 +194,13 @@ impl Court<'_> {
                 || of_key.get(record.key).is_some_and(|last| facts.precedes(at, last));
             if !is_passed {
                 self.trial.unreached += 1;
-                continue;
+                self.trial.unreached_shards.insert(at.shard.clone());
+                if !all_processed {
+                    continue;
+                }
             }
-            let mut what = format!("{} never processed {record}", consumer.group);
-            let cause = early.iter().find(|(worked, step)| {
+            let mut what = format!("{} never processed {record} in {}", consumer.group, at.shard);
+            let cause = saved.values().find(|(worked, step)| {
                 step.at.shard == at.shard && *worked < Some(at) && at <= step.at
             });
             let kind = match cause {
@@ -190,6 +209,7 @@ impl Court<'_> {
                     what = format!("{}: {what}, which this checkpoint covers", facts.line(step));
                     Kind::CheckpointBeforeWork
                 }
+                None if !is_passed => Kind::Unreached,
                 None => Kind::Skipped,
             };
             self.note(kind, Some([id; 2]), number, what);

@@ -105,6 +105,9 @@ impl<'a> Facts<'a> {
         for (line, place) in self.recording.lines.iter().enumerate() {
             let by = place.line.by.as_str();
             match (&place.act, &place.line.event) {
+                (Some(Act::Start { group: Some(group) }), _) => {
+                    self.consumer(group);
+                }
                 (Some(Act::Processed { group, at }), _) => {
                     self.consumer(group).processed.push(Step { line, by, at });
                 }

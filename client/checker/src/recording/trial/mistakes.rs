@@ -29,6 +29,7 @@ pub(super) enum Kind {
     OutOfOrder,
     CheckpointBeforeWork,
     Skipped,
+    Unreached,
     RepeatAfterRestart,
     ProcessedTwice,
     UnexplainedGap,
@@ -67,12 +68,17 @@ impl Kind {
             Kind::CheckpointBeforeWork => (
                 "checkpoint_before_work",
                 "A checkpoint before the work left a gap",
-                "Checkpoint a record only after its work is done.",
+                "Checkpoint a record only after its work, and that of all earlier ones, is done.",
             ),
             Kind::Skipped => (
                 "skipped_records",
                 "Stored records were skipped",
-                "Begin at TRIM_HORIZON, and resume after the last processed record, never at LATEST.",
+                "Begin at TRIM_HORIZON, and resume at the first unfinished record, never at LATEST.",
+            ),
+            Kind::Unreached => (
+                "not_reached",
+                "A shard was not read to its end",
+                "Read every shard, including those that a reshard opens, until you have caught up.",
             ),
             Kind::RepeatAfterRestart => (
                 "repeat_after_restart",

@@ -80,6 +80,10 @@ impl Run {
             }
             "processed_out_of_order" => order.swap(0, rng.random_range(1..parent)),
             "skipped_records" | "unexplained_gap" => order.retain(|at| *at != victim),
+            "checkpoints ahead" => {
+                drop(order.remove(rng.random_range(parent + 1..order.len() - 1)))
+            }
+            "only starts" => order.clear(),
             "not_in_stream" => order.push(1_000),
             "stops early" => order.retain(|at| *at <= victim),
             _ => {}
@@ -91,6 +95,8 @@ impl Run {
                 "checkpoint_before_work" => "checkpoint start",
                 "repeat_after_restart" => "processed start processed checkpoint",
                 "processed_twice" => "processed processed",
+                _ if flaw == "checkpoints ahead" => "processed checkpoint",
+                _ if flaw == "skipped_records" => "start processed checkpoint",
                 _ if rng.random_bool(0.2) => "processed checkpoint start",
                 _ => "processed",
             };
@@ -178,6 +184,8 @@ fn expect(flaw: &str, names: &[&str], verdict: &str) {
 fn each_mistake_gets_its_own_name_and_no_other() {
     expect("none", &[], "No mistake was found in the application. Every tested promise held");
     expect("stops early", &[], "No mistake was found, but the application has yet to process");
+    expect("checkpoints ahead", &["checkpoint_before_work"], "The application is at fault");
+    expect("only starts", &[], "No mistake was found, but the application has yet to process 12");
     let (certain, undecided) = MISTAKES.split_at(9);
     certain.iter().for_each(|it| expect(it, &[it], "The application is at fault, not the cluster"));
     undecided.iter().for_each(|it| expect(it, &[it], "Undecided"));
@@ -196,6 +204,30 @@ fn a_consumer_is_judged_without_the_lines_of_its_producer() {
     lines.retain(|line| line["by"] != "p");
     let mistakes = prove(text(&lines)).unwrap().application.unwrap().mistakes;
     assert!(mistakes.iter().any(|it| it.name == "child_before_parent"));
+}
+
+#[test]
+fn all_records_can_be_demanded() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (flaw, name) in [
+        ("none", ""),
+        ("loses", ""),
+        ("stops early", "not_reached"),
+        ("only starts", "not_reached"),
+    ] {
+        std::fs::write(&file, text(&generated(flaw, 1))).unwrap();
+        let recording = Recording::read(&[file.path().to_owned()]).unwrap();
+        let judged = recording.judge(&Settings::default()).unwrap();
+        let trial = Proof::demanding(&recording, &judged, true).application.unwrap();
+        assert_eq!(String::from_iter(trial.mistakes.iter().map(|it| it.name)), name, "{flaw}");
+    }
+}
+
+#[test]
+fn an_incomplete_tail_proves_nothing_about_the_rest() {
+    let lines = generated("none", 1);
+    let verdict = prove(text(&lines[..lines.len() - 3])).unwrap().verdict;
+    assert!(verdict.contains("Not proven: 1 acked record was not read back"), "{verdict}");
 }
 
 #[test]
