@@ -25,6 +25,9 @@ pub(super) fn summary(status: &wire::ClusterStatusResponse, colours: Colours) ->
     let zones_alive =
         BTreeSet::from_iter(status.nodes.iter().filter(|it| it.alive).map(|it| &it.az));
     let trouble = match 2 * zones_alive.len() <= zones.len() {
+        true if leaderless == 0 => {
+            Some(": no majority responds to this node in time, so ask another one".to_owned())
+        }
         true => Some(": no majority, so nothing can be stored".to_owned()),
         false => unmoved(status),
     };

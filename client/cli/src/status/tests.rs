@@ -102,6 +102,15 @@ fn a_lost_majority_is_said_in_the_first_line() {
     );
 }
 
+#[test]
+fn a_node_that_still_hears_all_leaders_does_not_claim_an_outage() {
+    let mut status = status("orders");
+    status.nodes[1].alive = false;
+    status.groups.iter_mut().for_each(|group| group.leader = 2);
+    let summary = summary(&status, Colours::off());
+    assert!(summary.ends_with("so ask another one"), "{summary}");
+}
+
 /// Node 4 has replaced node 3, and votes only in the metadata group so far.
 fn moving() -> wire::ClusterStatusResponse {
     let mut status = status("orders");
