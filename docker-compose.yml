@@ -179,6 +179,8 @@ services:
   worker-2: *worker
   chaos:
     <<: *tool
+    # After `docker stop`, it heals its faults and goes on to its verdict.
+    stop_grace_period: 2m
     entrypoint: [sh, -c, *script, /checkout/deploy/as-owner, tristream, chaos]
   shell:
     <<: *tool
