@@ -169,7 +169,7 @@ impl Port {
     ) -> anyhow::Result<T> {
         let failed = async {
             sleep(CHECK_PAUSE).await;
-            while self.health("/readyz?node", 2 * CHECK_PAUSE).await == Health::Serving {
+            while self.health("/readyz?node", 4 * CHECK_PAUSE).await == Health::Serving {
                 sleep(CHECK_PAUSE).await;
             }
         };

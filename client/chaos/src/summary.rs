@@ -50,7 +50,7 @@ impl Report {
             writeln!(
                 f,
                 "warning: this run did not cause the FOREIGN faults, and the rows with * include \
-                 their effects. Is another run active?"
+                 their effects."
             )?;
         }
         writeln!(f)
