@@ -20,12 +20,21 @@ const PAUSE: Duration = Duration::from_millis(80);
 /// Longest pause between two streams.
 const PAUSE_MAX_MS: u64 = 3_000;
 
+/// The creations that were requested under one name. A delayed attempt of an earlier cycle may create the stream of a
+/// later one, and a node that was cut off for long may still describe the stream of an earlier cycle.
+#[derive(Default)]
+struct Asked {
+    shards: BTreeSet<u32>,
+    /// The outcome of an attempt was unknown.
+    is_doubtful: bool,
+}
+
 /// Creates and deletes streams until the audit. Their names count up from `number`.
 pub(super) async fn operator(seed: u64, mut number: u64, board: Arc<Board>) -> turmoil::Result {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x0e7);
     board.reached(Phase::Storm).await;
     let client = native_client()?;
-    let mut asked: BTreeMap<u64, BTreeSet<u32>> = BTreeMap::new();
+    let mut asked: BTreeMap<u64, Asked> = BTreeMap::new();
     while board.phase() < Phase::Audit {
         let began = board.phase();
         // Often reuses a name, so that nodes must tell the new stream from the old one.
@@ -33,7 +42,7 @@ pub(super) async fn operator(seed: u64, mut number: u64, board: Arc<Board>) -> t
         let name: StreamName = format!("passing-{number}").parse()?;
         let shards = random.random_range(1..3);
         let asked = asked.entry(number).or_default();
-        asked.insert(shards);
+        asked.shards.insert(shards);
         cycle(&client, &name, shards, asked, &board).await?;
         if began == Phase::Calm {
             board.cycled_in_calm();
@@ -60,22 +69,22 @@ pub(super) async fn remover(board: Arc<Board>) -> turmoil::Result {
     Ok(())
 }
 
-/// Creates a stream, puts a record, and deletes the stream. `asked` has every number of shards that was requested under
-/// this name: a delayed attempt of an earlier cycle may create the stream instead of this one, and a node that was cut
-/// off for long may still describe the stream of an earlier cycle.
+/// Creates a stream, puts a record, and deletes the stream.
 async fn cycle(
     client: &Client,
     name: &StreamName,
     shards: u32,
-    asked: &BTreeSet<u32>,
+    asked: &mut Asked,
     board: &Board,
 ) -> Result<(), Error> {
     board.operator_waits_for(format!("the creation of {name}"));
     insist(
         || client.create_stream(name, Some(shards)),
         |error| matches!(error, Error::AlreadyExists(_)),
+        &mut asked.is_doubtful,
     )
     .await?;
+    let asked = &asked.shards;
     board.operator_waits_for(format!("{name} to be active"));
     let incarnation = loop {
         let stream = client.describe_stream(name).await;
@@ -98,14 +107,14 @@ async fn cycle(
         origin: None,
         data: Bytes::from_static(b"passing"),
     };
-    insist(|| client.put(name, record.clone()), |_| false).await?;
+    insist(|| client.put(name, record.clone()), |_| false, &mut false).await?;
     if board.has_archive.get().is_some() && board.phase() == Phase::Storm {
         // Often enough for an upload, which must then be deleted.
         sleep(Duration::from_millis(600)).await;
     }
     board.operator_waits_for(format!("the deletion of {name}"));
-    insist(|| client.delete_stream(name), |error| matches!(error, Error::StreamNotFound(_)))
-        .await?;
+    let is_gone = |error: &Error| matches!(error, Error::StreamNotFound(_));
+    insist(|| client.delete_stream(name), is_gone, &mut false).await?;
     board.operator_waits_for(format!("{name} to be gone"));
     loop {
         match client.describe_stream(name).await {
@@ -128,21 +137,21 @@ async fn cycle(
 async fn insist<T, Fut: Future<Output = Result<T, Error>>>(
     attempt: impl Fn() -> Fut,
     done_before: impl Fn(&Error) -> bool,
+    doubtful: &mut bool,
 ) -> Result<(), Error> {
-    let mut doubtful = false;
     loop {
         let error = match attempt().await {
             Ok(_) => return Ok(()),
             Err(error) => error,
         };
-        if doubtful && done_before(&error) {
+        if *doubtful && done_before(&error) {
             return Ok(());
         }
         // A node that does not know the stream yet is asked again.
         if error.retry() == Retry::Never && !matches!(error, Error::StreamNotFound(_)) {
             return Err(error);
         }
-        doubtful |= error.effect() == tristream_client::domain::Effect::Unknown;
+        *doubtful |= error.effect() == tristream_client::domain::Effect::Unknown;
         sleep(PAUSE).await;
     }
 }
