@@ -104,6 +104,11 @@ impl Proof {
                 let left =
                     wording::counted(trial.unconfirmed as u64, "acked [record was|records were]");
                 verdict = format!("Not proven: {left} not read back by a `tail`.");
+            } else if clean && trial.copies > 0 {
+                let copies = wording::counted(trial.copies as u64, "extra [copy|copies]");
+                verdict = format!(
+                    "Every tested promise held: resending stored {copies}, which consumers must skip."
+                );
             }
             verdict = verdicts::blame(trial, &promises, &verdict);
             if head.turned_down && promises.iter().any(verdicts::Promise::is_loss) {

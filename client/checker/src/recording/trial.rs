@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::assembly::assemble;
 use super::{Judgement, Recording, Settings};
-use crate::history::Position;
+use crate::history::{Event, Position};
 use facts::{Consumer, Facts};
 use mistakes::Kind;
 pub use mistakes::Mistake;
@@ -35,6 +35,8 @@ pub struct Trial {
     pub unreached_shards: BTreeSet<String>,
     /// Acknowledged records that no independent reader has reached.
     pub unconfirmed: usize,
+    /// Further copies of records in the stream.
+    pub copies: usize,
     /// What went wrong, apart from the cluster's promises.
     pub mistakes: Vec<Mistake>,
     #[serde(skip)]
@@ -73,13 +75,14 @@ impl Trial {
         }
         let facts = &facts;
         let mut court = Court { facts, trial: Trial::default(), found: BTreeMap::new() };
+        court.trial.unconfirmed = facts.stored.len() - facts.read_back.len();
         court.puts();
+        court.failures();
         for (number, consumer) in facts.consumers.iter().enumerate() {
             court.work(number, consumer);
             court.gaps(number, consumer, all_processed);
         }
         let Court { mut trial, found, .. } = court;
-        trial.unconfirmed = facts.stored.len() - facts.read_back.len();
         let lost = facts.records.iter().position(|record| record.is_lost);
         trial.pictures.extend(lost.map(|it| Rows::of(facts, "Lost by the cluster", [it; 2], 0)));
         for (kind, (count, Instance { records, consumer, what })) in found {
@@ -119,6 +122,28 @@ impl Court<'_> {
                 let (by, ahead) = (&record.by, ahead.number);
                 let what = format!("{record} from {by} is stored after record {ahead}");
                 self.note(kind, Some([id, top.1]), 0, what);
+            }
+        }
+    }
+
+    /// A producer that goes on must not leave a failed record behind.
+    fn failures(&mut self) {
+        let facts = self.facts;
+        let stored: BTreeSet<usize> = facts.stored.values().copied().collect();
+        self.trial.copies = facts.stored.len() - stored.len();
+        let last: HashMap<_, _> = stored.iter().map(|id| (&facts.records[*id].by, id)).collect();
+        for (id, record) in facts.records.iter().enumerate() {
+            let is_certain =
+                |it: &Event| matches!(it, Event::Refused(_)) || self.trial.unconfirmed == 0;
+            let is_missing = record.failure.is_some_and(is_certain)
+                && record.acked.is_none()
+                && !stored.contains(&id);
+            if is_missing
+                && record.has_intended_order
+                && last.get(&record.by).is_some_and(|last| id < **last)
+            {
+                let what = format!("{record} from {} failed, and was given up", record.by);
+                self.note(Kind::DroppedFailed, Some([id; 2]), 0, what);
             }
         }
     }

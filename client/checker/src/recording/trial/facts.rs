@@ -20,6 +20,8 @@ pub(super) struct Record<'a> {
     /// The places of its calls, and of its first acknowledgment, among the history's events.
     pub(super) sent: Vec<usize>,
     pub(super) acked: Option<usize>,
+    /// How its last call failed, if it did.
+    pub(super) failure: Option<&'a Event>,
     pub(super) is_lost: bool,
     /// No recorded call explains it, but a recorded record has the same data.
     pub(super) may_be_copy: bool,
@@ -86,7 +88,11 @@ impl<'a> Facts<'a> {
         }
         for (place, event) in assembly.history.events().enumerate() {
             match event {
-                Event::Sent(id) => self.records[id.0].sent.push(place),
+                Event::Sent(id) => {
+                    self.records[id.0].sent.push(place);
+                    self.records[id.0].failure = None;
+                }
+                Event::Refused(id) | Event::Unknown(id) => self.records[id.0].failure = Some(event),
                 Event::Acked(id, at) => {
                     self.records[id.0].acked.get_or_insert(place);
                     self.stored.extend((!self.records[id.0].is_lost).then(|| (at.clone(), id.0)));

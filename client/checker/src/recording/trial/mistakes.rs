@@ -25,6 +25,7 @@ pub(super) enum Kind {
     ConcurrentPuts,
     ResentFailed,
     ResentStored,
+    DroppedFailed,
     ChildBeforeParent,
     OutOfOrder,
     CheckpointBeforeWork,
@@ -53,7 +54,14 @@ impl Kind {
             Kind::ResentStored => (
                 "resent_stored_record",
                 "A resent record was stored and processed twice",
-                "Give each record an ID, and let the consumer skip the IDs that it has processed.",
+                "Never resend an acknowledged record. Give each record an ID, and let the consumer \
+                 skip the IDs that it has processed.",
+            ),
+            Kind::DroppedFailed => (
+                "dropped_failed_records",
+                "Failed records were dropped",
+                "Check the result of every record, even if PutRecords succeeds, and resend it \
+                 until it is acknowledged.",
             ),
             Kind::ChildBeforeParent => (
                 "child_before_parent",

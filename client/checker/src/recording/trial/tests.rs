@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use crate::recording::{Recording, Settings};
 use crate::report::Proof;
 
-const MISTAKES: [&str; 11] = [
+const MISTAKES: [&str; 12] = [
+    "dropped_failed_records",
     "concurrent_puts",
     "resent_failed_records",
     "resent_stored_record",
@@ -138,12 +139,15 @@ fn generated(flaw: &str, seed: u64) -> Vec<Value> {
             ("concurrent_puts", 0) => "send1 store1 ok1 send0 store0 ok0",
             ("concurrent_puts", _) => "send0 send1 store1 store0 ok0 ok1",
             ("resent_failed_records", _) => "send0 send1 store1 refused0 ok1 send0 store0 ok0",
+            ("dropped_failed_records", 0) => "send0 unknown0 send1 store1 ok1",
+            ("dropped_failed_records", _) => "send0 send1 store1 refused0 ok1",
             ("loses", _) => "send0 store0 ok0 lose0 send1 store1 ok1",
             ("reorders", _) => "store1 send0 store0 ok0 send1 ok1",
             ("doubles", _) => "send0 store0 ok0 store0 send1 store1 ok1",
             ("resent_stored_record", _) | (_, 0) => {
                 "send0 store0 unknown0 send0 store0 ok0 send1 store1 ok1"
             }
+            (_, 2) if flaw == "none" => "send0 store0 unknown0 send1 store1 ok1",
             (_, 1) => "send0 refused0 send0 store0 ok0 send1 store1 ok1",
             _ => "send0 send1 store0 store1 ok1 ok0",
         };
@@ -186,7 +190,7 @@ fn each_mistake_gets_its_own_name_and_no_other() {
     expect("stops early", &[], "No mistake was found, but the application has yet to process");
     expect("checkpoints ahead", &["checkpoint_before_work"], "The application is at fault");
     expect("only starts", &[], "No mistake was found, but the application has yet to process 12");
-    let (certain, undecided) = MISTAKES.split_at(9);
+    let (certain, undecided) = MISTAKES.split_at(10);
     certain.iter().for_each(|it| expect(it, &[it], "The application is at fault, not the cluster"));
     undecided.iter().for_each(|it| expect(it, &[it], "Undecided"));
 }
