@@ -156,6 +156,7 @@ services:
     entrypoint: [sh, -c, *script, /etc/tristream/as-service, haproxy, -db, -f, /etc/tristream/haproxy.cfg]
     healthcheck:
       test: [CMD, curl, --fail, --silent, --noproxy, "*", "http://127.0.0.1:4560/readyz?node"]
+      timeout: 10s
     ports: ["127.0.0.1:${TRISTREAM_ENDPOINT_PORT:-4560}:4560"]
     volumes:
       - ./deploy:/etc/tristream:ro,z
@@ -166,7 +167,8 @@ services:
     command: [worker]
     # A worker has no port, and exits if it cannot start. It is healthy if it keeps running and can reach a node.
     healthcheck:
-      test: [CMD-SHELL, "for az in a b c; do curl -fs -m 0.8 --noproxy '*' az-$$az:4567/healthz && exit; done; exit 1"]
+      test: [CMD-SHELL, "for az in a b c; do curl -fs -m 3 --noproxy '*' az-$$az:4567/healthz && exit; done; exit 1"]
+      timeout: 10s
     environment:
       TRISTREAM_ENDPOINTS: az-a:5567,az-b:5567,az-c:5567
       TRISTREAM_WORKER_CONFIG: /etc/tristream/worker.toml
