@@ -438,6 +438,7 @@ mod tests {
 
     fn args() -> Args {
         Args {
+            zone_delay: ZoneDelay::default(),
             archive: Default::default(),
             faults: FaultFlags::default(),
             memory_limit_mib: None,

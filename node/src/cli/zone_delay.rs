@@ -14,7 +14,7 @@ const SAVED: &str = "zone-delay.toml";
 /// A longer delay would come close to the timeouts of pulses and elections.
 const MS_MAX: u64 = 100;
 
-#[derive(Clone, Copy, Debug, clap::Args, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ZoneDelay {
     /// Delay every message between zones by this many milliseconds in each direction, up to 100.
