@@ -82,7 +82,7 @@ impl Run {
             "processed_out_of_order" => order.swap(0, rng.random_range(1..parent)),
             "skipped_records" | "unexplained_gap" => order.retain(|at| *at != victim),
             "checkpoints ahead" => {
-                drop(order.remove(rng.random_range(parent + 1..order.len() - 1)))
+                order.remove(rng.random_range(parent + 1..order.len() - 1));
             }
             "only starts" => order.clear(),
             "not_in_stream" => order.push(1_000),
