@@ -161,23 +161,24 @@ impl Port {
         format!("{}://{}", if self.is_tls { "https" } else { "http" }, self.address)
     }
 
-    /// Gives a call up if this node fails its health check meanwhile, as a load balancer would. A client that could use another
-    /// node would otherwise measure its own timeout.
-    pub(crate) async fn while_healthy<T>(
-        &self,
-        call: impl Future<Output = anyhow::Result<T>>,
-    ) -> anyhow::Result<T> {
-        let failed = async {
+    /// Waits until this node fails its health check while one of `ports` passes it, and returns the index of that one. A load
+    /// balancer would then move a call. A client that could use another node would otherwise measure its own timeout.
+    pub(crate) async fn replacement(&self, ports: &[Port]) -> usize {
+        loop {
             sleep(CHECK_PAUSE).await;
-            while self.health("/readyz?node", 4 * CHECK_PAUSE).await == Health::Serving {
-                sleep(CHECK_PAUSE).await;
+            if self.is_serving().await {
+                continue;
             }
-        };
-        tokio::select! {
-            biased;
-            result = call => result,
-            () = Box::pin(failed) => Err(anyhow!("{} fails its health check", self.address)),
+            for (index, other) in ports.iter().enumerate() {
+                if other.address != self.address && other.is_serving().await {
+                    return index;
+                }
+            }
         }
+    }
+
+    async fn is_serving(&self) -> bool {
+        self.health("/readyz?node", 4 * CHECK_PAUSE).await == Health::Serving
     }
 
     pub(crate) async fn kinesis(&self, head: Builder, body: &Value) -> anyhow::Result<Response> {

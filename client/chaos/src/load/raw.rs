@@ -45,7 +45,7 @@ impl Raw {
         Raw { style, ..Raw::new([port], 0, retries::ATTEMPTS) }
     }
 
-    /// Also leaves a node that fails its health check during a call.
+    /// Also leaves a node that fails its health check during a call, for one that passes it.
     pub(crate) fn balanced(self) -> Raw {
         Raw { style: Style::Balanced, ..self }
     }
@@ -65,9 +65,17 @@ impl Raw {
                 .header("amz-sdk-invocation-id", &invocation)
                 .header("amz-sdk-request", counted);
             let port = &self.ports[self.turn % self.ports.len()];
+            let mut next = self.turn + 1;
             let sent = match &mut self.style {
                 Style::Plain => port.kinesis(head, &body).await,
-                Style::Balanced => port.while_healthy(Box::pin(port.kinesis(head, &body))).await,
+                Style::Balanced => tokio::select! {
+                    biased;
+                    sent = Box::pin(port.kinesis(head, &body)) => sent,
+                    healthy = Box::pin(port.replacement(&self.ports)) => {
+                        next = healthy;
+                        Err(anyhow::anyhow!("{} fails its health check", port.address))
+                    }
+                },
                 Style::Sdk { kept, .. } => port.kinesis_over(kept, head, &body).await,
             };
             last = match &sent {
@@ -87,7 +95,7 @@ impl Raw {
             if !last.retryable {
                 break;
             }
-            self.turn += 1;
+            self.turn = next;
             let pause = match &mut self.style {
                 Style::Sdk { retries, .. } => retries.pause(attempt, sent.as_ref().ok()),
                 _ => Some(PAUSE),
