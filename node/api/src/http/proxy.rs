@@ -4,28 +4,28 @@
 //! loopback address. Must not know what a connection carries.
 
 mod header;
+mod name;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tristream_base::net::{Net, Repeated, Stream};
 use tristream_router::access::{Remote, parse_networks};
+
+use self::name::Name;
 
 /// Precedes the key. No HTTP or TLS connection begins with it.
 const KEY_MARK: u8 = 0;
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
-/// How long the addresses of a host name are used, and how long their lookup may take.
-const LOOKUP_LIFE: Duration = Duration::from_secs(1);
-const LOOKUP_WAIT: Duration = Duration::from_secs(2);
 /// Enough for a usual header. Larger reads bypass the buffer.
 const BUFFER_BYTES: usize = 256;
 
@@ -44,10 +44,7 @@ enum Rule {
 
 struct Senders {
     networks: Vec<IpNet>,
-    names: Vec<String>,
-    net: Arc<dyn Net>,
-    /// When the names were last looked up, and their addresses.
-    found: tokio::sync::Mutex<(Option<Instant>, Vec<IpAddr>)>,
+    names: Vec<Name>,
 }
 
 impl Proxies {
@@ -62,7 +59,8 @@ impl Proxies {
         };
         let (names, networks): (Vec<_>, Vec<_>) = entries.iter().cloned().partition(is_name);
         let networks = parse_networks(&networks).map_err(|why| why + " nor a host name")?;
-        let rule = Rule::Listed(Senders { networks, names, net, found: Default::default() });
+        let names = names.into_iter().map(move |host| Name::new(host, net.clone())).collect();
+        let rule = Rule::Listed(Senders { networks, names });
         Ok(Proxies { rule, refusals: Mutex::default() })
     }
 
@@ -135,18 +133,8 @@ impl Senders {
         if self.networks.iter().any(|network| network.contains(&ip)) {
             return true;
         }
-        let (at, found) = &mut *self.found.lock().await;
-        if at.is_none_or(|at| at.elapsed() >= LOOKUP_LIFE) {
-            *found = join_all(self.names.iter().map(|name| self.look_up(name))).await.concat();
-            *at = Some(Instant::now());
-        }
-        found.contains(&ip)
-    }
-
-    async fn look_up(&self, name: &str) -> Vec<IpAddr> {
-        let found = timeout(LOOKUP_WAIT, self.net.resolve(&format!("{name}:0"))).await;
-        let found = found.into_iter().flatten().flatten();
-        found.filter_map(|it| Some(it.parse::<SocketAddr>().ok()?.ip())).collect()
+        let checks: FuturesUnordered<_> = self.names.iter().map(|name| name.has(ip)).collect();
+        checks.any(std::future::ready).await
     }
 }
 
