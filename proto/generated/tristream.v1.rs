@@ -1970,6 +1970,9 @@ pub struct ReplicateFrame {
     /// Asks the peer to send a large probe to this node.
     #[prost(uint64, tag = "8")]
     pub test_link_to: u64,
+    /// That probe only has to exceed a packet.
+    #[prost(bool, tag = "9")]
+    pub is_small_test: bool,
 }
 /// A node's sign of life to a peer. It stands for the heartbeats of all groups that the node claims.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2063,6 +2066,9 @@ pub struct AppendAnswer {
     /// To test_link_to: whether the probe returned quickly.
     #[prost(bool, optional, tag = "12")]
     pub is_link_fast: ::core::option::Option<bool>,
+    /// To a pulse: its links are much worse than those between the other zones.
+    #[prost(bool, tag = "13")]
+    pub gives_way: bool,
 }
 /// Nested message and enum types in `AppendAnswer`.
 pub mod append_answer {

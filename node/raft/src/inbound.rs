@@ -22,6 +22,7 @@ use tristream_proto::wire;
 
 use super::groups::Groups;
 use super::peer_stream::{FORMAT, NO_SESSION};
+use super::progress::Probe;
 use super::snapshot::{SnapshotMetaOf, SnapshotOf};
 use super::{
     checkpoint_recovery, convert, peer, pieces, progress, pulse, repair, routes, takeover,
@@ -140,11 +141,14 @@ impl Inbound {
                     mark: self.groups.mark(),
                     drained_ms: self.groups.drained_for().as_millis() as u64,
                     reaches: routes::reached_directly(&self.groups),
+                    gives_way: self.groups.is_slow(),
                     ..Default::default()
                 })
             }
-            wire::ReplicateFrame { test_link_to: node @ 1.., .. } => {
-                let is_fast = Box::pin(progress::is_link_fast(&self.groups, NodeId(node))).await;
+            wire::ReplicateFrame { test_link_to: node @ 1.., is_small_test, .. } => {
+                let probe = if is_small_test { Probe::Small } else { Probe::Large };
+                let is_fast =
+                    Box::pin(progress::is_link_fast(&self.groups, NodeId(node), probe)).await;
                 Ok(wire::AppendAnswer { is_link_fast: Some(is_fast), ..Default::default() })
             }
             wire::ReplicateFrame { vote: Some(vote), .. } => self.vote(vote).await.map(voted),

@@ -51,6 +51,7 @@ struct PeerState {
     /// Whether it supports pulses, according to its last response. An older release does not.
     knows_pulses: bool,
     knows_dormancy: bool,
+    gives_way: bool,
     round_trips: RoundTrips,
     /// Data for it has waited for too long, and no pulse has told it yet.
     has_own_wait: bool,
@@ -94,6 +95,12 @@ impl Neighbours {
     /// Whether a peer responds to pulses.
     pub fn responds(&self, node: NodeId) -> bool {
         self.get(node).is_some_and(|peer| peer.health().responds)
+    }
+
+    /// Whether a peer responds, and has not given way because of its links.
+    #[doc(hidden)]
+    pub fn is_useful(&self, node: NodeId) -> bool {
+        self.responds(node) && self.get(node).is_some_and(|peer| !peer.state.lock().gives_way)
     }
 
     /// The average round trip to the farthest peer that responds, up to the time after which a peer counts as down.
@@ -221,6 +228,7 @@ impl PeerLiveness {
         let mut state = self.state.lock();
         state.knows_pulses = response.claims_version.is_some();
         state.knows_dormancy = response.knows_dormancy;
+        state.gives_way = response.gives_way;
         state.reaches.clone_from(&response.reaches);
         state.drained_until =
             Instant::now().checked_add(Duration::from_millis(response.drained_ms));

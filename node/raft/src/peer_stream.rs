@@ -1,4 +1,4 @@
-//! One pipelined gRPC stream to one peer, shared by all groups: three such streams carry entries; three more, on a
+//! One pipelined gRPC stream to one peer, shared by all groups: four such streams carry entries; three more, on a
 //! connection of their own, the heartbeats, the pulses and the votes.
 //!
 //! Owns the connection and the sessions on it. Invariants: the responses of a session arrive in order; a session has at

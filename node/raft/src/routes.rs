@@ -21,6 +21,7 @@ use super::Config;
 use super::groups::Groups;
 use super::network::Transport;
 use super::peer_liveness::PeerLiveness;
+use super::progress::Probe;
 
 /// The pause between two tests of the routes to one peer.
 const TEST_PAUSE: Duration = Duration::from_millis(500);
@@ -112,8 +113,8 @@ impl Routes {
         let was_only_cut = is_proven && !peer.is_some_and(PeerLiveness::is_narrow);
         is_lost
             || planted!(ProgressUnchecked)
-            || self.carries(node, None).await
-            || was_only_cut && !self.carries(node, relay).await
+            || self.carries(node, None, Probe::Large).await
+            || was_only_cut && !self.carries(node, relay, Probe::Large).await
     }
 
     fn responds(&self, node: NodeId) -> bool {
@@ -125,7 +126,7 @@ impl Routes {
         self.responds(node) && !self.transport.liveness.get(node).is_some_and(PeerLiveness::is_slow)
     }
 
-    /// The nodes that could relay to `node`. Those with a direct link come first, in an order that spreads the load.
+    /// The nodes that could relay to `node`. Those with a good direct link come first, in an order that spreads the load.
     pub(super) fn relays(&self, node: NodeId) -> Vec<NodeId> {
         let liveness = self.transport.liveness.iter();
         let reaching = liveness.filter(|(_, peer)| peer.reaches(node, silence(&self.config)));
@@ -134,7 +135,9 @@ impl Routes {
         relays.retain(|relay| self.is_prompt(*relay) || !self.responds(node));
         let first = (self.transport.me.0 + node.0).checked_rem(relays.len() as u64).unwrap_or(0);
         relays.rotate_left(first as usize);
-        relays.sort_by_key(|relay| self.peers.relay_to(*relay).is_some());
+        relays.sort_by_cached_key(|relay| {
+            (!self.transport.liveness.is_useful(*relay), self.peers.relay_to(*relay).is_some())
+        });
         relays
     }
 

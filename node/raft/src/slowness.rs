@@ -117,10 +117,11 @@ impl Groups {
 
 impl Transport {
     /// The links between the other two zones of which a peer has said `within` this time that they are prompt. No node
-    /// appears twice.
+    /// appears twice, and none that has given way.
     pub(super) fn links_between_others(&self, within: Duration) -> Vec<(NodeId, NodeId)> {
         let (members, mut links) = (self.roster.now(), Vec::new());
-        let elsewhere = || self.liveness.iter().filter(|(it, _)| !members.share_zone(*it, self.me));
+        let counts = |node| !members.share_zone(node, self.me) && self.liveness.is_useful(node);
+        let elsewhere = || self.liveness.iter().filter(|(it, _)| counts(*it));
         for (one, peer) in elsewhere() {
             let is_free = |node| links.iter().all(|&(from, to)| node != from && node != to);
             let fits = |other: &NodeId| {

@@ -135,3 +135,16 @@ async fn a_gray_node_gives_way_fails_its_check_and_returns() -> anyhow::Result<(
     };
     test.await.with_context(|| cluster.last_words())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn gray_links_are_avoided_although_the_other_link_is_narrow() -> anyhow::Result<()> {
+    let cluster = start().await?;
+    let test = async {
+        wait_in_service(&cluster, true).await?;
+        run(&cluster, "fault narrow-link --az az-a --from az-b --kbits 10000 --for 10m").await?;
+        run(&cluster, "fault gray-link --az az-c --for 10m").await?;
+        put_large(&cluster, &["az-a", "az-b"]).await?;
+        wait_in_service(&cluster, false).await
+    };
+    test.await.with_context(|| cluster.last_words())
+}

@@ -129,6 +129,26 @@ impl Stream {
         });
         self
     }
+
+    fn check_eviction(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if self.eviction.as_mut().is_some_and(|eviction| eviction.as_mut().poll(cx).is_ready()) {
+            self.eviction = Some(Box::pin(std::future::ready(())));
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
+        Ok(())
+    }
+
+    /// Lets an eviction end a blocked write, because HTTP/2 stops reading while it cannot send a ping.
+    fn unless_evicted<T>(
+        &mut self,
+        written: Poll<io::Result<T>>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<T>> {
+        if written.is_pending() {
+            self.check_eviction(cx)?;
+        }
+        written
+    }
 }
 
 impl AsyncRead for Stream {
@@ -137,10 +157,7 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.eviction.as_mut().is_some_and(|eviction| eviction.as_mut().poll(cx).is_ready()) {
-            self.eviction = Some(Box::pin(std::future::ready(())));
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
-        }
+        self.check_eviction(cx)?;
         if !self.unread.is_empty() {
             let length = self.unread.len().min(buf.remaining());
             buf.put_slice(self.unread.drain(..length).as_slice());
@@ -156,11 +173,13 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, buf)
+        let written = Pin::new(&mut self.inner).poll_write(cx, buf);
+        self.unless_evicted(written, cx)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
+        let written = Pin::new(&mut self.inner).poll_flush(cx);
+        self.unless_evicted(written, cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -172,7 +191,8 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write_vectored(cx, bufs)
+        let written = Pin::new(&mut self.inner).poll_write_vectored(cx, bufs);
+        self.unless_evicted(written, cx)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -18,7 +18,7 @@ use super::Stream;
 /// Fewer bytes pass wherever a pulse does, and need no response.
 const SMALL_BYTES_MAX: usize = 512;
 /// A connection that takes this many bytes has made progress, even without a response.
-pub(super) const STRIDE_BYTES: usize = 256 << 10;
+const STRIDE_BYTES: usize = 256 << 10;
 
 /// How long the data of the successive connections of one lane has waited for progress. Pure.
 #[derive(Debug, Default)]

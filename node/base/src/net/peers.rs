@@ -19,7 +19,7 @@ use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 
 use super::dialer::{Addressee, Dialer, probe};
-use super::moving::{Moving, STRIDE_BYTES, Waits};
+use super::moving::{Moving, Waits};
 use super::relay::TunnelNet;
 use super::{Net, Stream, caller};
 use crate::members::{Member, Members, PerPeer, Roster};
@@ -189,15 +189,19 @@ impl Peers {
         route.dialers[CONTROL].dial(&lanes.endpoint).await.map(drop)
     }
 
-    /// Like [`Peers::test_route`], and then sends a large probe there and back. The caller sets the deadline.
+    /// Like [`Peers::test_route`], and then sends so many bytes there and back. The caller sets the deadline.
     #[doc(hidden)]
     #[boxed]
-    pub async fn send_large_probe(&self, node: NodeId, via: Option<NodeId>) -> io::Result<()> {
+    pub async fn send_probe(
+        &self,
+        node: NodeId,
+        via: Option<NodeId>,
+        bytes: usize,
+    ) -> io::Result<()> {
         let found = self.channels.get(node).zip(self.route(node, via));
         let (lanes, route) = found.ok_or_else(|| io::Error::other("it is not a member"))?;
         let stream = route.dialers[BULK].dial(&lanes.endpoint).await?;
-        let request =
-            wire::ProbeRequest { padding: vec![0; STRIDE_BYTES].into(), ..Default::default() };
+        let request = wire::ProbeRequest { padding: vec![0; bytes].into(), ..Default::default() };
         probe(stream, &lanes.endpoint, request).await.map(drop).map_err(io::Error::other)
     }
 

@@ -217,3 +217,12 @@ async fn responses_to_cancelled_calls_leave_the_connection_open() {
         () = cancel => {}
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_eviction_ends_a_blocked_write_although_nobody_reads() {
+    let (second, (here, _there)) = (std::time::Duration::from_secs(1), tokio::io::duplex(1));
+    let mut stream = super::Stream::new(here).until(Box::pin(tokio::time::sleep(second)));
+    let write = tokio::io::AsyncWriteExt::write_all(&mut stream, b"record");
+    let end = tokio::time::timeout(2 * second, write).await.expect("the write still waits");
+    assert_eq!(end.unwrap_err().kind(), std::io::ErrorKind::ConnectionAborted);
+}

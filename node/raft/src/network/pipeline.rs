@@ -29,15 +29,35 @@ use crate::types::Types;
 const CATCH_UP_BYTES_MAX: usize = 2 * REPLICATION_BYTES_TARGET;
 /// A request with fewer catch-up bytes is live.
 const BACKLOG_BYTES_MIN: usize = 16 << 10;
-/// The same for a shard that is live already, because the slower of two followers often gets committed entries.
+/// A request with this many is part of a long backlog. Below it a live shard stays live, because the slower of two
+/// followers often gets committed entries.
 const RELAPSE_BYTES_MIN: usize = REPLICATION_BYTES_TARGET / 2;
 
 type Request = AppendEntriesRequest<Types>;
 
+/// How far a follower is behind, which decides the stream for its entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lag {
+    None,
+    Short,
+    Long,
+}
+
+impl Lag {
+    /// The lag after this one, if the next request has so many catch-up bytes.
+    fn next(self, bytes: usize) -> Lag {
+        match bytes {
+            ..BACKLOG_BYTES_MIN => Lag::None,
+            RELAPSE_BYTES_MIN.. => Lag::Long,
+            _ => self,
+        }
+    }
+}
+
 pub(super) struct Pipeline<'s> {
     to: &'s Connection,
     session: Session,
-    is_catching_up: bool,
+    lag: Lag,
     /// The next request.
     waiting: Option<Request>,
     /// The *catch-up bytes* of each request that the peer has not accepted yet: the size of its entries that are
@@ -53,13 +73,13 @@ pub(super) struct Pipeline<'s> {
 
 impl<'s> Pipeline<'s> {
     pub(super) async fn open(to: &'s Connection, first: Request) -> Result<Self, RpcError> {
-        let is_catching_up = catch_up_bytes(&first) >= BACKLOG_BYTES_MIN;
-        let session = to.link()?.session(to.group, is_catching_up).await.map_err(unreachable)?;
+        let lag = Lag::Short.next(catch_up_bytes(&first));
+        let session = to.link()?.session(to.group, lag).await.map_err(unreachable)?;
         let delay = to.transport.commit_delay;
         Ok(Pipeline {
             to,
             session,
-            is_catching_up,
+            lag,
             waiting: Some(first),
             in_flight: VecDeque::new(),
             input_ended: false,
@@ -70,22 +90,20 @@ impl<'s> Pipeline<'s> {
         })
     }
 
-    /// Whether the next request belongs on the other stream.
-    fn must_change_stream(&self) -> bool {
-        let least = if self.is_catching_up { BACKLOG_BYTES_MIN } else { RELAPSE_BYTES_MIN };
-        let differs = |it: &Request| (catch_up_bytes(it) >= least) != self.is_catching_up;
-        self.to.group.is_shard() && self.waiting.as_ref().is_some_and(differs)
+    /// The new lag, if the next request belongs on another stream.
+    fn changed_lag(&self) -> Option<Lag> {
+        let lag = self.lag.next(catch_up_bytes(self.waiting.as_ref()?));
+        (self.to.group.is_shard() && lag != self.lag).then_some(lag)
     }
 
     /// `None` if either stream is broken.
-    async fn change_stream(&mut self) -> Option<()> {
-        let session =
-            self.to.link().ok()?.session(self.to.group, !self.is_catching_up).await.ok()?;
+    async fn change_stream(&mut self, lag: Lag) -> Option<()> {
+        let session = self.to.link().ok()?.session(self.to.group, lag).await.ok()?;
         // The peer may have restarted meanwhile, and its next response must then be checked as a first one.
         while let Some(reply) = self.session.responses.next().now_or_never() {
             reply?;
         }
-        (self.session, self.is_catching_up) = (session, !self.is_catching_up);
+        (self.session, self.lag) = (session, lag);
         Some(())
     }
 
@@ -115,9 +133,11 @@ impl<'s> Pipeline<'s> {
                 return None;
             }
             let has_to_send = self.has_to_send();
-            let must_change = has_to_send && self.must_change_stream();
-            if must_change && self.in_flight.is_empty() {
-                let Some(()) = Box::pin(self.change_stream()).await else { return broke() };
+            let change = self.changed_lag().filter(|_| has_to_send);
+            if let Some(lag) = change
+                && self.in_flight.is_empty()
+            {
+                let Some(()) = Box::pin(self.change_stream(lag)).await else { return broke() };
                 connection = self.session.connection.clone();
                 continue;
             }
@@ -132,7 +152,7 @@ impl<'s> Pipeline<'s> {
                     Some(Reply::AwaitsCommit) => self.commit_can_wait = false,
                     None => return broke(),
                 },
-                permit = connection.permit(), if has_to_send && !must_change => {
+                permit = connection.permit(), if has_to_send && change.is_none() => {
                     let Some(permit) = permit else { return broke() };
                     if let Some(request) = self.waiting.take() {
                         self.in_flight.push_back(catch_up_bytes(&request));

@@ -19,6 +19,7 @@ use tristream_base::witness::Witness;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
+use super::pipeline::Lag;
 use super::retry_backlog::RetryBacklog;
 use crate::ack_tracker::Copies;
 use crate::divergence::Diverged;
@@ -26,6 +27,7 @@ use crate::intake::Intake;
 use crate::lost_memory::Acknowledgments;
 use crate::peer_liveness::Neighbours;
 use crate::peer_stream::{FORMAT, Lane, PeerStream, Session};
+use crate::progress::Probe;
 use crate::pulse::Claims;
 use crate::slowness::Slowness;
 
@@ -57,6 +59,8 @@ pub(super) struct Link {
     live: PeerStream,
     /// The entries of shards that are catching up, on a connection of their own.
     catching_up: PeerStream,
+    /// Shares that connection, whose streams take turns, so that a short backlog does not wait for all long ones.
+    nearly_live: PeerStream,
     pub(super) heartbeats: PeerStream,
     pub(super) control: Channel,
     pub(super) bulk: Channel,
@@ -68,16 +72,13 @@ pub(super) struct Link {
 
 impl Link {
     /// Begins a session for the entries of `group`.
-    pub(super) async fn session(
-        &self,
-        group: GroupId,
-        is_catching_up: bool,
-    ) -> Result<Session, String> {
-        let stream = match group.is_shard() {
+    pub(super) async fn session(&self, group: GroupId, lag: Lag) -> Result<Session, String> {
+        let stream = match lag {
             _ if planted!(BacklogBlocks) => &self.live,
-            false => &self.urgent,
-            true if is_catching_up => &self.catching_up,
-            true => &self.live,
+            _ if !group.is_shard() => &self.urgent,
+            Lag::None => &self.live,
+            Lag::Short => &self.nearly_live,
+            Lag::Long => &self.catching_up,
         };
         stream.session(group.0).await
     }
@@ -122,6 +123,7 @@ impl Transport {
                 urgent: stream(Lane::Entries, &parts.0.requests(node)?),
                 live: stream(Lane::Entries, &bulk),
                 catching_up: stream(Lane::Entries, &parts.0.backlog(node)?),
+                nearly_live: stream(Lane::Entries, &parts.0.backlog(node)?),
                 heartbeats: stream(Lane::Heartbeats, &control),
                 votes: stream(Lane::Heartbeats, &control),
                 pulses: stream(Lane::Heartbeats, &control),
@@ -160,8 +162,10 @@ impl Transport {
     }
 
     /// Asks the peer `from` whether its link to the node `to` is fast. An older release cannot tell.
-    pub(crate) async fn test_link(&self, from: NodeId, to: NodeId) -> Option<bool> {
-        let frame = wire::ReplicateFrame { test_link_to: to.0, ..Default::default() };
+    pub(crate) async fn test_link(&self, from: NodeId, to: NodeId, probe: Probe) -> Option<bool> {
+        let is_small_test = probe == Probe::Small;
+        let frame =
+            wire::ReplicateFrame { test_link_to: to.0, is_small_test, ..Default::default() };
         self.peers.get(from)?.votes.ask(frame).await.ok()?.is_link_fast
     }
 

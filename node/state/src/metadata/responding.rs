@@ -1,4 +1,4 @@
-//! Keeps new groups away from nodes that do not respond.
+//! Keeps new groups away from nodes that do not respond, or whose links carry no records.
 //!
 //! Groups are placed while a command is applied, by the health in the view. That health follows a death only after
 //! seconds, because it also starts moves. So the leader encloses such a command in two others, which every release with
@@ -82,7 +82,7 @@ impl Handle {
         }
         self.wait_for_pulses(end).await;
         let turn = timeout_at(end, self.placing.lock()).await.map_err(|_| late())?;
-        let responds = |node| node == self.groups.me() || self.groups.neighbours().responds(node);
+        let responds = |node| node == self.groups.me() || self.groups.neighbours().is_useful(node);
         let Some([correct, restore]) = enclosure(&self.view().layout, responds) else {
             let outcome = self.submit(command, end).await?;
             drop(turn);
