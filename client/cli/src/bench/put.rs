@@ -145,6 +145,7 @@ struct Load {
     base64: String,
     batch: u32,
     one_key: bool,
+    callers: u32,
     /// Time from one call of a caller to its next.
     every: Option<Duration>,
 }
@@ -156,7 +157,20 @@ impl Load {
         let base64 = base64::engine::general_purpose::STANDARD.encode(&data);
         let calls = f64::from(args.calls) * f64::from(args.batch);
         let every = args.rate.map(|rate| Duration::from_secs_f64(calls / f64::from(rate)));
-        Load { stream, data, base64, batch: args.batch, one_key: args.one_key, every }
+        Load {
+            stream,
+            data,
+            base64,
+            batch: args.batch,
+            one_key: args.one_key,
+            callers: args.calls,
+            every,
+        }
+    }
+
+    /// When a caller begins, so that the calls of all callers are spread evenly.
+    fn first_call(&self, caller: u32) -> Duration {
+        self.every.unwrap_or_default() * caller / self.callers
     }
 }
 
@@ -177,11 +191,7 @@ struct Caller {
 impl Caller {
     /// Counts the calls that are answered between `begin` and `end`.
     async fn run(mut self, begin: Instant, end: Instant, tally: Arc<Mutex<Tally>>) {
-        let mut due = Instant::now();
-        if let Some(every) = self.load.every {
-            // Spread evenly, so that the callers do not all call at the same time.
-            due += every.mul_f64(f64::from(self.number % 64) / 64.0);
-        }
+        let mut due = begin - WARM_UP + self.load.first_call(self.number);
         while due.max(Instant::now()) < end {
             match self.load.every {
                 Some(_) => sleep_until(due).await,
@@ -381,7 +391,24 @@ mod tests {
     fn load(batch: u32) -> Load {
         let stream = "s".parse().expect("a name");
         let data = Bytes::from_static(b"hi");
-        Load { stream, data, base64: "aGk=".to_owned(), batch, one_key: false, every: None }
+        Load {
+            stream,
+            data,
+            base64: "aGk=".to_owned(),
+            batch,
+            one_key: false,
+            callers: 1,
+            every: None,
+        }
+    }
+
+    #[test]
+    fn any_number_of_callers_is_spread_evenly() {
+        let gap = Duration::from_millis(2);
+        for callers in 1..300 {
+            let load = Load { callers, every: Some(gap * callers), ..load(1) };
+            assert!((0..callers).all(|it| load.first_call(it) == gap * it), "{callers} callers");
+        }
     }
 
     #[test]
