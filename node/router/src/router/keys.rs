@@ -186,6 +186,10 @@ impl Keys {
 }
 
 impl shard::Keys for Keys {
+    fn stream_of(&self, group: GroupId) -> Option<Incarnation> {
+        Some(self.stream(group).ok()?.incarnation)
+    }
+
     fn newest(&self, group: GroupId) -> Result<(u32, bool), KeyError> {
         if self.views.borrow().security.stage() == Stage::Open {
             return Ok((0, false));

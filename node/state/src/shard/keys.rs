@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tristream_base::kms::KeyError;
-use tristream_proto::domain::{GroupId, Shard, ShardId};
+use tristream_proto::domain::{GroupId, Incarnation, Shard, ShardId};
 use tristream_security::{DataKey, SALT_BYTES};
 
 use super::{AppendError, ReadError};
@@ -24,6 +24,11 @@ pub trait Keys: Send + Sync + 'static {
     fn loaded(&self, group: GroupId, epoch: u32) -> Result<DataKey, KeyError>;
     /// Returns a random salt for encrypting one batch.
     fn salt(&self) -> [u8; SALT_BYTES];
+    /// The stream that owns the group, if this node knows it.
+    #[doc(hidden)]
+    fn stream_of(&self, _group: GroupId) -> Option<Incarnation> {
+        None
+    }
 }
 
 /// The keys as one shard uses them.
@@ -44,6 +49,10 @@ pub(super) struct Cipher {
 impl ShardKeys {
     pub(super) fn new(keys: Arc<dyn Keys>, shard: &Shard) -> ShardKeys {
         ShardKeys { keys, group: shard.group, shard: shard.id }
+    }
+
+    pub(super) fn stream(&self) -> Option<Incarnation> {
+        self.keys.stream_of(self.group)
     }
 
     /// The epoch whose key a put must load before it is queued, or `None` if it needs none.
@@ -113,6 +122,7 @@ impl From<KeyError> for ReadError {
 pub struct FakeKeys {
     pub(crate) newest: parking_lot::Mutex<(u32, bool)>,
     pub(crate) failure: parking_lot::Mutex<Option<KeyError>>,
+    pub(crate) stream: parking_lot::Mutex<Option<Incarnation>>,
 }
 
 impl Keys for FakeKeys {
@@ -125,11 +135,15 @@ impl Keys for FakeKeys {
     }
 
     fn loaded(&self, _: GroupId, epoch: u32) -> Result<DataKey, KeyError> {
-        let key = DataKey::new([epoch as u8; 32], tristream_proto::domain::Incarnation(1), epoch);
+        let key = DataKey::new([epoch as u8; 32], Incarnation(1), epoch);
         self.failure.lock().clone().map_or(Ok(key), Err)
     }
 
     fn salt(&self) -> [u8; SALT_BYTES] {
         [0; SALT_BYTES]
+    }
+
+    fn stream_of(&self, _: GroupId) -> Option<Incarnation> {
+        *self.stream.lock()
     }
 }

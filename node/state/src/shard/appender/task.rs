@@ -21,7 +21,7 @@ use tristream_raft::{Leadership, Proposal, ProposeError};
 
 use super::control::{Step, StepReply};
 use super::in_flight::{Content, Entry, EntryBuilder, Proposed, RecordsInFlight};
-use super::pacer::Turn;
+use super::pacer::{Limits, Turn};
 use super::quota::{self, Admitted};
 use super::rules::{self, Choice};
 use super::{Inbox, Reply, TOUCH_INTERVAL, Target, early};
@@ -83,6 +83,8 @@ pub(super) struct Task {
     keys: ShardKeys,
     term: Option<Term>,
     next_entry_id: u64,
+    /// Set with the first put.
+    limits: Option<Limits>,
     /// The wait for this shard's turn to propose its puts.
     pacing: Option<BoxFuture<'static, Turn>>,
     proposing: Option<Pending<Placement>>,
@@ -110,6 +112,7 @@ impl Task {
             keys,
             term: None,
             next_entry_id: 0,
+            limits: None,
             pacing: None,
             proposing: None,
             in_flight: FuturesUnordered::new(),
@@ -260,12 +263,9 @@ impl Task {
         if self.pacing.is_some() || !self.inbox.queue.lock().is_waiting() {
             return None;
         }
-        self.inbox
-            .depth
-            .pacer
-            .turn(&*self.clock)
-            .map_err(|waiting| self.pacing = Some(waiting))
-            .ok()
+        let limits =
+            self.limits.get_or_insert_with(|| self.inbox.depth.pacer.limits(self.keys.stream()));
+        limits.turn(&*self.clock).map_err(|waiting| self.pacing = Some(waiting)).ok()
     }
 
     fn propose_puts(&mut self, turn: Turn) {
