@@ -46,7 +46,7 @@ pub(crate) struct Lanes<T, M> {
     /// Requests in flight to shards that are closed in the current map.
     leaving: BTreeMap<ShardId, HashKeyRange>,
     held: BTreeSet<ShardId>,
-    /// The lane whose request reached `IN_FLIGHT_MAX`. The lanes after it are served first, so that none starves.
+    /// The lane whose request reached a limit. The lanes after it are served first, so that none starves.
     last: Option<ShardId>,
 }
 
@@ -80,29 +80,33 @@ impl<T: Keyed, M: Mapped> Lanes<T, M> {
             self.last.into_iter().flat_map(|last| self.waiting.range((Excluded(last), Unbounded)));
         let (&shard, _) = later.chain(&self.waiting).find(|(shard, _)| self.may_send(**shard))?;
         let lane = self.waiting.get_mut(&shard)?;
-        let (mut taken, mut bytes, mut company_max) = (Vec::new(), 0, self.records_max);
-        while let Some(item) = lane.front()
-            && taken.len() < company_max.min(item.company_max())
-            && (taken.is_empty() || bytes + item.bytes() <= self.bytes_max)
+        let (mut count, mut bytes, mut company_max) = (0, 0, self.records_max);
+        while let Some(item) = lane.get(count)
+            && count < company_max.min(item.company_max())
+            && (count == 0 || bytes + item.bytes() <= self.bytes_max)
         {
             bytes += item.bytes();
             company_max = company_max.min(item.company_max());
-            taken.extend(lane.pop_front());
+            count += 1;
         }
-        // Keep the items of one put together for the next request, unless they alone fill this one.
-        if let Some(next) = lane.front()
-            && let Some(last) = taken.iter().rposition(|item: &T| !item.belongs_with(next))
-        {
-            taken.drain(last + 1..).rev().for_each(|item| lane.push_front(item));
-        }
-        if lane.is_empty() {
-            self.waiting.remove(&shard);
-        }
+        let taken = match lane.get(count) {
+            None => self.waiting.remove(&shard)?.into(),
+            // Keep the items of one put together for the next request, unless they alone fill this one.
+            Some(next) => {
+                let last = lane.range(..count).rposition(|item| !item.belongs_with(next));
+                lane.drain(..last.map_or(count, |last| last + 1)).collect()
+            }
+        };
         self.in_flight.insert(shard);
         if self.in_flight.len() == IN_FLIGHT_MAX {
             self.last = Some(shard);
         }
         Some((shard, taken))
+    }
+
+    /// Serves the lanes after this one first, because the caller stops taking requests for now.
+    pub(crate) fn resume_after(&mut self, shard: ShardId) {
+        self.last = Some(shard);
     }
 
     /// The request of the shard has ended.

@@ -9,10 +9,11 @@
 //! still stored.
 
 mod driver;
+mod pacing;
+mod reply;
 mod tally;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -25,7 +26,8 @@ use crate::error::Error;
 use crate::lanes::Keyed;
 use crate::map_cache::StreamDescription;
 use driver::Driver;
-use tally::{Pending, Tally};
+use reply::{Call, Reply};
+use tally::Tally;
 
 /// The capacity of the channel to the driver. A semaphore limits the bytes in it.
 const HAND_OVER_MAX: usize = 1024;
@@ -53,8 +55,6 @@ type Outcome = Result<SequenceNumber, Error>;
 /// ```
 pub struct Producer {
     sender: mpsc::Sender<Vec<Item>>,
-    /// Counts the small puts.
-    puts: AtomicU64,
     room: Arc<Semaphore>,
     room_bytes: usize,
     tally: Tally,
@@ -92,8 +92,8 @@ impl Producer {
         let tally = Tally::new(stream.name.clone());
         let mut driver = JoinSet::new();
         driver.spawn(Driver::new(client, stream).run(Some(input)));
-        let (room, puts) = (Arc::new(Semaphore::new(room_bytes)), AtomicU64::new(0));
-        Producer { sender, puts, room, room_bytes, tally, driver }
+        let room = Arc::new(Semaphore::new(room_bytes));
+        Producer { sender, room, room_bytes, tally, driver }
     }
 
     /// Stores the records of a small put by the deadline `until`, with one request per shard. Dropping the future
@@ -101,19 +101,14 @@ impl Producer {
     pub(crate) async fn put_until(
         &self,
         records: Vec<Record>,
+        keys: Vec<HashKey>,
         until: Instant,
     ) -> Option<Vec<Outcome>> {
-        let mut room = timeout_at(until, self.room_for(&records)).await.ok()?;
-        let put = Some(self.puts.fetch_add(1, Ordering::Relaxed));
-        let item = |record| {
-            let (reply, receipt) = oneshot::channel();
-            let room =
-                room.as_mut().and_then(|room| room.split(cost(&record).min(room.num_permits())));
-            (Item { until: Some(until), put, ..Item::new(record, reply, room) }, Receipt(receipt))
-        };
-        let (items, receipts) = records.into_iter().map(item).unzip();
+        let room = timeout_at(until, self.room_for(&records)).await.ok()?;
+        let (items, outcomes) = Call::items(records, keys, room);
+        let items = items.map(|item| Item { until: Some(until), ..item }).collect();
         let _ = self.sender.send(items).await;
-        Some(outcomes(receipts).await)
+        outcomes.await.ok()
     }
 
     /// Queues a record, and returns a receipt for its outcome. It waits only while the buffer is full or a flush is in
@@ -123,7 +118,8 @@ impl Producer {
         let room = self.room_for(std::slice::from_ref(&record)).await;
         // The record is counted after the last wait, because the caller may cancel this future.
         let slot = self.sender.reserve().await;
-        let item = Item { pending: Some(self.tally.add()), ..Item::new(record, reply, room) };
+        let reply = Reply::Receipt(reply, self.tally.add(), room);
+        let item = Item::new(record.hash_key(), record, reply);
         // If the driver's runtime has shut down, both the receipt and `flush` report the dropped item.
         if let Ok(slot) = slot {
             slot.send(vec![item]);
@@ -166,25 +162,13 @@ pub(crate) async fn put_to(
     client: &Client,
     stream: Arc<StreamDescription>,
     records: Vec<Record>,
+    keys: Vec<HashKey>,
 ) -> Vec<Outcome> {
     let mut driver = Driver::new(client.clone(), stream);
-    let mut receipts = Vec::with_capacity(records.len());
-    for record in records {
-        let (reply, receipt) = oneshot::channel();
-        receipts.push(Receipt(receipt));
-        driver.push(Item::new(record, reply, None));
-    }
+    let (items, outcomes) = Call::items(records, keys, None);
+    items.for_each(|item| driver.push(item));
     driver.run(None).await;
-    outcomes(receipts).await
-}
-
-/// Waits for the outcomes of these records.
-async fn outcomes(receipts: Vec<Receipt>) -> Vec<Outcome> {
-    let mut outcomes = Vec::with_capacity(receipts.len());
-    for receipt in receipts {
-        outcomes.push(receipt.outcome().await);
-    }
-    outcomes
+    outcomes.await.unwrap_or_default()
 }
 
 /// The size of a record in a request, at most.
@@ -195,6 +179,7 @@ pub(crate) fn cost(record: &Record) -> usize {
 /// A record without an outcome.
 struct Item {
     record: Record,
+    key: HashKey,
     /// Its deadline, which is set when it is first sent.
     until: Option<Instant>,
     /// An attempt to store it had an unknown outcome.
@@ -202,30 +187,12 @@ struct Item {
     /// The maximum number of records in its request. It is halved whenever a request is refused as invalid, to isolate
     /// the invalid record.
     company_max: usize,
-    /// The small put to which it belongs. If that caller drops its future, the record is not sent.
-    put: Option<u64>,
-    reply: oneshot::Sender<Outcome>,
-    /// Set for the records of `Producer::send`.
-    pending: Option<Pending>,
-    _room: Option<OwnedSemaphorePermit>,
+    reply: Reply,
 }
 
 impl Item {
-    fn new(
-        record: Record,
-        reply: oneshot::Sender<Outcome>,
-        room: Option<OwnedSemaphorePermit>,
-    ) -> Item {
-        Item {
-            record,
-            until: None,
-            doubtful: false,
-            company_max: usize::MAX,
-            put: None,
-            reply,
-            pending: None,
-            _room: room,
-        }
+    fn new(key: HashKey, record: Record, reply: Reply) -> Item {
+        Item { record, key, until: None, doubtful: false, company_max: usize::MAX, reply }
     }
 
     fn is_late(&self, now: Instant) -> bool {
@@ -240,20 +207,13 @@ impl Item {
             )),
             _ => error.clone(),
         };
-        self.settle(Err(error));
-    }
-
-    fn settle(self, outcome: Outcome) {
-        if let Some(pending) = self.pending {
-            pending.settle(&outcome);
-        }
-        let _ = self.reply.send(outcome);
+        self.reply.settle(Err(error));
     }
 }
 
 impl Keyed for Item {
     fn hash_key(&self) -> HashKey {
-        self.record.hash_key()
+        self.key
     }
 
     fn bytes(&self) -> usize {
@@ -266,6 +226,6 @@ impl Keyed for Item {
 
     /// A put stays in one request. Otherwise one record could fail while a later one with the same key is stored.
     fn belongs_with(&self, next: &Item) -> bool {
-        self.put.is_some() && self.put == next.put
+        self.reply.is_of_same_small_put(&next.reply)
     }
 }

@@ -30,7 +30,8 @@ const LINE_BYTES_PER_SECOND: u32 = 5 << 20;
 #[derive(Debug)]
 pub(crate) enum Ended {
     /// The sequence numbers of the records. Some may be of a parent shard, which stored them in an earlier attempt.
-    Stored(Vec<SequenceNumber>),
+    /// `is_busy`: the node is short of CPU time.
+    Stored { numbers: Vec<SequenceNumber>, is_busy: bool },
     /// The shard map is outdated: the records must be routed by a map of at least this version.
     Stale(MapVersion),
     /// The deadline has passed. The error would have permitted a retry.
@@ -53,7 +54,7 @@ pub(crate) async fn store(
     client: &Client,
     stream: &StreamDescription,
     shard: &Shard,
-    records: &[Record],
+    records: &[&Record],
     until: Instant,
 ) -> Put {
     let options = client.options();
@@ -84,11 +85,11 @@ pub(crate) async fn store(
             Err(error) => (None, Err(error)),
         };
         let error = match tried {
-            Ok(numbers) => {
+            Ok(ended) => {
                 if let Some(node) = asked {
                     client.maps().set_leader(shard.group, node);
                 }
-                return Put { ended: Ended::Stored(numbers), doubtful: false };
+                return Put { ended, doubtful: false };
             }
             Err(error) => error,
         };
@@ -119,8 +120,8 @@ pub(crate) async fn store(
 }
 
 /// The extra time for transmitting large records.
-fn transfer(records: &[Record]) -> Duration {
-    let bytes: usize = records.iter().map(Record::bytes).sum();
+fn transfer(records: &[&Record]) -> Duration {
+    let bytes: usize = records.iter().map(|record| record.bytes()).sum();
     let beyond = bytes.saturating_sub(BATCH_BYTES_TARGET).min(PUT_RECORDS_BYTES_MAX) as u32;
     Duration::from_secs(1) * beyond / LINE_BYTES_PER_SECOND
 }
@@ -154,16 +155,16 @@ async fn put_once(
     mut node: Stub,
     stream: &StreamDescription,
     shard: &Shard,
-    records: &[Record],
+    records: &[&Record],
     limits: Limits,
-) -> Result<Vec<SequenceNumber>, Error> {
+) -> Result<Ended, Error> {
     let request = wire::PutRequest {
         stream: stream.name.to_string(),
         incarnation: stream.incarnation.0,
         map_version: stream.map.version().0,
         shard_index: shard.id.index(),
         group: shard.group.0,
-        records: records.iter().map(wire::Record::from).collect(),
+        records: wire::Record::all(records.iter().copied()),
         deadline_ms: u32::try_from(limits.deadline.as_millis()).unwrap_or(u32::MAX).max(1),
         takes_part: false,
         throttles_new: false,
@@ -173,7 +174,8 @@ async fn put_once(
         Err(_) => return Err(Error::from_silence(limits.answer)),
     };
     accepted(response.refusal.clone())?;
-    numbers(&response, shard, records.len())
+    let numbers = numbers(&response, shard, records.len())?;
+    Ok(Ended::Stored { numbers, is_busy: response.is_busy })
 }
 
 /// The sequence numbers in a response, one per record.
@@ -235,8 +237,7 @@ mod tests {
         wire::PutResponse {
             first_sequence_number: first.to_owned(),
             sequence_numbers: each.iter().map(SequenceNumber::to_string).collect(),
-            refusal: None,
-            stored: 0,
+            ..Default::default()
         }
     }
 
@@ -269,7 +270,8 @@ mod tests {
             let data = vec![0; bytes].into();
             [Record { partition_key, explicit_hash_key: None, origin: None, data }]
         };
-        let times = [0, 1 << 20, 6 << 20].map(|bytes| transfer(&records(bytes)).as_millis());
+        let times =
+            [0, 1 << 20, 6 << 20].map(|bytes| transfer(&records(bytes).each_ref()).as_millis());
         assert_eq!(times, [0, 0, 1_000]);
     }
 

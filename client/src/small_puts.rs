@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tristream_proto::domain::{Incarnation, Record, SequenceNumber, StreamName};
+use tristream_proto::domain::{HashKey, Incarnation, Record, SequenceNumber, StreamName};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -75,10 +75,11 @@ pub(crate) async fn put(
         Ok(stream) => stream,
         Err(error) => return records.iter().map(|_| Err(error.clone())).collect(),
     };
-    let (count, small) = (records.len(), small(client.options(), &stream, &records));
+    let keys = hash_keys(&records);
+    let (count, small) = (records.len(), small(client.options(), &stream, &records, &keys));
     match small.map(|(kind, requests)| enter(client, &stream, kind, requests)).transpose() {
-        Ok(_alone) => producer::put_to(client, stream, records).await,
-        Err(producer) => producer.put_until(records, until).await.unwrap_or_else(|| {
+        Ok(_alone) => producer::put_to(client, stream, records, keys).await,
+        Err(producer) => producer.put_until(records, keys, until).await.unwrap_or_else(|| {
             let error =
                 Error::Unavailable("too many records are waiting for a response".to_owned());
             vec![Err(error.at_deadline(client.options().deadline)); count]
@@ -86,11 +87,20 @@ pub(crate) async fn put(
     }
 }
 
+/// The hash key of each record. A key is hashed once for each run of records that have it.
+fn hash_keys(records: &[Record]) -> Vec<HashKey> {
+    let runs = records.chunk_by(|a, b| {
+        (&a.partition_key, a.explicit_hash_key) == (&b.partition_key, b.explicit_hash_key)
+    });
+    runs.flat_map(|run| std::iter::repeat_n(run[0].hash_key(), run.len())).collect()
+}
+
 /// The kind of the put and how many requests it would take alone, if it is small and may share them.
 fn small(
     options: &Options,
     stream: &StreamDescription,
     records: &[Record],
+    keys: &[HashKey],
 ) -> Option<(Kind, usize)> {
     // A caller that sets origins may retry a put that is still in flight, and the two must not share a request. A
     // caller that handles unknown outcomes itself must not get one because of another caller's deadline.
@@ -108,11 +118,7 @@ fn small(
     if !fits_a_request || !is_scattered(stream.map.shards().len()) {
         return None;
     }
-    // Hashes a key once for each run of records that have it.
-    let runs = records.chunk_by(|a, b| {
-        (&a.partition_key, a.explicit_hash_key) == (&b.partition_key, b.explicit_hash_key)
-    });
-    let shards: BTreeSet<_> = runs.map(|run| stream.map.owner(run[0].hash_key()).id).collect();
+    let shards: BTreeSet<_> = keys.iter().map(|key| stream.map.owner(*key).id).collect();
     is_scattered(shards.len()).then_some((Kind::Batch, shards.len()))
 }
 

@@ -351,6 +351,9 @@ pub struct PutResponse {
     /// Set when only so many of the records were stored, the first ones. The shard's quota refused the others.
     #[prost(uint32, tag = "4")]
     pub stored: u32,
+    /// The node is short of CPU time, so fewer and larger requests serve the caller better.
+    #[prost(bool, tag = "5")]
+    pub is_busy: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeRequest {

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use tristream_proto::domain::{CallId, MapVersion, Origin, Record, ShardId, ShardMap};
 
 use super::Item;
+use super::pacing::Pacing;
 use crate::client::Client;
 use crate::error::Error;
 use crate::lanes::{Lanes, Mapped};
@@ -44,6 +45,8 @@ enum Event {
     Refreshed(Result<Arc<StreamDescription>, Error>),
     /// A record has reached its deadline while it waited for a newer map.
     Overdue,
+    /// The next request may be sent.
+    Turn,
 }
 
 pub(super) struct Driver {
@@ -56,6 +59,8 @@ pub(super) struct Driver {
     refreshing: Option<BoxFuture<'static, Result<Arc<StreamDescription>, Error>>>,
     /// The earliest deadline of the records in held lanes.
     held_until: Option<Instant>,
+    pacing: Pacing,
+    paced_until: Option<Instant>,
 }
 
 impl Driver {
@@ -68,6 +73,8 @@ impl Driver {
             wanted: stream.map.version(),
             refreshing: None,
             held_until: None,
+            pacing: Pacing::default(),
+            paced_until: None,
             client,
             stream,
         }
@@ -100,13 +107,14 @@ impl Driver {
             }
             refreshed = ready(&mut self.refreshing) => Event::Refreshed(refreshed),
             () = passed(self.held_until) => Event::Overdue,
+            () = passed(self.paced_until) => Event::Turn,
             items = given(input) => Event::Given(items),
         }
     }
 
     fn apply(&mut self, event: Event) {
         match event {
-            Event::Given(None) => {}
+            Event::Given(None) | Event::Turn => {}
             Event::Given(Some(items)) => items.into_iter().for_each(|item| self.lanes.push(item)),
             Event::Answered(answered) => self.answered(answered),
             Event::Refreshed(Ok(stream)) => {
@@ -128,11 +136,13 @@ impl Driver {
         let Answered { shard, mut items, put: Put { ended, doubtful }, map_version, until } =
             answered;
         items.iter_mut().for_each(|item| item.doubtful |= doubtful);
+        let is_busy = matches!(ended, Ended::Stored { is_busy: true, .. });
+        self.pacing.ended(shard, is_busy, Instant::now());
         match ended {
-            Ended::Stored(numbers) => {
+            Ended::Stored { numbers, .. } => {
                 self.lanes.done(shard);
                 for (number, item) in numbers.into_iter().zip(items) {
-                    item.settle(Ok(number));
+                    item.reply.settle(Ok(number));
                 }
             }
             // A single record may be the cause, so retry in halves to store the valid ones.
@@ -206,7 +216,11 @@ impl Driver {
             self.refreshing =
                 Some(Box::pin(async move { client.stream_from(&name, wanted).await }));
         }
-        while let Some((shard, items)) = self.lanes.take() {
+        let (shards, now) = (self.stream.map.shards().len(), Instant::now());
+        self.paced_until = self.pacing.wait(shards, now);
+        while self.paced_until.is_none()
+            && let Some((shard, items)) = self.lanes.take()
+        {
             let items = self.still_wanted(items);
             if items.is_empty() {
                 self.lanes.done(shard);
@@ -214,19 +228,24 @@ impl Driver {
             }
             let request = self.send(shard, items);
             self.running.push(request);
+            self.pacing.sent(shard, now);
+            self.paced_until = self.pacing.wait(shards, now);
+            if self.paced_until.is_some() {
+                self.lanes.resume_after(shard);
+            }
         }
     }
 
     /// Fails the records whose deadline has passed, drops those of cancelled puts, and returns the rest. A cancelled
     /// put must not be stored after its caller's later puts.
-    fn still_wanted(&self, items: Vec<Item>) -> Vec<Item> {
+    fn still_wanted(&self, mut items: Vec<Item>) -> Vec<Item> {
         let now = Instant::now();
-        let (late, rest): (Vec<Item>, Vec<Item>) =
-            items.into_iter().partition(|item| item.is_late(now));
-        let waited = "the records before this one got no response".to_owned();
-        let error = Error::Unavailable(waited).at_deadline(self.client.options().deadline);
-        late.into_iter().for_each(|item| item.fail(&error));
-        rest.into_iter().filter(|item| !(item.put.is_some() && item.reply.is_closed())).collect()
+        for late in items.extract_if(.., |item| item.is_late(now)) {
+            let waited = "the records before this one got no response".to_owned();
+            late.fail(&Error::Unavailable(waited).at_deadline(self.client.options().deadline));
+        }
+        items.retain(|item| !item.reply.is_cancelled());
+        items
     }
 
     fn send(&self, shard: ShardId, mut items: Vec<Item>) -> BoxFuture<'static, Answered> {
@@ -238,7 +257,7 @@ impl Driver {
         assign_origins(&mut items, || self.client.mint_call());
         let (client, stream) = (self.client.clone(), self.stream.clone());
         Box::pin(async move {
-            let records: Vec<Record> = items.iter().map(|item| item.record.clone()).collect();
+            let records: Vec<&Record> = items.iter().map(|item| &item.record).collect();
             let put = match stream.map.get(shard) {
                 Some(shard) => put::store(&client, &stream, shard, &records, until).await,
                 None => unreachable!("lanes are of this map"),
@@ -288,14 +307,15 @@ async fn given(input: &mut Option<mpsc::Receiver<Vec<Item>>>) -> Option<Vec<Item
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::sync::oneshot;
+    use crate::producer::Call;
     use tristream_proto::domain::PartitionKey;
 
     fn item(origin: Option<Origin>) -> Item {
         let partition_key = PartitionKey::new("k").expect("a key");
         let record =
             Record { partition_key, explicit_hash_key: None, origin, data: Default::default() };
-        Item::new(record, oneshot::channel().0, None)
+        let keys = vec![record.hash_key()];
+        Call::items(vec![record], keys, None).0.next().expect("an item")
     }
 
     fn calls() -> impl FnMut() -> CallId {

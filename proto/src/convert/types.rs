@@ -1,5 +1,7 @@
 //! `types.proto` <-> domain.
 
+use bytes::Bytes;
+
 use super::BadMessage;
 use crate::domain::{
     CallId, GroupId, HashKey, HashKeyRange, NodeId, Origin, PartitionKey, Record, Shard, ShardId,
@@ -9,6 +11,23 @@ use crate::wire;
 
 impl From<&Record> for wire::Record {
     fn from(record: &Record) -> Self {
+        wire::Record::sharing(record, &mut Bytes::new())
+    }
+}
+
+impl wire::Record {
+    /// Converts the records of a put. Those of one call share the memory of its ID.
+    #[doc(hidden)]
+    pub fn all<'a>(records: impl IntoIterator<Item = &'a Record>) -> Vec<wire::Record> {
+        let mut last_call = Bytes::new();
+        records.into_iter().map(|record| wire::Record::sharing(record, &mut last_call)).collect()
+    }
+
+    fn sharing(record: &Record, last_call: &mut Bytes) -> wire::Record {
+        let call = record.origin.as_ref().map_or(&[][..], |origin| &origin.call.0);
+        if last_call[..] != *call {
+            *last_call = record.origin.map(|it| Bytes::from_owner(it.call.0)).unwrap_or_default();
+        }
         wire::Record {
             partition_key: record.partition_key.as_str().to_owned(),
             explicit_hash_key: record
@@ -16,7 +35,7 @@ impl From<&Record> for wire::Record {
                 .map(|key| key.0.to_be_bytes().to_vec().into())
                 .unwrap_or_default(),
             data: record.data.clone(),
-            call: record.origin.map(|o| o.call.0.to_vec().into()).unwrap_or_default(),
+            call: last_call.clone(),
             ordinal: record.origin.map(|o| o.ordinal.into()).unwrap_or_default(),
         }
     }
@@ -27,9 +46,9 @@ impl TryFrom<wire::Record> for Record {
 
     fn try_from(record: wire::Record) -> Result<Self, BadMessage> {
         // A node that chose the shard says so by a hash key.
-        let partition_key = match record.explicit_hash_key.len() {
-            0 => PartitionKey::new(&record.partition_key),
-            _ => PartitionKey::or_absent(&record.partition_key),
+        let partition_key = match record.partition_key.is_empty() {
+            true => (!record.explicit_hash_key.is_empty()).then(PartitionKey::absent),
+            false => PartitionKey::from_string(record.partition_key),
         };
         let partition_key = partition_key
             .ok_or_else(|| BadMessage::new("partition key must have 1 to 256 characters"))?;

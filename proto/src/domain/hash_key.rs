@@ -21,7 +21,11 @@ pub struct InvalidHashKey(pub String);
 impl HashKey {
     /// MD5 of the key's UTF-8 bytes, read as a big-endian number (AWS PutRecord).
     pub fn of(partition_key: &str) -> HashKey {
-        HashKey(u128::from_be_bytes(Md5::digest(partition_key.as_bytes()).into()))
+        HashKey::of_bytes(partition_key.as_bytes())
+    }
+
+    pub(super) fn of_bytes(partition_key: &[u8]) -> HashKey {
+        HashKey(u128::from_be_bytes(Md5::digest(partition_key).into()))
     }
 
     /// The hash key of a record whose producer leaves its shard to the node. The records of a call are spread evenly over

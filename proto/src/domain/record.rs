@@ -45,6 +45,10 @@ impl PartitionKey {
         std::str::from_utf8(&text).is_ok_and(is_key).then_some(PartitionKey(text))
     }
 
+    pub(crate) fn from_string(text: String) -> Option<PartitionKey> {
+        is_key(&text).then(|| PartitionKey(text.into()))
+    }
+
     /// The key of a record whose producer gave none: an empty text.
     pub fn absent() -> PartitionKey {
         PartitionKey(Bytes::new())
@@ -104,7 +108,7 @@ impl Record {
 
     /// Where the record falls in the key space.
     pub fn hash_key(&self) -> HashKey {
-        self.explicit_hash_key.unwrap_or_else(|| HashKey::of(self.partition_key.as_str()))
+        self.explicit_hash_key.unwrap_or_else(|| HashKey::of_bytes(&self.partition_key.0))
     }
 
     /// What counts against limits: bytes of data and key.
@@ -188,14 +192,16 @@ impl Batch {
         out.put_slice(envelope.unwrap_or_default());
         let records_at = out.len();
         for record in &self.records {
-            out.put_u8(u8::from(record.explicit_hash_key.is_some()) * FLAG_EXPLICIT_HASH_KEY);
-            out.put_u16_le(record.partition_key.0.len() as u16);
-            out.put_u32_le(record.data.len() as u32);
+            let mut header = [0; RECORD_HEADER_BYTES];
+            header[0] = u8::from(record.explicit_hash_key.is_some()) * FLAG_EXPLICIT_HASH_KEY;
+            header[1..3].copy_from_slice(&(record.partition_key.0.len() as u16).to_le_bytes());
+            header[3..].copy_from_slice(&(record.data.len() as u32).to_le_bytes());
+            out.extend_from_slice(&header);
             if let Some(key) = record.explicit_hash_key {
                 out.put_u128(key.0);
             }
-            out.put_slice(&record.partition_key.0);
-            out.put_slice(&record.data);
+            out.extend_from_slice(&record.partition_key.0);
+            out.extend_from_slice(&record.data);
         }
         (out, records_at)
     }
@@ -300,7 +306,7 @@ fn put_runs(out: &mut BytesMut, runs: &[CallRun]) {
             out.put_u16_le(ordinals[0]);
         } else {
             out.put_u8(LISTED);
-            ordinals.iter().for_each(|&ordinal| out.put_u16_le(ordinal));
+            ordinals.iter().for_each(|&ordinal| out.extend_from_slice(&ordinal.to_le_bytes()));
         }
     }
     let length = (out.len() - length_at - 4) as u32;

@@ -491,7 +491,7 @@ fn put_request(stream: &Stream, shard: &Shard, records: &[Record]) -> wire::PutR
         map_version: stream.map_version().0,
         shard_index: shard.id.index(),
         group: shard.group.0,
-        records: records.iter().map(wire::Record::from).collect(),
+        records: wire::Record::all(records),
         // `Forward` sets the deadline when it sends the request.
         deadline_ms: 0,
         takes_part: true,

@@ -186,7 +186,11 @@ impl ClientService {
         let numbers =
             numbers.map_err(|error| explained(&router, shard, not_stored(&stream, &error)))?;
         let part = if numbers.len() < count { numbers.len() as u32 } else { 0 };
-        Ok(wire::PutResponse { stored: part, ..stored(&numbers) })
+        Ok(wire::PutResponse {
+            stored: part,
+            is_busy: self.clock.are_cores_busy(),
+            ..stored(&numbers)
+        })
     }
 }
 

@@ -150,6 +150,7 @@ impl Target for Group<ShardMachine> {
 }
 
 fn known(machine: &ShardMachine, records: &[Record]) -> Known {
+    pending::calls(records).find(|call| machine.has_call(*call))?;
     let number = |record: &Record| record.origin.and_then(|origin| machine.find(origin));
     let first = records.iter().position(|record| number(record).is_some())?;
     Some((0..).zip(records).map(|(at, r)| if at < first { None } else { number(r) }).collect())

@@ -8,7 +8,7 @@ mod table;
 
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 use tristream_proto::domain::{
     CallId, CallRun, Origin, RecordPosition, SequenceNumber, ShardId, Timestamp,
 };
@@ -86,6 +86,10 @@ pub(super) struct DedupeWindow {
 }
 
 impl DedupeWindow {
+    pub(super) fn has_call(&self, call: CallId) -> bool {
+        self.rows.of_call(call).next().is_some()
+    }
+
     /// The sequence number of the record that came from `origin`, if the window has it.
     pub(super) fn find(&self, origin: Origin) -> Option<SequenceNumber> {
         let ranked = self.rows.of_call(origin.call);
@@ -273,7 +277,7 @@ impl Ordinals {
         }
     }
 
-    fn encode(&self, out: &mut BytesMut) {
+    fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Ordinals::Consecutive { first, count } => {
                 out.put_u16_le(*count);
@@ -283,7 +287,7 @@ impl Ordinals {
             Ordinals::Listed(listed) => {
                 out.put_u16_le(listed.len() as u16);
                 out.put_u8(LISTED);
-                listed.iter().for_each(|&ordinal| out.put_u16_le(ordinal));
+                out.extend(listed.iter().flat_map(|ordinal| ordinal.to_le_bytes()));
             }
         }
     }
@@ -312,7 +316,7 @@ fn take<'a>(from: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], RowsError> {
 }
 
 fn encode<'a>(rows: impl Iterator<Item = (&'a Place, &'a Row)>) -> Bytes {
-    let mut out = BytesMut::new();
+    let mut out = Vec::new();
     out.put_u8(FORMAT);
     let mut entry = None;
     let mut count_at = 0;
@@ -334,7 +338,7 @@ fn encode<'a>(rows: impl Iterator<Item = (&'a Place, &'a Row)>) -> Bytes {
         out.put_u32_le(place.start);
         row.ordinals.encode(&mut out);
     }
-    out.freeze()
+    out.into()
 }
 
 #[cfg(test)]

@@ -18,7 +18,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tristream_base::{invariant, planted};
 use tristream_log::EntryId;
-use tristream_proto::domain::{Origin, RecordPosition, SequenceNumber, Shard, ShardId, Timestamp};
+use tristream_proto::domain::{
+    CallId, Origin, RecordPosition, SequenceNumber, Shard, ShardId, Timestamp,
+};
 use tristream_proto::wire::ArchivedShard;
 use tristream_raft::{Machine, MachineError};
 
@@ -240,6 +242,11 @@ impl ShardMachine {
             return None;
         }
         self.window.find(origin)
+    }
+
+    /// Whether the dedupe window has any record of this call.
+    pub(super) fn has_call(&self, call: CallId) -> bool {
+        self.window.has_call(call)
     }
 
     /// The part of the dedupe window that entries after `after` added, bounded in bytes.

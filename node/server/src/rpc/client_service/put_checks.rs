@@ -1,9 +1,7 @@
 //! Checks a native put against the shard map, and words the refusals of a shard.
 
-use std::collections::HashSet;
-
 use tristream_proto::domain::{
-    Effect, GroupId, Incarnation, MapVersion, Record, Shard, ShardId, limits,
+    Effect, GroupId, Incarnation, MapVersion, Origin, Record, Shard, ShardId, limits,
 };
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
@@ -117,26 +115,34 @@ pub(super) fn check_records(
         let max = limits::PUT_RECORDS_COUNT_MAX;
         return invalid(format!("a put must have 1 to {max} records, not {}", records.len()));
     }
-    let records = records
-        .into_iter()
-        .map(Record::try_from)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| status::refusal(Kind::Invalid, error))?;
-    let (mut bytes, mut origins) = (0, HashSet::with_capacity(records.len()));
-    for record in &records {
-        check_settings(stream, record.partition_key.as_str().is_empty(), record.bytes())?;
+    let (mut bytes, mut checked) = (0, Vec::with_capacity(records.len()));
+    for record in records {
+        let is_keyless = record.partition_key.is_empty();
+        let record = Record::try_from(record).map_err(|it| status::refusal(Kind::Invalid, it))?;
+        check_settings(stream, is_keyless, record.bytes())?;
         bytes += record.bytes();
         if !shard.range.contains(record.hash_key()) {
             let why = "a record's hash key is not in the shard's range";
             return Err(status::stale_map(why, stream.map_version()));
         }
-        if record.origin.is_some_and(|origin| !origins.insert(origin)) {
-            return invalid(format!("two records have the same origin: {:?}", record.origin));
-        }
+        checked.push(record);
+    }
+    if let origin @ Some(_) = repeated_origin(&checked) {
+        return invalid(format!("two records have the same origin: {origin:?}"));
     }
     if bytes > limits::PUT_RECORDS_BYTES_MAX {
         let max = limits::PUT_RECORDS_BYTES_MAX;
         return invalid(format!("a put must have at most {max} bytes, not {bytes}"));
     }
-    Ok(records)
+    Ok(checked)
+}
+
+fn repeated_origin(records: &[Record]) -> Option<Origin> {
+    let origins = || records.iter().filter_map(|record| record.origin);
+    if origins().is_sorted_by(|a, b| a.call == b.call && a.ordinal < b.ordinal) {
+        return None;
+    }
+    let mut sorted = Vec::from_iter(origins());
+    sorted.sort_unstable();
+    sorted.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| pair[0])
 }

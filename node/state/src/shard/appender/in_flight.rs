@@ -3,15 +3,15 @@
 //! Invariant: an entry never contains a record twice, nor one that an earlier entry of the term contains. Must not know
 //! Raft or time.
 
-use std::collections::{BTreeMap, HashMap, HashSet, hash_map};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 use tristream_base::metrics::traffic::Samples;
-use tristream_proto::domain::{Batch, Origin, Record, SequenceNumber, Timestamp};
+use tristream_proto::domain::{Batch, CallId, Origin, Record, SequenceNumber, Timestamp};
 
 use super::control::{Step, StepReply};
 use super::early::Early;
-use super::pending::PendingPut;
+use super::pending::{PendingPut, calls, runs};
 use super::{Answer, Reply};
 use crate::shard::keys::Cipher;
 use crate::shard::queue::Put;
@@ -91,36 +91,58 @@ impl PutInEntry {
 /// Maps each record in flight in this term, by its origin (call ID and ordinal), to its entry and position.
 #[derive(Debug, Default)]
 pub(super) struct RecordsInFlight {
-    records: HashMap<Origin, (u64, u32)>,
-    by_entry: BTreeMap<u64, Vec<Origin>>,
+    /// Each list is sorted by ordinal.
+    calls: HashMap<CallId, Vec<Claim>>,
+    by_entry: BTreeMap<u64, Vec<CallId>>,
     pending: BTreeMap<u64, Vec<PendingPut>>,
     /// Entries whose outcome is unknown: they may still be committed, as long as the term lasts.
     lost: HashSet<u64>,
 }
 
+/// The place of one record of a call.
+#[derive(Debug)]
+struct Claim {
+    ordinal: u16,
+    entry_id: u64,
+    position: u32,
+}
+
+/// Like a binary search. The records of a put usually arrive in order.
+fn search(claims: &[Claim], ordinal: u16) -> Result<usize, usize> {
+    match claims.last().is_none_or(|last| last.ordinal < ordinal) {
+        true => Err(claims.len()),
+        false => claims.binary_search_by_key(&ordinal, |claim| claim.ordinal),
+    }
+}
+
 impl RecordsInFlight {
     /// Finds an entry in flight that contains one of these records, ignoring those that are already stored.
     pub(super) fn find(&self, records: &[Record], known: &Known) -> Option<u64> {
-        if self.records.is_empty() {
+        if !calls(records).any(|call| self.calls.contains_key(&call)) {
             return None;
         }
         let is_known = |at: usize| known.as_ref().is_some_and(|known| known[at].is_some());
         let mut open = records.iter().enumerate().filter(|(at, _)| !is_known(*at));
-        open.find_map(|(_, record)| self.records.get(&record.origin?))
-            .map(|(entry_id, _)| *entry_id)
+        open.find_map(|(_, record)| {
+            let claims = self.calls.get(&record.origin?.call)?;
+            Some(claims[search(claims, record.origin?.ordinal).ok()?].entry_id)
+        })
     }
 
     /// Removes the records of an entry that has an outcome.
     pub(super) fn remove(&mut self, entry_id: u64) {
         self.pending.remove(&entry_id);
-        let Some(origins) = self.by_entry.remove(&entry_id) else { return };
+        let Some(calls) = self.by_entry.remove(&entry_id) else { return };
         if self.by_entry.is_empty() {
             // Replace the table to free its memory, which an idle shard would otherwise keep.
-            self.records = HashMap::new();
+            self.calls = HashMap::new();
             return;
         }
-        for origin in origins {
-            self.records.remove(&origin);
+        for call in calls {
+            if let Some(mut claims) = self.calls.remove(&call) {
+                claims.retain(|claim| claim.entry_id != entry_id);
+                self.calls.extend((!claims.is_empty()).then_some((call, claims)));
+            }
         }
     }
 
@@ -129,18 +151,10 @@ impl RecordsInFlight {
         self.lost.insert(entry_id);
     }
 
-    /// Notes that the record will be at `position` of the entry. `Err`: the entry contains it already, at this
-    /// position.
-    fn claim(&mut self, origin: Origin, entry_id: u64, position: u32) -> Result<(), u32> {
-        match self.records.entry(origin) {
-            hash_map::Entry::Occupied(_) if tristream_base::planted!(InFlightUnchecked) => Ok(()),
-            hash_map::Entry::Occupied(claimed) => Err(claimed.get().1),
-            hash_map::Entry::Vacant(free) => {
-                free.insert((entry_id, position));
-                self.by_entry.entry(entry_id).or_default().push(origin);
-                Ok(())
-            }
-        }
+    /// The claims of a call, with room for `count` more of this entry.
+    fn claims(&mut self, call: CallId, entry_id: u64, count: usize) -> &mut Vec<Claim> {
+        self.by_entry.entry(entry_id).or_default().push(call);
+        self.calls.entry(call).or_insert_with(|| Vec::with_capacity(count))
     }
 }
 
@@ -187,32 +201,42 @@ impl EntryBuilder<'_> {
     pub(super) fn add(&mut self, mut put: Put<Reply>, known: Known) {
         self.in_flight.pending.entry(self.entry_id).or_default().extend(put.reply.pending.take());
         self.entry.cost_bytes += put.cost_bytes();
-        let mut put_in_entry =
-            PutInEntry { reply: put.reply, positions: vec![], known: None, repeated: 0 };
-        put_in_entry.positions.reserve_exact(put.records.len());
-        self.batch.records.reserve(put.records.len());
-        self.in_flight.records.reserve(put.records.len());
-        let start = self.batch.records.len();
-        for (at, record) in put.records.into_iter().enumerate() {
-            let position = self.batch.records.len() as u32;
-            let is_known = known.as_ref().is_some_and(|known| known[at].is_some());
-            let claimed = match record.origin {
-                _ if is_known => Err(0),
-                Some(origin) => self.in_flight.claim(origin, self.entry_id, position),
-                None => Ok(()),
-            };
-            put_in_entry.positions.push(claimed.err().unwrap_or(position));
-            match claimed {
-                Ok(()) => self.batch.records.push(record),
-                Err(_) => put_in_entry.repeated += 1,
+        let (entry_id, start) = (self.entry_id, self.batch.records.len());
+        let (mut positions, mut repeated) = (Vec::with_capacity(put.records.len()), Vec::new());
+        for (call, run) in runs(&put.records) {
+            let mut claims = call.map(|call| self.in_flight.claims(call, entry_id, run.len()));
+            for record in run {
+                let at = positions.len();
+                let position = (start + at - repeated.len()) as u32;
+                let earlier = match (&mut claims, record.origin) {
+                    _ if known.as_ref().is_some_and(|known| known[at].is_some()) => Some(0),
+                    (Some(claims), Some(Origin { ordinal, .. })) => match search(claims, ordinal) {
+                        Ok(_) if tristream_base::planted!(InFlightUnchecked) => None,
+                        Ok(found) => Some(claims[found].position),
+                        Err(free) => {
+                            claims.insert(free, Claim { ordinal, entry_id, position });
+                            None
+                        }
+                    },
+                    _ => None,
+                };
+                positions.push(earlier.unwrap_or(position));
+                repeated.extend(earlier.map(|_| at));
             }
+        }
+        let mut places = 0..;
+        put.records
+            .retain(|_| places.next().is_some_and(|at| repeated.binary_search(&at).is_err()));
+        match start {
+            0 => self.batch.records = put.records,
+            _ => self.batch.records.append(&mut put.records),
         }
         let new = &self.batch.records[start..];
         self.entry.incoming.0.merge(Samples::one(new.len() as u64));
         self.entry.incoming.1.merge(Samples::one(new.iter().map(|it| it.bytes() as u64).sum()));
-        put_in_entry.known = known;
         self.entry.put_count += 1;
-        self.entry.unanswered.push(put_in_entry);
+        let repeated = repeated.len();
+        self.entry.unanswered.push(PutInEntry { reply: put.reply, positions, known, repeated });
     }
 
     /// The entry and its command; `None` when it contains no records.

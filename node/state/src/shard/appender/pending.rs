@@ -49,8 +49,13 @@ impl Drop for PendingPut {
     }
 }
 
-/// Yields the call ID of each run of records. A forwarded put can combine several calls.
-fn calls(records: &[Record]) -> impl Iterator<Item = CallId> {
+/// Yields each run of records that came with one call, and its ID. A forwarded put can combine several calls.
+pub(super) fn runs(records: &[Record]) -> impl Iterator<Item = (Option<CallId>, &[Record])> {
     let call = |record: &Record| record.origin.map(|origin| origin.call);
-    records.chunk_by(move |a, b| call(a) == call(b)).filter_map(move |run| call(&run[0]))
+    records.chunk_by(move |a, b| call(a) == call(b)).map(move |run| (call(&run[0]), run))
+}
+
+/// Yields the call ID of each run that has one.
+pub(super) fn calls(records: &[Record]) -> impl Iterator<Item = CallId> {
+    runs(records).filter_map(|(call, _)| call)
 }
