@@ -23,7 +23,7 @@ use crate::command;
 /// The time that a load generator may take in addition to its measurement.
 const SETUP_LIMIT: Duration = Duration::from_secs(300);
 
-/// A load of 1 KiB records.
+/// A load of puts, or of receives from a queue.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Load {
@@ -34,6 +34,7 @@ pub struct Load {
     /// Shards, or streams of NATS.
     pub shards: u32,
     batch: u32,
+    bytes: u32,
     rate: Option<u32>,
     /// For a queue: how many times more records it holds than are received.
     backlog: Option<u32>,
@@ -41,6 +42,8 @@ pub struct Load {
     secured: bool,
     /// Whether the cluster has just taken [`BULK`] on another stream, which was then deleted.
     used: bool,
+    /// Whether the latency is that of [`QUIET`], which writes to another stream meanwhile.
+    beside_quiet: bool,
     #[serde(skip)]
     on_nats: bool,
 }
@@ -50,11 +53,13 @@ const PUT_RECORD: Load = Load {
     calls: 256,
     shards: 4,
     batch: 1,
+    bytes: 1_024,
     rate: None,
     backlog: None,
     http: true,
     secured: false,
     used: false,
+    beside_quiet: false,
     on_nats: false,
 };
 const NATIVE: Load =
@@ -74,6 +79,22 @@ pub const TABLE: [Load; 9] = [
     PUT_RECORDS,
     Load { name: "put-records-128", shards: 128, ..PUT_RECORDS },
     Load { name: "put-record-used", shards: 128, used: true, ..PUT_RECORD },
+];
+
+const QUIET: Load = Load { name: "quiet", calls: 1, shards: 1, ..PUT_RECORD };
+const BESIDE: Load = Load { name: "quiet-beside-4", calls: 16, beside_quiet: true, ..PUT_RECORDS };
+const SMALL: Load = Load { name: "small", calls: 32, bytes: 100, http: false, ..PUT_RECORDS };
+/// A busy stream runs for this many seconds before and after the quiet writer beside it.
+const BUSY_MARGIN: u32 = 2;
+
+/// The rest of the table: a quiet writer, and small records.
+#[doc(hidden)]
+pub const QUIET_AND_SMALL: [Load; 5] = [
+    QUIET,
+    BESIDE,
+    Load { name: "quiet-beside-128", shards: 128, ..BESIDE },
+    SMALL,
+    Load { name: "small-128", shards: 128, ..SMALL },
 ];
 
 const QUEUE: Load =
@@ -139,8 +160,11 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     for binary in binaries {
         ensure!(binary.is_file(), "{} is missing: run `cargo build --release`", binary.display());
     }
-    progress("building NATS and its load generator, which takes a few minutes the first time");
-    let nats = Nats::install(settings.nats.as_deref()).await?;
+    let mut nats = Nats::default();
+    if loads.iter().any(|load| load.on_nats) {
+        progress("building NATS and its load generator, which takes a few minutes the first time");
+        nats = Nats::install(settings.nats.as_deref()).await?;
+    }
     let mut table: Vec<Vec<Row>> = Vec::new();
     for &load in loads {
         let row = |binary: Option<usize>| {
@@ -204,7 +228,7 @@ async fn measure(
     cluster.use_binary(std::path::absolute(generator)?);
     let bench = async |load: &Load, seconds| {
         let mut bench = cluster.tristream(&format!("bench put --json --batch {}", load.batch));
-        bench.args(load.http.then_some("--http"));
+        bench.arg(format!("--bytes={}", load.bytes)).args(load.http.then_some("--http"));
         bench.args(load.rate.map(|rate| format!("--rate={rate}")));
         bench.envs(secured::secrets_dir(&cluster).map(|dir| ("TRISTREAM_SECRETS", dir)));
         load.generate(&mut bench, seconds).await
@@ -212,7 +236,15 @@ async fn measure(
     if load.used {
         bench(&BULK.0, BULK.1).await.context("the bulk load before the measurement")?;
     }
-    bench(load, seconds).await
+    if !load.beside_quiet {
+        return bench(load, seconds).await;
+    }
+    let quiet = async {
+        tokio::time::sleep(Duration::from_secs(BUSY_MARGIN.into())).await;
+        bench(&QUIET, seconds).await
+    };
+    let (busy, quiet) = tokio::try_join!(bench(load, seconds + 2 * BUSY_MARGIN), quiet)?;
+    Ok(Figures { p50_ms: quiet.p50_ms, ..busy })
 }
 
 impl Load {

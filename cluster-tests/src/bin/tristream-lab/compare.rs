@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use tristream_cluster_tests::command::interruptible;
-use tristream_cluster_tests::runs::compare::{self, Figures, Load, QUEUES, Row, Settings, TABLE};
+use tristream_cluster_tests::runs::compare::{
+    self, Figures, Load, QUEUES, QUIET_AND_SMALL, Row, Settings, TABLE,
+};
 
 use super::simulate::complain;
 
@@ -13,6 +15,8 @@ const NOTES: &str = "
 Records have 1 KiB, and are acknowledged once two of three servers have synced them to disk.
 CPU is the time of all three servers per record. A put-records call carries 500 records.
 put-record-used follows twelve seconds of such calls to another stream, which is then deleted.
+The quiet-beside rows have the rate and CPU time of such calls, and the median of a single writer
+to another stream. In the small rows, the native client puts 500 records of 100 bytes at a time.
 NATS has one stream for each shard. It multiplexes all calls on one connection, so its equal is
 the native client: in the other rows, Tristream serves HTTP with one connection for each call.
 The queue rows receive and acknowledge ten records at a time; on NATS, from one work queue.";
@@ -27,7 +31,7 @@ pub(super) struct Arguments {
     nats: Option<PathBuf>,
     /// Measure only this row. Repeat the flag, or separate names with commas. The queue rows run only if named, and
     /// receive 50,000 records for each of --seconds; queue-backlog stores ten times as many.
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(TABLE.iter().chain(&QUEUES).map(|load| load.name)))]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(TABLE.iter().chain(&QUIET_AND_SMALL).chain(&QUEUES).map(|load| load.name)))]
     workload: Vec<String>,
     /// Report the medians of this many runs.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
@@ -46,7 +50,11 @@ pub(super) struct Arguments {
 /// Runs it. A put that fails is an error.
 pub(super) fn run(arguments: Arguments) -> anyhow::Result<bool> {
     let Arguments { binary, nats, workload, runs, seconds, chart, json } = arguments;
-    let mut loads = if chart.is_some() { compare::chart_loads() } else { TABLE.to_vec() };
+    let mut loads = if chart.is_some() {
+        compare::chart_loads()
+    } else {
+        [&TABLE[..], &QUIET_AND_SMALL].concat()
+    };
     loads.extend(QUEUES.into_iter().filter(|_| !workload.is_empty()));
     loads.retain(|load| workload.is_empty() || workload.iter().any(|name| name == load.name));
     let settings = Settings { binaries: binary, nats, loads, runs, seconds };

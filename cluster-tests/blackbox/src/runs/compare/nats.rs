@@ -17,6 +17,7 @@ use crate::command;
 
 const BUILD_LIMIT: Duration = Duration::from_secs(1_800);
 
+#[derive(Default)]
 pub(super) struct Nats {
     server: PathBuf,
     pub(super) generator: PathBuf,

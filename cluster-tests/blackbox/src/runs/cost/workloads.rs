@@ -21,7 +21,6 @@ use crate::clusters::processes::{Cluster, ZONES};
 use crate::clusters::{admin, secured};
 
 const STREAM: &str = "cost";
-const RECORD_BYTES: usize = 1_024;
 const CALL_LIMIT: Duration = Duration::from_secs(120);
 
 /// A series of waves. In a wave, every connection makes one call.
@@ -35,6 +34,8 @@ pub(super) struct Workload {
     pub(super) is_secured: bool,
     /// Records per call.
     records: usize,
+    /// The data of each.
+    bytes: usize,
     /// The records take turns among this many partition keys.
     keys: usize,
     /// Whether every node has recently served a reader of every shard. The readers' own work is not counted.
@@ -48,6 +49,7 @@ const SEQUENTIAL: Workload = Workload {
     shards: 32,
     is_secured: false,
     records: 1,
+    bytes: 1_024,
     keys: 64,
     has_readers: false,
 };
@@ -62,11 +64,20 @@ const CONCURRENT: Workload = Workload {
 
 /// Neighbors with the same shards and security share a cluster. There, each writes to all shards that the one before it
 /// wrote to, which replaces its last commit notices. A node remembers its readers, so the workload with readers comes last.
-pub(super) const WORKLOADS: [Workload; 8] = [
+pub(super) const WORKLOADS: [Workload; 9] = [
     Workload { name: "put-records-one-key", waves: 16, records: 500, keys: 1, ..SEQUENTIAL },
     SEQUENTIAL,
     Workload { name: "put-records", waves: 8, records: 500, keys: 4_000, ..SEQUENTIAL },
     Workload { name: "put-record-read", has_readers: true, ..SEQUENTIAL },
+    Workload {
+        name: "small-records",
+        waves: 24,
+        shards: 4,
+        records: 500,
+        bytes: 100,
+        keys: 4_000,
+        ..SEQUENTIAL
+    },
     CONCURRENT,
     Workload { name: "concurrent-4-secured", is_secured: true, ..CONCURRENT },
     Workload { name: "concurrent-128", shards: 128, ..CONCURRENT },
@@ -123,8 +134,8 @@ pub(super) struct Producer<'a> {
 impl Producer<'_> {
     /// Sends the next wave, and checks that all its records were stored.
     pub(super) async fn wave(&mut self) -> anyhow::Result<()> {
-        let Workload { records, keys, connections, .. } = self.workload;
-        let data = STANDARD.encode((0..RECORD_BYTES).map(|at| (at * 7) as u8).collect::<Vec<_>>());
+        let Workload { records, bytes, keys, connections, .. } = self.workload;
+        let data = STANDARD.encode((0..bytes).map(|at| (at * 7) as u8).collect::<Vec<_>>());
         let record = |at| json!({"PartitionKey": format!("key-{}", at % keys), "Data": data});
         // Paused nodes find the whole wave in their sockets, however slowly it was sent.
         let paused = if connections > 1 { &ZONES[..] } else { &[] };
