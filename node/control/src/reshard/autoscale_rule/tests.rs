@@ -282,30 +282,45 @@ proptest! {
 
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 6,
-        max_shrink_iters: 20,
-        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-        ..ProptestConfig::default()
-    })]
+/// Checks that a steady load has enough shards after five minutes, and that no step undoes another.
+///
+/// The stream need not be still by then. Whether a split helps a shard with a hot key is judged from a random sample, so
+/// that split can come at any time, and a merge of its lighter child with a cold neighbor can follow.
+fn check_steady_load(traffic: Traffic, seed: u64) {
+    let is_within = |inner: &HashKeyRange, ranges: &[HashKeyRange]| {
+        ranges.iter().any(|outer| outer.first <= inner.first && inner.last <= outer.last)
+    };
+    let mut model = Model::new(traffic, seed);
+    model.run(300);
+    let (steps, splits, hot) = (model.steps, model.split.len(), model.hot.clone());
+    for range in model.overloaded() {
+        assert!(is_within(&range, &hot), "{range:?} is overloaded without a hot key");
+    }
+    model.run(300);
+    for range in &model.split {
+        assert!(!is_within(range, &model.merged), "{range:?} was both split and merged");
+    }
+    for range in &model.split[splits..] {
+        assert!(is_within(range, &hot), "{range:?} was split late without a hot key");
+    }
+    if model.traffic.keys.is_empty() {
+        assert!(hot.is_empty(), "an even load has no hot key");
+        assert_eq!(model.steps, steps, "an even load needs no late step");
+    }
+}
 
-    /// A steady load ends in a steady number of shards, however it is spread.
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 8, max_shrink_iters: 20, ..ProptestConfig::default() })]
+
     #[test]
-    fn steady_load_converges_and_then_stays_still(
+    fn steady_load_converges_and_never_flaps(
         kib in 100u64..6_000,
         keys in proptest::collection::vec((any::<u128>(), 1u32..20), 1..60),
         spread in any::<bool>(),
         seed in any::<u64>(),
     ) {
         let keys = if spread { vec![] } else { keys };
-        let traffic = Traffic { kib_per_second: kib, keys, ..EVEN };
-        let mut model = Model::new(traffic, seed);
-        model.run(300);
-        let converged = model.steps;
-        let open = model.open();
-        model.run(300);
-        prop_assert_eq!(model.steps, converged, "{} shards, then {}", open, model.open());
+        check_steady_load(Traffic { kib_per_second: kib, keys, ..EVEN }, seed);
     }
 
     /// With chance in it, ever higher peaks are seen for a while: shards are added for them, never taken
@@ -337,6 +352,7 @@ fn a_steady_load_at_the_threshold_splits_late_and_never_merges_back() {
         (268050676405649994250938851962554770494, 6),
         (107449049991172203847730288698707912405, 6),
     ];
+    check_steady_load(Traffic { kib_per_second: 4640, keys: keys.clone(), ..EVEN }, 0);
     let mut model = Model::new(Traffic { kib_per_second: 4640, keys, ..EVEN }, 3659632606109935043);
     model.run(300);
     assert_eq!((model.steps, model.open()), (6, 10));

@@ -13,7 +13,7 @@ use tristream_proto::domain::{
 use tristream_state::metadata::{Reshard, Stream};
 use tristream_state::shard::Load;
 
-use super::{Decision, Step, WINDOW, decide, shard, stream};
+use super::{Decision, MIB, Step, WINDOW, decide, shard, stream};
 
 /// Seconds between two decisions, and of a reshard.
 const INTERVAL: u64 = 3;
@@ -34,6 +34,12 @@ pub(super) struct Model {
     /// How many steps were taken.
     pub(super) steps: usize,
     pub(super) last: Decision,
+    /// The ranges of the shards that were split.
+    pub(super) split: Vec<HashKeyRange>,
+    /// The ranges of the shards that merges created.
+    pub(super) merged: Vec<HashKeyRange>,
+    /// The ranges of the shards for which a hot key was ever reported.
+    pub(super) hot: Vec<HashKeyRange>,
     stream: Stream,
     loads: BTreeMap<GroupId, Load>,
     /// Second of each reshard under way.
@@ -49,6 +55,9 @@ impl Model {
             traffic,
             steps: 0,
             last: Decision::default(),
+            split: vec![],
+            merged: vec![],
+            hot: vec![],
             stream: stream(4),
             loads: BTreeMap::new(),
             begun: vec![],
@@ -62,6 +71,12 @@ impl Model {
 
     pub(super) fn open(&self) -> usize {
         self.stream.map.open().count()
+    }
+
+    /// The ranges of the open shards that use more than half of their capacity in bytes.
+    pub(super) fn overloaded(&self) -> Vec<HashKeyRange> {
+        let peak = |shard: &Shard| self.loads[&shard.group].observed(1, self.now()).peak_bytes;
+        self.stream.map.open().filter(|it| peak(it) > MIB / 2).map(|it| it.range).collect()
     }
 
     pub(super) fn run(&mut self, seconds: u64) {
@@ -135,6 +150,9 @@ impl Model {
         let loads =
             self.loads.iter().map(|(group, load)| (*group, load.observed(1, now))).collect();
         self.last = decide(&self.stream, &loads, WINDOW, 100);
+        for (id, _) in &self.last.hot_keys {
+            self.hot.push(self.stream.map.get(*id).expect("a shard of the map").range);
+        }
         for step in self.last.steps.clone() {
             self.steps += 1;
             self.begin(step);
@@ -147,6 +165,7 @@ impl Model {
         let (parents, ranges) = match step {
             Step::Split { shard, at } => {
                 let HashKeyRange { first, last } = range(shard);
+                self.split.push(range(shard));
                 let before = HashKey(at.0 - 1);
                 (
                     vec![shard],
@@ -155,6 +174,7 @@ impl Model {
             }
             Step::Merge { shard, adjacent } => {
                 let (first, last) = (range(shard).first, range(adjacent).last);
+                self.merged.push(HashKeyRange { first, last });
                 (vec![shard, adjacent], vec![HashKeyRange { first, last }])
             }
         };
