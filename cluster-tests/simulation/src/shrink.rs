@@ -5,6 +5,9 @@
 
 use std::collections::BTreeSet;
 
+/// A part of the message with which openraft stops a node that becomes the leader of a term that is already in its log.
+const TERM_LED_TWICE: &str = "must be greater than the leader id of last_log_id";
+
 /// The name of what a violation breaks: a promise, or another end of a run.
 fn word(violation: &str) -> &str {
     const OTHERS: [(&str, &str); 8] = [
@@ -17,6 +20,9 @@ fn word(violation: &str) -> &str {
         ("did not start", "did_not_start"),
         ("did not stop", "did_not_stop"),
     ];
+    if violation.starts_with("panic") && violation.contains(TERM_LED_TWICE) {
+        return "term_led_twice";
+    }
     let first_line = violation.lines().next().unwrap_or_default();
     let other = OTHERS.iter().find(|(words, _)| first_line.contains(words));
     let promise = || violation.split_whitespace().next().unwrap_or_default();
@@ -108,6 +114,14 @@ mod tests {
     #[test]
     fn an_error_ends_it() {
         assert_eq!(shrink(4, 9, |_| Err("no process")), Err("no process"));
+    }
+
+    #[test]
+    fn the_panic_of_a_resumed_leader_is_distinguished_from_other_panics() {
+        let place = "panic: panicked at src/proposer/leader.rs:145:9:";
+        let resumed = "vote <T2-N1:Q> must be greater than the leader id of last_log_id Some(..)";
+        assert_eq!(word(&format!("{place}\n{resumed}")), "term_led_twice");
+        assert_eq!(word(&format!("{place}\nleader is disabled to propose new log")), "panic");
     }
 
     #[test]
