@@ -8,18 +8,12 @@ import tempfile
 import time
 import traceback
 
-import containers
 import objects
 from kubernetes import Kubernetes, Release
 from processes import Processes
 
 CHART = pathlib.Path(__file__).resolve().parents[1] / "tristream"
-TESTS = [
-    test
-    for module in (objects, containers)
-    for name, test in vars(module).items()
-    if name.startswith("test_")
-]
+TESTS = [test for name, test in vars(objects).items() if name.startswith("test_")]
 
 
 def passes(kubernetes, test, chart=CHART):

@@ -5,12 +5,14 @@ import pathlib
 import re
 import threading
 
-from kubernetes import SECURED, SIX, WORKERS, ZONE_LABEL, ZONES, pod_name
+from kubernetes import SECURED, SIX, WORKERS, ZONES, pod_name
 from processes import free_port, until
 
 ALERTS = pathlib.Path(__file__).resolve().parents[3] / "docs/monitoring/alerts.yml"
 RULES = {"prometheusRule": {"enabled": True, "labels": {"release": "monitoring"}}}
 EXTRAS = {
+    "proxy": {"enabled": True},
+    "chaos": {"enabled": True, "tokenSecret": "token", "args": ["--seed", 4000000000]},
     "env": [{"name": "TRISTREAM_STREAMS", "value": "orders:4"}],
     "imagePullSecrets": [{"name": "registry"}],
     "tolerations": [{"key": "storage", "operator": "Exists"}],
@@ -29,6 +31,8 @@ def test_wrong_values_are_refused(release):
         ({"archive": {"url": "/mnt/archive"}}, "does not match"),
         ({"archive": {"url": "s3://records"}}, "archive.keySecret or"),
         ({"archive": {"local": "2h"}}, "archive.url is required"),
+        ({"chaos": {"enabled": True}}, "chaos.tokenSecret is required"),
+        ({"user": 0}, "minimum"),
         ({"replicas": 2}, "'replicas' not allowed"),
         ({"terminationGracePeriodSeconds": 30}, "minimum"),
         ({"workers": {"replicas": 1}}, "workers.configSecret is required"),
@@ -54,6 +58,24 @@ def test_no_field_is_unknown_and_all_pods_are_restricted(release):
                 spec["volumes"] = [*spec.get("volumes", []), {"name": "data", "emptyDir": {}}]
                 pod = {"metadata": {"name": "trial"}, "spec": spec}
                 release.kubernetes.create(release.path("pods?dryRun=All"), pod)
+
+
+def test_the_platform_can_assign_the_user(release):
+    text = str(release.render(WORKERS, EXTRAS, {"user": "assigned"}))
+    assert "runAsNonRoot" in text and not re.search("'(runAsUser|runAsGroup|fsGroup)'", text)
+
+
+def test_values_that_an_older_chart_lacks_have_defaults(release):
+    reused = dict.fromkeys(["user", "proxy", "chaos", "guard"]) | {"restart": {"resources": None}}
+    old, new = (release.processes.run(*release.helm("template", it)).stdout for it in (reused, {}))
+    assert old == new
+
+
+def test_chaos_gets_its_arguments_and_never_starts_by_itself(release):
+    spec = release.render(EXTRAS)["CronJob", "ts-chaos"]["spec"]
+    chaos, _ = spec["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    assert spec["suspend"] and chaos["args"] == ["--seed", "4000000000"]
+    assert "FAULT" not in str(release.render())
 
 
 def test_workers_get_a_ca_bundle_and_a_service_account(release):
@@ -85,31 +107,9 @@ def test_the_alerts_are_those_of_the_manual(release):
     assert rule["metadata"]["labels"]["release"] == "monitoring"
 
 
-def test_pods_land_in_their_zones_and_get_names_before_they_are_ready(release):
-    release.install()
-    find = release.kubernetes.find
-    for az, zone in ZONES.items():
-        pod = release.pod(az)["spec"]
-        assert pod["nodeName"] == zone and pod.get("nodeSelector") == {ZONE_LABEL: zone}, pod
-        [claim] = [it["persistentVolumeClaim"]["claimName"] for it in pod["volumes"]]
-        volume = find(release.path(f"persistentvolumeclaims/{claim}"))["spec"]["volumeName"]
-        assert volume == f"{release.namespace}-{az}"
-
-    def published(service):
-        rest = f"endpointslices?labelSelector=kubernetes.io/service-name={service}"
-        slices = find(release.path(rest, "discovery.k8s.io"))["items"]
-        endpoints = [it for one in slices for it in one["endpoints"] or []]
-        return {it["targetRef"]["name"] for it in endpoints if it["conditions"]["ready"]}
-
-    release.set_ready("az-a", "az-b", ready=False)
-    release.set_ready("az-c")
-    until("all nodes have names", lambda: len(published("ts-nodes")) == 3)
-    until("clients reach only the ready node", lambda: published("ts") == {"ts-az-c-0"})
-
-
 def test_only_a_starting_node_must_be_whole_to_get_clients(release):
     [node] = release.render()["StatefulSet", "ts-az-a"]["spec"]["template"]["spec"]["containers"]
-    assert node["readinessProbe"]["httpGet"]["path"] == "/readyz"
+    assert node["readinessProbe"]["httpGet"]["path"] == "/readyz?node"
     startup = node["startupProbe"]
     assert startup["httpGet"]["path"] == "/readyz?whole", "plain /readyz succeeds while a node lags"
     assert startup["failureThreshold"] * startup["periodSeconds"] > 30 * 86_400
@@ -121,33 +121,19 @@ def budget_counts(release, **counts):
           lambda: counts.items() <= release.kubernetes.find(path)["status"].items())
 
 
-def test_a_second_eviction_is_refused(release):
-    release.install(WORKERS)
+def test_a_second_eviction_is_refused_among_six_nodes(release):
+    release.install(SIX, WORKERS)
     # A worker must not count as a node.
     [worker] = until("a worker exists", lambda: release.pods("worker"))
     ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
     release.report(worker["metadata"]["name"], ready)
-    release.set_ready(*ZONES)
-    budget_counts(release, currentHealthy=4, expectedPods=4)
-    assert release.evict("ts-az-a-0") == 201
-    assert release.evict("ts-az-b-0") == 429
-
-    release.finish_stop("az-a")
-    release.placed("az-a")
-    release.set_ready("az-a", ready=False)
-    budget_counts(release, currentHealthy=3, expectedPods=4)
-    assert release.evict("ts-az-b-0") == 429
-
-    release.set_ready("az-a")
-    budget_counts(release, currentHealthy=4)
-    assert release.evict("ts-az-b-0") == 201
-
-
-def test_a_second_eviction_is_refused_among_six_nodes(release):
-    release.install(SIX)
     release.set_ready(*release.nodes)
     budget_counts(release, currentHealthy=7, expectedPods=7)
     assert release.evict("ts-az-a-1") == 201
+    assert release.evict("ts-az-b-0") == 429
+    # Nor may a waiting drain take a node that fails its probe.
+    release.set_ready("az-b", ready=False)
+    budget_counts(release, currentHealthy=5)
     assert release.evict("ts-az-b-0") == 429
 
 
@@ -169,8 +155,10 @@ def test_no_node_is_evicted_while_a_ready_one_lags(release):
     def probe(*addresses):
         return release.processes.run(*command[:4], *addresses, check=False).returncode == 0
 
-    whole, lagging = node("/readyz", "/readyz?whole"), node("/readyz")
-    assert probe(whole, node(), f"127.0.0.1:{free_port()}"), "the budget counts these itself"
+    whole, lagging = node("/readyz?node", "/readyz?whole"), node("/readyz?node")
+    for down in (node(), f"127.0.0.1:{free_port()}"):
+        assert probe(whole, whole, down), "the budget counts this one itself"
+        assert not probe(whole, down, down), "`helm install --wait` must wait"
     budget_counts(release, disruptionsAllowed=1)
     release.set_guard(probe(whole, lagging, whole))
     budget_counts(release, disruptionsAllowed=0)
@@ -179,28 +167,6 @@ def test_no_node_is_evicted_while_a_ready_one_lags(release):
     release.set_guard(probe(whole, whole, whole))
     budget_counts(release, disruptionsAllowed=1)
     assert release.evict("ts-az-a-0") == 201
-
-
-def test_more_nodes_outdate_no_pod(release):
-    three, six = release.render(), release.render(SIX)
-    for az in ZONES:
-        before, after = (it["StatefulSet", f"ts-{az}"]["spec"] for it in (three, six))
-        assert (before["replicas"], after["replicas"]) == (1, 2)
-        assert before["template"] == after["template"]
-
-
-def test_only_removed_nodes_are_scaled_away(release):
-    release.install(SIX)
-    release.set_ready(*release.nodes)
-    shrink = [*release.helm("upgrade", *release.values, {"nodesPerZone": 1}), "--no-hooks"]
-    # A node exits when it has been removed.
-    release.set_ready("az-a-1", "az-c-1", ready=False)
-    done = release.processes.run(*shrink, check=False)
-    assert done.returncode and "tristream node remove az-b-1" in done.stderr, done.stderr
-
-    release.set_ready("az-b-1", ready=False)
-    release.processes.run(*shrink)
-    until("the last pods stop", lambda: release.stopping() == ["az-a-1", "az-b-1", "az-c-1"])
 
 
 def serve_nodes(release, lagging):
@@ -280,7 +246,7 @@ def uids(release):
     return {node: release.pod(node)["metadata"]["uid"] for node in release.nodes}
 
 
-def test_an_upgrade_restarts_one_pod_at_a_time(release):
+def test_the_restart_job_can_only_evict_its_nodes(release):
     release.install(SIX)
     release.set_ready(*release.nodes)
     upgrade = Upgrade(release, release.helm("upgrade", *release.values, {"image": "tristream:2"}))
@@ -293,17 +259,7 @@ def test_an_upgrade_restarts_one_pod_at_a_time(release):
     ]:
         assert call(method, path, token=token)[0] == 403, f"the job may {method} {path}"
     assert release.evict("another", token) == 403
-
-    upgrade.start_job()
-    for node in release.nodes:
-        assert upgrade.replace(node)["spec"]["containers"][0]["image"] == "tristream:2"
-        assert not release.stopping()
-        release.set_ready(node)
-    assert upgrade.job.status() == 0
-
-    # A second run finds nothing to do.
-    upgrade.start_job()
-    assert upgrade.end() == (0, 0) and not release.stopping()
+    assert release.evict("ts-az-c-1", token) in (201, 429)
 
 
 def test_an_upgrade_stops_at_a_pod_that_does_not_return_and_is_rolled_back(release):

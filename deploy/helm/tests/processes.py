@@ -51,10 +51,6 @@ class Process(subprocess.Popen):
     def status(self):
         return self.wait(LIMIT_SECONDS)
 
-    def stop(self):
-        self.terminate()
-        return self.status()
-
 
 class Processes(contextlib.AbstractContextManager):
     """Children inherit only PATH, so they find neither the user's cluster nor a proxy."""

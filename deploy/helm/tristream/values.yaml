@@ -15,6 +15,9 @@ zoneLabel: topology.kubernetes.io/zone
 nodesPerZone: 1
 # For all pods.
 tolerations: []
+# The user and group of all pods. `assigned` leaves them to the platform, as OpenShift requires. Choose it at the
+# installation, because only its owner can open a data directory.
+user: 10001
 
 # Kubernetes refuses to change these after the installation. To grow a volume, edit its claim.
 storage:
@@ -26,7 +29,7 @@ storage:
 resources:
   requests: { cpu: 1, memory: 4Gi }
   limits: { memory: 4Gi }
-# Further variables of the nodes, such as [{name: TRISTREAM_STREAMS, value: "orders:4"}].
+# Further variables of the nodes, such as [{name: TRISTREAM_STREAMS, value: "orders:4"}]. They override the chart's.
 env: []
 # A stopping node drains for up to this time less 30 seconds, and then receives SIGTERM.
 terminationGracePeriodSeconds: 120
@@ -35,6 +38,32 @@ terminationGracePeriodSeconds: 120
 clusterSecret: ""
 # A Secret with `tls.crt` and `tls.key`. It opens the TLS port, 6567.
 tlsSecret: ""
+
+# HAProxy on every machine, whatever its taints, behind the Service RELEASE-proxy on port 4560. It closes the connections
+# of a failed node, so that SDKs retry at once. The nodes believe the client addresses that pods with its labels send. They
+# find these pods in DNS, so a deleted pod's address counts until DNS drops it, or for two minutes while DNS is down.
+proxy:
+  enabled: false
+  # Empty for all Linux machines. Only clients on the selected machines reach the Service. Each proxy checks each node four
+  # times a second, so select the clients' machines in a large cluster.
+  nodeSelector: {}
+  # Merged into requests of 50m and 64Mi, and a limit of 512Mi. A proxy takes 8,000 connections.
+  resources: {}
+
+# Lets the nodes accept faults, and adds the template of a job that runs `tristream chaos`. No job starts by itself.
+chaos:
+  enabled: false
+  # Required if enabled: a Secret with the fault token under the key `token`. Its holder can kill nodes and delete data.
+  tokenSecret: ""
+  # For example, [--scenario, leader-crash]. A change restarts no node.
+  args: []
+  # Merged into requests of 250m and 256Mi, and a limit of 2Gi.
+  resources: {}
+
+# The pod that stops evictions while a node lags.
+guard:
+  # Merged into requests of 10m and 32Mi, and a limit of 256Mi.
+  resources: {}
 
 # Old records and restore points in S3: see docs/operating/archive.md. It cannot be turned off again.
 archive:
@@ -59,6 +88,8 @@ restart:
   image: ""
   # How long the job waits for each node. It must cover the grace period, the start and catching up.
   timeoutSeconds: 900
+  # Merged into requests of 50m and 64Mi, and a limit of 256Mi.
+  resources: {}
 
 # Workers run Firehose deliveries and Lambda mappings.
 workers:
@@ -73,6 +104,7 @@ workers:
   caBundleConfigMap: ""
   # An existing ServiceAccount, for buckets with `credentials = "web-identity"`.
   serviceAccountName: ""
+  # Under a ResourceQuota on limits, add those that your handlers need.
   resources:
     requests: { cpu: 250m, memory: 512Mi }
 

@@ -1,5 +1,6 @@
 #!/bin/bash
 # Fails if a node at one of these addresses is ready, but not whole. The disruption budget counts the other nodes itself.
+# For `helm install --wait`, it also fails while two nodes are not ready, when the budget allows no eviction anyway.
 #
 #   guard.sh HOST:PORT...
 set -u
@@ -13,11 +14,16 @@ succeeds() (
 ) 2>/dev/null
 
 check() {
-    succeeds "$1" '/readyz?whole' || ! succeeds "$1" /readyz || echo "$1 is not whole"
+    if succeeds "$1" '/readyz?whole'; then
+        echo "$1 is whole"
+    elif succeeds "$1" '/readyz?node'; then
+        echo "$1 is not whole"
+    fi
 }
 
 export -f succeeds check
 # shellcheck disable=SC2016
-lagging=$(for address; do timeout 12 bash -c 'check "$0"' "$address" & done; wait)
-echo "$lagging"
-[ -z "$lagging" ]
+states=$(for address; do timeout 12 bash -c 'check "$0"' "$address" & done; wait)
+whole=$(echo "$states" | grep -c 'is whole')
+echo "$whole of $# nodes are whole"
+! echo "$states" | grep 'is not whole' && ((whole >= $# - 1))

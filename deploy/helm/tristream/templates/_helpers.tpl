@@ -50,9 +50,12 @@ imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
 tolerations: {{ toJson .Values.tolerations }}
 securityContext:
   runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
+  {{- if ne (toString .Values.user) "assigned" }}
+  {{- $user := .Values.user | default 10001 | int }}
+  runAsUser: {{ $user }}
+  runAsGroup: {{ $user }}
+  fsGroup: {{ $user }}
+  {{- end }}
   # Otherwise, each start would make all data files accessible to the group.
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: { type: RuntimeDefault }
@@ -69,4 +72,18 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{/* The volume of a Secret. Its files belong to root and to fsGroup, so they have mode 0440. */}}
 {{- define "tristream.secret" -}}
 secret: { secretName: {{ quote . }}, defaultMode: 288 }
+{{- end }}
+
+{{/*
+The resources of a small container, given (list VALUES CPU MEMORY MEMORY_LIMIT). The defaults are not in values.yaml,
+because `helm upgrade --reuse-values` would not see them.
+*/}}
+{{- define "tristream.resources" -}}
+{{- $defaults := dict "requests" (dict "cpu" (index . 1) "memory" (index . 2)) "limits" (dict "memory" (index . 3)) -}}
+resources: {{ (first . | default dict).resources | default dict | mergeOverwrite $defaults | toJson }}
+{{- end }}
+
+{{- define "tristream.faultToken" -}}
+{{- $secret := required "chaos.tokenSecret is required: a Secret with at least 16 random characters under the key token" .Values.chaos.tokenSecret -}}
+{ name: TRISTREAM_FAULT_TOKEN, valueFrom: { secretKeyRef: { name: {{ quote $secret }}, key: token } } }
 {{- end }}

@@ -7,6 +7,10 @@ metadata:
   labels: {{- include "tristream.labels" (list . "guard") | nindent 4 }}
 spec:
   replicas: 1
+  # The nodes' own probes have then passed too, when `helm install --wait` returns.
+  minReadySeconds: 5
+  # An upgrade then deletes the pods that have given way.
+  revisionHistoryLimit: 0
   # Two guards would allow two evictions.
   strategy: { type: Recreate }
   selector:
@@ -14,6 +18,7 @@ spec:
   template:
     metadata:
       labels: {{- include "tristream.labels" (list . "guard") | nindent 8 }}
+      annotations: { cluster-autoscaler.kubernetes.io/safe-to-evict: "true" }
     spec:
       {{- include "tristream.pod" . | nindent 6 }}
       automountServiceAccountToken: false
@@ -21,7 +26,15 @@ spec:
       containers:
         - name: guard
           image: {{ include "tristream.image" . | quote }}
-          command: [sleep, infinity]
+          command:
+            - bash
+            - -c
+            - {{ .Files.Get "files/give-way.sh" | quote }}
+            - give-way.sh
+            - /give-way/filler
+            {{- range $pods }}
+            - {{ . }}.{{ include "tristream.domain" $ }}
+            {{- end }}
           readinessProbe:
             exec:
               command:
@@ -35,9 +48,12 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 15
             failureThreshold: 1
-          resources:
-            requests: { cpu: 10m, memory: 32Mi }
+          {{ include "tristream.resources" (list .Values.guard "10m" "32Mi" "256Mi") }}
           {{- include "tristream.container" . | nindent 10 }}
+          volumeMounts:
+            - { name: give-way-to-drain, mountPath: /give-way }
+      volumes:
+        - { name: give-way-to-drain, emptyDir: { sizeLimit: 1Mi } }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,11 +1,8 @@
 {{- if gt (len .Release.Name) 47 }}
 {{- fail "the release name must have at most 47 characters, because the names of pods derive from it" }}
 {{- end }}
-{{- $nodes := list }}
 {{- range $az, $zone := .Values.zones }}
 {{- $_ := required (printf "zones.%s is required: the value of %s on this zone's machines" $az $.Values.zoneLabel) $zone }}
-{{- $host := include "tristream.host" (list $ $az) }}
-{{- $nodes = append $nodes (printf "%s=%s:5567/%s:4567" $az $host $host) }}
 {{- end }}
 {{- if ne (values .Values.zones | uniq | len) 3 }}
 {{- fail "zones must name three different zones, or the loss of one would stop the cluster" }}
@@ -29,7 +26,6 @@
 {{- $_ := required "archive.url is required with the other values of archive" $archive.url }}
 {{- $_ := required "archive.keySecret or archive.serviceAccountName is required" (or $archive.keySecret $archive.serviceAccountName) }}
 {{- end }}
-{{- $domain := include "tristream.domain" . }}
 {{- range $az, $zone := .Values.zones }}
 {{- with $ }}
 ---
@@ -77,47 +73,29 @@ spec:
             - sh
             - -c
             - |
+              case $POD_IP in *:*) any='[::]' ;; *) any=0.0.0.0 ;; esac
+              export TRISTREAM_KINESIS_LISTEN="${TRISTREAM_KINESIS_LISTEN-$any:4567}"
+              export TRISTREAM_PEER_LISTEN="${TRISTREAM_PEER_LISTEN-$any:5567}"
+              {{- if .Values.tlsSecret }}
+              export TRISTREAM_TLS_LISTEN="${TRISTREAM_TLS_LISTEN-$any:6567}"
+              {{- end }}
+              {{- if (.Values.proxy).enabled }}
+              export TRISTREAM_PROXY_LISTEN="${TRISTREAM_PROXY_LISTEN-$any:4560}"
+              {{- end }}
               ordinal=${POD_NAME##*-}
               [ "$ordinal" = 0 ] || set -- --name "{{ $az }}-$ordinal" --advertise "$POD_ADDRESSES"
               exec tristream node --join "$@"
           env:
-            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-            - { name: POD_ADDRESSES, value: "$(POD_NAME).{{ $domain }}:5567/$(POD_NAME).{{ $domain }}:4567" }
-            - { name: TRISTREAM_AZ, value: {{ $az }} }
-            - { name: TRISTREAM_NODES, value: {{ join "," $nodes | quote }} }
-            # The node creates this subdirectory with mode 0700; the volume itself is open to fsGroup.
-            - { name: TRISTREAM_DATA_DIR, value: /var/lib/tristream/data }
-            - { name: TRISTREAM_KINESIS_LISTEN, value: "0.0.0.0:4567" }
-            - { name: TRISTREAM_PEER_LISTEN, value: "0.0.0.0:5567" }
-            # For the drain, and for commands in `kubectl exec`.
-            - { name: TRISTREAM_ENDPOINTS, value: {{ include "tristream.endpoints" . | quote }} }
-            {{- if .Values.clusterSecret }}
-            - { name: TRISTREAM_SECURE, value: "1" }
-            - { name: TRISTREAM_SECRETS, value: /etc/tristream/secrets }
-            # Without this, the node would try to write the root key into the read-only directory.
-            - { name: TRISTREAM_SECRET_FILE, value: /etc/tristream/secrets/secret }
+            {{- /* Server-side apply refuses a name that occurs twice. The last one wins. */}}
+            {{- $env := concat (include "tristream.nodeEnv" (list . $az) | fromYamlArray) (.Values.env | default list) }}
+            {{- $last := dict }}
+            {{- range $index, $it := $env }}
+            {{- $_ := set $last $it.name $index }}
             {{- end }}
-            {{- if .Values.tlsSecret }}
-            - { name: TRISTREAM_TLS_LISTEN, value: "0.0.0.0:6567" }
-            - { name: TRISTREAM_TLS_CERTIFICATE, value: /etc/tristream/tls/tls.crt }
-            - { name: TRISTREAM_TLS_KEY, value: /etc/tristream/tls/tls.key }
+            {{- range $index, $it := $env }}
+            {{- if eq $index (get $last $it.name) }}
+            - {{ toJson $it }}
             {{- end }}
-            {{- with $archive.url }}
-            - { name: TRISTREAM_ARCHIVE, value: {{ quote . }} }
-            {{- end }}
-            {{- range $key := list "local" "interval" "history" "endpoint" "region" }}
-            {{- with get $archive $key }}
-            - { name: TRISTREAM_ARCHIVE_{{ upper $key }}, value: {{ quote . }} }
-            {{- end }}
-            {{- end }}
-            {{- with $archive.keySecret }}
-            - name: TRISTREAM_ARCHIVE_ACCESS_KEY_ID
-              valueFrom: { secretKeyRef: { name: {{ quote . }}, key: accessKeyId } }
-            - name: TRISTREAM_ARCHIVE_SECRET_ACCESS_KEY
-              valueFrom: { secretKeyRef: { name: {{ quote . }}, key: secretAccessKey } }
-            {{- end }}
-            {{- range .Values.env }}
-            - {{ toJson . }}
             {{- end }}
           ports:
             - { name: kinesis, containerPort: 4567 }
@@ -128,15 +106,15 @@ spec:
           # The disruption budget counts a restarted node only once it is whole.
           startupProbe:
             httpGet: { path: "/readyz?whole", port: kinesis }
-            periodSeconds: 5
+            periodSeconds: 2
             # The response takes over 2 s while another node hangs.
             timeoutSeconds: 5
             # Copying a volume may take days, and a restart would not help.
-            failureThreshold: 1000000
-          # A node that lags later, or receives replicas, keeps its clients.
+            failureThreshold: 2000000
+          # A node that lags later, or receives replicas, keeps its clients. One stuck shard would fail plain /readyz on all nodes.
           readinessProbe:
-            httpGet: { path: /readyz, port: kinesis }
-            periodSeconds: 5
+            httpGet: { path: "/readyz?node", port: kinesis }
+            periodSeconds: 2
             timeoutSeconds: 5
           lifecycle:
             preStop:

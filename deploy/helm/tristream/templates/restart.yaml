@@ -61,8 +61,7 @@ spec:
             # For the cache of kubectl.
             - { name: HOME, value: /tmp }
             - { name: NODES_DOMAIN, value: {{ include "tristream.domain" . | quote }} }
-          resources:
-            requests: { cpu: 50m, memory: 64Mi }
+          {{ include "tristream.resources" (list .Values.restart "50m" "64Mi" "256Mi") }}
           {{- include "tristream.container" . | nindent 10 }}
           volumeMounts:
             - { name: tmp, mountPath: /tmp }

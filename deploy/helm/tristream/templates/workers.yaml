@@ -23,6 +23,10 @@ spec:
         - name: worker
           image: {{ .Values.workers.image | default (include "tristream.image" .) | quote }}
           command: [tristream, worker]
+          {{- if ne (.Values.user | default 10001 | toString) "10001" }}
+          # Only the image's own user can enter its working directory.
+          workingDir: /tmp
+          {{- end }}
           env:
             - { name: TRISTREAM_ENDPOINTS, value: {{ include "tristream.endpoints" . | quote }} }
             - { name: TRISTREAM_WORKER_CONFIG, value: /etc/tristream/config/worker.toml }
