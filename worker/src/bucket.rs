@@ -120,7 +120,9 @@ fn write_file(root: &Path, key: &str, body: &[u8], reserve_bytes: u64) -> io::Re
             let age = entry.metadata().and_then(|it| it.modified()).map(|time| time.elapsed());
             matches!(age, Ok(Ok(age)) if age > PARTIAL_AGE_MAX)
         };
-        fs::read_dir(&partial)?
+        fs::read_dir(&partial)
+            .into_iter()
+            .flatten()
             .flatten()
             .filter(is_old)
             .for_each(|it| drop(fs::remove_file(it.path())));

@@ -126,8 +126,9 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let explain = |error| explain(error, &args.endpoints);
     let member = client.group_with(&args.stream, &args.group, options).await.map_err(explain)?;
     screen::say(format!("tristream: joined the group {}; Ctrl-C leaves it", args.group));
+    let lanes = (1, args.batch_size.into());
     let (handler, progress) = (
-        Handler { function: function.into(), source, rules, sink, lanes: None },
+        Handler { function: function.into(), source, rules, sink, lanes },
         Progress::new(&args.group),
     );
     let outcome = runner::run(member, Arc::new(handler), &progress, signals.next()).await;

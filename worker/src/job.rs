@@ -165,7 +165,7 @@ impl Order {
             function_arn: job.arn_of("lambda", &format!("function:{}", mapping.function)),
         };
         let function = settings.functions.get(&mapping.function)?.clone();
-        let lanes = extras.lanes.map(|count| (count, mapping.batch_size));
+        let lanes = (factor, mapping.batch_size);
         Some(Handler { function, source, rules: mapping.rules, sink, lanes })
     }
 

@@ -273,7 +273,7 @@ impl Firehose {
                 self.set_aside(batch, index.error_type, &rejected, turn).await
             }
             (Target::Database(_, command), Server::Database(database)) => {
-                let load = || database.load(command, batch, &records, objects);
+                let load = || database.load(&self.job, command, batch, &records, objects);
                 let (rejected, warning) = turn.persist(at, load).await;
                 if let Some(warning) = warning {
                     turn.progress.note(&warning);

@@ -25,7 +25,7 @@ pub(super) struct Objects {
     pub(super) form: delivery::Bucket,
     /// The ARN of the delivery's function, for its error objects.
     pub(super) function_arn: Option<String>,
-    pub(super) name: String,
+    name: String,
 }
 
 /// Which of a batch's objects is meant.

@@ -5,12 +5,15 @@
 //! a transaction, because a pooler may give the session to another client.
 
 mod skips;
+mod slow;
 mod table;
 mod tls;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use tokio::time::timeout;
@@ -19,13 +22,14 @@ use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Config, Error, NoTls};
 use tristream_client::{Batch, UserRecord};
 use tristream_http::transfer::Progress;
+use tristream_jobs::Job;
 use tristream_jobs::copy::Command;
 
 use self::skips::Skipped;
+use self::slow::Witnesses;
 use self::table::{Row, Table};
 use super::Rejected;
 use super::objects::Objects;
-use crate::doubt::STRIKES;
 use crate::progress::Trouble;
 
 /// How long a load may take for each part of its records.
@@ -45,24 +49,24 @@ const PREPARE: &str = "
         END IF;
     END $$";
 const ENTER: &str = "INSERT INTO tristream_batches (id) VALUES ($1) ON CONFLICT DO NOTHING";
-const LIMIT_LOCK_WAITS: &str = "SELECT set_config('lock_timeout', $1, true)";
 const KEEP: &str = "RELEASE part";
 const UNDO: &str = "ROLLBACK TO part; RELEASE part";
 /// No stream keeps a batch for longer.
-const PRUNE: &str = "DELETE FROM tristream_batches WHERE loaded < now() - interval '366 days'";
+const PRUNE: &str = "SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '30s';
+    DELETE FROM tristream_batches WHERE loaded < now() - interval '366 days'";
 const DROPPED: &str = "a trigger or rule of the table dropped it";
 const PARTLY_DROPPED: &str =
     "a trigger or rule of the table dropped some of its rows; the others are loaded";
 
-/// A database, and whether the digits of a time that its column does not keep are cut.
+/// A database, whether the digits of a time that its column does not keep are cut, and the number of its loads.
 #[derive(Clone)]
-pub(crate) struct Database(Config, Option<tls::Tls>, bool);
+pub(crate) struct Database(Config, Option<tls::Tls>, bool, Arc<AtomicU64>);
 
 impl Database {
     pub(crate) fn new(connection: &str, truncates_times: bool) -> anyhow::Result<Database> {
         let (mut config, tls) = tls::parse(connection)?;
         config.connect_timeout(Duration::from_secs(10)).application_name("tristream");
-        Ok(Database(config, tls, truncates_times))
+        Ok(Database(config, tls, truncates_times, Arc::default()))
     }
 
     async fn connect(&self) -> anyhow::Result<(Client, BoxFuture<'static, Result<(), Error>>)> {
@@ -84,6 +88,7 @@ impl Database {
     /// Returns the records that it has written to the error output, and a warning about rows that it cannot account for.
     pub(super) async fn load(
         &self,
+        job: &Job,
         command: &Command,
         batch: &Batch,
         records: &[UserRecord],
@@ -95,8 +100,14 @@ impl Database {
             let (client, mut connection) =
                 connected.map_err(|error| Trouble::new("Redshift.ConnectionFailed", error))?;
             let transaction = async {
+                client.batch_execute(PREPARE).await.map_err(refused)?;
+                if self.3.fetch_add(1, Ordering::Relaxed).is_multiple_of(1_024)
+                    && let Err(error) = client.batch_execute(PRUNE).await
+                {
+                    tracing::info!("old rows stay in tristream_batches: {:#}", anyhow!(error));
+                }
                 let (rejected, warning) =
-                    insert(&client, command, self.2, &objects.name, batch, records, &progress)
+                    insert(&client, command, self.2, job, batch, records, &progress)
                         .await
                         .map_err(refused_with)?;
                 if !rejected.is_empty() {
@@ -126,29 +137,29 @@ async fn insert(
     client: &Client,
     command: &Command,
     truncates_times: bool,
-    delivery: &str,
+    job: &Job,
     batch: &Batch,
     records: &[UserRecord],
     progress: &Progress,
 ) -> anyhow::Result<(Vec<Rejected>, Option<Trouble>)> {
-    client.batch_execute(PREPARE).await?;
-    if u128::from(batch.id).is_multiple_of(1_024) {
-        client.batch_execute(PRUNE).await?;
-    }
     client.batch_execute(BEGIN).await?;
     if client.execute_typed(ENTER, &[(&batch.id.to_string(), Type::TEXT)]).await? == 0 {
         return Ok((Vec::new(), None));
     }
     let (mut table, mut rejected) =
         (Table::read(client, command, truncates_times).await?, Vec::new());
-    table.choose_layout(client, delivery, records).await?;
+    table.choose_layout(client, job, records).await?;
     let (is_countable, mut unexplained) = (skips::is_countable(client, &table.name).await?, 0);
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));
-    for run in crate::runs(records, INSERT_BYTES_MAX, |record| record.data.len() + 100) {
+    let all = crate::runs(records, INSERT_BYTES_MAX, |record| record.data.len() + 100);
+    let (mut runs, mut witnesses, mut slow) = (all.iter(), None, Vec::new());
+    client.batch_execute("SAVEPOINT batch").await?;
+    while let Some(&run) = runs.next() {
         let mut rows = Vec::new();
         for record in run {
             match table.rows(&record.data) {
+                Ok(_) if slow.contains(&record) => {}
                 Ok(own) => rows.push((record, own)),
                 Err(why) => rejected.push(reject(record, why)),
             }
@@ -188,6 +199,21 @@ async fn insert(
                     rejected.push(reject(record, error.message().to_owned()))
                 }
                 (Fault::Record | Fault::Size, [_, _, ..]) => parts.extend(halves),
+                (_, [(record, _)]) if *error.code() == SqlState::QUERY_CANCELED => {
+                    // The batch starts over, because a witness would conflict with its own rows.
+                    client.batch_execute("ROLLBACK TO batch").await?;
+                    let witnesses = witnesses.get_or_insert_with(|| Witnesses::new(records));
+                    ensure!(
+                        witnesses.blame(client, &table, record, progress).await?,
+                        "{}: the records wait, because the table may be slow for all rows; check \
+                         its triggers and locks, or raise statement_timeout",
+                        error.message()
+                    );
+                    slow.push(*record);
+                    rejected = slow.iter().map(|it| reject(it, error.message().into())).collect();
+                    (runs, unexplained) = (all.iter(), 0);
+                    break;
+                }
                 _ => return Err(error.into()),
             }
         }
@@ -261,9 +287,6 @@ async fn fault(
     // Values, constraints, the conditions of views, limits and triggers.
     const OF_RECORD: [&str; 5] = ["22", "23", "44", "54", "P0"];
     let is_in = |classes: &[&str]| classes.iter().any(|it| error.code().code().starts_with(it));
-    if *error.code() == SqlState::QUERY_CANCELED && is_too_slow(client, table, part).await? {
-        return Ok(Fault::Record);
-    }
     if [SqlState::QUERY_CANCELED, SqlState::OUT_OF_MEMORY].contains(error.code()) {
         return Ok(Fault::Size);
     }
@@ -291,23 +314,6 @@ async fn fault(
         }
     }
     Ok(Fault::Record)
-}
-
-/// Whether `part` is one record that keeps timing out without waiting for a lock, while the table takes empty inserts.
-async fn is_too_slow(client: &Client, table: &Table<'_>, part: &Part<'_>) -> Result<bool, Error> {
-    let [(_, rows)] = part else { return Ok(false) };
-    let probe = [(table.insert(&rows[0].omitted), "[]".to_owned())];
-    let mut repeat = vec![(LIMIT_LOCK_WAITS.to_owned(), "1ms".to_owned())];
-    repeat.extend(statements(part, |omitted| table.insert(omitted)));
-    let is_timeout = |error: DbError| *error.code() == SqlState::QUERY_CANCELED;
-    for _ in 0..STRIKES {
-        if attempt(client, &probe, Some(UNDO)).await?.is_err()
-            || !attempt(client, &repeat, Some(UNDO)).await?.is_err_and(is_timeout)
-        {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }
 
 fn refused(error: Error) -> Trouble {

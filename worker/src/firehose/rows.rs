@@ -4,9 +4,10 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use tristream_jobs::json::Json;
-use tristream_jobs::value::Misfit;
+use tristream_jobs::value::{Misfit, Reading};
 
 /// Matches the keys of objects with columns.
 pub(super) struct Keys {
@@ -64,8 +65,19 @@ impl Keys {
     }
 }
 
+/// Converts a value. The error names the setting with which it would fit.
+pub(super) fn fit<T>(
+    reading: Reading,
+    convert: impl Fn(Reading) -> Result<T, Misfit>,
+) -> Result<T, String> {
+    convert(reading).map_err(|misfit| match convert(Reading { truncates_times: true, ..reading }) {
+        Ok(_) => format!("{misfit}; set truncate_times = true in worker.toml to cut the digits"),
+        Err(_) => misfit.to_string(),
+    })
+}
+
 /// Says why a record is set aside.
-pub(super) fn refusal(column: &str, kind: &str, value: Json<'_>, misfit: Misfit) -> String {
+pub(super) fn refusal(column: &str, kind: &str, value: Json<'_>, misfit: impl Display) -> String {
     format!("the column {column} is of type {kind}, and cannot hold {value}: {misfit}")
 }
 

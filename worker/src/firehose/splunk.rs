@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::header::{COOKIE, SET_COOKIE};
 use http::{Request, Response};
 use serde_json::value::RawValue;
-use serde_json::{Deserializer, json};
+use serde_json::{Deserializer, Value, json};
 use tokio::time::{Instant, sleep};
 use tristream_client::{Batch, UserRecord};
 use tristream_jobs::delivery;
@@ -25,6 +25,8 @@ const ACK_PAUSE: Duration = Duration::from_millis(500);
 const REFUSED: &str = "Splunk.Refused";
 /// Splunk's code for an index that the token may not use.
 const INCORRECT_INDEX: u64 = 7;
+/// The codes of success. The last two warn that a queue is nearly full.
+const ACCEPTED: [u64; 3] = [0, 24, 25];
 const COOKIES_MAX: usize = 50;
 
 /// The `NAME=VALUE` pairs, by name, with which a load balancer routes the polls of one request to its indexer.
@@ -54,13 +56,15 @@ impl Post for Splunk<'_> {
             self.send(path, objects::join(records, self.delimiter), &mut cookies).await?;
         let reply = crate::response::parse(response.body()).unwrap_or_default();
         let (ack, invalid) = (reply["ackId"].as_u64(), reply["invalid-event-number"].as_u64());
+        let is_taken =
+            |reply: Value| ack.is_some() || ACCEPTED.iter().any(|it| reply["code"] == *it);
         let outcome = match invalid.filter(|_| response.status() == 400 && !self.splunk.is_raw) {
             Some(number) => {
                 let data: Vec<&[u8]> = records.iter().map(|record| &record.data[..]).collect();
                 let trouble = Trouble::of_response("Splunk.InvalidEvent", &response);
                 Err(blame(&data, number as usize, reply["code"] == INCORRECT_INDEX, trouble))
             }
-            None if accepted(&response, REFUSED)?["code"] == 0 || ack.is_some() => Ok(()),
+            None if is_taken(accepted(&response, REFUSED)?) => Ok(()),
             None => Err(Refusal::Failed(Trouble::new(REFUSED, "the response is not Splunk's"))),
         };
         let is_none_taken = matches!(outcome, Err(Refusal::Invalid(0, _) | Refusal::Suspect(0)));
@@ -130,7 +134,16 @@ impl Splunk<'_> {
                 cookies.insert(name.trim().to_owned(), pair.trim().to_owned());
             }
         }
-        Ok(response)
+        // These codes describe the token, the channel or the server, even with the status 400 or 500.
+        let reply = crate::response::parse(response.body()).unwrap_or_default();
+        match (reply["code"].as_u64(), path) {
+            (Some(1..=4 | 8 | 9 | 14 | 16..=23 | 26 | 27), _)
+            | (Some(10 | 11), "raw" | "event")
+            | (Some(INCORRECT_INDEX), "raw") => {
+                Err(Refusal::Unreachable(Trouble::of_response(REFUSED, &response)))
+            }
+            _ => Ok(response),
+        }
     }
 }
 

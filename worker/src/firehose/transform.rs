@@ -91,6 +91,9 @@ impl Transformer {
                 }
             }
         }
+        if !rejected.is_empty() {
+            self.function.note_failure();
+        }
         (kept, rejected)
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use self::process::Process;
 pub(crate) use self::remote::Remote;
@@ -35,6 +36,7 @@ pub(crate) struct Function {
     turns: Semaphore,
     idle: Mutex<Vec<Process>>,
     trials: tokio::sync::Mutex<()>,
+    failed: Mutex<Option<Instant>>,
 }
 
 /// How a function is reached.
@@ -67,8 +69,13 @@ pub(crate) enum Failure {
 impl Function {
     pub(crate) fn new(name: &str, reach: Reach, timeout: Duration, concurrency: usize) -> Function {
         let (turns, idle) = (Semaphore::new(concurrency), Mutex::default());
-        let trials = tokio::sync::Mutex::default();
-        Function { name: name.to_owned(), reach, timeout, concurrency, turns, idle, trials }
+        let (trials, failed) = Default::default();
+        Function { name: name.to_owned(), reach, timeout, concurrency, turns, idle, trials, failed }
+    }
+
+    /// Has the old processes replaced, so that corrected code takes effect.
+    pub(crate) fn note_failure(&self) {
+        *self.failed.lock() = Some(Instant::now());
     }
 
     /// Starts a process, and waits until it asks for an event.
@@ -101,7 +108,9 @@ impl Function {
                 return remote.invoke(event, self.timeout, doubt, &self.trials).await;
             }
         };
-        let idle = std::iter::from_fn(|| self.idle.lock().pop()).find_map(Process::if_alive);
+        let idle = std::iter::from_fn(|| self.idle.lock().pop())
+            .filter(|it| *self.failed.lock() < Some(it.old_from))
+            .find_map(Process::if_alive);
         let mut process = match idle {
             Some(process) => process,
             None => {
@@ -115,7 +124,7 @@ impl Function {
         // A process that is dropped here, or with this future, is killed.
         let result = process.invoke(arn, event, self.timeout).await?;
         self.idle.lock().push(process);
-        result.map_err(|body| function_error(&body))
+        result.map_err(|body| function_error(&body)).inspect_err(|_| self.note_failure())
     }
 
     fn shortage(&self) -> Trouble {

@@ -21,10 +21,10 @@ use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tristream_cli::screen::log::Stream;
 use tristream_cli::when;
-use tristream_jobs::prefix::uuid;
+use tristream_jobs::prefix::{utc, uuid};
 
 use super::output::Relay;
 use super::{Failure, Function, PAYLOAD_BYTES_MAX, Program, describe};
@@ -32,11 +32,15 @@ use crate::progress::Trouble;
 
 /// How long a process may take to ask for an event.
 const READY_TIME: Duration = Duration::from_secs(60);
+/// A failure does not replace a younger process, nor one that has spent over a tenth of its life on starting.
+const AGE_MIN: Duration = Duration::from_secs(10);
 const CONNECTIONS_MAX: usize = 16;
 /// The variables of the worker that a function sees.
 const INHERITED: [&str; 3] = ["PATH", "LANG", "TZ"];
 
 pub(super) struct Process {
+    /// From when on a failure of the function replaces it.
+    pub(super) old_from: Instant,
     child: Child,
     group: Option<Pid>,
     calls: mpsc::Receiver<Call>,
@@ -80,6 +84,19 @@ impl Process {
                 .env("AWS_REGION", region)
                 .env("AWS_DEFAULT_REGION", region);
         }
+        let (began, day) = (Instant::now(), utc(when::now()).format("%Y/%m/%d").to_string());
+        let id: u128 = rand::random();
+        let defaults = [
+            ("AWS_LAMBDA_INITIALIZATION_TYPE", "on-demand".to_owned()),
+            ("AWS_LAMBDA_LOG_GROUP_NAME", format!("/aws/lambda/{}", function.name)),
+            ("AWS_LAMBDA_LOG_STREAM_NAME", format!("{day}/[$LATEST]{id:032x}")),
+            ("LAMBDA_RUNTIME_DIR", directory.display().to_string()),
+        ];
+        // As in a container image of Lambda, the last argument names the handler.
+        let defaults =
+            defaults.into_iter().chain(arguments.last().map(|it| ("_HANDLER", it.clone())));
+        let is_inherited = |name| program.environment.is_none() && std::env::var_os(name).is_some();
+        command.envs(defaults.filter(|it| !is_inherited(it.0)));
         let mut relays = Vec::new();
         let mut relay = |stream| {
             let (relay, pipe) = Relay::open(stream).context("cannot create a pipe")?;
@@ -108,9 +125,17 @@ impl Process {
         let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let (mut server, (sender, calls)) = (JoinSet::new(), mpsc::channel(1));
         server.spawn(serve(listener, Arc::new(Api { address, calls: sender })));
-        let mut process =
-            Process { child, group, calls, next: None, _server: server, _relays: relays };
+        let mut process = Process {
+            old_from: began,
+            child,
+            group,
+            calls,
+            next: None,
+            _server: server,
+            _relays: relays,
+        };
         process.next = Some(process.ready().await?);
+        process.old_from += AGE_MIN.max(10 * began.elapsed());
         Ok(process)
     }
 

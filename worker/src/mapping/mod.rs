@@ -34,8 +34,8 @@ pub(crate) struct Handler {
     pub(crate) source: Source,
     pub(crate) rules: Rules,
     pub(crate) sink: Option<Sink>,
-    /// The concurrent invocations of a shard, if it has several, and the most records in each.
-    pub(crate) lanes: Option<(usize, usize)>,
+    /// The concurrent invocations of a shard, and the most records in each. A stored batch may have more.
+    pub(crate) lanes: (usize, usize),
 }
 
 /// A failure destination.
@@ -63,7 +63,7 @@ impl Handler {
         let count = records.len() + strays.len();
         records.retain(|record| rules::passes(&self.rules, record));
         let mut counts = Counts { filtered: count - records.len(), ..Counts::default() };
-        let (mut count, size) = self.lanes.unwrap_or((1, usize::MAX));
+        let (mut count, size) = self.lanes;
         // The key of a packed aggregate says nothing about the keys in it.
         if count > 1
             && !self.rules.unpacks
@@ -124,6 +124,7 @@ impl Handler {
             };
             counts.delivered += failure.as_ref().map_or(chunk.records.len(), |(done, _)| *done);
             let Some((done, trouble)) = failure else { continue };
+            self.function.note_failure();
             match chunk.after_failure(&self.rules, done, trouble.clone()) {
                 Verdict::Halve(first, second) => chunks.extend([second, first]),
                 Verdict::Retry(rest) => {

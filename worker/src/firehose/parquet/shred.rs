@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use tristream_jobs::delivery::Parquet;
 use tristream_jobs::json::{Json, Kind, quote};
-use tristream_jobs::value::{Cell, Misfit, Type as Rule};
+use tristream_jobs::value::{Cell, Type as Rule};
 
 use super::Column;
-use crate::firehose::rows::{Keys, refusal};
+use crate::firehose::rows::{Keys, fit, refusal};
 
 /// An array of empty objects becomes many cells.
 const RECORD_CELLS_MAX: usize = 1 << 22;
@@ -139,12 +139,11 @@ impl<'a> Node<'a> {
     }
 
     fn cell(&self, value: Json<'_>) -> Result<Cell, String> {
-        self.rule
-            .cell_with(value, self.column.reading)
+        fit(self.column.reading, |reading| self.rule.cell_with(value, reading))
             .map_err(|misfit| self.refusal(value, misfit))
     }
 
-    fn refusal(&self, value: Json<'_>, misfit: Misfit) -> String {
+    fn refusal(&self, value: Json<'_>, misfit: impl std::fmt::Display) -> String {
         refusal(&self.column.name, &format!("{:.200}", self.column.kind), value, misfit)
     }
 }

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use tokio_postgres::types::{Kind as Shape, Oid, Type};
 use tokio_postgres::{Client, Error};
 use tristream_client::UserRecord;
+use tristream_jobs::Job;
 use tristream_jobs::copy::{Command, Format};
 use tristream_jobs::json::{Json, Kind, quote};
 use tristream_jobs::value::{Reading, Type as Rule};
@@ -88,13 +89,13 @@ impl<'a> Table<'a> {
     }
 
     /// Decides whether the lines of a delivery leave out the counters, unless it lists its columns. A single line cannot
-    /// tell, so the first batch with valid lines decides by their majority, and the ledger keeps the result.
+    /// tell, so the ledger notes how the first rows were read. A batch that contradicts this waits for the user's list.
     pub(super) async fn choose_layout(
         &mut self,
         client: &Client,
-        delivery: &str,
+        job: &Job,
         records: &[UserRecord],
-    ) -> Result<(), Error> {
+    ) -> anyhow::Result<()> {
         let is_text = !matches!(self.command.format, Format::Json { .. });
         if !is_text
             || !self.command.columns.is_empty()
@@ -102,21 +103,35 @@ impl<'a> Table<'a> {
         {
             return Ok(());
         }
-        let chosen = format!("layout of {delivery} for {}", self.name);
-        let short = format!("{chosen} omits counters");
+        let mut counts = [0, 0];
+        for record in records {
+            for (count, omits_counters) in counts.iter_mut().zip([false, true]) {
+                self.omits_counters = omits_counters;
+                *count += usize::from(self.rows(&record.data).is_ok());
+            }
+            tokio::task::consume_budget().await;
+        }
+        let [with, without] = counts;
         let run =
             |sql, id: String| async move { client.execute_typed(sql, &[(&id, Type::TEXT)]).await };
-        if run(FIND, chosen.clone()).await? == 0 {
-            let [with, without] = [false, true].map(|omits_counters| {
-                self.omits_counters = omits_counters;
-                records.iter().filter(|record| self.rows(&record.data).is_ok()).count()
-            });
-            // The insert waits for a concurrent one, so all shards get the same layout.
-            if with + without > 0 && run(NOTE, chosen).await? == 1 && without > with {
-                run(NOTE, short.clone()).await?;
-            }
+        // Only release 0.9.0 wrote notes that outlive their delivery.
+        let mut note = format!("layout of {} for {}", job.name, self.name);
+        if run(FIND, note.clone()).await? == 0 {
+            note += &format!(" since {}", job.created.0);
+        }
+        let short = format!("{note} omits counters");
+        // The insert waits for a concurrent one, so all shards get the same layout.
+        if with + without > 0 && run(NOTE, note).await? == 1 && with == 0 {
+            run(NOTE, short.clone()).await?;
         }
         self.omits_counters = run(FIND, short).await? == 1;
+        anyhow::ensure!(
+            with + without == 0 || self.omits_counters == (without > with),
+            "the delivery has had lines both with and without the serial or identity columns of \
+             {}, so its records wait: list the columns of the lines in DataTableColumns, and check \
+             the rows that are already loaded",
+            self.name
+        );
         Ok(())
     }
 
@@ -216,9 +231,8 @@ impl Column {
         if self.is_text() && matches!(value.kind(), Kind::Array | Kind::Object) {
             return Ok(quote(value.raw()));
         }
-        self.rule
-            .for_database_with(value, reading)
-            .map_err(|misfit| refusal(&self.name, &self.kind, value, misfit))
+        rows::fit(reading, |reading| self.rule.for_database_with(value, reading))
+            .map_err(|why| refusal(&self.name, &self.kind, value, why))
     }
 }
 
