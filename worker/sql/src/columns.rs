@@ -1,7 +1,8 @@
 //! Derives the columns of the table `records` from the fields of JSON records. Pure.
 //!
 //! Invariant: no value can make the table fail, and none changes or vanishes. A column has the type of most of its
-//! values; a record with a value that fits no column is whole in `_data`. Must not know where the records are.
+//! values; a record with a value that fits no column is whole in `_data`. Earlier windows supply only what the query cannot
+//! run without. Must not know where the records are.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +30,9 @@ const NUMBERS: [&str; 3] = ["BIGINT", "HUGEINT", "DOUBLE"];
 /// The types for strings, nested values, booleans and numbers. Of two with as many values, the later one wins.
 const KINDS: [&str; 4] = ["VARCHAR", "JSON", "BOOLEAN", "BIGINT"];
 const NUMBER: usize = 3;
+/// The names for which DuckDB has values of its own, so that a query does not fail without their columns.
+const KEYWORDS: &str = "user session_user current_user current_role current_catalog current_schema \
+                        current_date current_time current_timestamp localtime localtimestamp";
 
 /// A field of the records as a column.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -38,9 +42,7 @@ pub(crate) struct Column {
     name: String,
     /// The DuckDB type as declared or in the previous window. `None` while all values were null.
     sql_type: Option<String>,
-    /// How many values of each of `KINDS` the field had in earlier windows, and how many it has now.
-    #[serde(default)]
-    earlier: [u64; 4],
+    /// How many values of each of `KINDS` the field has.
     #[serde(skip)]
     seen: [u64; 4],
     /// The index in `NUMBERS` of the type for its numbers.
@@ -52,7 +54,7 @@ pub(crate) struct Column {
     #[serde(skip)]
     is_kept: bool,
     #[serde(skip)]
-    misfits: BTreeSet<Misfit>,
+    misfits: BTreeSet<(Misfit, &'static str)>,
     #[serde(skip)]
     pub(crate) truncates_times: bool,
 }
@@ -84,25 +86,16 @@ impl Column {
         });
     }
 
-    /// The values of each kind in all windows. The note of an earlier version has only a type, which counts as one.
-    fn totals(&self) -> [u64; 4] {
-        let known = self.sql_type.as_deref().map(kind);
-        std::array::from_fn(|at| self.earlier[at].max((known == Some(at)).into()) + self.seen[at])
-    }
-
-    /// The type of most values so far. If most of the present values are numbers, they are never compared as text.
+    /// The type of most values, unless there are none, or another type is declared or needed.
     fn current_type(&self) -> Option<&str> {
         let known = self.sql_type.as_deref();
-        let most =
-            |counts: [u64; 4]| (0..4).filter(|at| counts[*at] > 0).max_by_key(|at| counts[*at]);
-        let chosen = match most(self.seen) {
-            _ if self.is_declared => return known,
-            Some(NUMBER) if !self.is_kept => NUMBER,
-            Some(_) if !self.is_kept => most(self.totals())?,
-            _ => kind(known?),
-        };
-        let width = NUMBERS.iter().position(|it| Some(*it) == known).unwrap_or(0).max(self.width);
-        Some(if chosen == NUMBER { NUMBERS[width] } else { KINDS[chosen] })
+        let (chosen, width) =
+            match (0..4).filter(|at| self.seen[*at] > 0).max_by_key(|at| self.seen[*at]) {
+                _ if self.is_declared => return known,
+                Some(most) if !self.is_kept => (most, 0),
+                _ => (kind(known?), NUMBERS.iter().position(|it| Some(*it) == known).unwrap_or(0)),
+            };
+        Some(if chosen == NUMBER { NUMBERS[self.width.max(width)] } else { KINDS[chosen] })
     }
 
     fn rule(&self) -> Type {
@@ -178,15 +171,32 @@ pub(crate) struct Columns {
     /// The names that are taken, and the query, in lower case.
     names: BTreeSet<String>,
     query: String,
+    /// The words of the query as it spells them.
+    words: BTreeSet<String>,
+    /// The columns of the previous window.
+    earlier: Vec<Column>,
 }
 
 impl Columns {
-    /// Begins with the known columns. Of two for the same field, the first counts.
+    /// Begins with the declared columns among the known ones. Of two for the same field, the first counts.
     pub(crate) fn new<'a>(query: &str, known: impl IntoIterator<Item = &'a Column>) -> Columns {
+        let words = query.split(|it: char| !it.is_alphanumeric() && it != '_');
+        let words = words.chain(query.split('"')).map(str::to_owned).collect();
         let (names, query) = (METADATA.map(str::to_owned).into(), query.to_ascii_lowercase());
-        let mut columns = Columns { columns: vec![], by_field: BTreeMap::new(), names, query };
+        let (columns, by_field, earlier) = Default::default();
+        let mut columns = Columns { columns, by_field, names, query, words, earlier };
+        let known = Vec::from_iter(known);
+        // A name such as `ID_1` in the query must keep its meaning.
+        let suffixed =
+            known.iter().filter(|it| it.name != it.field && columns.is_mentioned(&it.name));
+        let suffixed = BTreeSet::from_iter(suffixed.map(|it| it.field.to_ascii_lowercase()));
         for column in known {
-            if !columns.by_field.contains_key(&column.field) {
+            let field = column.field.to_ascii_lowercase();
+            let is_keyword =
+                column.name == column.field && KEYWORDS.split(' ').any(|it| it == field);
+            if !(column.is_declared || is_keyword || suffixed.contains(&field)) {
+                columns.earlier.extend((column.name == column.field).then(|| column.clone()));
+            } else if !columns.by_field.contains_key(&column.field) {
                 columns.add(column.clone());
             }
         }
@@ -210,14 +220,50 @@ impl Columns {
         is_whole
     }
 
-    /// Returns to the types of the previous window. Returns whether that changes any.
-    pub(crate) fn keep_types(&mut self) -> bool {
-        let before = self.rules();
-        for column in &mut self.columns {
-            column.is_kept = column.sql_type.is_some();
-            column.misfits.clear();
+    /// Gives a name in the query to the field that is spelled like it, or else to the spelling with most values.
+    pub(crate) fn assign_names(&mut self) {
+        for at in 0..self.columns.len() {
+            let Column { field, name, .. } = self.columns[at].clone();
+            let merit = |it: &Column| {
+                let count: u64 = it.seen.iter().sum();
+                (count > 0, self.words.contains(&it.field), count)
+            };
+            let is_holder =
+                |it: &Column| it.name == it.field && it.name.eq_ignore_ascii_case(&field);
+            if self.is_mentioned(&field)
+                && !self.is_mentioned(&name)
+                && let Some(other) = self.columns.iter().position(is_holder)
+                && !self.columns[other].is_declared
+                && merit(&self.columns[at]) > merit(&self.columns[other])
+            {
+                self.columns[other].name += &name[field.len()..];
+                self.columns[at].name = field;
+            }
         }
-        before != self.rules()
+    }
+
+    /// Adds the columns of the previous window that this one lacks. Returns whether there are any.
+    pub(crate) fn add_absent(&mut self) -> bool {
+        let count = self.columns.len();
+        for column in std::mem::take(&mut self.earlier) {
+            if !self.names.contains(&column.name.to_ascii_lowercase()) {
+                self.add(column);
+            }
+        }
+        self.columns.len() > count
+    }
+
+    /// Returns to the types of the previous window. Returns the positions of the columns that this changes.
+    pub(crate) fn keep_types(&mut self) -> Vec<usize> {
+        let before = self.rules();
+        (0..before.len()).for_each(|at| self.keep_type(at, true));
+        (0..before.len()).filter(|at| before[*at] != self.columns[*at].rule()).collect()
+    }
+
+    pub(crate) fn keep_type(&mut self, at: usize, is_kept: bool) {
+        let column = &mut self.columns[at];
+        column.is_kept = is_kept && column.sql_type.is_some();
+        column.misfits.clear();
     }
 
     /// The rule of each column, once all objects are observed.
@@ -242,7 +288,12 @@ impl Columns {
                         copy = copy.or(is_uncertain(&rules[at]).then_some("spare"));
                     }
                     Err(misfit) => {
-                        self.columns[at].misfits.insert(misfit);
+                        let cut = Reading { truncates_times: true, ..Reading::default() };
+                        let advice = match (misfit, rules[at].for_database_with(value, cut)) {
+                            (Misfit::Rounded, Ok(_)) => "--truncate-times cuts the digits",
+                            _ => "--column chooses another type",
+                        };
+                        self.columns[at].misfits.insert((misfit, advice));
                         copy = Some("data");
                     }
                 },
@@ -290,10 +341,10 @@ impl Columns {
                     .push(format!("the field {field:?} is the column {name:?}: its name is taken"));
             }
             let sql = column.current_type().unwrap_or_default();
-            notices.extend(column.misfits.iter().map(|misfit| {
+            notices.extend(column.misfits.iter().map(|(misfit, advice)| {
                 format!(
                     "a value of the {sql} column {name:?} is NULL because {misfit}: its record is \
-                     in _data, and --column chooses another type"
+                     in _data, and {advice}"
                 )
             }));
             if !column.is_declared && kind(sql) < 2 && column.seen[NUMBER] > 0 {
@@ -311,7 +362,6 @@ impl Columns {
         let settle = |column: &Column| Column {
             name: column.name.clone(),
             sql_type: column.current_type().map(str::to_owned),
-            earlier: column.totals(),
             ..Column::of(&column.field)
         };
         let inferred = self.columns.iter().filter(|it| !it.is_declared);
@@ -330,6 +380,8 @@ impl Columns {
     }
 
     fn add(&mut self, mut column: Column) -> usize {
+        let earlier = self.earlier.iter().find(|it| it.field.eq_ignore_ascii_case(&column.field));
+        column.sql_type = column.sql_type.or_else(|| earlier?.sql_type.clone());
         let mut suffix = 0;
         while !self.names.insert(column.name.to_ascii_lowercase()) {
             suffix += 1;

@@ -63,14 +63,7 @@ impl DuckDb {
              TO {} (FORMAT json);",
             literal(&described)
         );
-        if let Err(error) = self.run(spool, &statements, Stdio::null()).await {
-            // A window whose values change a column's type must not stop a query that needs the previous type.
-            let is_of_types = ["Binder Error", "Conversion Error"]
-                .iter()
-                .any(|it| error.to_string().contains(it));
-            ensure!(is_of_types && spool.columns.keep_types(), error);
-            self.run(spool, &statements, Stdio::null()).await?;
-        }
+        self.run_window(spool, &statements).await?;
         let file = File::open(&path).context("DuckDB wrote no result: is the query complete?")?;
         let described = fs::read_to_string(described).context("DuckDB wrote no column types")?;
         let columns = described.lines().flat_map(Json::parse).flat_map(Json::members);
@@ -83,6 +76,30 @@ impl DuckDb {
             short.unwrap_or(row)
         };
         Ok(BufReader::new(file).lines().map(move |line| line.map(finite).map(&shorten)))
+    }
+
+    /// Runs on the records alone, and only after a failure with the columns and then the types of the previous window.
+    async fn run_window(&self, spool: &mut Spool, statements: &str) -> anyhow::Result<()> {
+        let mut outcome = self.run(spool, statements, Stdio::null()).await;
+        if outcome.is_err() && spool.columns.add_absent() {
+            outcome = self.run(spool, statements, Stdio::null()).await;
+        }
+        let Err(error) = outcome else { return Ok(()) };
+        let is_of_types = |error: &anyhow::Error| {
+            ["Binder Error", "Conversion Error"].iter().any(|it| error.to_string().contains(it))
+        };
+        ensure!(is_of_types(&error), error);
+        let changed = spool.columns.keep_types();
+        ensure!(!changed.is_empty(), error);
+        // A column that needs its previous type must not hold the others to theirs.
+        for &at in if changed.len() > 1 { &changed[..] } else { &[] } {
+            spool.columns.keep_type(at, false);
+            if let Err(error) = self.run(spool, statements, Stdio::null()).await {
+                ensure!(is_of_types(&error), error);
+                spool.columns.keep_type(at, true);
+            }
+        }
+        self.run(spool, statements, Stdio::null()).await
     }
 
     async fn run(&self, spool: &mut Spool, statements: &str, out: Stdio) -> anyhow::Result<()> {

@@ -59,6 +59,7 @@ impl Spool {
 
     /// Converts the records, and returns the statement that defines `records`. No record may follow.
     pub(crate) async fn view(&mut self) -> anyhow::Result<String> {
+        self.columns.assign_names();
         let (rules, failure) = (self.columns.rules(), format!("cannot write to {}", self.root));
         self.file.flush().context(failure.clone())?;
         *self.file.get_mut() = File::create(self.path(FILE)).context(failure.clone())?;
