@@ -41,7 +41,14 @@ impl Index {
     pub(crate) fn successor(&self, tails: &Tails, original: &Tail) -> Option<(Rank, u64)> {
         let (old, from) = (&original.cursor, &original.path);
         let unread = self.near(tails, original).filter(|(_, it)| it.is_unread());
-        let candidates = unread.filter(|(_, it)| it.gone.is_none()).filter_map(|(rank, tail)| {
+        // A copy may have been compressed since it was compared with its original.
+        let is_copy = |it: &Tail| {
+            original.is_truncated
+                && !is_hidden(&it.path)
+                && it.cursor.copied.is_some_and(|it| it.0 == old.identity)
+        };
+        let present = unread.filter(|(_, it)| it.gone.is_none() || is_copy(it));
+        let candidates = present.filter_map(|(rank, tail)| {
             let (is_in_place, is_named) = (tail.path == *from, is_named_after(&tail.path, from));
             let is_rotation = || name(&tail.path).starts_with(name(from)) || from.exists();
             // In a spool directory, a new file may well equal one that was just deleted.

@@ -7,10 +7,12 @@ mod rotations;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use crate::copies::{self, Index, Tails};
+use crate::gzip::{self, Archives, Content};
 use crate::listing::{self, Listing, Renames};
 use crate::metrics::{self, Metrics};
 use crate::split::Splitter;
@@ -334,8 +336,7 @@ impl Files {
                 self.observe(rank, *seen, now);
                 continue;
             }
-            let left_while_stopped =
-                (tail.changed == 0 && tail.rotated.is_none()).then(|| tail.path.clone());
+            let former = tail.rotated.is_none().then(|| tail.path.clone());
             let is_wanted = tail.gone.is_none() || self.active.contains(&rank);
             if is_wanted
                 && tail.file().is_err()
@@ -346,21 +347,35 @@ impl Files {
             tail.gone.get_or_insert(now);
             if let Ok(file) = tail.file().and_then(|it| it.metadata()) {
                 tail.rotate(now);
-                rotated.extend(left_while_stopped.map(|path| (path, tail::stamp(&file).1)));
+                let times = |path| (tail::stamp(&file).1, self.rotations.held(path));
+                rotated.extend(former.as_deref().map(|path| (path.to_owned(), times(path))));
                 self.observe(rank, tail::stamp(&file), now);
             } else {
                 self.active.remove(&rank);
             }
         }
         for (identity, path) in listing::later_rotations(&rotated) {
-            let mut known = self.cursors().chain(self.departed.values());
-            if !self.listing.files.contains_key(&identity)
-                && !known.any(|it| it.identity == identity)
-            {
-                let what = "it seems to have been rotated while the agent was stopped, and is not sent because the pattern does not match it";
+            if !self.knows(identity) && !self.is_compressed_copy(&path) {
+                let what = "it is not sent; if it is a rotated log, let the pattern match it";
                 metrics::report(&self.metrics.missing_files, &path, what);
             }
         }
+    }
+
+    fn knows(&self, identity: Identity) -> bool {
+        self.listing.files.contains_key(&identity)
+            || self.cursors().chain(self.departed.values()).any(|it| it.identity == identity)
+    }
+
+    /// Whether a gzip file is still being made from a known file, or has the content of one, or has none.
+    fn is_compressed_copy(&self, path: &Path) -> bool {
+        let source =
+            gzip::is_named(path).then(|| path.with_extension("").metadata().ok()).flatten();
+        let mut known = self.cursors().chain(self.departed.values());
+        source.is_some_and(|it| self.knows(Identity::of(&it)))
+            || Content::of(path).is_some_and(|content| {
+                content.is(0, &[]) || known.any(|it| content.is(it.length, &it.head))
+            })
     }
 
     /// Appends the new and the truncated files that have content, oldest first. They appeared after `earlier`.
@@ -379,6 +394,7 @@ impl Files {
                     if generation(&path) > 0 {
                         tail.rotate(now);
                     }
+                    tail.cursor.is_skipped = self.is_compressed_copy(&path);
                     self.adopt(&mut tail, now);
                     self.recall(&mut tail, now);
                     self.suspects.insert(self.next, None);
@@ -449,7 +465,7 @@ impl Files {
         let ended = self.tails.iter().filter(|(_, it)| it.is_truncated || it.is_deleted());
         // The more is known of a file, the better is its claim to a copy.
         let ended = BTreeSet::from_iter(ended.map(|(rank, it)| (Reverse(it.cursor.length), *rank)));
-        let mut index = None;
+        let (mut index, mut archives) = (None, Archives::default());
         for (_, rank) in ended {
             let Some(mut old) = self.tails.remove(&rank) else { continue };
             if old.cursor.copied.is_some() && old.is_unread() && copies::is_hidden(&old.path) {
@@ -477,12 +493,14 @@ impl Files {
                 }
             } else if old.is_truncated {
                 self.metrics.truncated_files.inc();
-                let name = &old.cursor.name;
-                notice(format!(
-                    "{name} was truncated or replaced; reading it from its start, which repeats any old lines among changed ones"
-                ));
+                let (name, is_copied) = (&old.cursor.name, archives.have(&old));
+                if !is_copied {
+                    notice(format!(
+                        "{name} was truncated or replaced; reading it from its start, which repeats any old lines among changed ones"
+                    ));
+                }
                 self.lose(&old.cursor, 0, "was truncated");
-                self.remember_truncated(old.cursor, false, now);
+                self.remember_truncated(old.cursor, is_copied, now);
             } else {
                 if !old.is_replaced
                     && old
@@ -491,8 +509,15 @@ impl Files {
                         .is_ok_and(|it| it.len() > 0 && Identity::of(&it) != old.cursor.identity)
                 {
                     old.is_replaced = true;
-                    let what = "it was replaced by a different file, which is sent whole";
-                    metrics::report(&self.metrics.repeated_files, &old.path, what);
+                    // A file that was rotated before its deletion has a successor, not a replacement.
+                    let was_rotated =
+                        old.rotated.is_some_and(|it| it < now || old.handle.is_none());
+                    let is_alike = |file| old.cursor.begins_like(&file, self.header_lines);
+                    let is_shifted = was_rotated && !File::open(&old.path).is_ok_and(is_alike);
+                    if !(is_shifted || old.cursor.is_skipped || archives.have(&old)) {
+                        let what = "it was replaced by a different file, which is sent whole";
+                        metrics::report(&self.metrics.repeated_files, &old.path, what);
+                    }
                 }
                 self.tails.insert(rank, old);
             }
@@ -501,6 +526,7 @@ impl Files {
 
     /// Forgets the files that have left the pattern and are finished or lost.
     fn forget(&mut self, may_be_hidden: bool, now: u64) {
+        let mut archives = Archives::default();
         let ended = self.tails.extract_if(.., |rank, tail| {
             let Some(since) = tail.gone.map(|it| it.max(tail.changed)) else { return false };
             let is_lingering = now < since + LINGER_MILLIS;
@@ -509,9 +535,16 @@ impl Files {
                 return !(is_kept || tail.has_writer(&mut self.patience.writers, now));
             }
             if tail.changed == 0 && !may_be_hidden && !tail.cursor.is_skipped {
-                let what =
-                    "it vanished while the agent was stopped; any lines added to it are lost";
-                metrics::report(&self.metrics.missing_files, &tail.path, what);
+                // Rotated files get no more lines, and are deleted in the end.
+                let is_rotated = tail.rotated.is_some()
+                    || listing::unrotated(&tail.cursor.name).any(|it| Path::new(it).is_file());
+                if is_rotated || archives.have(tail) {
+                    tail.rotate(now);
+                } else {
+                    let what =
+                        "it vanished while the agent was stopped; any lines added to it are lost";
+                    metrics::report(&self.metrics.missing_files, &tail.path, what);
+                }
                 tail.changed = 1;
             }
             // The file may return, as when its file system is mounted late.

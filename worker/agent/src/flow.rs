@@ -7,6 +7,7 @@
 mod tests;
 
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -54,7 +55,8 @@ impl Flow {
         let mut state = loaded.map_or_else(|| State::new(now), Ok)?;
         let mut files = Files::new(&settings, &state, metrics.clone(), now);
         let at_end = is_first && settings.position == Position::End;
-        if files.start(state.searched, at_end, now) || is_first {
+        let saved = checkpoint.metadata().map_or(0, |it| it.ctime().unsigned_abs() * 1_000);
+        if files.start(state.searched, saved, at_end, now) || is_first {
             state.searched = files.searched();
             state.save(&checkpoint, files.take_changes(&state), state.pending.clone())?;
         }

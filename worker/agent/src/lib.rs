@@ -15,6 +15,7 @@ mod copies;
 mod dialect;
 mod files;
 mod flow;
+mod gzip;
 mod listing;
 mod metrics;
 mod sink;

@@ -146,8 +146,9 @@ impl Renames {
     }
 }
 
-/// The files with content that are named like one of `rotated`, apart from numbers, and are no older than its time.
-pub(crate) fn later_rotations(rotated: &[(PathBuf, u64)]) -> Vec<(Identity, PathBuf)> {
+/// The files with content that are named like one of `rotated`, apart from numbers, and are no older than its times of
+/// modification and creation.
+pub(crate) fn later_rotations(rotated: &[(PathBuf, (u64, u64))]) -> Vec<(Identity, PathBuf)> {
     let family = |path: &Path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         path.with_file_name(
@@ -158,10 +159,10 @@ pub(crate) fn later_rotations(rotated: &[(PathBuf, u64)]) -> Vec<(Identity, Path
     let directories = BTreeSet::from_iter(rotated.iter().filter_map(|it| it.0.parent()));
     let entries = directories.into_iter().flat_map(Path::read_dir).flatten().flatten();
     let later = entries.filter_map(|entry| {
-        let (time, file) = (*times.get(&family(&entry.path()))?, entry.metadata().ok()?);
+        let ((time, held), file) = (*times.get(&family(&entry.path()))?, entry.metadata().ok()?);
         let (length, changed) = stamp(&file);
-        (file.is_file() && length > 0 && changed >= time)
-            .then(|| (Identity::of(&file), entry.path()))
+        let is_later = changed >= time && Identity::of(&file).created().is_none_or(|it| it >= held);
+        (file.is_file() && length > 0 && is_later).then(|| (Identity::of(&file), entry.path()))
     });
     later.collect()
 }

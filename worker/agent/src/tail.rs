@@ -23,7 +23,7 @@ use crate::short_hash;
 use crate::split::{self, Place, Splitter, Window};
 use crate::writers::{self, Writers};
 
-const HEAD_BYTES: u64 = 256;
+pub(crate) const HEAD_BYTES: u64 = 256;
 const BEFORE_BYTES: u64 = 1024;
 const DETECT_BYTES: u64 = 4096;
 const WINDOW_BYTES_MIN: u64 = 64 << 10;
@@ -52,6 +52,11 @@ pub(crate) struct Identity {
 impl Identity {
     pub(crate) fn of(file: &Metadata) -> Identity {
         Identity { origin: file.created().map_or(file.dev(), nanos), inode: file.ino() }
+    }
+
+    /// The time of creation in milliseconds, if the file system keeps it. No device has so high a number.
+    pub(crate) fn created(self) -> Option<u64> {
+        (self.origin >= 1 << 48).then_some(self.origin / 1_000_000)
     }
 
     pub(crate) fn is_at(self, path: &Path) -> bool {

@@ -1,17 +1,21 @@
 //! Finds the files that were rotated out of the pattern before a scan saw them, and serves `--resend`.
 //!
 //! Invariant: every scan searches, whether or not the agent was stopped since the one before. A file outside the pattern
-//! is read only if it is named like a rotation of a file in the pattern, and was modified after a scan of the last
-//! minutes. Unless the user asks to resend, that file must be new, replaced or truncated, or too short to tell.
+//! is read only if it was seen in the pattern, or has the whole name of such a file with a number and did not exist beside
+//! it. It must have been modified after a scan of the last minutes. Unless the user asks to resend, the file in the
+//! pattern must be new, replaced or truncated, or too short to tell.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use tristream_cli::when;
+
 use super::{DEPARTED_MAX, Files, LINGER_MILLIS};
+use crate::gzip::Archives;
 use crate::listing::{Renames, unrotated};
+use crate::metrics;
 use crate::tail::{Cursor, Identity, Stamp, Tail, stamp};
-use crate::{copies, metrics};
 
 /// How far the modification time of a file may be behind the clock.
 const SLACK_MILLIS: u64 = 2_000;
@@ -31,11 +35,19 @@ pub(super) struct Rotations {
     empty: Vec<(Identity, PathBuf)>,
     /// The paths that were left without content, and up to when their rotations are known.
     vacant: BTreeMap<PathBuf, u64>,
-    /// For the [`form`] of each name that a file was seen to get, its former path.
-    forms: BTreeMap<PathBuf, PathBuf>,
+    /// The names that files of the pattern were seen to get, with these files and their former paths.
+    renamed: BTreeMap<PathBuf, (Identity, PathBuf)>,
+    /// A time at which each path still had its known file. Its later files are created after that.
+    held: BTreeMap<PathBuf, u64>,
     /// The known and the new files that the present scan has found outside the pattern, with their former paths.
     left: BTreeMap<Identity, PathBuf>,
     found: BTreeMap<Identity, PathBuf>,
+}
+
+impl Rotations {
+    pub(super) fn held(&self, path: &Path) -> u64 {
+        self.held.get(path).copied().unwrap_or(0)
+    }
 }
 
 enum Evidence {
@@ -59,9 +71,10 @@ impl Files {
         self.rotations.searched
     }
 
-    /// The first scan of a run. Returns whether it found rotations outside the pattern.
-    pub(crate) fn start(&mut self, searched: u64, at_end: bool, now: u64) -> bool {
+    /// The first scan of a run, whose checkpoint is from `saved`. Returns whether it found rotations outside the pattern.
+    pub(crate) fn start(&mut self, searched: u64, saved: u64, at_end: bool, now: u64) -> bool {
         self.rotations = Rotations { scanned: searched, searched, next: now, ..<_>::default() };
+        self.note_holders(searched.min(saved));
         self.scan(at_end, now);
         self.metrics.rotated_files.get() > 0
     }
@@ -70,6 +83,7 @@ impl Files {
     pub(crate) fn resend(&mut self, since: u64, now: u64) {
         let paths = self.listing.files.values().map(|it| (it.0.clone(), Evidence::Replaced));
         self.rotations.wanted.extend(paths);
+        self.rotations.held.clear();
         (self.rotations.searched, self.is_stale) = (since, true);
         self.scan(false, now);
         let chosen = BTreeSet::from_iter(self.tails.iter().filter_map(|(rank, tail)| {
@@ -107,14 +121,14 @@ impl Files {
     }
 
     fn gather_evidence(&mut self) {
-        let Rotations { wanted, forms, empty, left, scanned, .. } = &mut self.rotations;
+        let Rotations { wanted, renamed, empty, left, scanned, .. } = &mut self.rotations;
         let changed = self.listing.files.iter().filter(|it| it.1.1.1 / 1_000_000 >= *scanned);
         let (mut changed, mut renames) = (BTreeMap::from_iter(changed), Renames::default());
         let mut follow = |path: &PathBuf, identity| {
-            let renamed = renames.find(path, identity).map(|it| form(&it));
-            forms.extend(renamed.clone().filter(|it| *it != form(path)).zip(Some(path.clone())));
-            renamed.is_some()
+            let name = renames.find(path, identity);
+            name.map(|name| renamed.insert(name, (identity, path.clone()))).is_some()
         };
+        let mut archives = Archives::default();
         for tail in self.tails.values() {
             let (cursor, mut path) = (&tail.cursor, &tail.path);
             let has_changed = changed.remove(&cursor.identity).is_some();
@@ -131,6 +145,8 @@ impl Files {
             } else if follow(path, cursor.identity) {
                 left.insert(cursor.identity, path.clone());
                 Evidence::Replaced
+            } else if archives.have(tail) {
+                Evidence::Replaced
             } else {
                 Evidence::Deleted
             };
@@ -144,7 +160,7 @@ impl Files {
     }
 
     fn search(&self) -> Found {
-        let Rotations { wanted, forms, vacant, searched, .. } = &self.rotations;
+        let Rotations { wanted, renamed, vacant, searched, .. } = &self.rotations;
         let intact = self.tails.values().filter(|it| !it.is_truncated);
         let tails = BTreeMap::from_iter(intact.map(|it| (it.cursor.identity, it)));
         let departed = self.departed.values().filter(|it| it.truncated.is_none());
@@ -155,8 +171,8 @@ impl Files {
             let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
             let suffix = |base: &str| name[base.len()..].trim_end_matches(".gz");
             let bases = unrotated(&name).filter(|it| !suffix(it).contains(char::is_alphabetic));
-            let learned = forms.get(&form(&path)).filter(|it| copies::is_named_after(&path, it));
-            let mut formers = bases.map(|it| path.with_file_name(it)).chain(learned.cloned());
+            let seen = renamed.get(&path).filter(|it| it.0.is_at(&path)).map(|it| &it.1);
+            let mut formers = bases.map(|it| path.with_file_name(it)).chain(seen.cloned());
             let (former, evidence) = formers.find_map(|it| wanted.get_key_value(&it))?;
             let file = entry.metadata().ok().filter(|it| it.is_file() && it.len() > 0)?;
             let (identity, modified) = (Identity::of(&file), stamp(&file).1 / 1_000_000);
@@ -169,7 +185,11 @@ impl Files {
                 _ if modified <= *vacant.get(former).unwrap_or(searched) => false,
                 _ if done.get(&identity) == Some(&file.len()) => false,
                 (_, Evidence::Short(cursor)) => cursor.is_in(&File::open(&path).ok()?).ok()?,
-                _ => true,
+                _ if identity.created().is_none_or(|it| it >= self.rotations.held(former)) => true,
+                (_, Evidence::Truncated(old)) if seen.is_none() => {
+                    old.begins_like(&File::open(&path).ok()?, self.header_lines)
+                }
+                _ => seen.is_some(),
             };
             is_wanted.then(|| (identity, (path, stamp(&file), former.clone())))
         }))
@@ -178,9 +198,19 @@ impl Files {
     /// Reports a new file if it is outside the pattern, and notes whose copy it is.
     pub(super) fn adopt(&mut self, tail: &mut Tail, now: u64) {
         let Some(former) = self.rotations.found.remove(&tail.cursor.identity) else { return };
-        let what = "it was rotated out of the pattern, and is read too";
-        metrics::report(&self.metrics.rotated_files, &tail.path, what);
         tail.rotate(now);
+        match self.rotations.wanted.get(&former) {
+            _ if tail.cursor.is_skipped => return,
+            Some(Evidence::Truncated(old) | Evidence::Short(old))
+                if old.length == tail.cursor.length && old.head == tail.cursor.head =>
+            {
+                self.metrics.rotated_files.inc();
+            }
+            _ => {
+                let what = "it was rotated out of the pattern, and is read too";
+                metrics::report(&self.metrics.rotated_files, &tail.path, what);
+            }
+        }
         match self.rotations.wanted.get_mut(&former) {
             // A file that is newer than the truncated one is not its copy.
             Some(Evidence::Truncated(old)) if tail.cursor.identity == old.identity => old.rewind(),
@@ -203,8 +233,9 @@ impl Files {
 
     /// Notes that a scan which began at `now` has found all rotations.
     pub(super) fn end_search(&mut self, now: u64) {
-        let Rotations { wanted, empty, vacant, forms, left, found, scanned, searched, next } =
-            &mut self.rotations;
+        let Rotations {
+            wanted, empty, vacant, renamed, left, found, scanned, searched, next, ..
+        } = &mut self.rotations;
         *scanned = now.saturating_sub(SLACK_MILLIS);
         if now.abs_diff(*next) >= ROTATION_MILLIS {
             (*searched, *next) = (next.saturating_sub(SLACK_MILLIS).max(*searched), now);
@@ -219,15 +250,20 @@ impl Files {
         *empty = files.map(|(identity, it)| (*identity, it.0.clone())).collect();
         (*left, *found) = Default::default();
         while vacant.len() > DEPARTED_MAX && vacant.pop_first().is_some() {}
-        while forms.len() > DEPARTED_MAX && forms.pop_first().is_some() {}
+        while renamed.len() > DEPARTED_MAX && renamed.pop_first().is_some() {}
+        self.note_holders(now.min(when::now().0));
+    }
+
+    /// Notes that the files which are not rotated had their paths at `time`.
+    fn note_holders(&mut self, time: u64) {
+        let Rotations { held, vacant, .. } = &mut self.rotations;
+        held.retain(|path, _| vacant.contains_key(path));
+        for tail in self.tails.values().filter(|it| it.rotated.or(it.gone).is_none()) {
+            let created = tail.cursor.identity.created().unwrap_or(0);
+            held.insert(tail.path.clone(), time.saturating_sub(SLACK_MILLIS).max(created));
+        }
     }
 }
 
 /// Files with their paths, their stamps and their former paths.
 type Found = BTreeMap<Identity, (PathBuf, Stamp, PathBuf)>;
-
-/// The path without the digits in its name.
-fn form(path: &Path) -> PathBuf {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    path.with_file_name(name.replace(|it: char| it.is_ascii_digit(), ""))
-}

@@ -63,7 +63,7 @@ fn files_that_were_rotated_while_the_agent_was_stopped_are_sent() {
 }
 
 #[test]
-fn a_rotation_shows_how_the_later_ones_are_named() {
+fn unseen_files_with_other_names_are_reported_and_not_sent() {
     let mut world = World::new("app.log");
     world.append("app.log", "a\n");
     let flow = world.start();
@@ -73,8 +73,8 @@ fn a_rotation_shows_how_the_later_ones_are_named() {
         world.append("app.log", line);
     }
     let mut flow = world.start();
-    assert_eq!(world.drain(&mut flow, HOUR), ["a", "b", "d"]);
-    assert_eq!(flow.metrics.missing_files.get(), 1);
+    assert_eq!(world.drain(&mut flow, HOUR), ["a", "d"]);
+    assert_eq!(flow.metrics.missing_files.get(), 2);
 }
 
 #[test]
@@ -198,4 +198,23 @@ fn a_file_that_came_and_went_between_two_polls_is_sent_with_the_next() {
         world.append("log", line);
     }
     assert_eq!([stored, world.drain(&mut flow, 0)].concat(), ["b", "c"]);
+}
+
+#[test]
+fn a_file_that_was_seen_empty_is_found_under_any_name() {
+    let (mut world, mut flow) = after_reading("log", json!({}), "");
+    world.append("log", "a\n");
+    fs::rename(world.path("log"), world.path("monday")).unwrap();
+    assert_eq!(world.drain(&mut flow, 0), ["a"]);
+}
+
+#[test]
+fn a_copy_that_is_deleted_before_the_truncation_is_seen_is_not_sent_again() {
+    let (mut world, mut flow) = after_reading("log*", json!({}), "a\nb\n");
+    world.append("log.1", "a\nb\n");
+    assert!(world.drain(&mut flow, 0).is_empty());
+    File::create(world.path("log")).unwrap();
+    fs::remove_file(world.path("log.1")).unwrap();
+    world.append("log", "c\n");
+    assert_eq!([0, HOUR].map(|it| world.drain(&mut flow, it)).concat(), ["c"]);
 }
