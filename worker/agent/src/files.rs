@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use crate::copies::{self, Index, Tails};
-use crate::gzip::{self, Archives, Content};
+use crate::gzip::Archives;
 use crate::listing::{self, Listing, Renames};
 use crate::metrics::{self, Metrics};
 use crate::split::Splitter;
@@ -347,35 +347,13 @@ impl Files {
             tail.gone.get_or_insert(now);
             if let Ok(file) = tail.file().and_then(|it| it.metadata()) {
                 tail.rotate(now);
-                let times = |path| (tail::stamp(&file).1, self.rotations.held(path));
-                rotated.extend(former.as_deref().map(|path| (path.to_owned(), times(path))));
+                rotated.extend(former.map(|path| (path, tail::stamp(&file).1)));
                 self.observe(rank, tail::stamp(&file), now);
             } else {
                 self.active.remove(&rank);
             }
         }
-        for (identity, path) in listing::later_rotations(&rotated) {
-            if !self.knows(identity) && !self.is_compressed_copy(&path) {
-                let what = "it is not sent; if it is a rotated log, let the pattern match it";
-                metrics::report(&self.metrics.missing_files, &path, what);
-            }
-        }
-    }
-
-    fn knows(&self, identity: Identity) -> bool {
-        self.listing.files.contains_key(&identity)
-            || self.cursors().chain(self.departed.values()).any(|it| it.identity == identity)
-    }
-
-    /// Whether a gzip file is still being made from a known file, or has the content of one, or has none.
-    fn is_compressed_copy(&self, path: &Path) -> bool {
-        let source =
-            gzip::is_named(path).then(|| path.with_extension("").metadata().ok()).flatten();
-        let mut known = self.cursors().chain(self.departed.values());
-        source.is_some_and(|it| self.knows(Identity::of(&it)))
-            || Content::of(path).is_some_and(|content| {
-                content.is(0, &[]) || known.any(|it| content.is(it.length, &it.head))
-            })
+        self.report_unsent(&rotated);
     }
 
     /// Appends the new and the truncated files that have content, oldest first. They appeared after `earlier`.

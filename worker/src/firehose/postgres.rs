@@ -26,7 +26,6 @@ use tristream_jobs::Job;
 use tristream_jobs::copy::Command;
 
 use self::skips::Skipped;
-use self::slow::Witnesses;
 use self::table::{Row, Table};
 use super::Rejected;
 use super::objects::Objects;
@@ -153,7 +152,9 @@ async fn insert(
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));
     let all = crate::runs(records, INSERT_BYTES_MAX, |record| record.data.len() + 100);
-    let (mut runs, mut witnesses, mut slow) = (all.iter(), None, Vec::new());
+    let (mut runs, mut witnesses, mut slow) = (all.iter(), Vec::from_iter(records), Vec::new());
+    // Each attempt at the batch tries other witnesses first.
+    witnesses.sort_by_cached_key(|_| rand::random::<u32>());
     client.batch_execute("SAVEPOINT batch").await?;
     while let Some(&run) = runs.next() {
         let mut rows = Vec::new();
@@ -202,9 +203,8 @@ async fn insert(
                 (_, [(record, _)]) if *error.code() == SqlState::QUERY_CANCELED => {
                     // The batch starts over, because a witness would conflict with its own rows.
                     client.batch_execute("ROLLBACK TO batch").await?;
-                    let witnesses = witnesses.get_or_insert_with(|| Witnesses::new(records));
                     ensure!(
-                        witnesses.blame(client, &table, record, progress).await?,
+                        slow::blame(&mut witnesses, client, &table, record, progress).await?,
                         "{}: the records wait, because the table may be slow for all rows; check \
                          its triggers and locks, or raise statement_timeout",
                         error.message()

@@ -125,15 +125,9 @@ impl Process {
         let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let (mut server, (sender, calls)) = (JoinSet::new(), mpsc::channel(1));
         server.spawn(serve(listener, Arc::new(Api { address, calls: sender })));
-        let mut process = Process {
-            old_from: began,
-            child,
-            group,
-            calls,
-            next: None,
-            _server: server,
-            _relays: relays,
-        };
+        let old_from = began;
+        let mut process =
+            Process { old_from, child, group, calls, next: None, _server: server, _relays: relays };
         process.next = Some(process.ready().await?);
         process.old_from += AGE_MIN.max(10 * began.elapsed());
         Ok(process)

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use tristream_cli::when;
 
 use super::{DEPARTED_MAX, Files, LINGER_MILLIS};
-use crate::gzip::Archives;
-use crate::listing::{Renames, unrotated};
+use crate::gzip::{self, Archives, Content};
+use crate::listing::{Renames, later_rotations, unrotated};
 use crate::metrics;
 use crate::tail::{Cursor, Identity, Stamp, Tail, stamp};
 
@@ -42,12 +42,6 @@ pub(super) struct Rotations {
     /// The known and the new files that the present scan has found outside the pattern, with their former paths.
     left: BTreeMap<Identity, PathBuf>,
     found: BTreeMap<Identity, PathBuf>,
-}
-
-impl Rotations {
-    pub(super) fn held(&self, path: &Path) -> u64 {
-        self.held.get(path).copied().unwrap_or(0)
-    }
 }
 
 enum Evidence {
@@ -185,7 +179,7 @@ impl Files {
                 _ if modified <= *vacant.get(former).unwrap_or(searched) => false,
                 _ if done.get(&identity) == Some(&file.len()) => false,
                 (_, Evidence::Short(cursor)) => cursor.is_in(&File::open(&path).ok()?).ok()?,
-                _ if identity.created().is_none_or(|it| it >= self.rotations.held(former)) => true,
+                _ if identity.created().is_none_or(|it| it >= self.held(former)) => true,
                 (_, Evidence::Truncated(old)) if seen.is_none() => {
                     old.begins_like(&File::open(&path).ok()?, self.header_lines)
                 }
@@ -193,6 +187,35 @@ impl Files {
             };
             is_wanted.then(|| (identity, (path, stamp(&file), former.clone())))
         }))
+    }
+
+    fn held(&self, path: &Path) -> u64 {
+        self.rotations.held.get(path).copied().unwrap_or(0)
+    }
+
+    pub(super) fn report_unsent(&self, rotated: &[(PathBuf, u64)]) {
+        for (identity, path) in later_rotations(rotated, |it| self.held(it)) {
+            if !self.knows(identity) && !self.is_compressed_copy(&path) {
+                let what = "it is not sent; if it is a rotated log, let the pattern match it";
+                metrics::report(&self.metrics.missing_files, &path, what);
+            }
+        }
+    }
+
+    fn knows(&self, identity: Identity) -> bool {
+        self.listing.files.contains_key(&identity)
+            || self.cursors().chain(self.departed.values()).any(|it| it.identity == identity)
+    }
+
+    /// Whether a gzip file is still being made from a known file, or has the content of one, or has none.
+    pub(super) fn is_compressed_copy(&self, path: &Path) -> bool {
+        let source =
+            gzip::is_named(path).then(|| path.with_extension("").metadata().ok()).flatten();
+        let mut known = self.cursors().chain(self.departed.values());
+        source.is_some_and(|it| self.knows(Identity::of(&it)))
+            || Content::of(path).is_some_and(|content| {
+                content.is(0, &[]) || known.any(|it| content.is(it.length, &it.head))
+            })
     }
 
     /// Reports a new file if it is outside the pattern, and notes whose copy it is.
