@@ -166,6 +166,47 @@ def test_splunk_indexes_each_event_once(c, mock, name):
         assert [json.loads(base64.b64decode(it["rawData"])) for it in c.rows(name, 2)] == bad
 
 
+# Splunk's codes, by what becomes of the events and by their status.
+HEC_CODES = {
+    "accepted": {200: [0, 24, 25]},
+    "invalid": {400: [5, 6, 7, 12, 13, 15]},
+    "waiting": {
+        200: [17],
+        400: [10, 11, 14, 16, 21, 22],
+        401: [2, 3],
+        403: [1, 4],
+        429: [26, 27],
+        500: [8],
+        503: [9, 18, 19, 20, 23],
+    },
+}
+
+
+@pytest.mark.parametrize(
+    ("fate", "status", "code", "kind"),
+    [(f, s, n, "Event") for f, table in HEC_CODES.items() for s in table for n in table[s]]
+    + [("waiting", 400, 7, "Raw")],
+)
+def test_each_code_of_splunk(c, mock, fate, status, code, kind):
+    name = f"hec-{code}-{kind.lower()}"
+    replies, path = [(status, {"text": "…", "code": code})] * 2, f"/splunk/{name}/"
+    mock.scripts[path] = lambda _: replies.pop() if replies else (200, {"code": 0})
+    settings = {"HECEndpointType": kind, "RetryOptions": {"DurationInSeconds": 0}}
+    group = c.deliver(name, to_splunk(name, mock.url + path, **settings), "hec-codes")
+    put(c, "hec-codes", [{"event": 1}])
+    job = c.job(group, "an outcome", lambda it: it.get("delivered") or it.get("set_aside"))
+    c.firehose.delete_delivery_stream(DeliveryStreamName=name)
+    assert job["set_aside"] == (fate == "invalid")
+    assert len(mock.seen(path)) == (3 if fate == "waiting" else 1)
+
+
+def test_search_needs_no_privilege_to_read(c, mock):
+    destination, stored = search(mock, "os-least", period="OneWeek")
+    mock.scripts["/search/os-least/"] = lambda _: (403, {"error": {"type": "security_exception"}})
+    deliver(c, "os-least", destination, numbered(3))
+    assert ns(stored) == [0, 1, 2]
+
+
 def test_s3_without_conditions_gets_a_checksum_and_one_copy(c, mock):
     stored = []
 

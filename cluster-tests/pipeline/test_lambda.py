@@ -2,6 +2,8 @@
 
 import base64
 import json
+import os
+import re
 import threading
 from urllib.parse import parse_qsl
 
@@ -10,6 +12,7 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from conftest import installed
 from harness import HERE, PYTHON, all_but, lines, ns, numbered, section, wait
 
 
@@ -201,3 +204,32 @@ def test_a_go_handler_runs_in_both_ways(c, go_handler):
         wait("100 lines", lambda: len(lines(consumed)) >= 100)
     c.counts(group, delivered=100, discarded=1)
     assert lines(mapped) == lines(consumed) == good and len(c.objects("golang")) == 1
+
+
+@pytest.mark.servers
+@pytest.mark.parametrize("way", ["mapped", "consumed"])
+def test_a_node_handler_runs_as_the_guide_says(c, place, way):
+    guide = (HERE.parents[1] / "docs/guides/lambda.md").read_text()
+    command, name = re.search(r"`(npx aws-lambda-ric .*?)`", guide)[1].split(), f"node-{way}"
+    (place / "node_modules").symlink_to(installed("node-runtime") / "node_modules")
+    (place / "app.mjs").write_text("""
+        import { appendFileSync } from 'node:fs';
+        export async function handler(event, context) {
+            const texts = event.Records.map((it) => atob(it.kinesis.data));
+            if (texts.includes('poison')) throw new Error('poison record');
+            for (const text of texts) appendFileSync('out', `${text} ${context.logGroupName}\\n`);
+        }""")
+    env = {"PATH": f"{installed('nodejs')}/bin:{os.environ['PATH']}", "HOME": str(place)}
+    env.update(npm_config_offline="true", npm_config_update_notifier="false")
+    fill(c, name, [0, 1, "poison", 2, 3, 4])
+    if way == "mapped":
+        c.allow(section(f"functions.{name}", command=command, directory=place, environment=env))
+        group = c.map(name, name, BisectBatchOnFunctionError=True, MaximumRetryAttempts=2)
+        assert "poison record" in c.counts(group, delivered=5, discarded=1)["last_error"]["message"]
+    else:
+        words = ["--group", name, "--from", "trim-horizon", "--bisect", "--retries", 2, "--"]
+        with c.spawn(name, "consume", name, *words, *command, cwd=place, **env) as process:
+            wait("the records", lambda: process.is_alive() and len(lines(place / "out")) >= 5)
+            process.child.terminate()
+            process.child.wait(60)
+    assert lines(place / "out") == [f"{n} /aws/lambda/{name}" for n in range(5)]

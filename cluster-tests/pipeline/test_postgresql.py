@@ -13,6 +13,8 @@ from types import SimpleNamespace
 import pytest
 
 from harness import numbered, run, section, to_database, wait
+from test_errors import put
+from test_remedies import edit, held, update
 
 pytestmark = pytest.mark.servers
 
@@ -30,7 +32,7 @@ TABLES = {
     "identities": ("id int GENERATED ALWAYS AS IDENTITY", {}, [{}, {"id": 9}], ["1", "9"]),
     "counted": ("id serial, n int", CSV, ["9,8", ",6"], ["9|8", "1|6"]),
     "shifted": ("id bigserial, sku text, note text", CSV, ["101,A-1,x", "102,A-2"], ["101|A-1|x"]),
-    "short": ("id serial, n int", CSV, ["7", "9,8", "6"], ["1|7", "2|6"]),
+    "short": ("id serial, n int", CSV, ["7", "x,8", "6"], ["1|7", "2|6"]),
     "uncounted": ("id serial, n int", CSV | {"DataTableColumns": "n"}, ["7", "9,8"], ["1|7"]),
     "compact": ("t timestamp", CSV, ["2017-02-07T1030-0500"], ["2017-02-07 15:30:00"]),
     "ordered": ("d date", CSV, ["02/07/2017", "07.02.2017"], ["2017-02-07"]),
@@ -110,6 +112,19 @@ SKIPS = {
     "gap": ("INSERT INTO gap_child SELECT NEW.n WHERE NEW.n <> 1", "02", 1, "Redshift.LoadError"),
     "moved": ("INSERT INTO moved_other SELECT NEW.n", "012", 0, "Redshift.RowsSkipped"),
 }
+# The rows that are slow for a while, and the size of the batch. `turns` counts the trigger's calls.
+SLOW = {
+    "stalled": ("true", 3),
+    "lonely": ("true", 1),
+    "tiring": ("nextval('turns') <> 2", 3),
+}
+# The batches of a delivery, the columns that the user then lists, and the rows and bad records.
+LAYOUTS = {
+    "cut": ([["102,A-2"], [f"{n},A,x" for n in range(100)]], "id,sku,note", 101, 0),
+    "stray": ([["1,A,x"], ["A,x"] * 100], "sku,note", 101, 0),
+    "mixed": ([["102,A-2", "103,A-3", "104,A-4,x"]], "id,sku,note", 1, 2),
+}
+MORE = ["echo", "anew", "upgraded", *LAYOUTS]
 
 
 @pytest.fixture(scope="module")
@@ -123,8 +138,8 @@ def db(c, postgresql):
     postgresql.sql("ALTER TABLE plain ADD later int DEFAULT 1")
     hasty = f"{url}?options=-cstatement_timeout%3D500"
     c.allow(
-        section("databases.own", connection=url, tables=[*TABLES, *TRIGGERS, *SKIPS, "echo"]),
-        section("databases.hasty", connection=hasty, tables=["slow", "endless", "locked"]),
+        section("databases.own", connection=url, tables=[*TABLES, *TRIGGERS, *SKIPS, *MORE]),
+        section("databases.hasty", connection=hasty, tables=["slow", "endless", "locked", *SLOW]),
     )
     return SimpleNamespace(sql=postgresql.sql, port=int(port))
 
@@ -177,12 +192,71 @@ def test_a_table_is_loaded(db, loads, table):
     assert job["set_aside"] == len(records) - len(rows)
 
 
-@pytest.mark.parametrize(("table", "line"), [("shifted", "103,A-3"), ("short", "5,5")])
-def test_later_batches_keep_the_layout_of_the_first(c, db, loads, table, line):
-    loads[table]()
-    c.put(f"own-{table}", [line])
-    c.rows(f"own-{table}", 2)
-    assert db.sql(f"SELECT * FROM {table}") == TABLES[table][3]
+@pytest.mark.parametrize("table", LAYOUTS)
+def test_lines_of_another_layout_wait_for_the_list_of_columns(c, db, table):
+    (first, *later), columns, delivered, aside = LAYOUTS[table]
+    db.sql(f"CREATE TABLE {table} (id bigserial, sku text, note text)")
+    load(c, table, first, **CSV)()
+    for batch in later:
+        put(c, f"own-{table}", batch)
+    assert held(c, f"firehose.own-{table}", "DataTableColumns")["set_aside"] == 0
+    command = CSV | {"DataTableName": table, "DataTableColumns": columns}
+    update(c, f"own-{table}", RedshiftDestinationUpdate={"CopyCommand": command})
+    c.counts(f"firehose.own-{table}", delivered=delivered, set_aside=aside)
+    assert db.sql(f"SELECT count(*) FROM {table}") == [str(delivered)]
+
+
+def test_a_new_delivery_inherits_no_layout(c, db):
+    for batch in LAYOUTS["cut"][0]:
+        db.sql("DROP TABLE IF EXISTS anew; CREATE TABLE anew (id bigserial, sku text, note text)")
+        load(c, "anew", batch, **CSV)
+        wait("the rows", lambda batch=batch: len(db.sql("TABLE anew")) == len(batch))
+        c.firehose.delete_delivery_stream(DeliveryStreamName="own-anew")
+
+
+def test_the_layout_that_an_older_worker_noted_still_applies(c, db, loads):
+    loads["short"]()
+    note = 'layout of own-upgraded for "upgraded"'
+    db.sql(f"INSERT INTO tristream_batches VALUES ('{note}'), ('{note} omits counters')")
+    db.sql("CREATE TABLE upgraded (id serial, n int)")
+    assert load(c, "upgraded", ["7", "9,8", "6"], **CSV)()["set_aside"] == 1
+    assert db.sql("TABLE upgraded") == ["1|7", "2|6"]
+
+
+def test_the_least_privileges_suffice_and_housekeeping_blocks_nothing(c, db):
+    def deliver_after_a_reload(count):
+        c.allow()
+        put(c, "tight-tight", ["7"])
+        c.counts(group, delivered=count, set_aside=0)
+        return db.sql("SELECT id FROM tight.tristream_batches WHERE id = 'old'")
+
+    db.sql("""
+        CREATE ROLE loader LOGIN; CREATE SCHEMA tight; ALTER ROLE loader SET search_path = tight;
+        SET search_path = tight; CREATE TABLE tight (id serial, n int);
+        CREATE TABLE tristream_batches (id text PRIMARY KEY, loaded timestamptz DEFAULT now());
+        INSERT INTO tristream_batches VALUES ('old', '2000-01-01')""")
+    url = f"postgres://loader@127.0.0.1:{db.port}/postgres"
+    c.allow(section("databases.tight", connection=url, tables=["tight"]))
+    group = "firehose.tight-tight"
+    load(c, "tight", ["7"], "tight", **CSV)
+    for error, grant in [
+        ("no schema", "USAGE ON SCHEMA tight"),
+        ("table tristream_batches", "SELECT, INSERT ON tight.tristream_batches"),
+        ("table tight", "INSERT ON tight.tight"),
+        ("sequence", "USAGE ON tight.tight_id_seq"),
+    ]:
+        held(c, group, error)
+        db.sql(f"GRANT {grant} TO loader")
+    c.counts(group, delivered=1)
+    assert deliver_after_a_reload(2) == ["old"]
+    db.sql("GRANT DELETE ON tight.tristream_batches TO loader")
+    holder = "FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query LIKE '%FOR UPDATE%'"
+    with ThreadPoolExecutor() as threads:
+        threads.submit(db.sql, "TABLE tight.tristream_batches FOR UPDATE; SELECT pg_sleep(100)")
+        wait("the lock", lambda: db.sql(f"SELECT pid {holder}"))
+        assert deliver_after_a_reload(3) == ["old"]
+        db.sql(f"SELECT pg_terminate_backend(pid) {holder}")
+    assert deliver_after_a_reload(4) == []
 
 
 def test_only_a_record_at_fault_is_set_aside(c, db, loads):
@@ -238,9 +312,24 @@ def test_a_statement_that_times_out_is_halved(c, db):
 
 
 def test_a_row_that_always_times_out_is_set_aside(c, db):
-    with_trigger(db, "endless", "PERFORM pg_sleep(60) WHERE NEW.n = 1", "ROW")
-    assert load(c, "endless", numbered(3), "hasty")()["set_aside"] == 1
+    with_trigger(db, "endless", "PERFORM pg_sleep(60) WHERE NEW.n IN (1, 3)", "ROW")
+    db.sql("ALTER TABLE endless ADD PRIMARY KEY (n)")
+    load(c, "endless", [{"n": "bad"}, *numbered(4)], "hasty")
+    c.counts("firehose.hasty-endless", delivered=2, set_aside=3)
     assert db.sql("SELECT n FROM endless") == list("02")
+
+
+@pytest.mark.parametrize("table", SLOW)
+def test_rows_wait_while_the_table_is_slow(c, db, table):
+    condition, count = SLOW[table]
+    db.sql("CREATE SEQUENCE IF NOT EXISTS turns")
+    with_trigger(db, table, f"PERFORM pg_sleep(1) WHERE {condition}", "ROW")
+    job = load(c, table, numbered(count), "hasty")()
+    assert job["set_aside"] == 0 and "raise statement_timeout" in job["last_error"]["message"]
+    edit(c, "timeout%3D500", "timeout%3D60000")
+    c.counts(f"firehose.hasty-{table}", delivered=count, set_aside=0)
+    edit(c, "timeout%3D60000", "timeout%3D500")
+    c.allow()
 
 
 def test_a_row_that_times_out_on_a_lock_waits(c, db):

@@ -2,9 +2,13 @@
 
 import json
 import os
+import random
 import re
 
+import pytest
+
 from harness import HERE, Cluster, Process, ns, numbered, parse, to_s3, wait
+from test_errors import put
 
 
 def test_sql_queries_what_the_agent_read(c):
@@ -114,6 +118,48 @@ def test_a_second_query_fences_the_first_and_a_seek_repeats_the_records(c):
     c.cli("group", "seek", "counting", "--to", "trim-horizon")
     with c.spawn("third", *words):
         wait("all records again", lambda: total() == 13 + 2 * len(puts))
+
+
+def windows(c, name, query, batches):
+    """The one row of each batch, which gets a window of its own."""
+    c.stream(name)
+    c.stream(out := f"{name}-out")
+    words = ["--window", "1s", "--into", out, "--group", name, "--from", "trim-horizon"]
+    with c.spawn(name, "sql", name, query, *words) as sql:
+        for count, batch in enumerate(batches, 1):
+            put(c, name, ["\n".join(map(json.dumps, batch))])
+            wait("a window", lambda count=count: sql.is_alive() and len(c.read(out)) == count)
+    return [{k: v for k, v in row.items() if "window_" not in k} for row in c.read(out)]
+
+
+# What is selected, an earlier window, a later one, and the result of that.
+HISTORIES = {
+    "case": ("max(ms)", [{"MS": 1}], [{"ms": 5}], 5),
+    "stray": ("max(ms)", [{"ms": 1}], [{"MS": 9}, {"ms": 5}], 5),
+    "width": ("max(ms)", [{"ms": 0.5}], [{"ms": 2**53 + 1}], 2**53 + 1),
+    "kind": ("max(ms)", [{"ms": True}] * 3, [{"ms": "a"}], "a"),
+    "alias": ("1 AS one, one + n", [{"n": 1, "one": 7}], [{"n": 1}], 2),
+    "pair": ("max(upper(a)), max(b)", [{"a": "x", "b": "x"}], [{"a": 1, "b": 9}, {"b": 10}], 10),
+    "absent": ("max(upper(ms))", [{"ms": "a"}], [{}], None),
+    "keyword": ("max(user)", [{"user": "a"}], [{}], None),
+    "suffix": ("[max(id), max(ID_1)]", [{"id": 1}, {"ID": 2}], [{"ID": 3}], [None, 3]),
+}
+
+
+@pytest.mark.parametrize("name", HISTORIES)
+def test_an_earlier_window_does_not_spoil_a_later_one(c, name):
+    selected, *batches, expected = HISTORIES[name]
+    rows = windows(c, f"after-{name}", f"SELECT {selected} AS v FROM records", batches)
+    assert rows[1]["v"] == expected
+
+
+def test_generated_windows_have_the_same_results_in_any_order(c):
+    keys, values = ["ms", "MS", "Ms"], [1, 0.5, 2**53 + 1, 2**70, "a", "7", True, [1]]
+    sizes = random.choices([1, 2, 5], k=8)
+    batches = [[{random.choice(keys): random.choice(values)} for _ in range(n)] for n in sizes]
+    query = "SELECT list(ms) AS v, count(_data) AS odd FROM records"
+    forward = windows(c, "forward", query, batches)
+    assert forward == windows(c, "backward", query, batches[::-1])[::-1], batches
 
 
 def test_the_guide_runs(c):
