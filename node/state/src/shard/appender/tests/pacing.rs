@@ -103,3 +103,17 @@ async fn a_shard_that_has_lost_its_leadership_passes_its_turn_on() {
     shards[1].settle().await;
     assert!(shards[1].has_proposed() && !shards[0].has_proposed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_streams_turn_does_not_depend_on_the_shards_of_a_busy_one() {
+    for waiting in [0, 1, 4, 128] {
+        let (_first, mut busy) = at_the_limit(true, waiting + 1).await;
+        let quiet = busy.remove(0);
+        *quiet.keys.stream.lock() = Some(tristream_proto::domain::Incarnation(7));
+        for shard in &busy {
+            shard.put_one("a").await;
+        }
+        quiet.put_one("b").await;
+        assert!(quiet.has_proposed() && !busy.iter().any(Bench::has_proposed), "{waiting} shards");
+    }
+}
