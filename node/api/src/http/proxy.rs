@@ -4,7 +4,6 @@
 //! loopback address. Must not know what a connection carries.
 
 mod header;
-mod name;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -17,10 +16,8 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::Instant;
-use tristream_base::net::{Net, Repeated, Stream};
+use tristream_base::net::{Net, ProxyName, Repeated, Stream};
 use tristream_router::access::{Remote, parse_networks};
-
-use self::name::Name;
 
 /// Precedes the key. No HTTP or TLS connection begins with it.
 const KEY_MARK: u8 = 0;
@@ -44,7 +41,7 @@ enum Rule {
 
 struct Senders {
     networks: Vec<IpNet>,
-    names: Vec<Name>,
+    names: Vec<ProxyName>,
 }
 
 impl Proxies {
@@ -59,7 +56,7 @@ impl Proxies {
         };
         let (names, networks): (Vec<_>, Vec<_>) = entries.iter().cloned().partition(is_name);
         let networks = parse_networks(&networks).map_err(|why| why + " nor a host name")?;
-        let names = names.into_iter().map(move |host| Name::new(host, net.clone())).collect();
+        let names = names.into_iter().map(move |host| ProxyName::new(host, net.clone())).collect();
         let rule = Rule::Listed(Senders { networks, names });
         Ok(Proxies { rule, refusals: Mutex::default() })
     }

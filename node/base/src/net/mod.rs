@@ -12,6 +12,7 @@ mod memory;
 mod moving;
 mod name;
 mod peers;
+mod proxy_name;
 mod relay;
 mod repeated;
 mod secure;
@@ -46,6 +47,8 @@ pub use name::KnownNames;
 pub use peers::{
     BULK_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, PeerChannel, Peers, channel, peer_channel,
 };
+#[doc(hidden)]
+pub use proxy_name::ProxyName;
 #[doc(hidden)]
 pub use relay::{Chunks, Relayed, accept_tunnel};
 pub use repeated::Repeated;

@@ -11,7 +11,8 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
-use tristream_base::net::Net;
+
+use super::Net;
 
 /// How long the result of a lookup is used without another.
 const LOOKUP_LIFE: Duration = Duration::from_secs(1);
@@ -26,7 +27,8 @@ const NO_RESPONSE: [&str; 2] = ["Temporary failure in name resolution", "Try aga
 /// Gives `None` if no name server has responded.
 type Lookup = Shared<BoxFuture<'static, Option<Vec<IpAddr>>>>;
 
-pub(super) struct Name {
+/// A host name, and what is known of its addresses.
+pub struct ProxyName {
     host: String,
     net: Arc<dyn Net>,
     /// The latest lookup and the latest response, each with the time of its query.
@@ -34,12 +36,14 @@ pub(super) struct Name {
     found: Mutex<Option<(Instant, Vec<IpAddr>)>>,
 }
 
-impl Name {
-    pub(super) fn new(host: String, net: Arc<dyn Net>) -> Name {
-        Name { host, net, lookup: Mutex::default(), found: Mutex::default() }
+impl ProxyName {
+    /// Looks nothing up yet.
+    pub fn new(host: String, net: Arc<dyn Net>) -> ProxyName {
+        ProxyName { host, net, lookup: Mutex::default(), found: Mutex::default() }
     }
 
-    pub(super) async fn has(&self, ip: IpAddr) -> bool {
+    /// Whether this is one of its addresses.
+    pub async fn has(&self, ip: IpAddr) -> bool {
         let (begun, lookup) = self.current_lookup();
         let wait = if self.had(ip) { KNOWN_WAIT } else { UNKNOWN_WAIT };
         if let Ok(Some(addresses)) = timeout_at(begun + wait, lookup).await {
@@ -79,9 +83,9 @@ mod tests {
     use std::io;
 
     use tokio::time::sleep;
-    use tristream_base::net::{Listener, Stream, TcpNet};
 
     use super::*;
+    use crate::net::{Listener, Stream, TcpNet};
 
     /// An address, the text of an error, or nothing for silence.
     struct NameServer(Mutex<&'static str>);
@@ -112,7 +116,7 @@ mod tests {
         let responses = ["10.0.0.1", "10.0.0.2", "Name or service not known", NO_RESPONSE[0], ""];
         for case in 0..10_000_usize {
             let server = Arc::new(NameServer(Mutex::new("")));
-            let name = Name::new("proxy".to_owned(), server.clone());
+            let name = ProxyName::new("proxy".to_owned(), server.clone());
             let mut confirmed: Option<Instant> = None;
             // Each digit chooses a pause and a response.
             for digit in [1, 10, 100, 1_000].map(|place| case / place % 10) {
