@@ -15,7 +15,7 @@ const GROUPS: [&str; 8] = ["stream", "fault", "node", "policy", "key", "user", "
 /// Commands that only show something. They must exist, but they need no test of their own.
 const VIEWS: [&str; 4] = ["status", " list", "stream shards", "stream consumers"];
 /// The files that may decide by the text of an error, and why.
-const READ_TEXT: [(&str, &str); 10] = [
+const READ_TEXT: [(&str, &str); 11] = [
     ("client/cli/src/fault/admin.rs", "older nodes"),
     ("proto/src/status/reasons.rs", "older nodes"),
     ("client/src/error.rs", "its own constants, because a released enum cannot grow"),
@@ -24,6 +24,7 @@ const READ_TEXT: [(&str, &str); 10] = [
     ("worker/sql/src/duckdb.rs", "DuckDB reports only text"),
     ("worker/src/firehose/postgres/tls.rs", "rustls hides the type of this error"),
     ("worker/src/progress.rs", "it only avoids repeating a sentence"),
+    ("node/base/src/net/proxy_name.rs", "the standard library reports a failed lookup as text"),
     ("node/tables/src/input.rs", "serde reports only text"),
     ("client/checker/src/recording/parsing.rs", "serde reports only text"),
 ];
