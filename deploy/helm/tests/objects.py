@@ -78,6 +78,15 @@ def test_chaos_gets_its_arguments_and_never_starts_by_itself(release):
     assert "FAULT" not in str(release.render())
 
 
+def test_numbers_and_booleans_in_env_become_text(release):
+    cases = [(4000000000, "4000000000"), (0, "0"), (0.5, "0.5"), (False, "false"), ('"<', '"<')]
+    cases += [("", None), (None, None)]
+    env = [{"name": f"V{n}", "value": value} for n, (value, _) in enumerate(cases)]
+    pod = release.render({"env": env})["StatefulSet", "ts-az-c"]["spec"]["template"]["spec"]
+    found = {it["name"]: it.get("value") for it in pod["containers"][0]["env"]}
+    assert [found[it["name"]] for it in env] == [text for _, text in cases]
+
+
 def test_workers_get_a_ca_bundle_and_a_service_account(release):
     values = WORKERS["workers"] | {"caBundleConfigMap": "roots", "serviceAccountName": "loader"}
     pod = release.render({"workers": values})["Deployment", "ts-worker"]["spec"]["template"]["spec"]
@@ -260,6 +269,20 @@ def test_the_restart_job_can_only_evict_its_nodes(release):
         assert call(method, path, token=token)[0] == 403, f"the job may {method} {path}"
     assert release.evict("another", token) == 403
     assert release.evict("ts-az-c-1", token) in (201, 429)
+
+
+def test_a_refused_restart_job_names_the_guard_and_can_be_stopped(release):
+    release.install()
+    release.set_ready(*ZONES)
+    upgrade = Upgrade(release, release.helm("upgrade", *release.values, {"image": "tristream:2"}))
+    release.set_guard(ready=False)
+    budget_counts(release, disruptionsAllowed=0)
+    upgrade.start_job()
+    until("the budget refuses", lambda: upgrade.job.said("disruption budget"))
+    upgrade.job.terminate()
+    # In a pod, the script is process 1, which receives only the signals that it handles.
+    assert upgrade.job.status() == 143
+    assert upgrade.job.said("guard") and not release.stopping()
 
 
 def test_an_upgrade_stops_at_a_pod_that_does_not_return_and_is_rolled_back(release):

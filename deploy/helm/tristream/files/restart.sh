@@ -4,6 +4,8 @@
 #
 #   NODES_DOMAIN=DOMAIN restart.sh NAMESPACE SECONDS POD...
 set -eu
+# As process 1, the shell would ignore this signal, and a deleted job would go on evicting pods.
+trap 'exit 143' TERM
 namespace=$1 limit=$2 domain=${NODES_DOMAIN:?}
 shift 2
 pods=$*
@@ -67,7 +69,7 @@ done
 
 for name in $order; do
     wanted=$(get statefulset "${name%-*}" '{.status.updateRevision}')
-    await "$name is up to date, or can stop because all other nodes are whole" evict_if_outdated "$name"
+    await "$name is up to date, or can stop because all other nodes are whole and the guard is ready" evict_if_outdated "$name"
     await "$name is back and whole" is_back "$name"
 done
 echo "all nodes are up to date and whole"

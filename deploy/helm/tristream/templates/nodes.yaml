@@ -91,6 +91,9 @@ spec:
             {{- $last := dict }}
             {{- range $index, $it := $env }}
             {{- $_ := set $last $it.name $index }}
+            {{- if has (kindOf $it.value) (list "bool" "int64" "float64") }}
+            {{- $_ := set $it "value" (toJson $it.value) }}
+            {{- end }}
             {{- end }}
             {{- /* A value can refer only to earlier variables, so a repeated POD_NAME must not move behind POD_ADDRESSES. */}}
             {{- range $isReference := list true false }}
