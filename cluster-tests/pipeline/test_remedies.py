@@ -126,6 +126,21 @@ def test_a_corrected_query_applies(c):
     c.counts(group, delivered=1)
 
 
+@pytest.mark.parametrize("kind", ["delivery", "mapping"])
+def test_a_deleted_source_stream_is_created_again(c, kind):
+    c.stream(name := f"recreated-{kind}")
+    group = c.deliver(name, to_s3(name)) if kind == "delivery" else c.map(name, "handle")
+    put(c, name, numbered(2))
+    c.counts(group, delivered=2)
+    c.kinesis.delete_stream(StreamName=name)
+    held(c, group, "Stream.NotFound", "failing")
+    c.stream(name)
+    put(c, name, numbered(3))
+    c.counts(group, delivered=5)
+    if kind == "delivery":
+        assert sorted(ns(c.rows(name, 5))) == [0, 0, 1, 1, 2]
+
+
 def test_each_obstacle_before_a_directory_is_removed_in_turn(place):
     place.chmod(0o755)
     key = {"KMSEncryptionConfig": {"AWSKMSKeyARN": "arn:aws:kms:us-east-1:000000000000:key/k"}}
