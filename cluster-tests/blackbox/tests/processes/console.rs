@@ -186,8 +186,13 @@ async fn the_fault_buttons_work_without_up() -> anyhow::Result<()> {
     page.click("[value=power_loss]").await?;
     page.sees("#impose", "tristream fault power-loss --az az-b --for 600s").await?;
     page.click("#impose button").await?;
-    admin::wait("az-b to die", LIMIT, async || Ok((!cluster.is_running("az-b")).then_some(())))
-        .await
+    // The node restarts with `exec`, so its process ID outlives the fault.
+    let is_down = async || Ok(cluster.last_words().contains("this node stays down").then_some(()));
+    admin::wait("az-b to go down", LIMIT, is_down).await?;
+    ensure!(tokio::net::TcpStream::connect(cluster.peer("az-b")?).await.is_err());
+    page.sees("#imposed", "az-b").await?;
+    page.click("#heal button").await?;
+    cluster.wait_ready("az-b").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
