@@ -48,7 +48,7 @@ async fn every_command_accepts_every_shared_flag_and_variable() -> anyhow::Resul
     let (endpoint, commands) = (listener.local_addr()?.to_string(), commands());
     let set = "SECRETS CA SECRET_FILE UP_DIR DATA_DIR AZ FAULT_TOKEN SECURE JOIN STREAMS TLS_NAMES";
     // Compose passes a variable that is not set as an empty one.
-    let optional = "SECRETS CA SECURE STREAMS TLS_NAMES ALLOW_ORIGIN";
+    let optional = "SECRETS CA SECURE JOIN STREAMS TLS_NAMES ALLOW_ORIGIN";
     let mut failures = Vec::new();
     for (words, described) in &commands {
         let samples = |chosen: fn(&clap::Arg) -> bool| {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use clap::builder::BoolishValueParser;
+use clap::builder::FalseyValueParser;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::watch;
 use tristream_base::memory::{LIMIT_BYTES_MIN, cgroup};
@@ -79,7 +79,7 @@ pub(super) struct Args {
     /// If the data directory is empty and the cluster exists, replace the lost node of this name, or
     /// else add a node. Has no effect on a directory in use, so it can stay on. Also applies with
     /// --config.
-    #[arg(long, env = "TRISTREAM_JOIN", value_parser = BoolishValueParser::new())]
+    #[arg(long, env = "TRISTREAM_JOIN", value_parser = FalseyValueParser::new())]
     join: bool,
     /// Move the data into DIR/set-aside and join as a new node. For one start of a node whose
     /// directory is refused as stale or as a copy. Also applies with --config.
