@@ -193,7 +193,7 @@ groups:
           description: "Restore or discard them before they expire. See `tristream queue receive --dead`."
           action: "Restore or discard (docs/guides/queues.md#dead-letters) them before they expire."
       - alert: TristreamQueueRecordsExpire
-        expr: max by (job, queue, stream) (delta(tristream_queue_expired_records[15m])) > 0
+        expr: delta(max by (job, queue, stream) (tristream_queue_expired_records)[15m:1m]) > 0
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -104,8 +104,17 @@ impl Prometheus {
 
     /// Evaluates the rules on the scrapes so far, which must be at least two.
     pub(super) async fn evaluate(&self, expected: &[Expected<'_>]) -> anyhow::Result<()> {
+        Self::evaluate_at(self.scrapes.len() - 1 + REPEATED_MINUTES, &self.series(), expected).await
+    }
+
+    /// Evaluates the rules at this minute, on series in the notation of `promtool`.
+    pub(super) async fn evaluate_at(
+        minute: usize,
+        series: &[Value],
+        expected: &[Expected<'_>],
+    ) -> anyhow::Result<()> {
         let folder = tempfile::tempdir()?;
-        let time = format!("{}m", self.scrapes.len() - 1 + REPEATED_MINUTES);
+        let time = format!("{minute}m");
         let count = |selector: String, count: u32| {
             let expr = format!("count(ALERTS{{{selector}}}) or vector(0)");
             json!({ "expr": expr, "eval_time": time, "exp_samples": [{ "value": count }] })
@@ -122,7 +131,7 @@ impl Prometheus {
         });
         let test = json!({
             "interval": "1m",
-            "input_series": self.series(),
+            "input_series": series,
             "promql_expr_test": checks.collect::<Vec<_>>(),
         });
         // JSON is also YAML.
@@ -138,7 +147,7 @@ impl Prometheus {
     }
 
     /// All series in the notation of `promtool`, with the last minute repeated.
-    fn series(&self) -> Vec<Value> {
+    pub(super) fn series(&self) -> Vec<Value> {
         // The clock of `promtool` starts at 0.
         let epoch = SystemClock.now().0 as f64 / 1e3 + self.later.as_secs_f64();
         let all: BTreeSet<&String> = self.scrapes.iter().flat_map(Scrape::keys).collect();

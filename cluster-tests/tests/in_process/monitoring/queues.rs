@@ -51,13 +51,44 @@ async fn a_queue_gets_a_dead_letter_fills_up_and_expires() -> anyhow::Result<()>
         .wait(&[Fires("TristreamQueueFull", QUEUE), Silent("TristreamQueueRecordsExpire")])
         .await?;
 
-    prometheus.rising = Some("tristream_queue_expired_records");
-    let expire = async || {
-        run("stream settings work --retention 1d").await?;
-        exporter(&cluster, "expired_records", IN_FLIGHT_MAX + 501).await.map(drop)
+    exporter(&cluster, "expired_records", 0).await?;
+    prometheus.scrape().await?;
+    run("stream settings work --retention 1d").await?;
+    exporter(&cluster, "expired_records", IN_FLIGHT_MAX + 501).await?;
+    // The records expire only once, so every attempt keeps the scrapes from before.
+    let expected = [
+        Fires("TristreamQueueRecordsExpire", QUEUE),
+        Silent("TristreamQueue(Full|HasDeadLetters)"),
+    ];
+    let mut result = Ok(());
+    for _ in 0..8 {
+        prometheus.scrape().await?;
+        result = Prometheus::evaluate_at(14, &prometheus.series(), &expected).await;
+        if result.is_ok() {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    }
+    result
+}
+
+/// Only the leader exports the count, so the series of no single node rises here.
+#[tokio::test]
+#[ignore = "needs promtool: .ci/run alerts"]
+async fn records_that_expire_during_a_change_of_leader_raise_the_alert() -> anyhow::Result<()> {
+    let alert = "TristreamQueueRecordsExpire";
+    let series = |node: &str, values: &str| {
+        let labels = format!(r#"job="tristream",instance="{node}",{QUEUE}"#);
+        json!({"series": format!("tristream_queue_expired_records{{{labels}}}"), "values": values})
     };
-    let others = Silent("TristreamQueue(Full|HasDeadLetters)");
-    prometheus.during(expire, &[Fires("TristreamQueueRecordsExpire", QUEUE), others]).await
+    for gap in [0, 1, 8] {
+        for (count, expected) in [(5, Silent(alert)), (6, Fires(alert, QUEUE))] {
+            let successor = format!("{}{count}+0x5", "_ ".repeat(3 + gap));
+            let both = [series("az-a", "5 5 5 stale"), series("az-b", &successor)];
+            Prometheus::evaluate_at(6 + gap, &both, &[expected]).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Waits for the node that exports this value.
