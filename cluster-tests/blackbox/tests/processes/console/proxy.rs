@@ -74,13 +74,7 @@ async fn buttons(address: &str, host: &str) -> anyhow::Result<()> {
 
 async fn subscription(address: &str, host: &str) -> anyhow::Result<()> {
     let call = async |operation: &str, input: Value| {
-        let mut response = raw_http::kinesis(address, operation, &input, LIMIT).await?;
-        // On busy cores, a large put can miss the node's deadline, and an SDK retries it. An error of nginx is final.
-        for _ in 0..4 {
-            if response.json().is_ok_and(|it| it["__type"] == "InternalFailure") {
-                response = raw_http::kinesis(address, operation, &input, LIMIT).await?;
-            }
-        }
+        let response = raw_http::kinesis(address, operation, &input, LIMIT).await?;
         ensure!(response.status == 200, "{operation}: {}", String::from_utf8_lossy(&response.body));
         response.json()
     };
