@@ -12,16 +12,17 @@ use tokio::time::sleep;
 use tristream_base::net::{MemoryPort, Ports};
 
 use super::*;
+use crate::http::Standing;
 use crate::http::service::serve;
 
-/// A server behind a port in memory.
+/// A server behind a port in memory. It passes its health check, because it would otherwise close its connections.
 fn open(limits: Limits) -> (MemoryPort, Arc<Metrics>) {
     let ((port, listener), metrics) = (MemoryPort::open(), Arc::new(Metrics::new()));
     let (api, ready) = (watch::channel(None).1, watch::channel(Ok(())).1);
     let ports = Ports { kinesis: 4567, tls: None, peer: 5567 };
     let door = door(listener, &limits, &metrics).beside(ports);
     let server = Server::new(api, ready, metrics.clone(), Arc::new(OsEntropy), limits);
-    server.open([(door, None)], &Tasks::new());
+    server.with_standing(|| Standing::Serving).open([(door, None)], &Tasks::new());
     (port, metrics)
 }
 
