@@ -11,7 +11,7 @@ mod workloads;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -21,14 +21,18 @@ use self::workloads::{WORKLOADS, Workload};
 use crate::clusters::processes::{Cluster, Options, ZONES};
 use crate::clusters::{admin, binary, secured};
 
-/// The factor by which the timers of consensus are slowed.
-const SLOWDOWN: i64 = 100;
+/// The factor by which the timers of consensus are slowed. A held commit notice must outlast a round over all keys on busy
+/// cores, or it is sent and counted. A larger factor delays the start, which waits for pulses.
+const SLOWDOWN: i64 = 300;
 /// A wave takes seconds under callgrind, and must not time out or be retried.
 const PUT_DEADLINE_MS: i64 = 100_000;
 /// Every measurement lasts a multiple of this, which the periods of the nodes' own passes divide.
 const PERIOD: Duration = Duration::from_secs(5);
 /// For how many of them idle work is observed.
 const IDLE_PERIODS: u32 = 2;
+/// Idle work is steady once two consecutive samples differ by at most this fraction.
+const IDLE_TOLERANCE: f64 = 0.05;
+const IDLE_SAMPLES_MAX: usize = 20;
 /// The slowest follower finishes a call within this time.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 const START_LIMIT: Duration = Duration::from_secs(300);
@@ -100,10 +104,13 @@ async fn measure(
     callgrind.begin(&pids).await?;
     progress("measuring idle work");
     sleep(SETTLE_TIME).await;
-    let began = Instant::now();
-    callgrind.take(&pids, None).await?;
-    sleep_until(began + PERIOD * IDLE_PERIODS).await;
-    let idle = callgrind.take(&pids, None).await?;
+    let idle = steady_idle_work(|| async {
+        let began = Instant::now();
+        callgrind.take(&pids, None).await?;
+        sleep_until(began + PERIOD * IDLE_PERIODS).await;
+        callgrind.take(&pids, None).await
+    })
+    .await?;
     let mut costs = Vec::new();
     for workload in group {
         progress(&format!("measuring {}", workload.name));
@@ -121,6 +128,22 @@ async fn measure(
         costs.push(cost(workload, &profile));
     }
     Ok(costs)
+}
+
+/// Samples the idle work until it is steady. Once counting begins, valgrind translates all code again, and nodes on busy
+/// cores fall behind their timers. Idle work that a sample lacks would be charged to the puts.
+async fn steady_idle_work<F: Future<Output = anyhow::Result<Profile>>>(
+    mut sample: impl FnMut() -> F,
+) -> anyhow::Result<Profile> {
+    let mut previous = sample().await?.counts.instructions;
+    for _ in 1..IDLE_SAMPLES_MAX {
+        let idle = sample().await?;
+        if (idle.counts.instructions - previous).abs() <= previous * IDLE_TOLERANCE {
+            return Ok(idle);
+        }
+        previous = idle.counts.instructions;
+    }
+    bail!("the idle work of the nodes did not become steady: retry when the machine is less busy")
 }
 
 /// `tristream up` writes the settings. The nodes then found a new cluster, which needs no election timeout.
@@ -168,5 +191,34 @@ fn cost(workload: &Workload, total: &Profile) -> Cost {
         counts: each.counts,
         crates: largest(each.crates().into_iter().collect()),
         functions: largest(each.functions.into_iter().collect()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn steady(samples: impl IntoIterator<Item = f64>) -> anyhow::Result<f64> {
+        let mut samples = samples.into_iter();
+        let idle = steady_idle_work(|| {
+            let counts = Counts { instructions: samples.next().unwrap(), ..Counts::default() };
+            std::future::ready(Ok(Profile { counts, ..Profile::default() }))
+        });
+        Ok(idle.await?.counts.instructions)
+    }
+
+    #[tokio::test]
+    async fn idle_work_is_taken_after_a_warm_up_of_any_length() {
+        assert_eq!(steady([20.5e6, 38.4e6, 37.5e6]).await.unwrap(), 37.5e6);
+        for length in 0..10 {
+            let warm_up = (0..length).map(|at| f64::from(at) * 10.0);
+            assert_eq!(steady(warm_up.chain([100.0; 2])).await.unwrap(), 100.0);
+        }
+    }
+
+    #[tokio::test]
+    async fn idle_work_that_keeps_changing_is_an_error() {
+        let error = steady([50.0, 100.0].into_iter().cycle()).await.unwrap_err();
+        assert!(error.to_string().contains("did not become steady"), "{error}");
     }
 }
