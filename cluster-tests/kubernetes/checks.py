@@ -90,6 +90,26 @@ def drain_the_machine_of_the_guard() -> None:
     manual("Drain a machine", variables=f"MACHINE={machine}")
 
 
+def an_ended_guard_does_not_stall_an_upgrade() -> None:
+    # A guard gives way by filling its log. Outside a drain, nothing deletes the evicted pod.
+    [guard] = until("the guard is ready", lambda: ready("guard"))
+    log = f"m?/log/pods/default_{guard}_*/guard/0.log"
+    sh(f"head -c 1500000 /dev/urandom | base64 | tee --append {log}")
+    until("another guard is ready", lambda: ready("guard").keys() - {guard})
+    settle()
+    set_values(guard={"resources": {"limits": {"memory": "300Mi"}}})
+    with ThreadPoolExecutor() as pool:
+        rollout = "kubectl rollout status deployment/tristream-guard --timeout 3m"
+        command = pool.submit(sh, f"{UPGRADE} --no-hooks; {rollout}")
+
+        def has_ended() -> bool:
+            assert get("pdb tristream")["status"]["disruptionsAllowed"] <= 1
+            return command.done()
+
+        until("the guard is replaced", has_ended)
+        command.result()
+
+
 def restart_in_turn(block: int) -> None:
     before = settle()
     with ThreadPoolExecutor() as pool:

@@ -37,6 +37,7 @@ def operations() -> None:
             checks.delete_a_pod,
             checks.replace_a_volume,
             checks.drain_the_machine_of_the_guard,
+            checks.an_ended_guard_does_not_stall_an_upgrade,
             checks.upgrade,
             checks.scale_out,
             checks.a_stopping_pod_drains_its_own_node,

@@ -11,8 +11,9 @@ spec:
   minReadySeconds: 5
   # An upgrade then deletes the pods that have given way.
   revisionHistoryLimit: 0
-  # Two guards would allow two evictions.
-  strategy: { type: Recreate }
+  # Two guards would allow two evictions, so there is no surge. The budget does not count a guard that is stopping.
+  # `Recreate` would stall while a pod that has given way still exists.
+  strategy: { type: RollingUpdate, rollingUpdate: { maxSurge: 0, maxUnavailable: 1 } }
   selector:
     matchLabels: {{- include "tristream.labels" (list . "guard") | nindent 6 }}
   template:
