@@ -104,8 +104,12 @@ impl Workload {
                 let shard = format!("shardId-{shard:012}");
                 let ask =
                     json!({"StreamName": STREAM, "ShardId": shard, "ShardIteratorType": "LATEST"});
-                let iterator = node.call("GetShardIterator", ask).await?;
-                node.call("GetRecords", iterator).await?;
+                // The deadlines of a read are not slowed, so it can time out under callgrind. It is not counted.
+                admin::wait("a read of the shard", CALL_LIMIT, async || {
+                    let iterator = node.call("GetShardIterator", ask.clone()).await?;
+                    node.call("GetRecords", iterator).await.map(Some)
+                })
+                .await?;
             }
         }
         let mut producer = Producer { workload: self, cluster, connections: Vec::new(), sent: 0 };
