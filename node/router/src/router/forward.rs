@@ -40,6 +40,9 @@ use super::subscription_leases::{Claim, Lost};
 /// The leader gets a deadline that is this much earlier than this node's. Its response, which may say that the request
 /// had no effect, then arrives before this node times out and must report an unknown outcome.
 const ANSWER_SLACK: Duration = Duration::from_millis(50);
+/// A put waits at least this long for its response, even past its deadline. Otherwise an attempt that begins just before
+/// the deadline would time out before it is refused, and report an unknown outcome although nothing was stored.
+const ANSWER_TIME_MIN: Duration = Duration::from_millis(250);
 
 /// Calls to the other nodes.
 #[derive(Clone)]
@@ -136,9 +139,10 @@ impl Forward {
             None => {
                 let mut client = self.tristream(node)?;
                 put.deadline_ms = leader_deadline_ms(left);
+                let wait = left.max(ANSWER_TIME_MIN);
                 // This future has kilobytes of state. Unless it is boxed, it also enlarges puts that use the shared
                 // stream.
-                Box::pin(once(self.zone(node), client.put(bounded(put, left)), left)).await?
+                Box::pin(once(self.zone(node), client.put(bounded(put, wait)), wait)).await?
             }
         };
         if let Some(refusal) = &answer.refusal

@@ -19,6 +19,8 @@ use super::*;
 enum Peer {
     /// No connection.
     Refuses,
+    /// No connection, and the refusal takes this long.
+    RefusesAfter(Duration),
     /// A connection that never opens.
     Silent,
     /// A connection that is closed once a request has arrived.
@@ -42,6 +44,10 @@ impl Net for Peer {
         Box::pin(async move {
             match peer {
                 Peer::Refuses => return Err(io::ErrorKind::ConnectionRefused.into()),
+                Peer::RefusesAfter(delay) => {
+                    sleep(delay).await;
+                    return Err(io::ErrorKind::ConnectionRefused.into());
+                }
                 Peer::Silent => std::future::pending::<()>().await,
                 Peer::HangsUp | Peer::Swallows | Peer::Frozen | Peer::Streams => {}
             }
@@ -146,6 +152,18 @@ async fn without_a_connection_nothing_happened() {
     assert!(matches!(miss, Err(AttemptError::Retry { .. })), "the probe's timeout: {miss:?}");
     let miss = forward(Peer::Swallows).put(NodeId(9), wire::PutRequest::default(), LONG).await;
     assert!(matches!(miss, Err(AttemptError::Retry { .. })), "no such node: {miss:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_put_just_before_its_deadline_still_learns_that_it_was_refused() {
+    let refused = Err(AttemptError::retry("az-2 does not respond (connection refused)"));
+    let times = || (1..200).step_by(11).map(Duration::from_millis);
+    for delay in times() {
+        for left in times() {
+            let answer = put(Peer::RefusesAfter(delay), left).await;
+            assert_eq!(answer, refused, "refused after {delay:?}, with {left:?} left");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
