@@ -127,6 +127,14 @@ fn optional_steps_run_after_the_simulation() {
 }
 
 #[test]
+fn costs_are_counted_after_the_other_lanes_have_ended() {
+    let arms =
+        "check|power-loss|packages) sleep 3; touch $1;; cost) ls check power-loss packages;;";
+    let (has_passed, output) = Repository::new().run(0, arms);
+    assert!(has_passed && output.contains("passed   cost (turn"), "{output}");
+}
+
+#[test]
 fn an_optional_step_is_stopped_at_the_end_of_the_run_and_keeps_its_failures() {
     let mut repository = Repository::new();
     // Each lane's clock jumps to five seconds before the end when it reaches its optional step.
@@ -167,7 +175,7 @@ fn a_step_of_neither_part_is_an_error() {
 #[test]
 fn every_subject_exists_and_every_lane_is_run() {
     for row in steps() {
-        assert!(["compute", "main", "ports"].contains(&&*row[2]), "{row:?}");
+        assert!(["compute", "main", "ports", "alone"].contains(&&*row[2]), "{row:?}");
         for path in row[5..].iter().filter(|path| *path != "-") {
             let mut list = Command::new("bash");
             let list = list.args(["-c", &format!("ls -d {path}")]).current_dir(ROOT);
