@@ -1,4 +1,4 @@
-"""Runs boto3 through two load balancers under every fault, and checks what it is told."""
+"""Runs SDKs through load balancers under every fault, and checks what they are told."""
 
 import argparse
 import json
@@ -16,8 +16,9 @@ from pathlib import Path
 
 import boto3
 
+from . import nodejs
 from .cells import CELLS, SAMPLE, check_coverage
-from .cluster import BALANCERS, ROOT, ZONES, run
+from .cluster import ROOT, ZONES, run
 from .trial import Row, run_cell
 
 COLUMNS = ["calls", "failed calls", "failed records", "false responses", "longest wait"]
@@ -32,6 +33,8 @@ def parse() -> argparse.Namespace:
     add("--sample", action="store_true", help="run the cells of CI, and three random others")
     add("--list", action="store_true", help="only print the names of the cells")
     add("--binary", type=Path, default=binary, help="by default, TRISTREAM_BIN or the debug build")
+    add("--older", type=Path, metavar="BINARY", help="run a mixed cluster with this second binary")
+    add("--older-zone", choices=ZONES, action="append", help="a zone that runs it (default: az-a)")
     add("--json", action="store_true", help="print a JSON object for each row")
     add("--jobs", type=int, default=3, help="how many cells run at the same time (default: 3)")
     add("--seconds", type=float, help="how long each fault lasts at least")
@@ -45,6 +48,8 @@ def parse() -> argparse.Namespace:
         parser.error("--jobs must be positive, and --seconds above 0 and at most 500")
     if not options.binary.is_file():
         parser.error(f"{options.binary} does not exist: build it, or use --binary")
+    if (options.older or options.older_zone) and not (options.older and options.older.is_file()):
+        parser.error("a mixed cluster needs --older with an existing binary")
     if options.inside and os.getpid() != 1:
         parser.error("--inside is only for the namespaces that the matrix creates")
     patterns = options.cells + (SAMPLE if options.sample else []) or ["*"]
@@ -56,6 +61,10 @@ def parse() -> argparse.Namespace:
         # The cells that last a minute would take the cores from the others.
         rest = [it for it in CELLS if it not in options.cells and CELLS[it].seconds < 60]
         options.cells += random.sample(rest, min(3, len(rest)))
+    if options.older:
+        options.cells = [name for name in options.cells if not CELLS[name].is_of_up]
+        if not options.cells:
+            parser.error("`tristream up` cannot run a mixed cluster")
     return options
 
 
@@ -66,8 +75,9 @@ def isolate(options: argparse.Namespace, name: str) -> list[Row]:
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
     words = ["unshare", "--net", "--pid", "--kill-child", "--mount-proc"]
-    words += [sys.executable, "-B", "-m", "matrix", *sys.argv[1:], f"--inside={name}"]
+    words += [sys.executable, "-Bu", "-m", "matrix", *sys.argv[1:], f"--inside={name}"]
     words += [f"--binary={options.binary.resolve()}", f"--zone={zone}", f"--logs={logs}"]
+    words += [f"--older={options.older.resolve()}"] if options.older else []
     with tempfile.TemporaryDirectory(prefix="tristream-matrix-") as home:
         variables = {
             "PATH": os.environ["PATH"],
@@ -80,7 +90,8 @@ def isolate(options: argparse.Namespace, name: str) -> list[Row]:
     if (logs / "rows.json").exists():
         return [Row(**row) for row in json.loads((logs / "rows.json").read_text())]
     why = (logs / "cell.log").read_text().strip().rpartition("\n")[2]
-    return [Row(name, it, zone, problems=[f"the cell did not finish: {why}"]) for it in BALANCERS]
+    problems = [f"the cell did not finish: {why}"]
+    return [Row(name, it, zone, problems=problems) for it in CELLS[name].balancers]
 
 
 def line(row: Row) -> str:
@@ -96,13 +107,16 @@ def main() -> int:
         cell = replace(
             cell, nodes=options.nodes or cell.nodes, seconds=options.seconds or cell.seconds
         )
-        rows = run_cell(cell, options.binary, options.zone, options.all_links, options.logs)
+        older = {zone: options.older for zone in options.older_zone or ZONES[:1] if options.older}
+        rows = run_cell(cell, options.binary, older, options.zone, options.all_links, options.logs)
         (options.logs / "rows.json").write_text(json.dumps([asdict(row) for row in rows]))
         return 0
     check_coverage(run(options.binary.resolve(), "fault", "--help"), options.cells)
     if options.list:
         print(*options.cells, sep="\n")
         return 0
+    if any(CELLS[name].has_javascript for name in options.cells):
+        nodejs.install()
     if not options.json:
         print(LINE.format("fault", "balancer", *COLUMNS, "result"), flush=True)
     failed = []
@@ -114,7 +128,7 @@ def main() -> int:
     if not options.json:
         for row in failed:
             print(f"\n{row.fault} --zone {row.zone}, {row.balancer}:", *row.problems, sep="\n  ")
-        total = len(options.cells) * len(BALANCERS)
+        total = sum(len(CELLS[name].balancers) for name in options.cells)
         print(f"\n{len(failed)} of {total} rows failed with boto3 {boto3.__version__}.", end=" ")
         print(f"The logs are in {options.logs}.")
     return 1 if failed else 0

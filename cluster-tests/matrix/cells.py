@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from . import networks
+from . import http2, networks, strain
 from .faults import EXITS, Fault, Injected, backlog, cut
 
 
@@ -13,6 +13,9 @@ from .faults import EXITS, Fault, Injected, backlog, cut
 class Cell:
     name: str
     fault: Fault
+    balancers: tuple[str, ...] = ("haproxy", "keeping")
+    # Whether the JavaScript SDK also makes calls, through the first balancer.
+    has_javascript: bool = False
     # No call or record may fail through these balancers.
     flawless: tuple[str, ...] = ("haproxy",)
     # Every client of these balancers must be served during the fault, and leave an unhealthy node.
@@ -31,6 +34,10 @@ class Cell:
     # For how many random links the fault is repeated. With 0, it is aimed at a zone.
     links: int = 0
     may_exit: bool = False
+
+    @property
+    def is_of_up(self) -> bool:
+        return "up" in self.balancers
 
 
 # The subcommands of `tristream fault` that inject nothing.
@@ -132,7 +139,30 @@ def in_the_kernel() -> Iterator[Cell]:
     yield strained("all/overload", networks.overload)
 
 
-CELLS = {cell.name: cell for cell in (*links(), *one_zone(), *others(), *in_the_kernel())}
+def under_strain() -> Iterator[Cell]:
+    short = partial(Cell, seconds=1)
+    yield Cell("strain/busy-links", strain.busy_links, seconds=30)
+    yield Cell("strain/firewall", strain.forgotten_connections)
+    yield short("strain/large-put", strain.large_put)
+    yield short("strain/large-page", partial(strain.large_page, 30, 1), nodes=6)
+    yield short("strain/large-pages", partial(strain.large_page, 100, 4), nodes=6)
+    yield Cell("strain/filling-disk", strain.filling_disk, seconds=3)
+    yield Cell("strain/starved", strain.starved, flawless=(), serving=(), seconds=35)
+
+
+def over_http2() -> Iterator[Cell]:
+    for group, only in (("http2", ("haproxy",)), ("up", ("up",))):
+        cell = partial(
+            Cell, balancers=only, flawless=only, serving=only, has_javascript=True, seconds=3
+        )
+        for kind in ("partition", "pause", "kill"):
+            yield cell(f"{group}/{kind}", Injected(kind + " --az {one}"), may_exit=kind in EXITS)
+        yield cell(f"{group}/stop", http2.graceful_stops, may_exit=True, seconds=1)
+        yield cell(f"{group}/last-node", http2.last_node, may_exit=True, flawless=(), serving=())
+
+
+GROUPS = (links, one_zone, others, in_the_kernel, under_strain, over_http2)
+CELLS = {cell.name: cell for group in GROUPS for cell in group()}
 
 
 def check_coverage(usage: str, selected: list[str]) -> None:

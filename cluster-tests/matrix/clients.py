@@ -1,12 +1,13 @@
-"""Applications that use boto3 with its defaults, and record what they are told."""
+"""Applications that use an SDK with its defaults, and record what they are told."""
 
 import itertools
 import random
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from functools import partial
+from queue import SimpleQueue
 from typing import Any
 
 import boto3
@@ -15,11 +16,13 @@ from urllib3.exceptions import HTTPError
 
 from .cluster import BALANCERS, wait
 from .history import Call, Error, History, Page, Stored
+from .nodejs import JavaScript
 
 STREAM = "matrix"
 RENEWAL_PAUSE = 0.3
-# For each operation. boto3 parses events slowly, and one that waits in its socket would look stale.
-BYTES_PER_SECOND_MAX = 70_000
+# The callers that share one client of the JavaScript SDK. Together, they make up to 50 calls per second.
+CONCURRENT = ["put"] * 12 + ["batch", "poll"] * 4
+CONCURRENT_PAUSE = 0.4
 
 
 def kinesis(balancer: str) -> Any:
@@ -35,20 +38,49 @@ def records_of(shard: str, page: Any) -> list[Stored]:
     ]
 
 
+def read_ahead(stream: Any) -> Iterator[tuple[float, Any]]:
+    """The events of a subscription, with the times at which they arrived.
+
+    A thread only empties the socket, because an event that waited there while boto3 parsed earlier
+    ones would look stale. boto3 has no public way to separate the two steps.
+    """
+    messages: SimpleQueue[tuple[float, Any] | None] = SimpleQueue()
+
+    def read() -> None:
+        try:
+            with suppress(HTTPError), closing(stream):
+                for message in stream._event_generator:
+                    messages.put((time.monotonic(), message))
+        finally:
+            messages.put(None)
+
+    threading.Thread(target=read, daemon=True).start()
+    while item := messages.get():
+        yield item[0], stream._parse_event(item[1])
+
+
+def read_first(stream: Any) -> Iterator[tuple[float, Any]]:
+    with closing(stream):
+        yield from ((time.monotonic(), event) for event in itertools.islice(stream, 1))
+
+
 class Load:
     """The same clients behind each balancer, with a shard for each node and one for a backlog."""
 
-    def __init__(self, nodes: int, visitors: int, rate: float, record_bytes: int) -> None:
-        self.pause = nodes / min(rate, BYTES_PER_SECOND_MAX / record_bytes)
+    def __init__(
+        self, balancers: Sequence[str], nodes: int, visitors: int, rate: float, record_bytes: int
+    ) -> None:
+        self.first, self.pause = balancers[0], nodes / rate
+        self.javascript: dict[str, JavaScript] = {}
         self.record_bytes = record_bytes
-        self.histories = {balancer: History() for balancer in BALANCERS}
+        self.histories = {balancer: History() for balancer in balancers}
         self.stopping, self.stopped = threading.Event(), threading.Event()
         self.threads: list[threading.Thread] = []
         self.callers: list[threading.Thread] = []
         self.subscribers: list[tuple[Client, str]] = []
         # The last record of each shard that was acknowledged.
         self.newest: dict[str, Stored] = {}
-        with closing(kinesis("haproxy")) as sdk:
+        with closing(kinesis(self.first)) as sdk:
             sdk.create_stream(StreamName=STREAM, ShardCount=nodes + 1)
             sdk.get_waiter("stream_exists").wait(StreamName=STREAM, WaiterConfig={"Delay": 1})
             stream = sdk.describe_stream(StreamName=STREAM)["StreamDescription"]
@@ -57,8 +89,17 @@ class Load:
             it["ShardId"]: it["HashKeyRange"]["StartingHashKey"] for it in stream["Shards"]
         }
         *self.shards, self.spare = self.hashes
-        for balancer in BALANCERS:
+        for balancer in balancers:
             self.populate(balancer, nodes, visitors)
+
+    def add_javascript(self) -> None:
+        sdk = self.javascript[self.first] = JavaScript(f"{BALANCERS[self.first]}:4560")
+        for number, kind in enumerate(CONCURRENT):
+            client = Client(self, self.first, f"javascript-{kind}-{number}", sdk)
+            client.pause = CONCURRENT_PAUSE
+            self.add(client, getattr(client, kind))
+
+    def start(self) -> None:
         for thread in self.threads:
             thread.start()
 
@@ -80,7 +121,7 @@ class Load:
     def add(self, client: "Client", step: Callable[[], None], is_subscriber: bool = False) -> None:
         def repeat() -> None:
             end, pause = (
-                (self.stopped, RENEWAL_PAUSE) if is_subscriber else (self.stopping, self.pause)
+                (self.stopped, RENEWAL_PAUSE) if is_subscriber else (self.stopping, client.pause)
             )
             time.sleep(random.uniform(0, pause))
             while not end.is_set():
@@ -99,7 +140,7 @@ class Load:
         return [name for name, at in served.items() if at <= since]
 
     def put_backlog(self, megabytes: int) -> None:
-        client = Client(self, "haproxy", "backlog")
+        client = Client(self, self.first, "backlog")
         for _ in range(megabytes):
             client.send([self.spare] * 10, 100_000)
         client.send([self.spare], self.record_bytes)
@@ -112,7 +153,7 @@ class Load:
             raise RuntimeError(f"these clients have crashed: {dead}")
         self.stopping.set()
         wait("the last calls", lambda: not any(it.is_alive() for it in self.callers))
-        sdk = kinesis("haproxy")
+        sdk = kinesis(self.first)
         stored: list[Stored] = []
         for shard in self.hashes:
             iterator = sdk.get_shard_iterator(
@@ -139,9 +180,9 @@ class Load:
 class Client:
     """One SDK client, which keeps its connection. It never sends a failed record again."""
 
-    def __init__(self, load: Load, balancer: str, name: str) -> None:
+    def __init__(self, load: Load, balancer: str, name: str, sdk: Any = None) -> None:
         self.load, self.name, self.history = load, f"{balancer}/{name}", load.histories[balancer]
-        self.sdk = kinesis(balancer)
+        self.sdk, self.pause = sdk or kinesis(balancer), load.pause
         self.numbers = itertools.count()
         self.turns = itertools.cycle(random.sample(load.shards, len(load.shards)))
         self.after = dict.fromkeys(load.hashes, 0)
@@ -196,8 +237,8 @@ class Client:
         if not failed:
             self.history.served[self.name] = call.ended
 
-    def receive(self, call: Call, shard: str, page: Any, previous: float = 0) -> None:
-        records, now, lag = records_of(shard, page), time.monotonic(), page["MillisBehindLatest"]
+    def receive(self, call: Call, shard: str, page: Any, now: float, previous: float = 0) -> None:
+        records, lag = records_of(shard, page), page["MillisBehindLatest"]
         self.history.pages.append(Page(call, now, shard, self.after[shard], records, lag, previous))
         number = page.get("ContinuationSequenceNumber")
         if records:
@@ -221,11 +262,11 @@ class Client:
         call, response = self.call("get_records", ShardIterator=self.iterators[shard])
         if not call.error:
             self.iterators[shard] = response["NextShardIterator"]
-            self.receive(call, shard, response)
+            self.receive(call, shard, response, call.ended)
         elif call.error.code == "ExpiredIteratorException":
             del self.iterators[shard]
 
-    def subscribe(self, consumer: str, shard: str, events: int | None = None) -> None:
+    def subscribe(self, consumer: str, shard: str, is_brief: bool = False) -> None:
         call, response = self.call(
             "subscribe_to_shard",
             ConsumerARN=consumer,
@@ -236,13 +277,10 @@ class Client:
             return
         previous = call.began
         # However a subscription ends, the application renews it.
-        with (
-            suppress(BotoCoreError, ClientError, HTTPError),
-            closing(response["EventStream"]) as it,
-        ):
-            for event in itertools.islice(it, events):
-                self.receive(call, shard, event["SubscribeToShardEvent"], previous)
-                previous = time.monotonic()
+        with suppress(BotoCoreError, ClientError, HTTPError):
+            for arrived, event in (read_first if is_brief else read_ahead)(response["EventStream"]):
+                self.receive(call, shard, event["SubscribeToShardEvent"], arrived, previous)
+                previous = arrived
 
     def visit(self, consumer: str) -> None:
         """A short job on a new connection, which therefore also meets nodes that have just returned.
@@ -254,7 +292,7 @@ class Client:
         record = self.load.newest.get(self.load.spare) or self.load.newest.get(next(self.turns))
         if record is None:
             return
-        for read in (self.poll, partial(self.subscribe, consumer, events=1)):
+        for read in (self.poll, partial(self.subscribe, consumer, is_brief=True)):
             self.iterators.clear()
             self.after[record.shard] = record.number - 1
             position = {"Type": "AT_SEQUENCE_NUMBER", "SequenceNumber": str(record.number)}

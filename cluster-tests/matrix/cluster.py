@@ -1,4 +1,4 @@
-"""A cluster with a network namespace for each node, behind two load balancers.
+"""A cluster with a network namespace for each node, behind two load balancers, or one of `up`.
 
 The caller must be process 1 of new network and PID namespaces, so that everything ends with it.
 """
@@ -10,14 +10,14 @@ import subprocess
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 ZONES = ["az-a", "az-b", "az-c"]
 # Each balancer listens at its address, and connects to the nodes from it.
-BALANCERS = {"haproxy": "10.59.0.1", "keeping": "10.59.0.2"}
+BALANCERS = {"haproxy": "10.59.0.1", "keeping": "10.59.0.2", "up": "127.0.0.1"}
 EXITED = "The node has exited with status"
 SUPERVISOR = f'for _ in $(seq 20); do "$@"; echo "{EXITED} $?."; sleep 0.2; done'
 # Like a Kubernetes Service, it has no PROXY protocol, no second try and no fallback.
@@ -73,13 +73,18 @@ def get(address: str, path: str, seconds: float = 10) -> str:
 
 
 class Node:
-    """A supervised node. Its device `eth0` is connected to the device `port` of the bridge."""
+    """A supervised node."""
 
-    def __init__(self, number: int, home: Path, command: Sequence[object]) -> None:
+    def __init__(self, number: int, home: Path, is_of_up: bool) -> None:
+        self.number = number
         self.zone = ZONES[number % 3]
         self.name = self.zone if number < 3 else f"{self.zone}-{number // 3 + 1}"
-        self.ip, self.port = f"10.59.0.{11 + number}", f"v{number}"
-        self.log = home / f"{self.name}.log"
+        self.ip, offset = ("127.0.0.1", number) if is_of_up else (f"10.59.0.{11 + number}", 0)
+        self.api, self.peer = f"{self.ip}:{4567 + offset}", f"{self.ip}:{5567 + offset}"
+        self.log, self.port = home / f"{self.name}.log", f"v{number}"
+
+    def start(self, command: Sequence[object]) -> None:
+        """Starts it in a namespace, whose `eth0` is connected to the device `port` of the bridge."""
         holder = start(self.log, "unshare", "--net", "sleep", "1d")
         own = os.readlink("/proc/self/ns/net")
         wait("a namespace", lambda: os.readlink(f"/proc/{holder}/ns/net") != own)
@@ -92,12 +97,15 @@ class Node:
         founders = (f"{az}=10.59.0.{at}:5567/10.59.0.{at}:4567" for at, az in enumerate(ZONES, 11))
         flags = [f"--az={self.zone}", f"--nodes={','.join(founders)}", f"--data-dir={self.name}"]
         flags += [f"--proxy-listen={self.ip}:4560", f"--proxy-from={BALANCERS['haproxy']}"]
-        if number >= 3:
-            flags += ["--join", f"--name={self.name}", f"--advertise={self.ip}:5567/{self.ip}:4567"]
+        if self.number >= 3:
+            flags += ["--join", f"--name={self.name}", f"--advertise={self.peer}/{self.api}"]
         start(self.log, *self.inside, "sh", "-c", SUPERVISOR, "sh", *command, *flags)
 
     def get(self, path: str, seconds: float = 10) -> str:
-        return get(f"{self.ip}:4567", path, seconds)
+        return get(self.api, path, seconds)
+
+    def pid(self) -> int:
+        return int(Path(self.name, "node.pid").read_text().split()[0])
 
     def reports_failure(self) -> bool:
         """Whether the node responds to its health check with an error."""
@@ -109,32 +117,45 @@ class Node:
 
     def connections(self, balancer: str) -> set[str]:
         """The local addresses of the balancer's connections to this node."""
-        lines = run(
-            "ss", "-Htn", "state", "established", "src", BALANCERS[balancer], "dst", self.ip
-        )
+        ends = ["src", BALANCERS[balancer], "dst", self.api if balancer == "up" else self.ip]
+        lines = run("ss", "-Htn", "state", "established", *ends)
         return {line.split()[2] for line in lines.splitlines()}
 
 
 class Cluster:
     """Keeps its data in the current directory, and its logs in `home`."""
 
-    def __init__(self, binary: Path, count: int, flags: Sequence[str], home: Path) -> None:
-        self.binary = binary
+    def __init__(self, binary: Path, count: int, home: Path, is_of_up: bool) -> None:
+        self.binary, self.home = binary, home
+        self.nodes = [Node(number, home, is_of_up) for number in range(count)]
         os.environ["TRISTREAM_FAULT_TOKEN"] = secrets.token_hex(16)
         run("ip", "link", "set", "lo", "up")
+
+    def start_up(self, flags: Sequence[str]) -> None:
+        """Starts the nodes with `tristream up`, behind its endpoint."""
+        words = ["up", "--data-dir=up", "--enable-faults", "--respawn", "--no-worker", *flags]
+        start(self.home / "up.log", self.binary, *words, f"--nodes={len(self.nodes)}")
+        wait("the endpoint", lambda: get(f"{BALANCERS['up']}:4560", "/readyz"))
+        self.wait_until_ready()
+        for node in self.nodes:
+            start(node.log, "tail", "--lines=+1", "--follow", f"up/{node.name}/node.log")
+
+    def start(self, flags: Sequence[str], binaries: Mapping[str, Path]) -> None:
+        """Starts the nodes and two balancers. `binaries` names the zones that run another one."""
+        addresses = [BALANCERS["haproxy"], BALANCERS["keeping"]]
         run("ip", "link", "add", "bridge0", "address", "02:00:00:00:00:01", "up", "type", "bridge")
-        for address in BALANCERS.values():
+        for address in addresses:
             run("ip", "address", "add", f"{address}/24", "dev", "bridge0")
-        self.nodes: list[Node] = []
-        command = [binary, "node", "--enable-faults", *flags]
-        for numbers in (range(3), range(3, count)):
-            self.nodes.extend(Node(number, home, command) for number in numbers)
-            self.wait_until_ready()
+        for nodes in (self.nodes[:3], self.nodes[3:]):
+            for it in nodes:
+                it.start([binaries.get(it.zone, self.binary), "node", "--enable-faults", *flags])
+            self.wait_until_ready(nodes)
+        self.wait_until_ready()
         keeping = KEEPING + "".join(f"    server {it.name} {it.ip}:4567\n" for it in self.nodes)
         for name, settings in (("haproxy", self.shipped_settings()), ("keeping", keeping)):
             Path(f"{name}.cfg").write_text(settings)
-            start(home / f"{name}.log", "haproxy", "-db", "-f", f"{name}.cfg")
-        wait("the balancers", lambda: [get(f"{it}:4560", "/readyz") for it in BALANCERS.values()])
+            start(self.home / f"{name}.log", "haproxy", "-db", "-f", f"{name}.cfg")
+        wait("the balancers", lambda: [get(f"{it}:4560", "/readyz") for it in addresses])
 
     def shipped_settings(self) -> str:
         """deploy/haproxy.cfg with the addresses of this cluster."""
@@ -149,12 +170,12 @@ class Cluster:
         settings = settings.replace("bind :", f"bind {BALANCERS['haproxy']}:")
         return re.sub(r" *server az-a.*\n", for_each_node, settings)
 
-    def wait_until_ready(self) -> None:
-        paths = ("/readyz", "/readyz?node")
-        wait("the nodes to be ready", lambda: [it.get(path) for it in self.nodes for path in paths])
+    def wait_until_ready(self, nodes: Sequence[Node] = ()) -> None:
+        nodes, paths = nodes or self.nodes, ("/readyz", "/readyz?node")
+        wait("the nodes to be ready", lambda: [it.get(path) for it in nodes for path in paths])
 
     def command(self, *words: str) -> str:
-        endpoints = ",".join(f"{node.ip}:5567" for node in self.nodes)
+        endpoints = ",".join(node.peer for node in self.nodes)
         return run(self.binary, *words, f"--endpoint={endpoints}")
 
     def metric(self, name: str) -> int:

@@ -29,7 +29,7 @@ TUNSETIFF, TUN_WITHOUT_HEADER = 0x400454CA, 0x1001
 
 def sdk_at(node: Node) -> Any:
     keys = {"aws_access_key_id": "test", "aws_secret_access_key": "test"}
-    return boto3.client("kinesis", "us-east-1", endpoint_url=f"http://{node.ip}:4567", **keys)
+    return boto3.client("kinesis", "us-east-1", endpoint_url=f"http://{node.api}", **keys)
 
 
 def create(sdk: Any, name: str, shards: int) -> None:
@@ -88,12 +88,17 @@ def small_mtu(scene: Scene) -> Iterator[None]:
 
 
 @contextmanager
-def all_narrow(scene: Scene) -> Iterator[None]:
+def cables(scene: Scene, discipline: str) -> Iterator[None]:
     with ExitStack() as stack:
         for one, other in itertools.combinations(scene.cluster.nodes, 2):
-            stack.enter_context(cable(one, other, NARROW))
-        with same_leaders(scene):
-            yield
+            stack.enter_context(cable(one, other, discipline))
+        yield
+
+
+@contextmanager
+def all_narrow(scene: Scene) -> Iterator[None]:
+    with cables(scene, NARROW), same_leaders(scene):
+        yield
 
 
 @contextmanager

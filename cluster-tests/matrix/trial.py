@@ -11,7 +11,7 @@ from pathlib import Path
 
 from .cells import Cell
 from .clients import Load
-from .cluster import BALANCERS, EXITED, ZONES, Cluster, wait, within
+from .cluster import EXITED, ZONES, Cluster, wait, within
 from .faults import Scene
 from .history import Call, Error, History
 from .judge import Judge, has_failed
@@ -44,8 +44,8 @@ def note(text: str) -> None:
 
 
 def wait_for_clients(load: Load) -> None:
-    now = time.monotonic()
-    wait("all clients to be served", lambda: not any(load.unserved(it, now) for it in BALANCERS))
+    now, balancers = time.monotonic(), load.histories
+    wait("all clients to be served", lambda: not any(load.unserved(it, now) for it in balancers))
 
 
 def endure(cell: Cell, scene: Scene, rows: dict[str, Row]) -> None:
@@ -106,16 +106,26 @@ def score(row: Row, history: History, judge: Judge, is_flawless: bool) -> None:
         row.problems.append(f"nobody has put these records: {sorted(judge.never_put)}")
 
 
-def run_cell(cell: Cell, binary: Path, zone: str, all_links: bool, logs: Path) -> list[Row]:
+def run_cell(
+    cell: Cell, binary: Path, older: dict[str, Path], zone: str, all_links: bool, logs: Path
+) -> list[Row]:
     note("Starting the cluster.")
     shared = Path("shared").resolve()
     shared.mkdir()
     flags = [flag.format(shared=shared) for flag in cell.node_flags]
-    cluster = Cluster(binary, cell.nodes, flags, logs)
+    cluster = Cluster(binary, cell.nodes, logs, cell.is_of_up)
+    if cell.is_of_up:
+        cluster.start_up(flags)
+    else:
+        cluster.start(flags, older)
     note("Starting the clients.")
-    nodes, load = cluster.nodes, Load(cell.nodes, cell.visitors, cell.rate, cell.record_bytes)
+    nodes = cluster.nodes
+    load = Load(cell.balancers, cell.nodes, cell.visitors, cell.rate, cell.record_bytes)
+    if cell.has_javascript:
+        load.add_javascript()
+    load.start()
     wait_for_clients(load)
-    rows = {balancer: Row(cell.name, balancer, zone) for balancer in BALANCERS}
+    rows = {balancer: Row(cell.name, balancer, zone) for balancer in cell.balancers}
     targets = [(nodes[ZONES.index(zone)], nodes[(ZONES.index(zone) + 1) % 3])]
     if cell.links:
         links = list(itertools.combinations(nodes, 2))
