@@ -1,5 +1,11 @@
 //! The planted bugs of the node. They are defined in `proto/src/planted.rs`, because the client has some too.
-//! The builds that contain them also check the conditions of `invariant!`.
+//! The builds that contain them also panic at a violated `invariant!`.
+
+use std::fmt;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use prometheus_client::metrics::counter::Counter;
 
 #[doc(hidden)]
 pub use tristream_proto::planted as defined;
@@ -27,16 +33,40 @@ pub fn is_any_on() -> bool {
     false
 }
 
-/// Like `assert!`, but evaluated only in the simulation and in tests, so that a seed fails at the cause while a user's
-/// replicas do not all stop at the same entry. It lets a planted bug pass, because the checkers must find that.
+/// The violations of all invariants in this process.
+pub(crate) static VIOLATIONS: LazyLock<Counter> = LazyLock::new(Counter::default);
+
+/// Counts a violation, and logs the first one of each invariant.
+#[doc(hidden)]
+#[cold]
+pub fn violated(is_logged: &AtomicBool, message: fmt::Arguments<'_>) {
+    VIOLATIONS.inc();
+    if !is_logged.swap(true, Ordering::Relaxed) {
+        tracing::error!("an invariant is violated, which is a bug; please report it: {message}");
+    }
+}
+
+/// Like `assert!` in the simulation and in tests, so that a seed fails at the cause. It lets a planted bug pass, because
+/// the checkers must find that. In production a violation is only logged and counted, so that a user's replicas do not
+/// all stop at the same entry, and a condition that is marked `costly:` is not evaluated.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! invariant {
-    ($holds:expr, $($message:tt)+) => {
+    (costly: $($all:tt)+) => {
         if $crate::planted::COMPILED || cfg!(test) {
-            assert!($holds || $crate::planted::is_any_on(), $($message)+);
+            $crate::invariant!($($all)+);
         }
     };
+    ($holds:expr, $($message:tt)+) => {{
+        let holds: bool = $holds;
+        if !holds && !$crate::planted::is_any_on() {
+            static IS_LOGGED: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
+            $crate::planted::violated(&IS_LOGGED, format_args!($($message)+));
+            if $crate::planted::COMPILED || cfg!(test) {
+                panic!($($message)+);
+            }
+        }
+    }};
 }
 
 #[cfg(all(test, feature = "planted"))]
@@ -47,6 +77,7 @@ mod tests {
     fn a_broken_invariant_panics_unless_a_bug_is_planted() {
         let passes = |holds: bool| std::panic::catch_unwind(|| invariant!(holds, "broken")).is_ok();
         assert!(passes(true) && !passes(false));
+        assert_eq!(VIOLATIONS.get(), 1);
         switch_on(Some(Plant::NoDedupe));
         assert!(passes(true) && reached() == 0);
         assert!(passes(false));

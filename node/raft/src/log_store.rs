@@ -157,7 +157,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
         let stored = || convert::decode_vote(&self.log.state().vote?).ok();
         invariant!(
-            stored().is_none_or(|old| old.leader_id() <= vote.leader_id()),
+            costly: stored().is_none_or(|old| old.leader_id() <= vote.leader_id()),
             "the vote of group {} goes back from {:?} to {vote:?}",
             self.group,
             stored()

@@ -194,7 +194,7 @@ impl StateMachine {
         assert!(at.index >= next, "group {group} applies {at:?} again");
         invariant!(at.index == next, "group {group} skips from entry {next} to {at:?}");
         invariant!(
-            self.log.id(at.index).is_none_or(|stored| stored == at),
+            costly: self.log.id(at.index).is_none_or(|stored| stored == at),
             "group {group} applies {at:?}, but its log has another entry there"
         );
     }

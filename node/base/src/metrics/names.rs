@@ -164,6 +164,11 @@ impl Metrics {
             self.relayed_peers.clone(),
         );
         r.register(
+            "invariant_violations",
+            "Internal checks that failed, which is a bug; the log has the first failure of each",
+            crate::planted::VIOLATIONS.clone(),
+        );
+        r.register(
             "diverged_groups",
             "Groups whose leader lacks entries that this node knows to be committed",
             self.diverged_groups.clone(),

@@ -196,7 +196,7 @@ pub(super) fn evacuate(view: &View, survey: &Survey, members: &Members) -> Plan 
         plan.orders.extend(back.or_else(|| reconsider(view, survey, &mut zones, order, listed)));
     }
     plan.orders.truncate(MOVES_PER_COMMAND);
-    invariant!(are_sound(view, &plan.orders), "unsound moves: {:?}", plan.orders);
+    invariant!(costly: are_sound(view, &plan.orders), "unsound moves: {:?}", plan.orders);
     plan
 }
 
@@ -322,7 +322,7 @@ pub(super) fn balance(
         }
     }
     let orders: Vec<Order> = orders.into_values().collect();
-    invariant!(are_sound(view, &orders), "unsound moves: {orders:?}");
+    invariant!(costly: are_sound(view, &orders), "unsound moves: {orders:?}");
     orders
 }
 

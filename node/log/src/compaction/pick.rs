@@ -228,7 +228,7 @@ async fn drop_segments(shared: &Arc<Shared>, segments: Vec<u64>) -> io::Result<(
     let leaving = record_dropped(shared, &leaving, &tombstones).await?;
     for sequence in leaving {
         invariant!(
-            !shared.state.lock().lives_in(&[sequence].into()),
+            costly: !shared.state.lock().lives_in(&[sequence].into()),
             "segment {sequence} is removed while it has live frames"
         );
         remove(shared, sequence).await?;

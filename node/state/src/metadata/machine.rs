@@ -170,7 +170,7 @@ impl raft::Machine for Machine {
             None => self.note(at),
             Some(after) => {
                 let broken = || invariants::broken(&before, &command, &after);
-                invariant!(broken().is_none(), "{:?} at {at:?}", broken());
+                invariant!(costly: broken().is_none(), "{:?} at {at:?}", broken());
                 self.last = Some(at);
                 self.view.send_replace(Arc::new(View { applied: at.index, ..after }));
             }
