@@ -95,6 +95,12 @@ impl<M: Machine> Group<M> {
             .then(|| format!("{why}; retry when another node leads"))
     }
 
+    /// Whether this replica's disk is nearly full, while the others can store the records and will take over.
+    #[doc(hidden)]
+    pub fn is_exempt(&self) -> bool {
+        self.inner.transport.is_exempt(&self.inner.voters())
+    }
+
     /// Whether readers should ask another replica, because this one declines records or has not caught up since.
     pub fn is_left_behind(&self) -> bool {
         let Inner { room, transport, shared, me, .. } = &*self.inner;

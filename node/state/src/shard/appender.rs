@@ -84,7 +84,7 @@ pub(super) trait Target: Send + Sync + 'static {
     /// See [`Group::in_touch`].
     fn in_touch(&self) -> bool;
     /// See [`Group::no_room`].
-    fn no_room(&self) -> Option<String>;
+    fn no_room(&self) -> Option<AppendError>;
     /// Returns a future that resolves when the puts in `command` may be acknowledged ahead of their commit, or `None`
     /// if the durability level does not allow early acknowledgment.
     fn early(&self, command: &Bytes, arrival: Timestamp) -> Option<Early>;
@@ -135,8 +135,14 @@ impl Target for Group<ShardMachine> {
         Group::in_touch(self)
     }
 
-    fn no_room(&self) -> Option<String> {
-        Group::no_room(self)
+    fn no_room(&self) -> Option<AppendError> {
+        let why = Group::no_room(self)?;
+        // `StorageFull` is final, so it is only for a put that the next leader would refuse too.
+        Some(if self.is_exempt() {
+            AppendError::Unavailable(why)
+        } else {
+            AppendError::StorageFull(why)
+        })
     }
 
     fn early(&self, command: &Bytes, arrival: Timestamp) -> Option<Early> {

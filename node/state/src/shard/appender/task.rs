@@ -316,9 +316,7 @@ impl Task {
                 }
                 (Choice::Park(id), ..) => self.parked.entry(id).or_default().push(put),
                 (Choice::Refuse(closed), ..) => self.inbox.refuse(put, closed.into()),
-                (Choice::Append, Some(why), _) => {
-                    self.inbox.refuse(put, refusal(AppendError::StorageFull(why.clone())))
-                }
+                (Choice::Append, Some(error), _) => self.inbox.refuse(put, refusal(error.clone())),
                 (Choice::Append, _, Err(error)) => {
                     self.inbox.refuse(put, refusal(error.clone().into()))
                 }

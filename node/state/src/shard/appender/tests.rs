@@ -106,8 +106,8 @@ impl Target for FakeGroup {
 
     fn committed(&self, _: EntryId) {}
 
-    fn no_room(&self) -> Option<String> {
-        self.script.lock().no_room.then(|| "nearly full".to_owned())
+    fn no_room(&self) -> Option<AppendError> {
+        self.script.lock().no_room.then(|| AppendError::StorageFull("nearly full".to_owned()))
     }
 }
 
