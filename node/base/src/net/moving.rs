@@ -63,7 +63,7 @@ pub(super) struct Moving {
 }
 
 impl Moving {
-    /// The user of the connection must ping after `interval` of silence. Reads fail after a further `timeout`.
+    /// The user of the connection must ping after `interval` of silence. It fails after a further `timeout`.
     pub(super) fn new(inner: Stream, interval: Duration, timeout: Duration) -> Moving {
         let timer = Box::pin(sleep(interval));
         let waits = Arc::default();
@@ -84,14 +84,45 @@ impl Moving {
         self
     }
 
-    fn wrote(&mut self, outcome: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn wrote(
+        &mut self,
+        cx: &mut Context<'_>,
+        outcome: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
         if let Poll::Ready(Ok(bytes)) = outcome {
             self.waits.lock().wrote(bytes, Instant::now());
         }
         if std::mem::replace(&mut self.is_blocked, outcome.is_pending()) && outcome.is_ready() {
             self.moved = Some(Instant::now());
         }
-        outcome
+        self.unless_stalled(cx, outcome)
+    }
+
+    /// Every operation that waits must watch the timer, because HTTP/2 stops reading while it cannot send a ping.
+    fn unless_stalled<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        outcome: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if outcome.is_ready() { outcome } else { self.poll_stall(cx).map(Err) }
+    }
+
+    fn poll_stall(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        loop {
+            ready!(self.timer.as_mut().poll(cx));
+            let (due, is_pinged) = match self.moved.take() {
+                Some(moved) => (moved + self.interval, false),
+                None if self.is_pinged => {
+                    self.waits.lock().longest = self.interval + self.timeout;
+                    let why = "the peer neither sends nor receives";
+                    return Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, why));
+                }
+                // Counted from now, because a process that was paused has not sent its ping yet.
+                None => (Instant::now() + self.timeout, true),
+            };
+            self.is_pinged = is_pinged;
+            self.timer.as_mut().reset(due);
+        }
     }
 }
 
@@ -115,21 +146,7 @@ impl AsyncRead for Moving {
             }
             return Poll::Ready(read);
         }
-        loop {
-            ready!(self.timer.as_mut().poll(cx));
-            let (due, is_pinged) = match self.moved.take() {
-                Some(moved) => (moved + self.interval, false),
-                None if self.is_pinged => {
-                    self.waits.lock().longest = self.interval + self.timeout;
-                    let why = "the peer neither sends nor receives";
-                    return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)));
-                }
-                // Counted from now, because a process that was paused has not sent its ping yet.
-                None => (Instant::now() + self.timeout, true),
-            };
-            self.is_pinged = is_pinged;
-            self.timer.as_mut().reset(due);
-        }
+        self.poll_stall(cx).map(Err)
     }
 }
 
@@ -140,7 +157,7 @@ impl AsyncWrite for Moving {
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.inner).poll_write(cx, buf);
-        self.wrote(outcome)
+        self.wrote(cx, outcome)
     }
 
     fn poll_write_vectored(
@@ -149,7 +166,7 @@ impl AsyncWrite for Moving {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.inner).poll_write_vectored(cx, bufs);
-        self.wrote(outcome)
+        self.wrote(cx, outcome)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -157,11 +174,13 @@ impl AsyncWrite for Moving {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
+        let outcome = Pin::new(&mut self.inner).poll_flush(cx);
+        self.unless_stalled(cx, outcome)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_shutdown(cx)
+        let outcome = Pin::new(&mut self.inner).poll_shutdown(cx);
+        self.unless_stalled(cx, outcome)
     }
 }
 
@@ -197,6 +216,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_blocked_write_fails_although_nobody_reads() {
+        let ((here, _there), begun) = (duplex(1), Instant::now());
+        let mut moving = Moving::new(Stream::new(here), 2 * SECOND, 2 * SECOND);
+        let written = tokio::time::timeout(60 * SECOND, moving.write_all(&[0; 2])).await;
+        assert!(written.expect("it ends").is_err());
+        assert_eq!(begun.elapsed(), 4 * SECOND);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn it_fails_four_seconds_after_the_last_sign_of_the_peer() {
         for case in 0..24 {
             let (steps, pause, sends) = (case % 4, SECOND * (1 + case % 3), case < 12);
@@ -213,7 +241,7 @@ mod tests {
             };
             let write = async {
                 for _ in 0..200 {
-                    output.write_u8(0).await.unwrap();
+                    let _ = output.write_u8(0).await;
                     sleep(SECOND / 10).await;
                 }
             };
