@@ -454,6 +454,9 @@ pub struct ClusterStatusResponse {
     /// How long the collecting node delays each message to another zone; 0 if it does not.
     #[prost(uint64, tag = "14")]
     pub zone_delay_ms: u64,
+    /// The recent changes of health of the nodes that responded, oldest first.
+    #[prost(message, repeated, tag = "15")]
+    pub health_changes: ::prost::alloc::vec::Vec<HealthChange>,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -563,6 +566,19 @@ pub struct NodeStatus {
     /// The kind of each of `warnings`, in the same order. Empty from release 0.8.0 or older.
     #[prost(enumeration = "WarningKind", repeated, tag = "16")]
     pub warning_kinds: ::prost::alloc::vec::Vec<i32>,
+}
+/// A change of how a node reaches a peer, or of whether it is in service.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HealthChange {
+    #[prost(uint64, tag = "1")]
+    pub age_ms: u64,
+    /// The change and its reason, as the rest of a sentence that begins with the node's name.
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    /// That name.
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
 }
 /// The disk that holds a node's log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1976,6 +1992,9 @@ pub struct ReplicateFrame {
     /// That probe only has to exceed a packet.
     #[prost(bool, tag = "9")]
     pub is_small_test: bool,
+    /// The time after which that probe is given up. Older releases leave it out.
+    #[prost(uint64, tag = "10")]
+    pub test_micros_max: u64,
 }
 /// A node's sign of life to a peer. It stands for the heartbeats of all groups that the node claims.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1992,6 +2011,12 @@ pub struct Pulse {
     /// The sender's data for this peer makes no progress, so the peer should test its own links.
     #[prost(bool, tag = "4")]
     pub is_waiting: bool,
+    /// The bytes that the sender has received from this peer on their direct link. Older releases leave it out.
+    #[prost(uint64, optional, tag = "5")]
+    pub received_bytes: ::core::option::Option<u64>,
+    /// The sender's process gets too little CPU time to keep its timers.
+    #[prost(bool, tag = "6")]
+    pub is_starved: bool,
 }
 /// The groups that a node leads, and at the same places their terms.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2072,6 +2097,9 @@ pub struct AppendAnswer {
     /// To a pulse: its links are much worse than those between the other zones.
     #[prost(bool, tag = "13")]
     pub gives_way: bool,
+    /// To test_link_to: how long the probe took, if it arrived. Older releases leave it out.
+    #[prost(uint64, optional, tag = "14")]
+    pub probe_micros: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `AppendAnswer`.
 pub mod append_answer {
@@ -4729,6 +4757,9 @@ pub struct ProbeRequest {
     /// Tests whether the link carries large messages.
     #[prost(bytes = "bytes", tag = "7")]
     pub padding: ::prost::bytes::Bytes,
+    /// The size of the padding in the response, up to 1 MiB. Without it, the response has that of the request.
+    #[prost(uint32, optional, tag = "8")]
+    pub response_padding: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProbeResponse {
@@ -5037,6 +5068,9 @@ pub struct LedGroupsResponse {
     /// As in NodeStatus.
     #[prost(enumeration = "WarningKind", repeated, tag = "13")]
     pub warning_kinds: ::prost::alloc::vec::Vec<i32>,
+    /// Those of this node.
+    #[prost(message, repeated, tag = "14")]
+    pub health_changes: ::prost::alloc::vec::Vec<HealthChange>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HoldSubscriptionRequest {

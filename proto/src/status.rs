@@ -9,7 +9,9 @@ use serde::Serialize;
 
 use crate::domain::{Durability, GroupId, ShardId};
 use crate::load::{HotKey, hot_key};
-use crate::wire::{ArchiveStatus, ClusterStatusResponse, GroupStatus, MoveStatus, NodeStatus};
+use crate::wire::{
+    ArchiveStatus, ClusterStatusResponse, GroupStatus, HealthChange, MoveStatus, NodeStatus,
+};
 
 pub use whole::shortfall;
 
@@ -40,6 +42,9 @@ pub struct Cluster {
     /// Present only if the messages between zones are delayed.
     #[serde(skip_serializing_if = "Option::is_none")]
     zone_delay_ms: Option<u64>,
+    /// Present only after recent changes of health, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    health_changes: Vec<HealthChange>,
 }
 
 #[derive(Serialize)]
@@ -145,6 +150,7 @@ impl From<ClusterStatusResponse> for Cluster {
             outages: status.outages,
             archive: status.archive,
             zone_delay_ms: Some(status.zone_delay_ms).filter(|ms| *ms > 0),
+            health_changes: status.health_changes,
         }
     }
 }

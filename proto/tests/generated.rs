@@ -22,7 +22,7 @@ const FILES: [&str; 12] = [
     "v1/recovery.proto",
 ];
 /// These messages are shown as JSON, with the names of their fields.
-const SERIALIZED: [&str; 14] = [
+const SERIALIZED: [&str; 15] = [
     "RecordReceipt",
     "Ack",
     "ZoneCopy",
@@ -37,6 +37,7 @@ const SERIALIZED: [&str; 14] = [
     "BlockingRecord",
     "RecoverResponse",
     "RecoveredShard",
+    "HealthChange",
 ];
 
 #[test]

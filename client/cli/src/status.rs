@@ -141,6 +141,7 @@ fn show(status: &wire::ClusterStatusResponse, faults: &Faults, colours: Colours)
     let full = status.nodes.iter().filter_map(|node| nearly_full(node, has_grown(status)));
     lines.extend(full.map(|line| colours.bad(&line)));
     lines.extend(status.nodes.iter().flat_map(warnings).map(|line| colours.bad(&line)));
+    lines.extend(health_changes(status));
     lines.push(String::new());
     lines.extend(bold_head(&groups(status, &names), colours));
     let hot = status.groups.iter().filter_map(hot_key);
@@ -149,6 +150,15 @@ fn show(status: &wire::ClusterStatusResponse, faults: &Faults, colours: Colours)
         lines.extend(words.iter().map(|words| colours.bad(&format!("fault at {name}: {words}"))));
     }
     lines
+}
+
+/// The newest changes. `--json` has all that the nodes keep.
+fn health_changes(status: &wire::ClusterStatusResponse) -> impl Iterator<Item = String> {
+    const SHOWN_MAX: usize = 8;
+    let newest = status.health_changes.iter().rev().take(SHOWN_MAX).rev();
+    newest.map(|it| {
+        format!("{} ago, {} {}", when::lasting(it.age_ms.div_ceil(1_000)), it.node, it.text)
+    })
 }
 
 fn bold_head(table: &Table, colours: Colours) -> Vec<String> {

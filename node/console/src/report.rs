@@ -48,6 +48,8 @@ pub(super) struct Health {
     /// The faults of its process, disk and calls, which an older release could not read among `faults`.
     pub(super) local_faults: Vec<Value>,
     pub(super) warnings: Vec<String>,
+    /// Its recent changes of health, newest first, each with its age in milliseconds.
+    pub(super) changes: Vec<(u64, String)>,
     /// Entries of its log that it must fetch from the others.
     pub(super) damaged: usize,
     pub(super) is_disk_low: bool,
@@ -96,6 +98,13 @@ impl Console {
             faults: parts.faults.as_ref().map(faults::Faults::list),
             local_faults: parts.faults.iter().flat_map(faults::Faults::list_local).collect(),
             warnings: parts.metrics.warnings().texts(),
+            changes: parts
+                .groups
+                .neighbours()
+                .changes()
+                .into_iter()
+                .map(|it| (it.age_ms, it.text))
+                .collect(),
             damaged: parts.log.faulty().len(),
             is_disk_low: parts.groups.room().storage().is_some_and(|disk| disk.is_low),
             durability: parts.groups.copies().levels().set.to_string(),

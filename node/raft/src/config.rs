@@ -50,16 +50,6 @@ impl Config {
         self.election_timeout_max
     }
 
-    /// A link whose round trips take longer is slow. Zones may be 150 ms apart with the default heartbeat.
-    pub(super) fn round_trip_max(&self) -> Duration {
-        self.heartbeat * 9 / 5
-    }
-
-    /// A node gives up its leaderships once a single disk write has taken this long.
-    pub(super) fn stall_max(&self) -> Duration {
-        2 * self.election_timeout_max
-    }
-
     /// Whether a group has openraft's own heartbeats and elections.
     pub(super) fn ticks(&self, id: GroupId) -> bool {
         id.is_meta() || !self.knows_pulses

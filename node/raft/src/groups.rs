@@ -38,6 +38,7 @@ use tristream_proto::wire;
 use super::ack_tracker::Copies;
 use super::dormancy::{self, Retired};
 use super::group::{Group, Inner};
+use super::health::{Driver, Thresholds};
 use super::leader_status::{LeaderContact, ReplicaState};
 use super::log_store::LogStore;
 use super::network::{Factory, Transport};
@@ -49,9 +50,7 @@ use super::repairing_log::RepairingLog;
 use super::state_machine::{Shared, StateMachine};
 use super::takeover::{self, Events};
 use super::types::RaftVote;
-use super::{
-    Config, Leadership, Machine, Status, convert, discard, founding, heartbeats, pulse, routes,
-};
+use super::{Config, Leadership, Machine, Status, convert, discard, founding, heartbeats, pulse};
 
 /// How long a stopping node tries to transfer its leaderships.
 const TRANSFER_ALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -85,7 +84,6 @@ struct Registry {
     me: NodeId,
     transport: Arc<Transport>,
     repair: Arc<Repair>,
-    peers: Peers,
     tasks: Tasks,
     metrics: Arc<Metrics>,
     room: FreeSpace,
@@ -128,7 +126,7 @@ impl Groups {
         let transport = Arc::new(Transport::new(
             peers,
             entropy.u64(),
-            config.election_timeout_min,
+            Thresholds::of(config),
             config.pulse(),
             &room,
             &tasks,
@@ -141,11 +139,10 @@ impl Groups {
                 me: peers.roster().now().me,
                 transport,
                 repair,
-                peers: peers.clone(),
                 tasks,
                 metrics,
                 room,
-                events: Arc::new(Events::new(config.pulse())),
+                events: Arc::default(),
                 open: RwLock::default(),
                 opening: Mutex::default(),
                 ends: watch::channel(0).0,
@@ -171,13 +168,15 @@ impl Groups {
         tasks.spawn(Kind::Failover, heartbeats::run(config.clone(), tasks.clone(), here.clone()));
         tasks.spawn(Kind::Helper, drain::run(self.inner.drained_until.subscribe(), here.clone()));
         tasks.spawn(Kind::Failover, takeover::run(here));
-        if config.knows_pulses {
-            let Registry { peers, metrics, .. } = &**self.inner;
-            let (peers, transport, metrics) = (peers.clone(), transport.clone(), metrics.clone());
-            let (config, own) = (config.clone(), tasks.clone());
-            let routes = routes::Routes { peers, transport, metrics, config, tasks: own };
-            tasks.spawn(Kind::Failover, routes.run());
-        }
+        let health = Driver {
+            peers: self.peers().clone(),
+            transport: transport.clone(),
+            log: log.clone(),
+            metrics: self.inner.metrics.clone(),
+            tasks: tasks.clone(),
+            sends_probes: config.knows_pulses,
+        };
+        tasks.spawn(Kind::Failover, health.run());
         tasks.spawn(
             Kind::Failover,
             pulse::send_to_all(transport.clone(), log.clone(), config.clone(), tasks.clone()),
@@ -502,7 +501,13 @@ impl Groups {
 
     /// Whether this node's disk hangs, so that it could not save a vote.
     pub fn is_stalled(&self) -> bool {
-        self.inner.log.stalled_for() >= self.inner.config.stall_max()
+        self.inner.log.stalled_for() >= self.neighbours().monitor.limits.stalled
+    }
+
+    /// Whether this node's links to the other two zones are much worse than the link between those.
+    #[doc(hidden)]
+    pub fn is_slow(&self) -> bool {
+        self.neighbours().monitor.machine().gives_way
     }
 
     /// The group and index of each damaged entry that has not been repaired yet.
@@ -540,7 +545,7 @@ impl Groups {
     }
 
     pub(super) fn peers(&self) -> &Peers {
-        &self.inner.peers
+        &self.inner.transport.channels
     }
 
     pub(super) fn tasks(&self) -> &Tasks {

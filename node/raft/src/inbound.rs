@@ -11,6 +11,7 @@ mod sessions;
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tristream_base::net::Peers;
@@ -22,11 +23,8 @@ use tristream_proto::wire;
 
 use super::groups::Groups;
 use super::peer_stream::{FORMAT, NO_SESSION};
-use super::progress::Probe;
 use super::snapshot::{SnapshotMetaOf, SnapshotOf};
-use super::{
-    checkpoint_recovery, convert, peer, pieces, progress, pulse, repair, routes, takeover,
-};
+use super::{checkpoint_recovery, convert, health, peer, pieces, pulse, repair, takeover};
 use sessions::Sessions;
 
 /// How many responses of one stream, of all its sessions, may wait to be sent.
@@ -135,21 +133,19 @@ impl Inbound {
                     .neighbours()
                     .get(from)
                     .map(|peer| peer.record_pulse(pulse, changed));
+                let reaches = self.groups.neighbours().monitor.machine().reaches(Instant::now());
                 Ok(wire::AppendAnswer {
                     claims_version,
                     knows_dormancy: true,
                     mark: self.groups.mark(),
                     drained_ms: self.groups.drained_for().as_millis() as u64,
-                    reaches: routes::reached_directly(&self.groups),
+                    reaches,
                     gives_way: self.groups.is_slow(),
                     ..Default::default()
                 })
             }
-            wire::ReplicateFrame { test_link_to: node @ 1.., is_small_test, .. } => {
-                let probe = if is_small_test { Probe::Small } else { Probe::Large };
-                let is_fast =
-                    Box::pin(progress::is_link_fast(&self.groups, NodeId(node), probe)).await;
-                Ok(wire::AppendAnswer { is_link_fast: Some(is_fast), ..Default::default() })
+            wire::ReplicateFrame { test_link_to: 1.., .. } => {
+                Ok(Box::pin(health::time_for_peer(&self.groups, &frame)).await)
             }
             wire::ReplicateFrame { vote: Some(vote), .. } => self.vote(vote).await.map(voted),
             wire::ReplicateFrame { pre_vote: Some(vote), .. } => {

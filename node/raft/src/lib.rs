@@ -20,7 +20,7 @@
 //! | moving a replica to another node, its rate, and what stays of it | `membership`, `intake`, `discard` |
 //! | timeouts, settings of openraft | `config` |
 //! | liveness messages between nodes: sending, receiving | `pulse`, `heartbeats`; `peer_liveness` |
-//! | relays around a cut link; links that carry no data; slow nodes | `routes`; `progress`; `slowness` |
+//! | which peers are down or relayed, and whether this node is in service | `health` |
 //! | elections, failover | `takeover` |
 //! | closed shards, which need no consensus | `dormancy` |
 //! | followers that need not learn of commits at once | `readers` |
@@ -47,6 +47,7 @@ mod founding;
 mod full_disk;
 mod group;
 mod groups;
+mod health;
 mod heartbeats;
 mod inbound;
 mod intake;
@@ -59,17 +60,14 @@ mod peer;
 mod peer_liveness;
 mod peer_stream;
 mod pieces;
-mod progress;
 mod pulse;
 mod quorum;
 mod readers;
 mod rebuild;
 mod repair;
 mod repairing_log;
-mod routes;
 mod runtime;
 pub mod salvage;
-mod slowness;
 mod snapshot;
 mod state_machine;
 mod takeover;
@@ -87,6 +85,8 @@ pub use alone::Alone;
 pub use config::{Config, Renewal};
 pub use group::{Group, Proposal};
 pub use groups::{Groups, Seed};
+#[doc(hidden)]
+pub use health::{LOST_LEASES, Outage};
 pub use inbound::Inbound;
 pub use membership::{MoveStep, Stage};
 pub use peer_liveness::Neighbours;

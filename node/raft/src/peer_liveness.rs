@@ -1,34 +1,33 @@
-//! What this node knows of its peers from their pulses: whether they are alive, and which groups they claim to lead.
+//! What this node knows of its peers: which groups they claim to lead, and what `health` says of them.
 //!
 //! Invariant: everything here expires. A peer's leadership claims are evidence only as of its newest pulse that renewed
 //! them, and not at all once its process is known to have died. Must not know openraft, nor how pulses travel.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tristream_base::members::{PerPeer, Roster};
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
-use super::slowness::RoundTrips;
-
-/// A peer that has not responded for longer may be down.
-const QUIET: Duration = Duration::from_secs(2);
+use super::health::{Contact, Monitor, Observation, Outage, Sign, Thresholds};
 
 /// The liveness and the leadership claims of the other nodes of the cluster.
 pub struct Neighbours {
     roster: Roster,
     peers: PerPeer<PeerLiveness>,
+    pub(super) monitor: Arc<Monitor>,
 }
 
 /// The liveness and the leadership claims of one peer.
 #[derive(Debug)]
 pub(super) struct PeerLiveness {
-    /// The peer is considered down after it has been silent for this long.
-    timeout: Duration,
+    node: NodeId,
+    monitor: Arc<Monitor>,
     /// When this node began to listen for it.
     known_since: Instant,
     state: Mutex<PeerState>,
@@ -38,29 +37,13 @@ pub(super) struct PeerLiveness {
 
 #[derive(Debug, Default)]
 struct PeerState {
-    /// When it last called this node.
-    called: Option<Instant>,
-    /// When it last responded to a pulse.
-    responded: Option<Instant>,
     /// When it last renewed its claims.
     renewed: Option<Instant>,
-    /// When its process was last found dead.
-    died: Option<Instant>,
     /// When its drain ends, according to its last response.
     drained_until: Option<Instant>,
     /// Whether it supports pulses, according to its last response. An older release does not.
     knows_pulses: bool,
     knows_dormancy: bool,
-    gives_way: bool,
-    round_trips: RoundTrips,
-    /// Data for it has waited for too long, and no pulse has told it yet.
-    has_own_wait: bool,
-    /// Data has waited in either direction, and no probe has followed yet.
-    is_suspect: bool,
-    /// The direct link has failed its last large probe.
-    is_narrow: bool,
-    /// The nodes that it reaches directly and promptly, according to its last response.
-    reaches: Vec<u64>,
     claims_version: u64,
     /// The groups that it leads, and in which terms.
     claims: BTreeSet<(GroupId, u64)>,
@@ -75,12 +58,39 @@ pub(super) struct Health {
 }
 
 impl Neighbours {
-    pub(super) fn new(roster: &Roster, timeout: Duration) -> Neighbours {
-        let peers = PerPeer::new(roster, move |_| {
+    pub(super) fn new(roster: &Roster, limits: Thresholds) -> Neighbours {
+        let monitor = Arc::new(Monitor::new(limits, roster.now()));
+        let shared = monitor.clone();
+        let peers = PerPeer::new(roster, move |member| {
+            let (node, monitor) = (member.node, shared.clone());
             let (known_since, returns) = (Instant::now(), watch::channel(()).0);
-            Some(PeerLiveness { timeout, known_since, state: Mutex::default(), returns })
+            Some(PeerLiveness { node, monitor, known_since, state: Mutex::default(), returns })
         });
-        Neighbours { roster: roster.clone(), peers }
+        Neighbours { roster: roster.clone(), peers, monitor }
+    }
+
+    /// Why this node is out of service, if it is.
+    #[doc(hidden)]
+    pub fn outage(&self) -> Option<Outage> {
+        self.monitor.machine().outage
+    }
+
+    /// This node's recent changes of health, newest first.
+    #[doc(hidden)]
+    pub fn changes(&self) -> Vec<wire::HealthChange> {
+        let members = self.roster.now();
+        self.monitor.changes(&members.name_of(members.me))
+    }
+
+    /// Records whether this node lacks a commit of the metadata that it knows of.
+    #[doc(hidden)]
+    pub fn note_metadata_lag(&self, lags: bool) {
+        self.monitor.observe(Observation::MetadataLags(lags));
+    }
+
+    /// Without this check, pausing a machine that hosts all nodes would depose every leader.
+    pub(super) fn can_detect_failures(&self) -> bool {
+        self.monitor.machine().can_detect_failures(Instant::now())
     }
 
     pub(super) fn get(&self, node: NodeId) -> Option<&PeerLiveness> {
@@ -94,72 +104,86 @@ impl Neighbours {
 
     /// Whether a peer responds to pulses.
     pub fn responds(&self, node: NodeId) -> bool {
-        self.get(node).is_some_and(|peer| peer.health().responds)
+        self.get(node).is_some_and(PeerLiveness::responds)
     }
 
     /// Whether a peer responds, and has not given way because of its links.
     #[doc(hidden)]
     pub fn is_useful(&self, node: NodeId) -> bool {
-        self.responds(node) && self.get(node).is_some_and(|peer| !peer.state.lock().gives_way)
+        self.responds(node) && self.get(node).is_some_and(|peer| !peer.contact(|it| it.gives_way))
     }
 
     /// The average round trip to the farthest peer that responds, up to the time after which a peer counts as down.
     /// Deadlines grow with it.
     #[doc(hidden)]
     pub fn round_trip(&self) -> Duration {
-        let responding = self.iter().filter(|(_, peer)| peer.has_responded(QUIET));
+        let Thresholds { down, stalled, .. } = self.monitor.limits;
+        let responding = self.iter().filter(|(_, peer)| peer.has_responded(stalled));
         responding
-            .map(|(_, peer)| peer.round_trips().average.min(peer.timeout))
+            .map(|(_, peer)| peer.contact(|it| it.round_trip).min(down))
             .max()
             .unwrap_or_default()
     }
 
-    /// Whether the direct link to any peer has failed its last large probe.
+    /// Whether data has just waited on a link that delivers little.
     #[doc(hidden)]
     pub fn has_narrow_link(&self) -> bool {
-        self.iter().any(|(_, peer)| peer.is_narrow())
+        let (within, now) = (self.monitor.limits.stalled, Instant::now());
+        self.iter().any(|(_, peer)| peer.contact(|it| it.was_stuck(within, now)))
     }
 
-    /// Whether no other zone responds promptly.
-    pub(super) fn is_far(&self) -> bool {
-        !self.are_majority(|peer| peer.health().responds && !peer.is_slow())
+    /// Whether a peer's state is about to change: it is late but not down yet, or is heard but has not responded yet.
+    #[doc(hidden)]
+    pub fn is_changing(&self, node: NodeId) -> bool {
+        self.responds(node) == (self.silence(node) > self.monitor.limits.late)
+    }
+
+    /// Resolves when a call that begins now should be abandoned, because the peer has stopped responding, or
+    /// `must_lead` and cannot. A transfer that advances and a wait for a commit are no stalls.
+    #[doc(hidden)]
+    pub async fn stalled(&self, node: NodeId, must_lead: bool) {
+        let Thresholds { stalled, pulse, .. } = self.monitor.limits;
+        let mut pause = stalled;
+        loop {
+            sleep(std::mem::replace(&mut pause, pulse)).await;
+            if self
+                .get(node)
+                .is_none_or(|peer| !peer.has_responded(stalled) || must_lead && peer.is_unfit())
+            {
+                return;
+            }
+        }
     }
 
     /// Whether any peer has called this process or responded to it.
     pub fn has_heard_any(&self) -> bool {
-        let is_heard = |state: &PeerState| state.called.or(state.responded).is_some();
-        self.iter().any(|(_, peer)| is_heard(&peer.state.lock()))
+        self.iter().any(|(_, peer)| peer.contact(|it| it.called.or(it.responded)).is_some())
     }
 
     /// For how long this node has listened for a peer without hearing from it.
     pub fn silence(&self, node: NodeId) -> Duration {
         let Some(peer) = self.get(node) else { return Duration::ZERO };
-        let state = peer.state.lock();
-        state.called.max(state.responded).unwrap_or(peer.known_since).elapsed()
+        peer.contact(|it| it.called.max(it.responded)).unwrap_or(peer.known_since).elapsed()
     }
 
     /// Records that a peer has called this node, which shows that it is alive.
     pub(super) fn called(&self, node: NodeId) {
-        if let Some(peer) = self.get(node) {
-            peer.state.lock().called = Some(Instant::now());
-        }
+        self.get(node).inspect(|peer| peer.observe(Sign::Called));
     }
 
     /// Whether a peer has called this node within `time`.
     pub fn has_called(&self, node: NodeId, time: Duration) -> bool {
-        self.get(node).is_some_and(|peer| is_within(peer.state.lock().called, time))
+        self.get(node).is_some_and(|peer| is_within(peer.contact(|it| it.called), time))
     }
 
     /// Whether any peer has not responded for a while.
     pub fn is_one_quiet(&self) -> bool {
-        self.iter().any(|(_, peer)| !peer.has_responded(QUIET))
+        self.iter().any(|(_, peer)| !peer.has_responded(self.monitor.limits.stalled))
     }
 
     /// Whether any peer has stopped renewing its claims for a while, which may mean that its disk is stalled.
     pub fn is_one_unfit(&self) -> bool {
-        let has_stopped_renewing =
-            |state: &PeerState| state.renewed.is_some() && !is_within(state.renewed, QUIET);
-        self.iter().any(|(_, peer)| has_stopped_renewing(&peer.state.lock()))
+        self.iter().any(|(_, peer)| peer.is_unfit())
     }
 
     /// For how much longer a peer is drained, as it last said.
@@ -181,7 +205,7 @@ impl Neighbours {
         let claim = |(node, peer): (NodeId, &PeerLiveness)| {
             let state = peer.state.lock();
             let (_, term) = state.claims.range((group, 0)..=(group, u64::MAX)).next_back()?;
-            is_within(state.renewed, peer.timeout).then_some((*term, node))
+            is_within(state.renewed, self.monitor.limits.down).then_some((*term, node))
         };
         self.iter().filter_map(claim).max().map(|(_, node)| node)
     }
@@ -204,14 +228,23 @@ impl Neighbours {
 }
 
 impl PeerLiveness {
+    fn observe(&self, sign: Sign) {
+        self.monitor.observe(Observation::Peer(self.node, sign));
+    }
+
+    fn contact<T: Default>(&self, read: impl FnOnce(&Contact) -> T) -> T {
+        self.monitor.machine().contact(self.node).map(read).unwrap_or_default()
+    }
+
     /// Records a pulse from the peer, and calls `changed` for each group whose claim has changed. Returns the version
     /// of the peer's claims that this node now has.
     pub(super) fn record_pulse(&self, pulse: wire::Pulse, changed: impl Fn(GroupId)) -> u64 {
+        let wire::Pulse { received_bytes: delivered, is_waiting, is_starved, .. } = pulse;
+        self.observe(Sign::Pulse { delivered, is_waiting, is_starved });
         let claims = pulse
             .claims
             .map(|claims| claims.groups.into_iter().map(GroupId).zip(claims.terms).collect());
         let mut state = self.state.lock();
-        state.is_suspect |= pulse.is_waiting;
         if let Some(claims) = claims {
             let before = std::mem::replace(&mut state.claims, claims);
             before.symmetric_difference(&state.claims).for_each(|(group, _)| changed(*group));
@@ -224,83 +257,52 @@ impl PeerLiveness {
     }
 
     /// The peer has responded to a pulse.
-    pub(super) fn record_response(&self, response: &wire::AppendAnswer) {
+    pub(super) fn record_response(&self, response: wire::AppendAnswer, round_trip: Duration) {
         let mut state = self.state.lock();
         state.knows_pulses = response.claims_version.is_some();
         state.knows_dormancy = response.knows_dormancy;
-        state.gives_way = response.gives_way;
-        state.reaches.clone_from(&response.reaches);
         state.drained_until =
             Instant::now().checked_add(Duration::from_millis(response.drained_ms));
-        let before = state.responded.replace(Instant::now());
         drop(state);
-        if !is_within(before, self.timeout) {
+        let (wire::AppendAnswer { reaches, gives_way, .. }, was_down) =
+            (response, !self.responds());
+        self.observe(Sign::Response { round_trip, reaches, gives_way });
+        if was_down {
             self.returns.send_replace(());
         }
     }
 
-    /// See [`RoundTrips::note`].
-    pub(super) fn note_round_trip(&self, round_trip: Duration, limit: Duration) {
-        self.state.lock().round_trips.note(round_trip, limit);
-    }
-
-    pub(super) fn round_trips(&self) -> RoundTrips {
-        self.state.lock().round_trips
-    }
-
-    /// Data for the peer has waited for too long.
-    pub(super) fn note_wait(&self) {
-        let mut state = self.state.lock();
-        (state.has_own_wait, state.is_suspect) = (true, true);
-    }
-
-    pub(super) fn take_suspicion(&self) -> bool {
-        std::mem::take(&mut self.state.lock().is_suspect)
-    }
-
-    pub(super) fn take_own_wait(&self) -> bool {
-        std::mem::take(&mut self.state.lock().has_own_wait)
-    }
-
-    pub(super) fn set_narrow(&self, is_narrow: bool) {
-        self.state.lock().is_narrow = is_narrow;
-    }
-
-    pub(super) fn is_narrow(&self) -> bool {
-        self.state.lock().is_narrow
-    }
-
-    pub(super) fn is_slow(&self) -> bool {
-        self.state.lock().round_trips.is_slow
+    /// Whether this node's data for the peer is stuck.
+    pub(super) fn is_waiting(&self) -> bool {
+        is_within(self.contact(|it| it.stuck[0]), self.monitor.limits.late)
     }
 
     /// The peer's process has died.
     pub(super) fn died(&self) {
-        let mut state = self.state.lock();
-        (state.responded, state.renewed, state.died) = (None, None, Some(Instant::now()));
+        self.observe(Sign::Died);
+        self.state.lock().renewed = None;
+    }
+
+    fn responds(&self) -> bool {
+        self.has_responded(self.monitor.limits.down)
+    }
+
+    fn is_unfit(&self) -> bool {
+        self.state.lock().renewed.is_some_and(|at| at.elapsed() > self.monitor.limits.stalled)
     }
 
     pub(super) fn health(&self) -> Health {
-        let state = self.state.lock();
-        Health {
-            responds: is_within(state.responded, self.timeout),
-            renews_claims: is_within(state.renewed, self.timeout),
-        }
+        let renews_claims = is_within(self.state.lock().renewed, self.monitor.limits.down);
+        Health { responds: self.responds(), renews_claims }
     }
 
     /// When the peer's present process last responded to a pulse.
     pub(super) fn last_response(&self) -> Option<Instant> {
-        self.state.lock().responded
+        self.contact(|it| it.responded)
     }
 
     pub(super) fn has_responded(&self, within: Duration) -> bool {
         is_within(self.last_response(), within)
-    }
-
-    /// Whether the peer has said `within` this time that it reaches `node` directly and promptly.
-    pub(super) fn reaches(&self, node: NodeId, within: Duration) -> bool {
-        let state = self.state.lock();
-        is_within(state.responded, within) && state.reaches.contains(&node.0)
     }
 
     pub(super) fn knows_pulses(&self) -> bool {
@@ -308,14 +310,12 @@ impl PeerLiveness {
     }
 
     pub(super) fn needs_heartbeats(&self) -> bool {
-        let state = self.state.lock();
-        !state.knows_pulses && is_within(state.responded, self.timeout)
+        self.responds() && !self.knows_pulses()
     }
 
     /// Whether it runs an older release, which elects leaders for closed shards too.
     pub(super) fn needs_every_leader(&self) -> bool {
-        let state = self.state.lock();
-        !state.knows_dormancy && is_within(state.responded, self.timeout)
+        self.responds() && !self.state.lock().knows_dormancy
     }
 
     /// When the peer last renewed its claim to lead `group` in `term`.
@@ -325,7 +325,7 @@ impl PeerLiveness {
     }
 
     pub(super) fn has_died_since(&self, time: Instant) -> bool {
-        self.state.lock().died >= Some(time)
+        self.contact(|it| it.died) >= Some(time)
     }
 
     /// Wakes when the peer responds after it was considered down.
@@ -347,12 +347,12 @@ mod tests {
 
     fn pulse(claims_version: u64, term: Option<u64>, vouches: bool) -> wire::Pulse {
         let claims = term.map(|term| wire::Claims { groups: vec![7], terms: vec![term] });
-        wire::Pulse { claims_version, claims, vouches, is_waiting: false }
+        wire::Pulse { claims_version, claims, vouches, ..Default::default() }
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_a_renewing_pulse_of_the_known_version_renews_claims() {
-        let all = Neighbours::new(&Roster::of(2), TIMEOUT);
+        let all = Neighbours::new(&Roster::of(2), Thresholds::usual());
         let peer = all.get(PEER).expect("is known");
         let first = Instant::now();
         assert_eq!(peer.record_pulse(pulse(5, Some(3), true), drop), 5);
@@ -377,13 +377,36 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_peer_is_quiet_until_it_responds_and_some_time_after() {
-        let all = Neighbours::new(&Roster::of(2), TIMEOUT);
+        let all = Neighbours::new(&Roster::of(2), Thresholds::usual());
         assert!(all.is_one_quiet());
         all.get(PEER)
             .expect("is known")
-            .record_response(&wire::AppendAnswer { claims_version: Some(0), ..Default::default() });
+            .record_response(wire::AppendAnswer::default(), Duration::ZERO);
         assert!(!all.is_one_quiet());
-        tokio::time::sleep(2 * QUIET).await;
+        tokio::time::sleep(Duration::from_secs(4)).await;
         assert!(all.is_one_quiet());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_stalls_only_two_seconds_after_its_peer_stops_responding_or_renewing() {
+        for (responses, renewals) in [(1, 1), (300, 900), (900, 300), (300, 0)] {
+            let (all, begun) =
+                (Neighbours::new(&Roster::of(2), Thresholds::usual()), Instant::now());
+            let peer = all.get(PEER).expect("is known");
+            let pulses = async {
+                for count in 0..900 {
+                    peer.record_pulse(pulse(5, Some(3), count < renewals), drop);
+                    if count < responses {
+                        peer.record_response(wire::AppendAnswer::default(), Duration::ZERO);
+                    }
+                    sleep(Duration::from_millis(100)).await;
+                }
+            };
+            tokio::select! {
+                () = pulses => panic!("it never stalls"),
+                () = all.stalled(PEER, true) => {}
+            }
+            assert_eq!(begun.elapsed().as_secs(), responses.min(300) / 10 + 2);
+        }
     }
 }

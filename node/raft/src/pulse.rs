@@ -68,7 +68,12 @@ impl Claims {
             groups: terms.keys().map(|group| group.0).collect(),
             terms: terms.values().copied().collect(),
         });
-        wire::Pulse { claims_version: *version, claims, vouches: renews_claims, is_waiting: false }
+        wire::Pulse {
+            claims_version: *version,
+            claims,
+            vouches: renews_claims,
+            ..Default::default()
+        }
     }
 }
 
@@ -97,8 +102,15 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
             () = &mut due => {
                 due.as_mut().reset(tasks.next_tick(config.pulse()));
                 let has_quorum_contact = liveness.are_majority(|peer| peer.has_responded(config.lease()));
-                let renews_claims = config.knows_pulses && has_quorum_contact && log.stalled_for() < config.stall_max();
-                let pulse = wire::Pulse { is_waiting: peer.take_own_wait(), ..transport.claims.pulse(known, renews_claims) };
+                let renews_claims = config.knows_pulses && has_quorum_contact
+                    && log.stalled_for() < liveness.monitor.limits.stalled;
+                let is_starved = liveness.monitor.machine().is_starved();
+                let pulse = wire::Pulse {
+                    is_waiting: peer.is_waiting(),
+                    received_bytes: Some(transport.channels.received_bytes(to)),
+                    is_starved,
+                    ..transport.claims.pulse(known, renews_claims)
+                };
                 let (sent, response) = (Instant::now(), timeout(config.lease(), transport.pulse(to, pulse)));
                 asked.push(async move { (sent, response.await.ok().and_then(Result::ok)) });
             }
@@ -106,8 +118,7 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
                 transport.witness.pulsed(to, sent, response.as_ref().and_then(|response| response.mark));
                 if let Some(response) = response {
                     known = response.claims_version;
-                    peer.record_response(&response);
-                    peer.note_round_trip(sent.elapsed(), config.round_trip_max());
+                    peer.record_response(response, sent.elapsed());
                 }
             }
         }

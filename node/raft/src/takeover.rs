@@ -44,7 +44,7 @@ pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
         monitor.scan(&groups, now);
         let pause = SCAN_PAUSE_MIN + SCAN_PAUSE_PER_GROUP * monitor.unclaimed.len() as u32;
         let earliest = latest.min(now + pause);
-        let may_start_election = groups.events().can_detect_failures();
+        let may_start_election = groups.neighbours().can_detect_failures();
         let mut due = monitor.schedule.due(now).into_iter().filter(|_| may_start_election);
         let mut next = monitor.schedule.next().map_or(latest, |next| next.clamp(earliest, latest));
         loop {

@@ -111,6 +111,9 @@ async fn a_gray_link_is_relayed_and_used_again_after_the_heal() -> anyhow::Resul
         run(&cluster, "fault gray-link --az az-a --from az-c --for 10m").await?;
         put_large(&cluster, &ZONES).await?;
         wait_relays(&cluster, 2).await?;
+        let (status, reason) =
+            (run(&cluster, "status").await?, "began using a relay to az-c (az-b), because ");
+        ensure!(status.contains(&format!(" ago, az-a {reason}")), status);
         let list = run(&cluster, "fault list").await?;
         ensure!(list.contains("az-a: no message of more than 1400 bytes to and from az-c;"), list);
         wait_in_service(&cluster, true).await?;

@@ -92,6 +92,7 @@ impl Acceptor {
         // The HTTP server has timeouts of its own.
         if self.port == Port::Peer {
             stream.eviction = Some(eviction(place.clone(), self.refusals.clone()));
+            stream.caller.meter = Some(stream.meter.get_or_insert_default().clone());
         }
         stream.caller.place = Some(place);
         stream

@@ -4,15 +4,20 @@
 //! A node names its AZ in the user agent of every request to a peer, so that the peer can tell
 //! nodes from clients on the same port. Invariant: the first name counts. Anybody can send this
 //! header, so it must not be used for more than imposed faults, logs, and on an open cluster a
-//! place among the connections.
+//! place among the connections and the count of a link's bytes.
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
+use tristream_proto::domain::NodeId;
+
 use super::connection_limit::Place;
+use super::meter::Meter;
 
 /// Begins a node's user agent; its AZ follows.
 const AGENT: &str = "tristream-node/";
+/// The next word of a member's user agent; its id follows.
+const ID: &str = " id/";
 
 /// What protects a connection to the peer port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,6 +36,7 @@ pub enum Transport {
 pub struct Caller {
     zone: Option<Arc<OnceLock<Box<str>>>>,
     pub(super) place: Option<Arc<Place>>,
+    pub(super) meter: Option<Meter>,
     /// Its address.
     pub from: Option<IpAddr>,
     /// What protects its connection.
@@ -67,8 +73,13 @@ impl Caller {
 }
 
 /// The user agent of the node in `zone`.
-pub(super) fn agent(zone: &str) -> String {
-    format!("{AGENT}{zone}")
+pub(super) fn agent(zone: &str, node: Option<NodeId>) -> String {
+    node.map_or_else(|| format!("{AGENT}{zone}"), |node| format!("{AGENT}{zone}{ID}{}", node.0))
+}
+
+/// The id in a node's user agent. Older releases name none.
+pub(super) fn node_of_agent(agent: &str) -> Option<NodeId> {
+    agent.split_once(ID)?.1.split(' ').next()?.parse().ok().map(NodeId)
 }
 
 /// The AZ in a node's user agent; `None` for the agent of a client.
@@ -82,7 +93,10 @@ mod tests {
 
     #[test]
     fn a_node_is_known_by_its_agent_and_nobody_else_is() {
-        assert_eq!(zone_of_agent(&format!("{} tonic/0.14.9", agent("az-b"))), Some("az-b"));
+        for node in (0..5_000).map(|id| Some(NodeId(id))).chain([None]) {
+            let agent = format!("{} tonic/0.14.9", agent("az-b", node));
+            assert_eq!((zone_of_agent(&agent), node_of_agent(&agent)), (Some("az-b"), node));
+        }
         assert_eq!(zone_of_agent("tonic/0.14.9"), None);
         assert_eq!(zone_of_agent(AGENT), None);
     }

@@ -8,6 +8,7 @@
 use std::error::Error as _;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -15,7 +16,9 @@ use futures::future::{ready, select_ok};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
-use tonic::transport::Endpoint;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::transport::{Channel, Endpoint};
+use tristream_boxed::boxed;
 use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 use tristream_proto::wire::peer_client::PeerClient;
@@ -63,6 +66,8 @@ pub(super) struct Dialer {
     mismatches: Mutex<Repeated>,
     last_mismatch: Mutex<Option<Mismatch>>,
     trust: Trust,
+    /// The bytes that its connections have received.
+    pub(super) received: Arc<AtomicU64>,
 }
 
 impl Dialer {
@@ -73,6 +78,7 @@ impl Dialer {
             mismatches: Mutex::default(),
             last_mismatch: Mutex::default(),
             trust: net.trust(),
+            received: Arc::default(),
         }
     }
 
@@ -81,7 +87,9 @@ impl Dialer {
         let dialed = self.dial_any(endpoint).await;
         let dropped = dialed.as_ref().err().and_then(|it| it.get_ref()?.downcast_ref::<Dropped>());
         *self.last_mismatch.lock() = dropped.map(|it| it.0.clone());
-        dialed
+        let mut stream = dialed?;
+        stream.meter.get_or_insert_default().attach(|| Some(self.received.clone()));
+        Ok(stream)
     }
 
     /// The mismatch that the last attempt to connect has found, if any.
@@ -143,16 +151,20 @@ impl Dialer {
         let connect = || self.connect(address);
         let Some(addressee) = &self.addressee else { return connect().await };
         let (stream, second) = futures::try_join!(connect(), connect())?;
-        let found = match timeout(PROBE_TIMEOUT, probe(second, endpoint, addressee.request()))
-            .await?
-        {
-            Ok(found) => found,
-            Err(status) if status.source().is_some() => return Err(io::Error::other(status)),
-            Err(status) if status.code() == tonic::Code::Unauthenticated => {
-                return Err(io::Error::other(Dropped(Mismatch::Secret, status.message().into())));
-            }
-            Err(status) => return Err(io::Error::other(status.message())),
-        };
+        let found =
+            match timeout(PROBE_TIMEOUT, client(second, endpoint).probe(addressee.request()))
+                .await?
+            {
+                Ok(found) => found.into_inner(),
+                Err(status) if status.source().is_some() => return Err(io::Error::other(status)),
+                Err(status) if status.code() == tonic::Code::Unauthenticated => {
+                    return Err(io::Error::other(Dropped(
+                        Mismatch::Secret,
+                        status.message().into(),
+                    )));
+                }
+                Err(status) => return Err(io::Error::other(status.message())),
+            };
         let Some(stranger) = addressee.mismatch(&found) else {
             return addressee.check(&found).map(|()| stream);
         };
@@ -222,14 +234,34 @@ impl Addressee {
     }
 }
 
-/// Asks the node at the other end of `stream` to identify itself. Nodes of every release can.
-pub(super) async fn probe(
-    stream: Stream,
-    endpoint: &Endpoint,
-    request: wire::ProbeRequest,
-) -> Result<wire::ProbeResponse, tonic::Status> {
+/// A client that has only this connection.
+fn client(stream: Stream, endpoint: &Endpoint) -> PeerClient<Channel> {
     let mut stream = Some(TokioIo::new(stream));
     let once = move |_| ready(stream.take().ok_or(io::Error::from(io::ErrorKind::ConnectionReset)));
-    let channel = endpoint.connect_with_connector_lazy(tower::service_fn(once));
-    Ok(PeerClient::new(channel).probe(request).await?.into_inner())
+    PeerClient::new(endpoint.connect_with_connector_lazy(tower::service_fn(once)))
+}
+
+/// A connection that only measures its route. Dropping it discards what it has yet to write.
+#[doc(hidden)]
+pub struct Probe {
+    client: PeerClient<Channel>,
+    _end: DropGuard,
+}
+
+impl Probe {
+    pub(super) fn new(stream: Stream, endpoint: &Endpoint) -> Probe {
+        let end = CancellationToken::new();
+        let stream = stream.until(Box::pin(end.clone().cancelled_owned()));
+        Probe { client: client(stream, endpoint), _end: end.drop_guard() }
+    }
+
+    /// Times so many bytes to the peer, or from it. An older release returns an upload, and sends nothing otherwise.
+    #[boxed]
+    pub async fn carry(&self, is_upload: bool, bytes: u64) -> io::Result<Duration> {
+        let ((up, down), begun) = (if is_upload { (bytes, 0) } else { (0, bytes) }, Instant::now());
+        let (padding, response_padding) = (vec![0; up as usize].into(), Some(down as u32));
+        let request = wire::ProbeRequest { padding, response_padding, ..Default::default() };
+        self.client.clone().probe(request).await.map_err(io::Error::other)?;
+        Ok(begun.elapsed())
+    }
 }

@@ -9,6 +9,7 @@ mod caller;
 mod connection_limit;
 mod dialer;
 mod memory;
+mod meter;
 mod moving;
 mod name;
 mod peers;
@@ -26,10 +27,15 @@ mod wrong_port;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_util::either::Either;
 
 use crate::trust::Trust;
 
@@ -40,7 +46,7 @@ pub use acceptor::Acceptor as Door;
 pub use caller::{Caller, Transport, zone_of_agent};
 pub use connection_limit::{Admission, Port};
 #[doc(hidden)]
-pub use dialer::Mismatch;
+pub use dialer::{Mismatch, Probe};
 #[doc(hidden)]
 pub use memory::{MemoryNet, MemoryPort};
 pub use name::KnownNames;
@@ -105,12 +111,34 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Duplex for T {}
 
 /// A connection of any kind: TCP, simulated, or with faults.
 pub struct Stream {
-    inner: Box<dyn Duplex>,
+    inner: Either<TcpStream, Box<dyn Duplex>>,
+    reset: Option<Reset>,
     caller: Caller,
     /// Resolves when the connection must be closed.
     eviction: Option<BoxFuture<'static, ()>>,
     /// Bytes that were read to recognize the protocol, and that the next read returns again.
     unread: Vec<u8>,
+    meter: Option<meter::Meter>,
+}
+
+/// See [`Stream::resettable`].
+#[doc(hidden)]
+#[derive(Clone, Default)]
+pub struct Reset(Arc<AtomicBool>);
+
+impl Reset {
+    /// Makes the connection end with a reset when it is dropped, which discards its unsent bytes.
+    pub fn on_close(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        if self.reset.as_ref().is_some_and(|reset| !reset.0.load(Ordering::Relaxed)) {
+            self.set_linger(None);
+        }
+    }
 }
 
 impl Stream {
@@ -121,7 +149,26 @@ impl Stream {
 
     /// Wraps a connection and the record of who called.
     pub fn from_caller(inner: impl Duplex, caller: Caller) -> Stream {
-        Stream { inner: Box::new(inner), caller, eviction: None, unread: Vec::new() }
+        Stream::of(Either::Right(Box::new(inner)), caller)
+    }
+
+    fn of(inner: Either<TcpStream, Box<dyn Duplex>>, caller: Caller) -> Stream {
+        Stream { inner, reset: None, caller, eviction: None, unread: Vec::new(), meter: None }
+    }
+
+    /// Makes a connection that [`TcpNet`] has accepted end with a reset if this process dies, or if the returned handle
+    /// asks for one. Some SDKs retry a call after a reset, but not after an orderly close.
+    #[doc(hidden)]
+    pub fn resettable(&mut self) -> Reset {
+        self.set_linger(Some(Duration::ZERO));
+        self.reset.get_or_insert_default().clone()
+    }
+
+    fn set_linger(&self, linger: Option<Duration>) {
+        if let Either::Left(socket) = &self.inner {
+            // This fails only if the connection has ended.
+            let _ = socket2::SockRef::from(socket).set_linger(linger);
+        }
     }
 
     /// Closes it when `end` resolves, unless an earlier reason does.
@@ -166,7 +213,10 @@ impl AsyncRead for Stream {
             buf.put_slice(self.unread.drain(..length).as_slice());
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut self.inner).poll_read(cx, buf)
+        let before = buf.filled().len();
+        let read = Pin::new(&mut self.inner).poll_read(cx, buf);
+        self.meter.iter().for_each(|meter| meter.add(buf.filled().len() - before));
+        read
     }
 }
 

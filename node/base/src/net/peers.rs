@@ -7,6 +7,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
@@ -16,21 +17,20 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tristream_boxed::boxed;
 use tristream_proto::domain::NodeId;
-use tristream_proto::wire;
 
-use super::dialer::{Addressee, Dialer, probe};
+use super::dialer::{Addressee, Dialer, Probe};
 use super::moving::{Moving, Waits};
 use super::relay::TunnelNet;
-use super::{Net, Stream, caller};
+use super::{Caller, Net, Stream, caller};
 use crate::members::{Member, Members, PerPeer, Roster};
 use crate::witness::Witness;
 
-/// After this long without data, a channel pings the peer. It closes the connection when no answer
-/// comes within the timeout.
+/// After this long without data, a channel pings the peer. It closes the connection when no byte
+/// moves within the timeout.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a ping may wait behind large messages, as long as bytes move.
-const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
+const PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// HTTP/2 window of a stream of replication: a few messages in flight.
 pub const BULK_WINDOW_BYTES: u32 = 16 << 20;
 /// HTTP/2 window of a connection: the largest that there is. Else streams that nobody reads for a
@@ -98,7 +98,7 @@ impl Peers {
             net.introduce(&member.peer, &member.az);
             let addressee = Addressee { node: member.node, az: member.az.clone(), roster, witness };
             let direct = Arc::new(Dialer::new(&net, &member.peer, Some(addressee)));
-            let endpoint = peer_endpoint(&zone, &member.peer).ok()?;
+            let endpoint = peer_endpoint(&zone, Some(members.me), &member.peer).ok()?;
             let route = watch::Sender::new(Route::direct(&direct));
             let waits: [Arc<Mutex<Waits>>; LANES] = Default::default();
             let channels = std::array::from_fn(|lane| {
@@ -161,8 +161,22 @@ impl Peers {
     #[doc(hidden)]
     pub fn take_longest_wait(&self, node: NodeId) -> Duration {
         let (lanes, now) = (self.channels.get(node), Instant::now());
-        let waits = lanes.into_iter().flat_map(|lanes| &lanes.waits);
+        let waits = lanes.into_iter().flat_map(|lanes| &lanes.waits[BULK..]);
         waits.map(|it| it.lock().take_longest(now)).max().unwrap_or_default()
+    }
+
+    /// The bytes that have arrived on the direct link from `node`.
+    #[doc(hidden)]
+    pub fn received_bytes(&self, node: NodeId) -> u64 {
+        self.channels.get(node).map_or(0, |lanes| lanes.direct.received.load(Ordering::Relaxed))
+    }
+
+    /// Counts the bytes of an accepted connection for the node that has this user `agent`.
+    #[doc(hidden)]
+    pub fn count_bytes_of(&self, caller: &Caller, agent: &str) {
+        let total =
+            || Some(self.channels.get(caller::node_of_agent(agent)?)?.direct.received.clone());
+        caller.meter.iter().for_each(|meter| meter.attach(total));
     }
 
     /// For forwarded requests.
@@ -189,20 +203,13 @@ impl Peers {
         route.dialers[CONTROL].dial(&lanes.endpoint).await.map(drop)
     }
 
-    /// Like [`Peers::test_route`], and then sends so many bytes there and back. The caller sets the deadline.
+    /// Like [`Peers::test_route`], for a connection that then carries large messages.
     #[doc(hidden)]
     #[boxed]
-    pub async fn send_probe(
-        &self,
-        node: NodeId,
-        via: Option<NodeId>,
-        bytes: usize,
-    ) -> io::Result<()> {
+    pub async fn open_probe(&self, node: NodeId, via: Option<NodeId>) -> io::Result<Probe> {
         let found = self.channels.get(node).zip(self.route(node, via));
         let (lanes, route) = found.ok_or_else(|| io::Error::other("it is not a member"))?;
-        let stream = route.dialers[BULK].dial(&lanes.endpoint).await?;
-        let request = wire::ProbeRequest { padding: vec![0; bytes].into(), ..Default::default() };
-        probe(stream, &lanes.endpoint, request).await.map(drop).map_err(io::Error::other)
+        Ok(Probe::new(route.dialers[BULK].dial(&lanes.endpoint).await?, &lanes.endpoint))
     }
 
     /// Makes the connections to `node` direct, or lets them go `via` a relay. Calls that are under way on another route
@@ -261,13 +268,13 @@ pub fn peer_channel(
     window_bytes: u32,
 ) -> anyhow::Result<PeerChannel> {
     let dialer = Arc::new(Dialer::new(net, address, None));
-    Ok(PeerChannel { dialer, endpoint: peer_endpoint(zone, address)?, window_bytes })
+    Ok(PeerChannel { dialer, endpoint: peer_endpoint(zone, None, address)?, window_bytes })
 }
 
-fn peer_endpoint(zone: &str, address: &str) -> anyhow::Result<Endpoint> {
+fn peer_endpoint(zone: &str, me: Option<NodeId>, address: &str) -> anyhow::Result<Endpoint> {
     let endpoint = endpoint(address)?;
     // Left out if the AZ's name is not valid in a header.
-    Ok(endpoint.clone().user_agent(caller::agent(zone)).unwrap_or(endpoint))
+    Ok(endpoint.clone().user_agent(caller::agent(zone, me)).unwrap_or(endpoint))
 }
 
 fn endpoint(address: &str) -> anyhow::Result<Endpoint> {
@@ -302,18 +309,11 @@ fn connect_lazily(
         let (route, settings, waits) = (route.clone(), settings.clone(), waits.clone());
         async move {
             let stream = dial(route, lane, &settings).await?;
-            io::Result::Ok(TokioIo::new(match lane {
-                CONTROL => stream,
-                _ => Stream::new(
-                    Moving::new(stream, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT)
-                        .reporting_to(waits),
-                ),
-            }))
+            let moving = Moving::new(stream, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT);
+            io::Result::Ok(TokioIo::new(Stream::new(moving.reporting_to(waits))))
         }
     });
-    let endpoint =
-        if lane != CONTROL { endpoint.keep_alive_timeout(BULK_PING_TIMEOUT) } else { endpoint };
-    endpoint.connect_with_connector_lazy(connector)
+    endpoint.keep_alive_timeout(PING_TIMEOUT).connect_with_connector_lazy(connector)
 }
 
 /// A connection on the newest route, which closes when that route changes.

@@ -1,5 +1,5 @@
 //! Draining: this node transfers its leaderships and accepts none, so that it can be stopped without a pause. A slow
-//! node does the same (`slowness`), and so does one with a nearly full disk for the shards that can do without it
+//! node does the same (`health`), and so does one with a nearly full disk for the shards that can do without it
 //! (`full_disk`).
 //!
 //! Invariant: a drained node still votes, and starts an election when no other replica does. A drain ends by itself,
@@ -54,7 +54,6 @@ pub(super) async fn run(
 
 async fn transfer_while_slow(groups: impl Fn() -> Option<Groups>) {
     while let Some(groups) = groups() {
-        groups.review_slowness();
         if groups.is_slow() {
             transfer_all(&groups, groups.transport().claims.groups()).await;
         }

@@ -199,7 +199,7 @@ async fn connections(seen: &Seen) -> Factory {
     let transport = Transport::new(
         &peers,
         7,
-        Duration::from_secs(1),
+        crate::health::Thresholds::usual(),
         Duration::ZERO,
         &FreeSpace::new(),
         &Tasks::new(),

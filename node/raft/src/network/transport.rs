@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tristream_base::disk::FreeSpace;
 use tristream_base::members::{Member, PerPeer, Roster};
@@ -23,13 +22,12 @@ use super::pipeline::Lag;
 use super::retry_backlog::RetryBacklog;
 use crate::ack_tracker::Copies;
 use crate::divergence::Diverged;
+use crate::health::Thresholds;
 use crate::intake::Intake;
 use crate::lost_memory::Acknowledgments;
 use crate::peer_liveness::Neighbours;
 use crate::peer_stream::{FORMAT, Lane, PeerStream, Session};
-use crate::progress::Probe;
 use crate::pulse::Claims;
-use crate::slowness::Slowness;
 
 /// The connections to all peers, shared by all groups of the node.
 pub(crate) struct Transport {
@@ -43,7 +41,7 @@ pub(crate) struct Transport {
     pub(crate) intake: Intake,
     pub(crate) diverged: Diverged,
     pub(crate) liveness: Neighbours,
-    pub(crate) slowness: Mutex<Slowness>,
+    pub(crate) channels: Peers,
     pub(crate) claims: Claims,
     pub(crate) copies: Arc<Copies>,
     pub(crate) room: FreeSpace,
@@ -90,13 +88,20 @@ impl Transport {
     pub(crate) fn nowhere() -> Transport {
         let net: Arc<dyn tristream_base::net::Net> = Arc::new(tristream_base::net::TcpNet);
         let peers = Peers::new(&net, &Default::default()).expect("there is no address");
-        Transport::new(&peers, 0, Duration::ZERO, Duration::ZERO, &FreeSpace::new(), &Tasks::new())
+        Transport::new(
+            &peers,
+            0,
+            Thresholds::usual(),
+            Duration::ZERO,
+            &FreeSpace::new(),
+            &Tasks::new(),
+        )
     }
 
     pub(crate) fn new(
         peers: &Peers,
         incarnation: u64,
-        down_after: Duration,
+        limits: Thresholds,
         commit_delay: Duration,
         room: &FreeSpace,
         tasks: &Tasks,
@@ -139,8 +144,8 @@ impl Transport {
             peers: PerPeer::new(&roster, link),
             commit_delay,
             diverged: Diverged::default(),
-            liveness: Neighbours::new(&roster, down_after),
-            slowness: Mutex::default(),
+            liveness: Neighbours::new(&roster, limits),
+            channels: peers.clone(),
             roster,
             witness,
             intake: Intake::default(),
@@ -161,12 +166,17 @@ impl Transport {
         link.pulses.ask(wire::ReplicateFrame { pulse: Some(pulse), ..Default::default() }).await
     }
 
-    /// Asks the peer `from` whether its link to the node `to` is fast. An older release cannot tell.
-    pub(crate) async fn test_link(&self, from: NodeId, to: NodeId, probe: Probe) -> Option<bool> {
-        let is_small_test = probe == Probe::Small;
+    /// Asks the peer `from` to time its link to the node `to`, for at most `within`.
+    pub(crate) async fn test_link(
+        &self,
+        from: NodeId,
+        to: NodeId,
+        within: Duration,
+    ) -> Option<wire::AppendAnswer> {
+        let test_micros_max = within.as_micros().max(1) as u64;
         let frame =
-            wire::ReplicateFrame { test_link_to: to.0, is_small_test, ..Default::default() };
-        self.peers.get(from)?.votes.ask(frame).await.ok()?.is_link_fast
+            wire::ReplicateFrame { test_link_to: to.0, test_micros_max, ..Default::default() };
+        self.peers.get(from)?.votes.ask(frame).await.ok()
     }
 
     pub(crate) fn backlog(&self, with: NodeId) -> Option<&RetryBacklog> {

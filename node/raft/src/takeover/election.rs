@@ -138,7 +138,7 @@ pub(crate) async fn handle_pre_vote(
 /// Whether this replica has no valid leader, so that it would vote for a new one.
 pub(crate) fn has_lost_leader(groups: &Groups, group: &dyn Peer) -> bool {
     // Just after this process was paused, the leader's pulses may still be waiting in its sockets.
-    groups.events().can_detect_failures()
+    groups.neighbours().can_detect_failures()
         && match group.replica_state() {
             // A leader supports a successor only once its own lease has expired.
             ReplicaState::Leader { .. } => group.led_by().is_none(),

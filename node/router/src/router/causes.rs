@@ -42,8 +42,7 @@ impl Router {
 
     /// The same for any group.
     pub fn no_majority_in(&self, group: GroupId) -> Option<String> {
-        let (members, mut absent) = (self.members(), self.absent());
-        absent.retain(|it| members.named(&it.name).is_none_or(|it| !self.is_only_late(it.node)));
+        let (members, absent) = (self.members(), self.absent());
         if let Some(why) = no_majority(&members, &absent) {
             let silent = Vec::from_iter(absent.iter().map(|it| it.name.as_str()));
             return Some(format!("{why} ({})", remedy(&silent, &self.obstacles(&absent))));
@@ -179,14 +178,17 @@ impl Router {
         let own = self.impairment().map(|what| (self.inner.me, what.to_owned()));
         let impaired =
             self.impaired().into_iter().chain(own).map(|(node, what)| (node, Some(what)));
-        let silent = silent.filter(|node| !self.is_only_late(*node));
+        let silent = silent.filter(|node| !self.is_running(*node));
         silent.map(|node| (node, None)).chain(impaired).collect()
     }
 
-    /// Whether a node that has not answered a call is running, and the call may have waited on a narrow link.
-    pub(super) fn is_only_late(&self, node: NodeId) -> bool {
-        let neighbours = self.inner.groups.neighbours();
-        neighbours.responds(node) && neighbours.has_narrow_link()
+    pub(super) fn timed_out(&self, node: NodeId) -> String {
+        super::forward::silent(&self.members().name_of(node))
+    }
+
+    /// Whether a node responds to pulses, so that a call to it can only have been late.
+    pub(super) fn is_running(&self, node: NodeId) -> bool {
+        self.inner.groups.neighbours().responds(node)
     }
 }
 

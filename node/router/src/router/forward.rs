@@ -473,7 +473,7 @@ fn told(zone: &str, status: &Status) -> String {
     format!("{zone} does not respond ({text})")
 }
 
-fn silent(zone: &str) -> String {
+pub(super) fn silent(zone: &str) -> String {
     format!("{zone} does not respond (timed out)")
 }
 

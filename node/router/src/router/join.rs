@@ -18,7 +18,7 @@ use super::Router;
 use super::status::spoken;
 
 /// After how many leases without a sign of life a node counts as silent: 10 s by default.
-pub const SILENT_LEASES: u32 = 10;
+pub const SILENT_LEASES: u32 = tristream_raft::LOST_LEASES;
 const PROBE_TIME: Duration = Duration::from_secs(1);
 const DEADLINE: Duration = Duration::from_secs(5);
 

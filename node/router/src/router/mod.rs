@@ -18,6 +18,7 @@ mod join;
 mod keys;
 mod loads;
 mod moves;
+mod page_limit;
 mod puts;
 mod queues;
 mod quota;
@@ -205,6 +206,7 @@ struct Inner {
     holds: Holds,
     /// Who answered when the other nodes were last asked.
     outlook: Mutex<Outlook>,
+    page_limit: page_limit::PageLimit,
     /// Whether AWS's limits on control calls are enforced.
     limited: bool,
     keys: Arc<Keys>,
@@ -259,6 +261,7 @@ impl Router {
             tips: feed::Tips::new(tasks.clone()),
             holds: Holds::default(),
             outlook: Mutex::default(),
+            page_limit: Default::default(),
             limited,
             keys,
             has_confirmed_keys: AtomicBool::new(false),

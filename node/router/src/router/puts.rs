@@ -39,12 +39,6 @@ use super::attempt::{AttemptError, at_leader};
 use super::route::{Route, Search};
 use super::{Error, Router};
 
-/// A forwarded attempt that is safe to retry gets the remaining time divided by this. If the node does not respond,
-/// that leaves time to try a newly elected leader.
-const ATTEMPT_TIME_PART: u32 = 2;
-/// A forwarded attempt that is safe to retry gets at least this long, if the deadline allows.
-const ATTEMPT_TIME_MIN: Duration = Duration::from_secs(1);
-
 /// How long a put still waits for the former leader's response after a new leader is known.
 const ANSWER_GRACE: Duration = Duration::from_millis(100);
 
@@ -160,6 +154,9 @@ impl Router {
                         () = self.deposed(shard.group, node) => {
                             let why = "no response, and the leader has changed".to_owned();
                             Err(AttemptError::Final(Error::Unknown(why)))
+                        }
+                        () = self.inner.groups.neighbours().stalled(node, true) => {
+                            Err(AttemptError::Final(Error::Unknown(self.timed_out(node))))
                         }
                     },
                 }
@@ -375,11 +372,7 @@ async fn at_shard(
                 Ownership::Moved(version) => return Ok(PutAnswer::Moved(version)),
                 Ownership::Gone => return Err(AttemptError::Final(not_found(stream))),
             }
-            let time = match route {
-                Route::There(_) if is_repeatable => attempt_time(left),
-                _ => left,
-            };
-            let answer = cluster.attempt(route, stream, shard, records, time).await;
+            let answer = cluster.attempt(route, stream, shard, records, left).await;
             let mut doubt = in_doubt.lock();
             match answer {
                 Err(AttemptError::Final(Error::Unknown(why))) if is_repeatable => {
@@ -403,10 +396,6 @@ async fn at_shard(
     let answer = at_leader(search, leader, until, cluster.entropy(), attempt).await;
     share.doubt = doubt.into_inner();
     answer
-}
-
-fn attempt_time(left: Duration) -> Duration {
-    (left / ATTEMPT_TIME_PART).max(ATTEMPT_TIME_MIN).min(left)
 }
 
 /// Whether the shard that a put was routed to still owns its keys, by the newest view.

@@ -16,6 +16,7 @@ use tristream_proto::wire;
 use tristream_state::shard::{self, Page, PageSize};
 
 use super::attempt::{AttemptError, at_leader};
+use super::page_limit::PAGE_TIME;
 use super::records::Local;
 use super::route::{Route, Search};
 use super::{Error, Router};
@@ -30,6 +31,7 @@ const NARROW_BYTES_MAX: usize = 16 << 10;
 const RECORD_BYTES_MIN: usize = 128;
 /// How long a forwarded read waits for a new entry.
 const WAIT_TIME: Duration = Duration::from_secs(1);
+/// How long one replica, and all in turn, may take to begin a response.
 const ATTEMPT_TIME: Duration = Duration::from_secs(2);
 const READ_TIME: Duration = Duration::from_secs(4);
 
@@ -79,12 +81,13 @@ impl Router {
         (count_max, bytes_max): (usize, usize),
         how: wire::ReadShardRequest,
     ) -> Result<Remote, Error> {
-        let (mut count_max, mut bytes_max) = (count_max, bytes_max);
-        if how.peek_upto.is_none() && self.has_replica(shard) {
-            let is_narrow = self.inner.groups.neighbours().has_narrow_link();
-            let most = if is_narrow { NARROW_BYTES_MAX } else { BEHIND_BYTES_MAX };
-            (count_max, bytes_max) = (count_max.min(most / RECORD_BYTES_MIN), bytes_max.min(most));
-        }
+        let most = match self.has_replica(shard) {
+            _ if how.peek_upto.is_some() => usize::MAX,
+            true if self.inner.groups.neighbours().has_narrow_link() => NARROW_BYTES_MAX,
+            true => self.inner.page_limit.bytes().min(BEHIND_BYTES_MAX),
+            false => self.inner.page_limit.bytes(),
+        };
+        let (count_max, bytes_max) = (count_max.min(most / RECORD_BYTES_MIN), bytes_max.min(most));
         let size = PageSize {
             count_max,
             bytes_max: bytes_max.min(if how.waits {
@@ -110,13 +113,40 @@ impl Router {
         Ok(Remote { page, is_stale, entry })
     }
 
+    /// One attempt, from whose duration later pages get their size.
+    async fn page_from(
+        &self,
+        node: NodeId,
+        request: wire::ReadShardRequest,
+        left: Duration,
+    ) -> Result<wire::ReadShardResponse, AttemptError> {
+        let begun = Instant::now();
+        let response = tokio::select! {
+            biased;
+            response = self.inner.forward.read_shard(node, request, left) => response,
+            () = self.inner.groups.neighbours().stalled(node, false) => Err(AttemptError::retry(self.timed_out(node))),
+        };
+        let bytes = match &response {
+            _ if request.waits => 0,
+            Ok(page) => page
+                .records
+                .iter()
+                .map(|it| it.data.len() + it.partition_key.len() + RECORD_BYTES_MIN)
+                .sum(),
+            // The response has begun, and an unknown part of it has arrived.
+            Err(_) if begun.elapsed() > left + PAGE_TIME => request.bytes_max as usize / 2,
+            Err(_) => 0,
+        };
+        self.inner.page_limit.note(bytes, begun.elapsed(), self.with_round_trips(PAGE_TIME));
+        response
+    }
+
     async fn ask_for_page(
         &self,
         shard: &Shard,
         request: wire::ReadShardRequest,
     ) -> Result<(Page, (bool, Option<EntryId>)), Error> {
-        let forward = &self.inner.forward;
-        let read = |node, left| forward.read_shard(node, request, left).boxed();
+        let read = |node, left| self.page_from(node, request, left).boxed();
         let response = self.at_replica(shard, read).await?;
         let records = response.records.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
         let page = Page {

@@ -108,6 +108,10 @@ impl Router {
         }
         let archive = self.archive_status().await;
         let is_planning = self.is_planning() || answers.values().any(|answer| answer.is_planning);
+        let mut health_changes = self.inner.groups.neighbours().changes();
+        health_changes.extend(answers.values().flat_map(|it| it.health_changes.clone()));
+        health_changes.sort_by_cached_key(|change| change.age_ms);
+        health_changes.reverse();
         let own = self.inner.moves.lock().clone();
         let moves = own.or_else(|| answers.into_values().find_map(|answer| answer.moves));
         let status = wire::ClusterStatusResponse {
@@ -117,6 +121,7 @@ impl Router {
             zone_delay_ms: self.inner.shards.metrics().zone_delay_ms(),
             is_planning,
             outages: Vec::new(),
+            health_changes,
             archive,
             cluster,
             nodes,
@@ -134,7 +139,7 @@ impl Router {
         if let Some(what) = self.impaired().get(&node) {
             return Some(format!("the node {what}: see its /readyz and its log"));
         }
-        self.is_only_late(node).then(|| {
+        self.is_running(node).then(|| {
             let me = self.members().name_of(self.inner.me);
             format!(
                 "the node is running, but its status came late: check the link between it and {me}"
@@ -220,6 +225,7 @@ impl Router {
             is_planning: self.is_planning(),
             drained_seconds: self.drained_seconds(),
             log_bytes: self.inner.groups.stored_bytes(),
+            health_changes: self.inner.groups.neighbours().changes(),
         }
     }
 

@@ -1,7 +1,7 @@
-//! The nodes that do not answer this one, for errors, logs and `/readyz` to name.
+//! Finds out why a node is down, or cannot store entries, for errors, logs and `/readyz` to name.
 //!
-//! The others are asked only while there is a sign of trouble, so a healthy cluster pays nothing. Must not know which
-//! groups suffer.
+//! The others are asked only while there is a sign of trouble, so a healthy cluster pays nothing. Invariant: a node that
+//! responds to pulses is never absent. Must not know which groups suffer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,12 +17,10 @@ use tristream_proto::domain::NodeId;
 use super::Router;
 use super::attempt::AttemptError;
 
-/// A node that does not answer within this time is absent.
+/// How long a node has to say who it is.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// Longer, because the node that is asked for its status asks the others first.
 const STATUS_TIME: Duration = Duration::from_secs(2);
-/// A node that sent something within this time reaches this one. Without a leader it asks for votes more often.
-const CALL_TIME: Duration = Duration::from_secs(5);
 
 /// A node that does not answer this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,12 +99,13 @@ impl Router {
                         }
                         return None;
                     }
+                    Err(_) if self.is_running(member.node) => return None,
                     Err(AttemptError::Retry { why, .. } | AttemptError::RetryInDoubt(why)) => why,
                     Err(AttemptError::Final(error)) => error.to_string(),
                 };
                 let known = before.iter().find(|absent| absent.name == member.name);
                 let since = known.map_or_else(Instant::now, |absent| absent.since);
-                let recently = CALL_TIME.min(since.elapsed());
+                let recently = self.inner.groups.lease().min(since.elapsed());
                 let reaches_us = self.inner.groups.neighbours().has_called(member.node, recently);
                 let (name, peer) = (member.name.clone(), member.peer.clone());
                 Some(Absent { name, peer, why, since, reaches_us })

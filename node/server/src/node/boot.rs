@@ -79,8 +79,6 @@ pub(super) struct Floors {
     pub(super) groups: Groups,
     pub(super) log: Log,
     pub(super) witness: Witness,
-    /// Whether this node stays behind a commit of the metadata.
-    pub(super) is_behind: Arc<std::sync::atomic::AtomicBool>,
     /// This node and its view of the metadata, for a [`super::Window`].
     pub(super) view: OnceLock<(NodeId, watch::Receiver<Arc<metadata::View>>)>,
 }
@@ -143,13 +141,7 @@ impl Boot {
         let fresh = log.group(GroupId::META).state().last.is_none();
         // From here on a shutdown closes the groups and the log.
         let (witness, view) = (self.portrait.witness().clone(), OnceLock::new());
-        let _ = self.floors.set(Floors {
-            groups: groups.clone(),
-            log,
-            witness,
-            view,
-            is_behind: Arc::default(),
-        });
+        let _ = self.floors.set(Floors { groups: groups.clone(), log, witness, view });
         // Before any group opens: a peer may need an entry of this log to repair its own before its group can open.
         let inbound = Inbound::new(groups.clone(), members.cluster.clone());
         self.rpc.inbound.send_replace(Some(inbound));
@@ -306,8 +298,7 @@ impl Boot {
         };
         self.serve(api, is_new, &router, &metadata);
         let groups_open = placement.groups_open;
-        let is_behind = self.floors.get().map(|it| it.is_behind.clone()).unwrap_or_default();
-        readiness::Watcher { groups, metadata, groups_open, router, is_behind }
+        readiness::Watcher { groups, metadata, groups_open, router }
             .run(&self.ready, &self.tasks)
             .await;
         Ok(())

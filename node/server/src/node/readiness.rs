@@ -6,17 +6,14 @@
 //! no client uses them yet. Nor does a full disk: it refuses puts, and whoever makes room needs the node.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tristream_base::planted;
 use tristream_base::tasks::Tasks;
 use tristream_proto::domain::GroupId;
-use tristream_raft::Groups;
+use tristream_raft::{Groups, Outage};
 use tristream_router::router::{self, Absent, Router};
 use tristream_state::metadata::{self, View};
 
@@ -46,7 +43,7 @@ enum Lack {
     Metadata,
     /// Its disk completes no write.
     Disk,
-    /// Most zones do not respond to it, although their leaders may still reach it.
+    /// It is isolated, although the leaders of other zones may still reach it.
     Peers,
 }
 
@@ -104,8 +101,6 @@ pub(super) struct Watcher {
     pub(super) metadata: metadata::Handle,
     pub(super) groups_open: watch::Receiver<bool>,
     pub(super) router: Router,
-    /// Set while the metadata has lagged for longer than `GRACE`.
-    pub(super) is_behind: Arc<AtomicBool>,
 }
 
 impl Watcher {
@@ -113,13 +108,12 @@ impl Watcher {
     pub(super) async fn run(self, ready: &watch::Sender<Result<(), String>>, tasks: &Tasks) {
         let (mut verdict, mut lag) = (Verdict::default(), Lag::default());
         let (mut news, mut looking) = (News::default(), None::<BoxFuture<'_, ()>>);
-        let (mut looked, mut keeps_up) = (Instant::now(), Verdict::default());
+        let mut looked = Instant::now();
         loop {
             let now = Instant::now();
             let view = self.metadata.view();
             let lags = lag.lasts(view.applied, self.metadata.leader_committed());
-            let is_behind = !keeps_up.look(lags, now) && !planted!(BacklogBlocks);
-            self.is_behind.store(is_behind, Ordering::Relaxed);
+            self.groups.neighbours().note_metadata_lag(lags);
             let lack = lack(&self.groups, &view, *self.groups_open.borrow())
                 .or(self.groups.is_stalled().then_some(Lack::Disk))
                 .or(self.is_cut_off().then_some(Lack::Peers))
@@ -161,8 +155,7 @@ impl Watcher {
     }
 
     fn is_cut_off(&self) -> bool {
-        let (members, peers) = (self.router.members(), self.groups.neighbours());
-        !members.has_most_zones(|it| it.node == members.me || peers.responds(it.node))
+        self.groups.neighbours().outage() == Some(Outage::Isolated)
     }
 
     /// What `/readyz` says: which of the two the node can, and what it waits for.

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tristream_api::http::Standing;
 use tristream_base::tasks::Kind;
+use tristream_raft::Outage;
 
 use super::boot::Boot;
 
@@ -30,27 +31,18 @@ pub(super) fn watch(
             slot.get_or_init(|| ());
         }
     });
-    let (routers, floors) = (boot.rpc.router.subscribe(), boot.floors.clone());
-    let silence_max = Duration::from_millis(boot.config.raft.election_timeout_ms_max);
+    let floors = boot.floors.clone();
     move || {
         if is_stopping.load(Ordering::Relaxed) {
             return Standing::Stopping;
         }
-        let members = routers.borrow().as_ref().map(|router| router.members());
-        let (Some(()), Some(members), Some(floors)) = (started.get(), members, floors.get()) else {
-            return Standing::Starting;
-        };
-        // A node needs both directions: it forwards puts, and the leaders send it records.
-        let peers = floors.groups.neighbours();
-        let is_in_touch = |node| {
-            node == members.me || peers.responds(node) && peers.has_called(node, silence_max)
-        };
-        match members.has_most_zones(|member| is_in_touch(member.node)) {
-            true if floors.groups.is_stalled() => Standing::Stalled,
-            true if floors.groups.is_slow() => Standing::Slow,
-            true if floors.is_behind.load(Ordering::Relaxed) => Standing::Behind,
-            true => Standing::Serving,
-            false => Standing::Isolated,
+        let Some(floors) = started.get().and(floors.get()) else { return Standing::Starting };
+        match floors.groups.neighbours().outage() {
+            None => Standing::Serving,
+            Some(Outage::Isolated) => Standing::Isolated,
+            Some(Outage::Stalled) => Standing::Stalled,
+            Some(Outage::Slow) => Standing::Slow,
+            Some(Outage::Behind) => Standing::Behind,
         }
     }
 }

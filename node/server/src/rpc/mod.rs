@@ -196,6 +196,7 @@ pub fn serve(
         .max_decoding_message_size(group_service::REQUEST_BYTES_MAX);
     let (accepted, tunnels) = mpsc::channel(1);
     let relay = relay_service::RelayService { inbound: raft.inbound.clone(), accepted };
+    let inbound = raft.inbound.clone();
     let raft = RaftServer::new(raft)
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
@@ -208,7 +209,7 @@ pub fn serve(
         .max_concurrent_streams(CALLS_MAX)
         // Callers give up many calls at once while this node is busy. By default the 21st would close their connection.
         .http2_max_pending_accept_reset_streams(Some(CALLS_MAX as usize))
-        .layer(InterceptorLayer::new(move |request| admit(request, trust.stage())))
+        .layer(InterceptorLayer::new(move |request| admit(request, trust.stage(), &inbound)))
         .layer(option_layer(faults.map(gate::Gate::new)))
         .layer(layer_fn(screen))
         .layer(layer_fn(move |inner| Guarded { inner, guard: guard.clone() }))
@@ -251,13 +252,20 @@ pub fn serve(
     });
 }
 
-/// Refuses a client that came while clients had all their connections.
-fn admit(request: Request<()>, stage: Stage) -> Result<Request<()>, Status> {
+/// Refuses a client that came while clients had all their connections, and counts the bytes of a node.
+fn admit(
+    request: Request<()>,
+    stage: Stage,
+    inbound: &watch::Receiver<Option<Inbound>>,
+) -> Result<Request<()>, Status> {
     let agent = request.metadata().get("user-agent").and_then(|agent| agent.to_str().ok());
-    match request.extensions().get::<Caller>() {
-        Some(caller) if !caller.may_stay(access::is_node(agent, caller, stage)) => {
-            Err(Status::unavailable("the node's client connection limit is reached"))
-        }
-        _ => Ok(request),
+    let Some(caller) = request.extensions().get::<Caller>() else { return Ok(request) };
+    let is_node = access::is_node(agent, caller, stage);
+    if !caller.may_stay(is_node) {
+        return Err(Status::unavailable("the node's client connection limit is reached"));
     }
+    if is_node && let Some(inbound) = &*inbound.borrow() {
+        inbound.peers().count_bytes_of(caller, agent.unwrap_or_default());
+    }
+    Ok(request)
 }

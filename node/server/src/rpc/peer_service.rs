@@ -182,7 +182,10 @@ impl Peer for PeerService {
         let is_client = Grant::of(&request).call().is_some_and(|call| call.is_enforced());
         let request: wire::ProbeRequest =
             if is_client { Default::default() } else { request.into_inner() };
-        let padding = request.padding.clone();
+        let padding = match request.response_padding {
+            Some(bytes) => vec![0; bytes.min(1 << 20) as usize].into(),
+            None => request.padding.clone(),
+        };
         let response = self.portrait.respond(request).await;
         let impairment = self.router().map_or(Some("is still starting"), |it| it.impairment());
         let impairment = impairment.unwrap_or_default().to_owned();

@@ -102,9 +102,7 @@ impl Handle {
     async fn wait_for_pulses(&self, end: Instant) {
         let (peers, lease, now) = (self.groups.neighbours(), self.groups.lease(), Instant::now());
         let until = now + lease.min(end.saturating_duration_since(now)) / 2;
-        let is_unclear = |node: &NodeId| {
-            *node != self.groups.me() && peers.responds(*node) == (peers.silence(*node) > lease / 4)
-        };
+        let is_unclear = |node: &NodeId| *node != self.groups.me() && peers.is_changing(*node);
         while Instant::now() < until && self.view().layout.nodes.keys().any(is_unclear) {
             sleep(CHECK_PAUSE).await;
         }

@@ -14,6 +14,9 @@ use tristream_proto::wire::refusal::Kind;
 use super::{AttemptError, Forward, bounded, peer_client, refused, refused_repeatable, repeatable};
 use crate::router::Error;
 
+/// How long a page may take to arrive while its bytes move. The largest record needs 9 s at 10 Mbit/s.
+const TRANSFER_TIME_MAX: Duration = Duration::from_secs(20);
+
 impl Forward {
     /// Probes whichever node is at the address of `member`.
     pub(in crate::router) async fn probe_at(
@@ -106,7 +109,8 @@ impl Forward {
     ) -> Result<wire::ReadShardResponse, AttemptError> {
         let mut client = self.peer(node)?;
         let asked = client.read_shard(bounded(request, left));
-        let response = repeatable(self.zone(node), asked, left).await?;
+        // The request's own deadline ends when the response begins.
+        let response = repeatable(self.zone(node), asked, left + TRANSFER_TIME_MAX).await?;
         if let Some(refusal) = &response.refusal
             && refusal.kind() == Kind::Throttled
             && request.is_counted

@@ -525,13 +525,6 @@ fn a_view_says_whether_a_shard_still_takes_records() {
 }
 
 #[test]
-fn a_silent_node_is_left_in_time_to_ask_another() {
-    assert_eq!(attempt_time(Duration::from_secs(5)), Duration::from_millis(2_500));
-    assert_eq!(attempt_time(Duration::from_millis(1_500)), Duration::from_secs(1));
-    assert_eq!(attempt_time(Duration::from_millis(300)), Duration::from_millis(300));
-}
-
-#[test]
 fn a_put_that_no_shard_would_take_is_not_sent_anywhere() {
     let record = |data_bytes| {
         let data = Bytes::from(vec![0; data_bytes]);

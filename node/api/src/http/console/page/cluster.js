@@ -1,4 +1,4 @@
-// The view of the cluster: a sentence, the lanes, the hour, the archive, and the nodes' warnings.
+// The view of the cluster: a sentence, the lanes, the hour, the archive, and the nodes' warnings and changes of health.
 
 import { condition } from './condition.js';
 import { $, fill, link, make, theirs } from './dom.js';
@@ -24,6 +24,14 @@ function archiveNotes({ archive, zones }) {
   ];
 }
 
+const CHANGES_MAX = 8;
+
+function changeNotes({ zones }) {
+  const changes = zones.flatMap(({ name, health }) => (health?.changes ?? []).map(([age, text]) => ({ name, age, text })));
+  const newest = changes.sort((one, other) => one.age - other.age).slice(0, CHANGES_MAX);
+  return newest.map(({ name, age, text }) => make('li', `${lasting(age)} ago, `, make('strong', name), ' ', theirs(text)));
+}
+
 export function draw() {
   fill('condition', ...condition(), ' ', cluster.streams.length ? '' : link('#stream', 'Create a stream'));
   drawLanes($('cluster-lanes'));
@@ -31,4 +39,5 @@ export function draw() {
   fill('archive', ...archiveNotes(cluster));
   const warnings = ({ name, health }) => health?.warnings.map((text) => make('li', make('strong', `${name} warns: `), theirs(text))) ?? [];
   fill('warnings', ...cluster.zones.flatMap(warnings));
+  fill('changes', ...changeNotes(cluster));
 }

@@ -1,0 +1,111 @@
+//! The reasons of the machine's states, as the log, `status` and the console show them.
+//!
+//! Pure. Invariant: nothing is decided here. Must not know who reads them.
+
+use tristream_base::members::Member;
+
+use super::{Flaw, Link, Machine, Outage, State};
+
+impl Machine {
+    pub(super) fn peer_reason(
+        &self,
+        peer: &Member,
+        link: &Link,
+        before: Option<State>,
+        state: State,
+    ) -> String {
+        let name = &peer.name;
+        match state {
+            State::Down if link.contact.responded.is_none() => {
+                format!("lost {name}, because its port refuses connections")
+            }
+            State::Down => {
+                format!(
+                    "lost {name}, because it responded to no pulse for {} ms",
+                    self.limits.down.as_millis()
+                )
+            }
+            State::Relayed(relay) => {
+                let (relay, (cause, _)) = (self.members.name_of(relay), self.flaw(peer, link));
+                format!("began using a relay to {name} ({relay}), because {cause}")
+            }
+            State::Direct if before == Some(State::Down) => {
+                format!("regained {name}, because it responded to a pulse")
+            }
+            State::Direct if link.good_since.is_some() => {
+                format!("stopped relaying to {name}, because the direct link works again")
+            }
+            State::Direct => format!("stopped relaying to {name}, because the relay failed"),
+        }
+    }
+
+    pub(super) fn node_reason(&self, before: Option<Outage>) -> String {
+        let cause = match (self.outage, before) {
+            (Some(Outage::Isolated), _) => "it has no two-way contact with another zone",
+            (Some(Outage::Stalled), _) => "its disk completes no write",
+            (Some(Outage::Slow), _) => &self.slowness(),
+            (Some(Outage::Behind), _) => "its metadata lags behind the leader's",
+            (None, Some(Outage::Stalled)) => "its disk completes writes again",
+            (None, Some(Outage::Slow)) => "it is no longer slower than the other zones",
+            (None, Some(Outage::Behind)) => "its metadata has caught up",
+            (None, _) => "it has contact with another zone again",
+        };
+        let change = if self.outage.is_some() { "went out of" } else { "returned to" };
+        format!("{change} service, because {cause}")
+    }
+
+    /// The warnings that hold now, each with its remedy.
+    pub(in crate::health) fn warnings(&self) -> Vec<String> {
+        let relayed = self.peers().filter_map(|(peer, link)| {
+            let State::Relayed(relay) = self.states.get(&peer.node)? else { return None };
+            let cause = match (link.good_since, self.flaw(peer, link)) {
+                (Some(_), _) => {
+                    format!("the direct link has been back for less than {} s", link.hold.as_secs())
+                }
+                (None, (cause, remedy)) => format!("{cause}: {remedy}"),
+            };
+            Some(format!(
+                "this node reaches {} through {}, because {cause}",
+                peer.name,
+                self.members.name_of(*relay)
+            ))
+        });
+        let slow = (self.outage == Some(Outage::Slow)).then(|| {
+            format!(
+                "{}, so this node leads nothing and fails its health check: check its network (latency, MTU and \
+                 bandwidth) and its load",
+                self.slowness()
+            )
+        });
+        slow.into_iter().chain(relayed).collect()
+    }
+
+    fn flaw(&self, peer: &Member, link: &Link) -> (String, &'static str) {
+        match &link.flaw {
+            Some(Flaw::Cut(why)) => (
+                format!("it does not respond at {} ({why})", peer.peer),
+                "correct the address, or check what blocks it",
+            ),
+            Some(Flaw::Slow) => (
+                format!(
+                    "round trips on the direct link take more than {} ms",
+                    self.limits.round_trip_max.as_millis()
+                ),
+                "check its latency and load",
+            ),
+            _ => (
+                "the direct link does not carry large messages".to_owned(),
+                "check its MTU and bandwidth",
+            ),
+        }
+    }
+
+    fn slowness(&self) -> String {
+        let limit = self.limits.round_trip_max.as_millis();
+        match self.exits().all(|link| link.flaw == Some(Flaw::Slow)) {
+            true if self.is_starved() => "the process gets too little CPU time".to_owned(),
+            true => format!("round trips to the other zones take more than {limit} ms"),
+            false => "the links to the other zones do not carry large messages".to_owned(),
+        }
+    }
+}

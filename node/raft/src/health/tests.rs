@@ -1,0 +1,271 @@
+//! The promises of docs/internals/failover.md, for generated histories of links and loads.
+
+mod world;
+
+use std::time::Duration;
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use tristream_proto::domain::NodeId;
+
+use super::{Observation, Outage, Sign, Thresholds};
+use crate::Config;
+use world::{BETWEEN, Wire, World};
+
+const FAST: Wire = Wire { kbits: [1_000_000; 2], round_trip_ms: 1, queue_ms: 0, is_cut: false };
+const CUT: Wire = Wire { is_cut: true, ..FAST };
+const GRAY: Wire = Wire { kbits: [0; 2], ..FAST };
+
+impl Thresholds {
+    /// Those of the default settings.
+    pub(crate) fn usual() -> Thresholds {
+        let [heartbeat, election_timeout_min, election_timeout_max] =
+            [200, 600, 1_000].map(Duration::from_millis);
+        Thresholds::of(&Config {
+            heartbeat,
+            election_timeout_min,
+            election_timeout_max,
+            knows_pulses: true,
+            renewal: None,
+        })
+    }
+}
+
+/// A link of at least `kbits`, whose round trips take less than `round_trip_ms` even under load.
+fn wire(kbits: u64, round_trip_ms: u64) -> impl Strategy<Value = Wire> {
+    (kbits..2 * kbits, 0..8_u32, 1..round_trip_ms, 0..7_u32).prop_map(
+        |(kbits, doublings, loaded, halvings)| {
+            let round_trip_ms = (loaded >> halvings).max(1);
+            Wire {
+                kbits: [kbits << doublings; 2],
+                round_trip_ms,
+                queue_ms: loaded - round_trip_ms,
+                is_cut: false,
+            }
+        },
+    )
+}
+
+/// A link that is cut, slow, or narrow or gray in one direction or both.
+fn bad_wire() -> impl Strategy<Value = Wire> {
+    let narrow = (prop_oneof![Just(0), 1..3_000_u64], 0..3_usize, 0..200_u64).prop_map(
+        |(kbits, wide, queue_ms)| Wire {
+            kbits: [0, 1].map(|way| if way == wide { 100_000 } else { kbits }),
+            queue_ms,
+            ..FAST
+        },
+    );
+    let slow = (450..2_000_u64).prop_map(|round_trip_ms| Wire {
+        round_trip_ms,
+        kbits: [20_000; 2],
+        ..FAST
+    });
+    prop_oneof![Just(CUT), slow, narrow]
+}
+
+fn any_wires() -> impl Strategy<Value = [Wire; 3]> {
+    prop::array::uniform3(prop_oneof![Just(FAST), wire(500, 300), bad_wire()].boxed())
+}
+
+fn load() -> impl Strategy<Value = [[u64; 2]; 3]> {
+    prop::array::uniform3(prop::array::uniform2(prop_oneof![Just(0), 1..6_u64]))
+}
+
+/// Loads, each with its duration in milliseconds.
+fn loads() -> impl Strategy<Value = Vec<([[u64; 2]; 3], u64)>> {
+    prop::collection::vec((load(), 100..8_000_u64), 1..12)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(84), ..ProptestConfig::default() })]
+
+    #[test]
+    fn equal_links_change_nothing_whatever_the_load(wire in wire(500, 900), loads in loads()) {
+        let mut world = World::new(wire);
+        for (load, ms) in loads {
+            world.load = load;
+            world.run(ms);
+        }
+        prop_assert_eq!(world.reports, []);
+    }
+
+    #[test]
+    fn a_supported_link_is_never_left(wires in prop::array::uniform3(wire(10_000, 300)), loads in loads()) {
+        let mut world = World::new(FAST);
+        world.wires = wires;
+        world.run(2_000);
+        for (load, ms) in loads {
+            world.load = load;
+            world.run(ms);
+        }
+        prop_assert_eq!(world.reports, []);
+    }
+
+    #[test]
+    fn a_bad_link_is_relayed_within_six_seconds_and_the_node_stays(bad in bad_wire(), link in 0..2_usize) {
+        let mut world = World::new(FAST);
+        (world.wires[link], world.load[link]) = (bad, [1; 2]);
+        world.run(6_000);
+        prop_assert!(world.is_relayed[link] && !world.is_relayed[1 - link]);
+        prop_assert!(world.reports.iter().all(|(_, text)| !text.contains("service")), "{:?}", world.reports);
+    }
+
+    #[test]
+    fn a_bad_node_beside_a_good_pair_leaves_within_ten_seconds(bad in [bad_wire(), bad_wire()], link in 0..2_usize) {
+        let mut world = World::new(FAST);
+        (world.wires, world.load[link]) = ([bad[0], bad[1], FAST], [1; 2]);
+        world.run(10_000);
+        for _ in 0..300 {
+            prop_assert!(world.machine.outage.is_some(), "{:?}", world.reports);
+            world.run(100);
+        }
+    }
+
+    #[test]
+    fn a_steady_condition_ends_in_a_steady_state_and_a_repair_in_the_first_one(
+        history in prop::collection::vec((any_wires(), load(), 100..20_000_u64), 1..5),
+    ) {
+        let mut world = World::new(FAST);
+        for (wires, load, ms) in history {
+            (world.wires, world.load) = (wires, load);
+            world.run(ms);
+        }
+        world.run(120_000);
+        let settled = world.reports.len();
+        world.run(120_000);
+        prop_assert_eq!(world.reports.len(), settled, "{:#?}", world.reports);
+        world.wires = [FAST; 3];
+        world.run(100_000);
+        prop_assert_eq!((world.is_relayed, world.machine.outage), ([false; 2], None));
+    }
+
+    /// The process runs for moments. In each, it may or may not get as far as the pulses.
+    #[test]
+    fn a_starved_cluster_changes_nothing(moments in prop::collection::vec((200..1_500_u64, any::<bool>()), 200)) {
+        let mut world = World::new(FAST);
+        world.are_peers_starved = true;
+        world.run(100);
+        for (count, (gap, hears)) in moments.into_iter().enumerate() {
+            world.ms += gap;
+            world.tick();
+            if hears || count % 6 == 0 {
+                world.pulses();
+            }
+        }
+        prop_assert!(world.machine.is_starved());
+        prop_assert_eq!(world.reports, []);
+    }
+}
+
+#[test]
+fn a_node_that_alone_is_starved_leaves() {
+    let mut world = World::new(FAST);
+    for _ in 0..10 {
+        world.ms += 700;
+        world.tick();
+        world.pulses();
+    }
+    assert_eq!(
+        texts(&world),
+        ["went out of service, because the process gets too little CPU time"]
+    );
+    world.run(10_000);
+    assert_eq!(world.machine.outage, None);
+}
+
+#[test]
+fn the_hold_doubles_with_each_relapse_until_the_link_is_stable() {
+    let mut world = World::new(FAST);
+    let holds = [100, 100, 100, 100, 100, 400, 100].map(|seconds| {
+        world.wires[0] = CUT;
+        world.run(2_000);
+        world.wires[0] = FAST;
+        let healed = world.ms;
+        world.run(seconds * 1_000);
+        (world.reports.last().expect("it has returned").0 - healed) / 5_000 * 5
+    });
+    assert_eq!(holds, [5, 10, 20, 40, 80, 80, 5]);
+}
+
+#[test]
+fn a_relay_that_fails_ends_the_hold() {
+    let mut world = World::new(FAST);
+    world.wires[0] = CUT;
+    world.run(1_500);
+    assert!(world.is_relayed[0]);
+    world.wires = [FAST, CUT, CUT];
+    world.run(1_500);
+    assert_eq!((world.is_relayed, world.machine.outage), ([false; 2], None));
+}
+
+#[test]
+fn an_older_peer_is_relayed_for_a_gray_link_but_not_for_a_busy_one() {
+    let mut world = World::new(Wire { kbits: [10_000; 2], queue_ms: 50, ..FAST });
+    (world.are_peers_older, world.load[0]) = (true, [4; 2]);
+    world.run(60_000);
+    assert_eq!(world.reports, []);
+    world.wires[0] = GRAY;
+    world.run(15_000);
+    assert!(world.is_relayed[0]);
+}
+
+#[test]
+fn neither_a_busy_link_nor_a_dead_peer_costs_probes() {
+    let mut world = World::new(Wire { kbits: [10_000; 2], ..FAST });
+    world.load[0] = [0, 4];
+    world.run(1_000);
+    let before = world.measurements;
+    world.run(30_000);
+    (world.wires[1], world.wires[BETWEEN]) = (CUT, CUT);
+    world.run(30_000);
+    assert_eq!(world.measurements, before);
+}
+
+#[test]
+fn a_node_that_was_paused_waits_for_pulses_before_it_detects_failures() {
+    let mut world = World::new(FAST);
+    world.ms += 5_000;
+    assert!(!world.machine.can_detect_failures(world.now()), "also before its next tick");
+    world.tick();
+    world.run(300);
+    assert!(!world.machine.can_detect_failures(world.now()));
+    world.run(100);
+    assert!(world.machine.can_detect_failures(world.now()) && !world.machine.is_starved());
+    assert_eq!(world.reports, []);
+}
+
+#[test]
+fn every_change_has_its_reason() {
+    let mut world = World::new(FAST);
+    world.wires = [CUT; 3];
+    world.observe(Observation::Peer(NodeId(2), Sign::Died));
+    world.run(1_000);
+    assert_eq!(world.machine.outage, Some(Outage::Isolated));
+    (world.wires, world.load[0]) = ([GRAY, FAST, FAST], [1; 2]);
+    world.run(3_000);
+    (world.wires, world.disk_wait) = ([FAST; 3], Duration::from_secs(2));
+    world.observe(Observation::MetadataLags(true));
+    world.run(10_000);
+    world.disk_wait = Duration::ZERO;
+    world.run(100);
+    world.observe(Observation::MetadataLags(false));
+    world.run(100);
+    let expected = [
+        "lost az-2, because its port refuses connections",
+        "lost az-3, because it responded to no pulse for 600 ms",
+        "went out of service, because it has no two-way contact with another zone",
+        "regained az-2, because it responded to a pulse",
+        "returned to service, because it has contact with another zone again",
+        "regained az-3, because it responded to a pulse",
+        "began using a relay to az-2 (az-3), because the direct link does not carry large messages",
+        "went out of service, because its disk completes no write",
+        "stopped relaying to az-2, because the direct link works again",
+        "went out of service, because its metadata lags behind the leader's",
+        "returned to service, because its metadata has caught up",
+    ];
+    assert_eq!(texts(&world), expected);
+}
+
+fn texts(world: &World) -> Vec<&str> {
+    world.reports.iter().map(|(_, text)| text.as_str()).collect()
+}
