@@ -95,9 +95,14 @@ impl Options {
     }
 }
 
+/// How long a node that stops keeps its groups open for the HTTP calls in flight.
+const CALLS_WAIT: Duration = Duration::from_secs(2);
+
 /// A running node.
 pub struct Node {
     tasks: Tasks,
+    /// The tasks of the HTTP server, which stops first.
+    http_tasks: Tasks,
     floors: Arc<OnceLock<boot::Floors>>,
     ready: watch::Receiver<Result<(), String>>,
     kinesis: SocketAddr,
@@ -137,7 +142,7 @@ impl Node {
             zone_delay,
         } = options;
         config.validate()?;
-        let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
+        let (tasks, http_tasks, metrics) = (Tasks::new(), Tasks::new(), Arc::new(Metrics::new()));
         let own = config.own().clone();
         let peer_at = config.peer_listen.clone().unwrap_or(own.peer);
         let kinesis_at = config.kinesis_listen.clone().unwrap_or(own.kinesis);
@@ -267,7 +272,7 @@ impl Node {
             let net = Arc::new(tristream_base::net::KnownNames::new(clients_net, names));
             server = console::attach(server, &boot, net, faults.clone(), processes.clone());
         }
-        server.open_behind(doors, &tasks);
+        server.open_behind(doors, &http_tasks);
         let (failing, own) = (tasks.clone(), portrait.clone());
         tasks.spawn(Kind::Boot, async move {
             if let Err(error) = boot.run().await {
@@ -276,6 +281,7 @@ impl Node {
         });
         Ok(Node {
             tasks,
+            http_tasks,
             floors,
             ready,
             kinesis,
@@ -333,7 +339,11 @@ impl Node {
     /// Resolves with the reason when a task failed without which the node could break a promise. The caller
     /// must then stop the node.
     pub async fn failure(&self) -> String {
-        self.tasks.failure().await
+        tokio::select! {
+            biased;
+            reason = self.tasks.failure() => reason,
+            reason = self.http_tasks.failure() => reason,
+        }
     }
 
     /// The reason of [`Node::failure`] as a type, if it has one.
@@ -342,16 +352,23 @@ impl Node {
         self.portrait.stop_reason()
     }
 
-    /// Graceful shutdown: hands the leaderships of this node to its peers, closes the groups, syncs and closes the
-    /// log, then ends all tasks.
+    /// Graceful shutdown: closes the HTTP ports and finishes their calls, hands the leaderships of this node to its
+    /// peers, closes the groups, syncs and closes the log, then ends all tasks.
     pub async fn shutdown(self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         self.faults.iter().for_each(Faults::prepare_shutdown);
+        tokio::select! {
+            biased;
+            _ = tokio::time::timeout(CALLS_WAIT, self.http_tasks.shutdown()) => {}
+            // A node that has failed must not keep its leaderships any longer.
+            _ = self.tasks.failure() => {}
+        }
         if let Some(floors) = self.floors.get() {
             floors.shutdown().await;
         }
         tracing::debug!("groups and log are closed; ending tasks");
         self.tasks.shutdown().await;
+        self.http_tasks.shutdown().await;
     }
 }
 

@@ -1,5 +1,6 @@
 //! The one endpoint of `tristream up`: it survives each kind of failure of a node, and hides no client's address.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -66,7 +67,9 @@ async fn no_put_fails_or_is_stored_twice_while_each_node_fails_in_turn() -> anyh
         // Concurrent calls use several connections, and thus every node.
         futures::future::try_join_all((calls..calls + 9).map(&put)).await.context(fault)?;
         calls += 9;
-        let _ = timeout(LIMIT, idle.read_to_end(&mut vec![])).await.context("the client stays")?;
+        let end = timeout(LIMIT, idle.read_to_end(&mut vec![])).await.context("it stays open")?;
+        // Some SDKs do not retry after an orderly close.
+        assert_eq!(end.map_err(|it| it.kind()), Err(ErrorKind::ConnectionReset), "{fault}");
         command::stdout(&mut cluster.tristream("fault heal"), LIMIT).await?;
         admin::wait_whole(&cluster.kinesis(zone)?, LIMIT).await?;
         connection_to(&endpoint, zone).await?;
@@ -175,4 +178,45 @@ async fn policies_see_the_client_and_a_taken_port_is_skipped() -> anyhow::Result
     let words = cluster.last_words();
     ensure!(words.lines().any(|it| it.contains("is skipped") && it.contains(&endpoint)), "{words}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_node_sends_its_goaway_only_after_the_response() -> anyhow::Result<()> {
+    const DATA: u8 = 0;
+    const HEADERS: u8 = 1;
+    const SETTINGS: u8 = 4;
+    const GOAWAY: u8 = 7;
+    const WINDOW_UPDATE: u8 = 8;
+    let frame = |kind, flags, stream, payload: &[u8]| {
+        [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream][..], payload].concat()
+    };
+    let read_until = async |stream: &mut TcpStream, wanted: u8| loop {
+        let mut head = [0; 9];
+        timeout(LIMIT, stream.read_exact(&mut head)).await??;
+        stream.read_exact(&mut vec![0; u16::from_be_bytes([head[1], head[2]]).into()]).await?;
+        if head[3] == wanted {
+            return anyhow::Ok(());
+        }
+        ensure!(head[3] != GOAWAY, "the GOAWAY has overtaken the response");
+    };
+    let (mut cluster, _) = start("--enable-faults").await?;
+    let node = cluster.kinesis("az-a")?;
+    let mut stream = TcpStream::connect(&node).await?;
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await?;
+    // An initial window of 0 holds back the body of the response to this GET.
+    stream.write_all(&frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0])).await?;
+    stream.write_all(&frame(HEADERS, 5, 1, b"\x82\x86\x04\x08/metrics\x01\x09localhost")).await?;
+    read_until(&mut stream, HEADERS).await?;
+    let client = async {
+        let refusal = async || Ok(TcpStream::connect(&node).await.err());
+        admin::wait("the port to close", LIMIT, refusal).await?;
+        // Longer than a node waits on a connection without calls.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        stream.write_all(&frame(WINDOW_UPDATE, 0, 1, &[1, 0, 0, 0])).await?;
+        stream.write_all(&frame(WINDOW_UPDATE, 0, 0, &[1, 0, 0, 0])).await?;
+        read_until(&mut stream, DATA).await?;
+        read_until(&mut stream, GOAWAY).await?;
+        Ok(stream.shutdown().await?)
+    };
+    tokio::try_join!(cluster.terminate("az-a"), client).map(drop)
 }

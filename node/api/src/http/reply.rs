@@ -38,6 +38,15 @@ pub(super) fn answer(
     response
 }
 
+/// Replaces a body of known length, which is complete in memory, as one frame.
+pub(super) fn map_complete(response: Answer, map: impl FnOnce(Bytes) -> Bytes) -> Answer {
+    response.map(|mut body| {
+        let frame = body.frame().now_or_never().flatten().and_then(Result::ok);
+        let data = frame.and_then(|frame| frame.into_data().ok()).unwrap_or_default();
+        Full::new(map(data)).boxed_unsync()
+    })
+}
+
 /// Makes a response count against the budget until it is sent. An event stream counts event by event, and does not make
 /// the next event while the client has not taken the earlier ones. `stalled` closes the connection.
 pub(super) fn counted(response: Answer, budget: &Responses, stalled: &CancellationToken) -> Answer {
@@ -49,12 +58,7 @@ pub(super) fn counted(response: Answer, budget: &Responses, stalled: &Cancellati
     };
     match response.body().size_hint().exact() {
         Some(..COUNTED_BYTES_MIN) => response,
-        // A body of known length is complete in memory, as one frame.
-        Some(_) => response.map(|mut body| {
-            let frame = body.frame().now_or_never().flatten().and_then(Result::ok);
-            let data = frame.and_then(|frame| frame.into_data().ok()).unwrap_or_default();
-            Full::new(outlet().send(data)).boxed_unsync()
-        }),
+        Some(_) => map_complete(response, |data| outlet().send(data)),
         None => response.map(|body| {
             let frames = stream::unfold((body, outlet()), async |(mut body, outlet)| {
                 outlet.ready().await;

@@ -1,13 +1,13 @@
 //! The accept loop: HTTP/1.1 and HTTP/2 on each port, in the clear with prior knowledge, over TLS as agreed.
 //!
 //! Invariants: the server closes a connection that sends no request, or does not read its answer,
-//! after a while. When the node stops, the server first answers the requests it is working on.
+//! after a while. When the node stops, the server first answers the requests it is working on. A connection whose calls it
+//! abandons is reset.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -18,13 +18,15 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tristream_base::entropy::Entropy;
 use tristream_base::faults::Faults;
 use tristream_base::memory::{Budgets, Responses};
 use tristream_base::metrics::Metrics;
-use tristream_base::net::{Acceptor, Protocol, Signpost, Stream, Tls, WriteTimeout, is_grpc};
+use tristream_base::net::{
+    Acceptor, Protocol, Reset, Signpost, Stream, Tls, WriteTimeout, is_grpc,
+};
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_boxed::boxed;
 use tristream_proto::domain::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_MAX};
@@ -230,7 +232,8 @@ impl Server {
 #[boxed]
 async fn accept_all(server: Arc<Server>, door: Acceptor, greeter: Arc<Greeter>, tasks: Tasks) {
     loop {
-        let (stream, from) = door.next().await;
+        let (mut stream, from) = door.next().await;
+        let reset = stream.resettable();
         tracing::trace!(%from, "connection");
         let (server, greeter, at) = (server.clone(), greeter.clone(), tasks.clone());
         tasks.spawn_to_end(Kind::Connection, async move {
@@ -238,16 +241,31 @@ async fn accept_all(server: Arc<Server>, door: Acceptor, greeter: Arc<Greeter>, 
             let wait =
                 if greeter.requires_tls() { limits.handshake_wait } else { limits.head_wait };
             let greeting = timeout_at(accepted + wait, greeter.greet(stream, from));
-            match at.stopping().run_until_cancelled(greeting).await {
-                Some(Ok(Some((stream, client)))) => {
-                    connection(server, stream, client, accepted, greeter.signpost.clone(), at)
-                        .await;
+            let stop = at.stopping();
+            let too_late = async {
+                stopped_for(&stop, shedding::GRACE).await;
+                reset.on_close();
+            };
+            let greeted = tokio::select! {
+                greeted = greeting => greeted,
+                () = too_late => return,
+            };
+            match greeted {
+                Ok(Some((stream, client))) => {
+                    let signpost = greeter.signpost.clone();
+                    connection(server, stream, reset, client, accepted, signpost, at).await;
                 }
-                Some(Err(_)) => tracing::debug!(%from, "the client did not send a request in time"),
-                Some(Ok(None)) | None => {}
+                Err(_) => tracing::debug!(%from, "the client did not send a request in time"),
+                Ok(None) => {}
             }
         });
     }
+}
+
+/// Resolves when the node has been stopping for `wait`.
+async fn stopped_for(stop: &CancellationToken, wait: Duration) {
+    stop.cancelled().await;
+    sleep(wait).await;
 }
 
 /// How the connections of a port begin.
@@ -291,6 +309,7 @@ impl Greeter {
 async fn connection(
     server: Arc<Server>,
     stream: Stream,
+    reset: Reset,
     Client { from, remote, is_relayed }: Client,
     accepted: Instant,
     signpost: Arc<Signpost>,
@@ -298,18 +317,16 @@ async fn connection(
 ) {
     let limits = server.limits.clone();
     let stop = tasks.stopping();
-    let asked = Arc::new(AtomicBool::new(false));
     // Cloning the token itself would take its lock for each request.
     let stalled = Arc::new(CancellationToken::new());
     let shedding = Shedding::new(accepted);
-    let (seen, of_responses, shed) = (asked.clone(), stalled.clone(), shedding.clone());
+    let (of_responses, shed) = (stalled.clone(), shedding.clone());
     let service = service_fn(move |mut request: http::Request<_>| {
         if is_relayed {
             request.extensions_mut().insert(Relayed);
         }
-        seen.store(true, Ordering::Relaxed);
         let (server, stalled) = (server.clone(), of_responses.clone());
-        let (shedding, version) = (shed.clone(), request.version());
+        let call = shed.clone().begin(request.version());
         let advice = is_grpc(request.headers())
             .then(|| signpost.direct(Protocol::Grpc, Protocol::Http, Some(from)));
         async move {
@@ -320,7 +337,7 @@ async fn connection(
                         stalled.cancel();
                         std::future::pending::<()>().await;
                     }
-                    let response = shedding.apply(&server, version, response).await;
+                    let response = call.finish(&server, response).await;
                     counted(response, &server.limits.responses, &stalled).map(Either::Left)
                 }
                 Some(advice) => grpc_error(advice).map(Either::Right),
@@ -333,31 +350,25 @@ async fn connection(
     // hyper has no limit on the time until it knows the version, and the same one for all requests.
     let is_unused = async {
         sleep_until(accepted + limits.head_wait).await;
-        !asked.load(Ordering::Relaxed)
+        shedding.calls() == 0
     };
     // The set polls this only when it is woken itself, and not with each step of each request.
-    let mut must_drain = FuturesUnordered::from_iter([async {
+    let mut is_abandoned = FuturesUnordered::from_iter([async {
         tokio::select! {
-            () = stop.cancelled() => true,
-            () = stalled.cancelled() => false,
-            true = is_unused => false,
+            () = stopped_for(&stop, limits.drain_wait) => reset.on_close(),
+            () = stalled.cancelled() => reset.on_close(),
+            true = is_unused => {}
         }
     }]);
-    let mut is_shed = FuturesUnordered::from_iter([shedding.closing()]);
+    let mut is_shed = FuturesUnordered::from_iter([shedding.closing(&stop)]);
     let done = loop {
         tokio::select! {
-            done = serving.as_mut() => break Some(done),
+            done = serving.as_mut() => break done,
             Some(()) = is_shed.next() => serving.as_mut().graceful_shutdown(),
-            must_drain = must_drain.next() => {
-                if must_drain != Some(true) {
-                    return;
-                }
-                serving.as_mut().graceful_shutdown();
-                break timeout(limits.drain_wait, stalled.run_until_cancelled(serving)).await.ok().flatten();
-            }
+            _ = is_abandoned.next() => return,
         }
     };
-    if let Some(Err(error)) = done {
+    if let Err(error) = done {
         tracing::debug!(%error, "connection ended");
     }
 }

@@ -9,8 +9,9 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use futures::future::BoxFuture;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio_util::either::Either;
 
-use super::{Listener, Net, Stream};
+use super::{Caller, Listener, Net, Stream};
 
 /// How many connections may wait to be accepted. Beyond it the kernel drops the SYN, and the client
 /// tries again after a second. Linux lowers it to `net.core.somaxconn`.
@@ -64,7 +65,7 @@ impl Listener for TcpListener {
             stream.set_nodelay(true)?;
             #[cfg(target_os = "linux")]
             socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
-            Ok((Stream::new(stream), from))
+            Ok((Stream::of(Either::Left(stream), Caller::default()), from))
         })
     }
 

@@ -1,6 +1,6 @@
 //! The TCP load balancer of `up`: checks `/readyz?node`, and relays each connection to one of the healthiest nodes.
 //!
-//! Invariants: a connection is closed when another node is healthier than its own, and never because all are unwell. No
+//! Invariants: a connection is reset when another node is healthier than its own, and never because all are unwell. No
 //! byte of a client is sent twice. Must not know what a connection carries.
 
 use std::io;
@@ -14,7 +14,7 @@ use tokio::io::{AsyncWriteExt, BufReader, copy_buf, split};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tristream_api::http::Proxies;
-use tristream_base::net::{Listener, Net, Stream, TcpNet, WriteTimeout};
+use tristream_base::net::{Listener, Net, Reset, Stream, TcpNet, WriteTimeout};
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_cli::http::{Limits, request_over};
 
@@ -31,6 +31,8 @@ const CONNECTIONS_MAX: usize = 4_096;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
+    /// It refuses connections. It has died, which has ended those that it had, or it is stopping and finishes their calls.
+    Closed,
     Silent,
     /// It fails its check, but can still show the console and explain its errors.
     Responding,
@@ -70,26 +72,32 @@ impl Balancer {
         }
     }
 
-    async fn serve(&self, client: Stream, from: SocketAddr, turn: usize) {
+    async fn serve(&self, mut client: Stream, from: SocketAddr, turn: usize) {
         let mut health = self.health.subscribe();
+        let reset = client.resettable();
         let mut tried = Vec::new();
         loop {
             let order = order(&health.borrow(), turn);
-            let Some(node) = order.into_iter().find(|node| !tried.contains(node)) else { return };
+            let Some(node) = order.into_iter().find(|node| !tried.contains(node)) else {
+                return reset.on_close();
+            };
             tried.push(node);
             let stream = match self.connect(node, Some(from)).await {
                 Ok(stream) => stream,
                 Err(error) => {
                     // Until its next checks, a dead node would otherwise hide one that still responds.
                     if error.kind() == io::ErrorKind::ConnectionRefused {
-                        self.health.send_modify(|all| all[node] = Health::Silent);
+                        self.health.send_modify(|all| all[node] = Health::Closed);
                     }
                     continue;
                 }
             };
+            let is_outranked = health.wait_for(|all| {
+                all[node] != Health::Closed && all.iter().any(|other| *other > all[node])
+            });
             tokio::select! {
-                () = relay(client, stream) => {}
-                _ = health.wait_for(|all| all.iter().any(|other| *other > all[node])) => {}
+                () = relay(&mut client, stream, &reset) => {}
+                _ = is_outranked => reset.on_close(),
             }
             return;
         }
@@ -115,7 +123,12 @@ impl Balancer {
 
     async fn check(&self, node: usize) -> Health {
         let (request, limits) = (Request::get("/readyz?node"), Limits::new(PATIENCE, 4096));
-        let connecting = self.connect(node, None);
+        let connecting = match self.connect(node, None).await {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                return Health::Closed;
+            }
+            connected => std::future::ready(connected),
+        };
         match request_over(connecting, &self.nodes[node], request, Bytes::new(), limits).await {
             Ok((StatusCode::OK, _)) => Health::Serving,
             Ok(_) => Health::Responding,
@@ -133,20 +146,26 @@ fn order(health: &[Health], turn: usize) -> Vec<usize> {
     nodes
 }
 
-/// Copies both ways until the node closes the connection.
-async fn relay(client: Stream, node: Stream) {
+/// Copies both ways until the node closes the connection, and passes its reset on.
+async fn relay(client: &mut Stream, node: Stream, reset: &Reset) {
+    // The kernel reports a reset only once, to a read or to a write.
+    let pass_on = |copied: io::Result<u64>| {
+        if copied.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset) {
+            reset.on_close();
+        }
+    };
     let (from_client, mut to_client) = split(WriteTimeout::new(client, WRITE_WAIT));
     let (from_node, mut to_node) = split(node);
     let requests = async {
-        let _ =
-            copy_buf(&mut BufReader::with_capacity(BUFFER_BYTES, from_client), &mut to_node).await;
+        let mut from_client = BufReader::with_capacity(BUFFER_BYTES, from_client);
+        pass_on(copy_buf(&mut from_client, &mut to_node).await);
         let _ = to_node.shutdown().await;
         std::future::pending().await
     };
     let mut from_node = BufReader::with_capacity(BUFFER_BYTES, from_node);
     tokio::select! {
         () = requests => {}
-        _ = copy_buf(&mut from_node, &mut to_client) => {}
+        copied = copy_buf(&mut from_node, &mut to_client) => pass_on(copied),
     }
 }
 

@@ -190,7 +190,8 @@ async fn a_request_that_outlasts_the_drain_is_given_up() {
     // Hangs here if the server waits for ever.
     server.tasks.shutdown().await;
     let mut rest = Vec::new();
-    let _ = stuck.read_to_end(&mut rest).await;
+    let error = stuck.read_to_end(&mut rest).await.unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
     assert!(rest.is_empty(), "{rest:?}");
 }
 
