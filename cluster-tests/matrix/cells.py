@@ -77,6 +77,8 @@ SAMPLE = [
     "one/backlog",
     "kernel/mtu",
     "two/kill",
+    "http2/pause",
+    "up/last-node",
     "api/lost-response+throttle",
 ]
 
