@@ -1,4 +1,4 @@
-//! The clusters of releases 0.8.0 and 0.9.0 with an archive, a queue and a channel open whole, and their archives restore.
+//! The clusters of releases since 0.8.0 with an archive, a queue and a channel open whole, and their archives restore.
 //!
 //! Each stored file holds `data`, `archive` and `expected.json`. The nodes keep archived records for only three seconds, so
 //! reads come from the archive. The queue `mail` and the channel read the stream `tasks`, whose records are numbers.
@@ -35,6 +35,11 @@ async fn data_of_577767f_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_7db41dc_opens_whole() -> anyhow::Result<()> {
+    opens_whole("7db41dc-archive").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn archive_of_502ab28_restores_whole() -> anyhow::Result<()> {
     restores_whole("502ab28-archive").await
 }
@@ -42,6 +47,11 @@ async fn archive_of_502ab28_restores_whole() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn archive_of_577767f_restores_whole() -> anyhow::Result<()> {
     restores_whole("577767f-archive").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archive_of_7db41dc_restores_whole() -> anyhow::Result<()> {
+    restores_whole("7db41dc-archive").await
 }
 
 async fn opens_whole(name: &str) -> anyhow::Result<()> {

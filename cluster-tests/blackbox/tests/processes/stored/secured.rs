@@ -1,4 +1,4 @@
-//! The secured clusters of releases 0.7.0 to 0.9.0 open whole, and their backups restore.
+//! The secured clusters of releases since 0.7.0 open whole, and their backups restore.
 //!
 //! Each archive holds `data` with four nodes, `backup`, the key of the user `shop`, and `expected.json`. Its secret and
 //! keys are public test values. Its jobs reach no network: the bucket is a directory, and the function runs `false`.
@@ -54,6 +54,11 @@ async fn data_of_577767f_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_7db41dc_opens_whole() -> anyhow::Result<()> {
+    opens_whole("7db41dc-secured").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn backup_of_84a29e9_restores_whole() -> anyhow::Result<()> {
     restores_whole("84a29e9-secured").await
 }
@@ -66,6 +71,11 @@ async fn backup_of_502ab28_restores_whole() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_of_577767f_restores_whole() -> anyhow::Result<()> {
     restores_whole("577767f-secured").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_of_7db41dc_restores_whole() -> anyhow::Result<()> {
+    restores_whole("7db41dc-secured").await
 }
 
 async fn opens_whole(name: &str) -> anyhow::Result<()> {
