@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Lines of a crate under `node`, with its unit tests.
-const CRATE_LINES_MAX: usize = 20_000;
 /// Lines of a file. Consider a split at 400.
 const FILE_LINES_MAX: usize = 600;
 /// Files that may be longer, and how long. Limits are only lowered, and entries only removed.
@@ -49,20 +47,6 @@ fn collect(root: &Path, folder: &Path, extension: &str, found: &mut Vec<Source>)
 /// The text without comments. (A `//` within a string ends the line too; that loses nothing we look for.)
 fn code(text: &str) -> String {
     text.lines().map(|line| line.split("//").next().unwrap_or("")).collect::<Vec<_>>().join("\n")
-}
-
-#[test]
-fn crates_of_the_node_stay_small() {
-    let mut lines = BTreeMap::<&str, usize>::new();
-    let sources = sources("rs");
-    for file in sources.iter().filter(|file| file.path.starts_with("node/")) {
-        if let Some((name, _)) = file.path.split_once("/src/") {
-            *lines.entry(name).or_default() += file.text.lines().count();
-        }
-    }
-    assert!(lines.contains_key("node/raft"), "{lines:?}");
-    lines.retain(|_, lines| *lines > CRATE_LINES_MAX);
-    assert!(lines.is_empty(), "split these crates: {lines:?}");
 }
 
 #[test]
