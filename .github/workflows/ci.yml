@@ -12,12 +12,23 @@ permissions:
 
 jobs:
   run:
+    strategy:
+      fail-fast: false
+      matrix:
+        # Together, these are `.ci/run all`.
+        list: [always, all/simulation, all/processes, all/clients, all/pipeline, all/matrix, all/compose, all/kubernetes, all/packages]
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
+    env:
+      LIST: ${{ matrix.list }}
     steps:
+      - name: Free disk space
+        run: |
+          sudo rm -rf /usr/local/lib/android /usr/local/.ghcup /usr/share/dotnet /usr/share/swift /opt/hostedtoolcache/CodeQL
+          docker image prune --all --force
       - uses: actions/checkout@v4
         with:
-          # The number of commits selects the turn.
+          # One step installs the chart of an earlier release.
           fetch-depth: 0
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
@@ -25,7 +36,7 @@ jobs:
       # against the C library of the image.
       - name: Run .ci/run on Debian
         run: |
-          docker run --rm --init --privileged --env CI=true --volume /var/lib/docker \
+          docker run --rm --init --privileged --env CI=true --env LIST --volume /var/lib/docker \
             --volume "$PWD:/checkout:ro" --volume "$PWD/logs:/logs" \
             --volume "$(command -v micromamba):/usr/local/bin/micromamba:ro" rust:1.95-bookworm bash -ec '
               apt-get update
@@ -38,9 +49,9 @@ jobs:
               cp -R /checkout /src
               cd /src
               trap "cp target/ci/*.log /logs" EXIT
-              PATH=$PATH:/opt/tools/bin .ci/run'
+              PATH=$PATH:/opt/tools/bin .ci/run "$LIST"'
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: logs
+          name: logs-${{ strategy.job-index }}
           path: logs

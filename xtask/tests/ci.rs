@@ -1,4 +1,4 @@
-//! No check is lost between the fixed and the rotating part of `.ci/run`.
+//! `.ci/run` takes the same steps for every commit and fails if one of them does, and `.ci/run all` omits no check.
 
 #![allow(clippy::unwrap_used)]
 
@@ -8,52 +8,47 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const SAMPLES: [&str; 5] =
+    ["simulation-sample", "processes-sample", "clients-sample", "matrix-sample", "pipeline-sample"];
 
-/// A repository that has only `.ci`, and commits that are a day apart.
+/// A repository that has only `.ci`.
 struct Repository {
     directory: tempfile::TempDir,
-    day: u64,
 }
 
 impl Repository {
     fn new() -> Repository {
-        let mut repository = Repository { directory: tempfile::tempdir().unwrap(), day: 0 };
-        assert!(repository.bash(&format!("cp -R '{ROOT}/.ci' . && git init")).status.success());
-        repository.commit("true");
-        repository.commit("true");
+        let repository = Repository { directory: tempfile::tempdir().unwrap() };
+        repository.commit(&format!("cp -R '{ROOT}/.ci' .; git init"));
         repository
     }
 
     fn bash(&self, script: &str) -> Output {
-        let date = format!("{} +0000", 1_800_000_000 + self.day * 86_400);
         let mut bash = Command::new("bash");
-        bash.args(["-ec", script]).current_dir(&self.directory).env("GIT_COMMITTER_DATE", date);
+        bash.args(["-ec", script]).current_dir(&self.directory);
         bash.env("GIT_CONFIG_GLOBAL", "/dev/null").env_remove("GIT_DIR").output().unwrap()
     }
 
-    fn commit(&mut self, change: &str) {
-        self.day += 1;
-        let commit = "git -c user.name=test -c user.email=test commit --allow-empty -m change";
+    fn commit(&self, change: &str) {
+        let commit = "git -c user.name=test -c user.email=test commit -m change";
         let output = self.bash(&format!("{change}; git add -A; {commit}"));
         assert!(output.status.success(), "{output:?}");
     }
 
-    /// The steps of a run that have one of these reasons.
-    fn plan(&self, arguments: &str, reasons: &[&str]) -> BTreeSet<String> {
+    /// The steps of a run with these arguments.
+    fn plan(&self, arguments: &str) -> BTreeSet<String> {
         let output = self.bash(&format!(".ci/plan {arguments}"));
         assert!(output.status.success(), "{output:?}");
-        let text = String::from_utf8(output.stdout).unwrap();
-        let steps = text.lines().map(|line| line.split_once(' ').unwrap());
-        steps.filter(|(_, reason)| reasons.contains(reason)).map(|(name, _)| name.into()).collect()
+        String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
     }
 
-    /// Runs CI as if it had begun `age` seconds ago. The steps do nothing but what these arms of a `case` say.
-    fn run(&self, age: u32, arms: &str) -> (bool, String) {
+    /// Runs CI as if it had begun a day ago. The steps do nothing but what these arms of a `case` say.
+    fn run(&self, arguments: &str, arms: &str) -> (bool, String) {
         let functions = steps().into_iter().map(|row| format!("step_{}() {{ :; }}\n", row[0]));
         let functions = String::from_iter(functions).replace('-', "_");
         let script = format!("#!/bin/sh\n{functions}case $1 in {arms} esac\n");
         fs::write(self.directory.path().join(".ci/step"), script).unwrap();
-        let output = self.bash(&format!("env CI=true SECONDS={age} .ci/run"));
+        let output = self.bash(&format!("env CI=true SECONDS=86400 .ci/run {arguments}"));
         (output.status.success(), String::from_utf8(output.stdout).unwrap())
     }
 }
@@ -66,87 +61,49 @@ fn steps() -> Vec<Vec<String>> {
 }
 
 #[test]
-fn every_step_runs_within_nine_commits_and_the_fixed_ones_in_each() {
-    let (mut repository, mut seen) = (Repository::new(), BTreeSet::new());
-    for _ in 0..9 {
-        let fixed = repository.plan("", &["always", "needed"]);
-        assert!(["tests", "check", "release", "chaos"].iter().all(|name| fixed.contains(*name)));
-        seen.extend(fixed.into_iter().chain(repository.plan("", &["turn"])));
-        repository.commit("true");
+fn every_commit_has_the_same_steps() {
+    let repository = Repository::new();
+    let plan = repository.plan("");
+    for name in ["tests", "check", "release", "up", "chaos"].into_iter().chain(SAMPLES) {
+        assert!(plan.contains(name), "{name}");
     }
-    assert_eq!(seen, steps().into_iter().map(|row| row[0].clone()).collect());
-    assert_eq!(seen, repository.plan("all", &["always", "needed", "turn", "all"]));
-}
-
-#[test]
-fn a_recent_change_runs_the_step_of_its_subject() {
-    let mut repository = Repository::new();
-    repository.commit("mkdir -p deploy/helm; touch deploy/helm/values.yaml");
-    assert!(repository.plan("", &["touched"]).contains("helm"));
-    repository.commit("true");
-    assert_eq!(repository.plan("", &["touched"]), BTreeSet::new());
-}
-
-#[test]
-fn after_a_change_to_the_core_the_simulation_takes_every_turn() {
-    let (mut changed, mut unchanged) = (Repository::new(), Repository::new());
-    // Each path comes twice, because the simulation runs anyway in one of the turns.
-    for path in ["node/raft", "node/server", "node/api", "client/src", "proto"].repeat(2) {
-        changed.commit(&format!("mkdir -p {path}; echo >>{path}/file"));
-        unchanged.commit("true");
-        let (required, turn) = (changed.plan("", &["core", "turn"]), unchanged.plan("", &["turn"]));
-        if turn.contains("simulation") {
-            assert_eq!(required, turn, "{path}");
-        } else {
-            assert_eq!(Vec::from_iter(required), ["simulation"], "{path}");
-            assert_eq!(changed.plan("", &["displaced"]), turn, "{path}");
-        }
-    }
-    assert_eq!(changed.plan("all", &["displaced", "touched"]), BTreeSet::new());
-}
-
-#[test]
-fn a_late_run_skips_optional_steps_but_not_the_simulation() {
-    let mut repository = Repository::new();
     repository.commit("mkdir -p node/raft; touch node/raft/file");
-    let (has_passed, output) = repository.run(3000, "simulation) exit 1;;");
-    assert!(!has_passed && output.contains("FAILED   simulation"), "{output}");
-    for name in ["clients", "processes"] {
-        assert!(output.contains(&format!("skipped  {name}: the run is out of time")), "{output}");
+    assert_eq!(repository.plan(""), plan);
+}
+
+#[test]
+fn all_has_every_step_and_so_have_the_jobs_on_github() {
+    let repository = Repository::new();
+    let all = BTreeSet::from_iter(steps().into_iter().map(|row| row[0].clone()));
+    assert_eq!(repository.plan("all"), all);
+    let workflow = fs::read_to_string(Path::new(ROOT).join(".github/workflows/ci.yml")).unwrap();
+    let lists = workflow.split_once("list: [").unwrap().1.split_once(']').unwrap().0;
+    assert_eq!(repository.plan(&lists.replace([',', '\n'], " ")), all);
+}
+
+#[test]
+fn a_failed_sample_fails_the_run() {
+    let (has_passed, output) = Repository::new().run("", "*-sample) exit 1;;");
+    assert!(!has_passed, "{output}");
+    for name in SAMPLES {
+        assert!(output.contains(&format!("FAILED   {name} ")), "{output}");
     }
 }
 
 #[test]
-fn optional_steps_run_after_the_simulation() {
-    let mut repository = Repository::new();
-    repository.commit("mkdir -p node/raft; touch node/raft/file");
-    let arms = "simulation) sleep 3; touch ended;; clients|processes) test -e ended;;";
-    let (has_passed, output) = repository.run(0, arms);
-    assert!(has_passed && output.contains("passed   clients (displaced"), "{output}");
-    assert!(output.contains("passed   processes (touched"), "{output}");
+fn a_missing_tool_fails_the_run() {
+    let arms = "matrix-sample) echo 'SKIPPED: npm is not installed';;";
+    let (has_passed, output) = Repository::new().run("matrix-sample", arms);
+    assert!(!has_passed && output.contains("matrix-sample may not skip in CI"), "{output}");
 }
 
 #[test]
-fn costs_are_counted_after_the_other_lanes_have_ended() {
-    let arms =
-        "check|power-loss|packages) sleep 3; touch $1;; cost) ls check power-loss packages;;";
-    let (has_passed, output) = Repository::new().run(0, arms);
-    assert!(has_passed && output.contains("passed   cost (turn"), "{output}");
-}
-
-#[test]
-fn an_optional_step_is_stopped_at_the_end_of_the_run_and_keeps_its_failures() {
-    let mut repository = Repository::new();
-    // Each lane's clock jumps to five seconds before the end when it reaches its optional step.
-    repository.commit(
-        r"mkdir -p deploy/helm docs/monitoring; touch deploy/helm/file docs/monitoring/file
-        sed -i 's/^optional_begin=[0-9]*/optional_begin=9999/
-            s/started=$SECONDS$/SECONDS=$((is_optional ? optional_end - 5 : 0)); &/' .ci/run",
-    );
-    let (_, output) =
-        repository.run(0, "helm) sleep 60;; alerts) echo 'test a ... FAILED'; sleep 60;;");
-    assert!(output.contains("skipped  helm: the run is out of time, and stopped"), "{output}");
-    assert!(output.contains("FAILED   alerts"), "{output}");
+fn steps_that_depend_on_timing_run_after_the_other_lanes_have_ended() {
+    let arms = "check|no-planted-bugs|chaos) sleep 3; touch $1;; simulation-sample) ;;
+        cost|matrix|*-sample) ls check no-planted-bugs chaos;;";
+    let (has_passed, output) = Repository::new().run("all", arms);
+    assert!(has_passed, "{output}");
+    assert!(output.ends_with(&format!("\n{} passed, 0 failed, 0 skipped\n", steps().len())));
 }
 
 #[test]
@@ -162,25 +119,15 @@ fn determinism_and_a_missing_fsync_are_tested_in_every_run() {
 }
 
 #[test]
-fn a_step_of_neither_part_is_an_error() {
-    for change in
-        ["echo 'step_lost() { :; }' >>.ci/step", "sed -i 's/^helm  *[0-9]/helm no/' .ci/steps"]
-    {
-        let output = Repository::new().bash(&format!("{change}; .ci/run"));
+fn a_step_without_a_list_or_a_lane_is_an_error() {
+    for change in [
+        "echo 'step_lost() { :; }' >>.ci/step",
+        "sed -i '/^helm /s/ all/ no/' .ci/steps",
+        "sed -i '/^helm /s/ ports/ no/' .ci/steps",
+    ] {
+        let output = Repository::new().bash(&format!("{change}; .ci/plan"));
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && error.contains("neither always nor"), "{output:?}");
-    }
-}
-
-#[test]
-fn every_subject_exists_and_every_lane_is_run() {
-    for row in steps() {
-        assert!(["compute", "main", "ports", "alone"].contains(&&*row[2]), "{row:?}");
-        for path in row[5..].iter().filter(|path| *path != "-") {
-            let mut list = Command::new("bash");
-            let list = list.args(["-c", &format!("ls -d {path}")]).current_dir(ROOT);
-            assert!(list.output().unwrap().status.success(), "{}: no {path}", row[0]);
-        }
+        assert!(!output.status.success() && error.contains("a list and a lane"), "{output:?}");
     }
 }
 
@@ -199,7 +146,7 @@ fn every_ignored_test_names_its_step() {
     }
 }
 
-/// The Dockerfile's build runs only in its turn, and Cargo refuses a workspace that lacks a member.
+/// The Dockerfile's build runs only in `.ci/run all`, and Cargo refuses a workspace that lacks a member.
 #[test]
 fn the_image_is_built_with_every_member_of_the_workspace() {
     let read = |name| fs::read_to_string(Path::new(ROOT).join(name)).unwrap();
@@ -228,7 +175,7 @@ fn the_lab_has_the_base_images_of_the_nodes() {
 
 #[test]
 fn a_new_clone_reuses_saved_builds_only_for_unchanged_sources() {
-    let mut repository = Repository::new();
+    let repository = Repository::new();
     repository.commit(
         r#"printf '/target\n/cache\n/clone*\n' >.gitignore
         printf '[workspace]\n[package]\nname = "toy"\nedition = "2024"\n' >Cargo.toml

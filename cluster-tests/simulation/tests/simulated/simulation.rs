@@ -52,8 +52,14 @@ fn seeds_keep_every_promise_and_meet_every_fault() {
     }
 }
 
+#[test]
+fn two_fixed_seeds_keep_every_promise() {
+    reports(&["--from", "3000", "--seeds", "2", "--seconds", SECONDS]);
+}
+
 /// Each commit runs seeds of its own. A failure names the seed that breaks a promise.
 #[test]
+#[ignore = "differs for each commit: .ci/run simulation"]
 fn seeds_of_this_commit_keep_every_promise() {
     reports(&["--from", &seed_of_this_commit(), "--seeds", SEEDS_OF_COMMIT, "--seconds", SECONDS]);
 }
