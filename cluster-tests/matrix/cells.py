@@ -24,8 +24,9 @@ class Cell:
     excused: tuple[str, ...] = ()
     seconds: float = 5
     nodes: int = 3
-    # `{shared}` is an empty directory.
-    node_flags: tuple[str, ...] = ()
+    # `{shared}` is an empty directory. Fault injection buffers 4 MiB for each connection, which
+    # hides a blocked write, so the cells of narrow and blocked links in the kernel run without it.
+    node_flags: tuple[str, ...] = ("--enable-faults",)
     # The calls per second of each operation through each balancer, at most.
     rate: float = 2
     record_bytes: int = 100
@@ -123,29 +124,29 @@ def others() -> Iterator[Cell]:
         yield only_true(
             f"api/{name}", fault, excused=excused, seconds=8 if "+" in name else 3, rate=5
         )
-    flags = ("--archive={shared}", "--archive-interval=2s")
+    flags = ("--enable-faults", "--archive={shared}", "--archive-interval=2s")
     yield Cell("all/archive-outage", Injected("archive-outage"), node_flags=flags)
 
 
 def in_the_kernel() -> Iterator[Cell]:
-    gray = partial(Cell, seconds=12, record_bytes=2000)
+    gray = partial(Cell, seconds=12, record_bytes=2000, node_flags=())
     # The port also drops the requests of clients, so the node cannot send them away.
     yield gray("kernel/mtu", networks.small_mtu, serving=("haproxy",))
     yield gray("kernel/gray-link", partial(networks.bad_link, networks.SMALL_ONLY))
     narrow = partial(networks.bad_link, networks.NARROW)
-    yield Cell("kernel/narrow-link", narrow, seconds=12, record_bytes=100_000)
+    yield gray("kernel/narrow-link", narrow, record_bytes=100_000)
     yield Cell("kernel/long-outage", networks.long_outage, may_exit=True)
     yield Cell("kernel/far-zones", networks.far_zones, may_exit=True)
-    strained = partial(Cell, flawless=(), serving=(), seconds=60)
+    strained = partial(Cell, flawless=(), serving=(), seconds=60, node_flags=())
     yield strained("all/narrow", networks.all_narrow, record_bytes=100_000)
     yield strained("all/overload", networks.overload)
 
 
 def under_strain() -> Iterator[Cell]:
     short = partial(Cell, seconds=1)
-    yield Cell("strain/busy-links", strain.busy_links, seconds=30)
-    yield Cell("strain/firewall", strain.forgotten_connections)
-    yield short("strain/large-put", strain.large_put)
+    yield Cell("strain/busy-links", strain.busy_links, seconds=30, node_flags=())
+    yield Cell("strain/firewall", strain.forgotten_connections, node_flags=())
+    yield short("strain/large-put", strain.large_put, node_flags=())
     yield short("strain/large-page", partial(strain.large_page, 30, 1), nodes=6)
     yield short("strain/large-pages", partial(strain.large_page, 100, 4), nodes=6)
     yield Cell("strain/filling-disk", strain.filling_disk, seconds=3)

@@ -133,7 +133,7 @@ class Cluster:
 
     def start_up(self, flags: Sequence[str]) -> None:
         """Starts the nodes with `tristream up`, behind its endpoint."""
-        words = ["up", "--data-dir=up", "--enable-faults", "--respawn", "--no-worker", *flags]
+        words = ["up", "--data-dir=up", "--respawn", "--no-worker", *flags]
         start(self.home / "up.log", self.binary, *words, f"--nodes={len(self.nodes)}")
         wait("the endpoint", lambda: get(f"{BALANCERS['up']}:4560", "/readyz"))
         self.wait_until_ready()
@@ -148,7 +148,7 @@ class Cluster:
             run("ip", "address", "add", f"{address}/24", "dev", "bridge0")
         for nodes in (self.nodes[:3], self.nodes[3:]):
             for it in nodes:
-                it.start([binaries.get(it.zone, self.binary), "node", "--enable-faults", *flags])
+                it.start([binaries.get(it.zone, self.binary), "node", *flags])
             self.wait_until_ready(nodes)
         self.wait_until_ready()
         keeping = KEEPING + "".join(f"    server {it.name} {it.ip}:4567\n" for it in self.nodes)
