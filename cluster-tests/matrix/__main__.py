@@ -30,7 +30,7 @@ def parse() -> argparse.Namespace:
     add = parser.add_argument
     binary = os.environ.get("TRISTREAM_BIN") or ROOT / "target/debug/tristream"
     add("cells", nargs="*", help="names or patterns, such as 'one/*'; by default, all cells")
-    add("--sample", action="store_true", help="run the cells of CI, and three random others")
+    add("--sample", action="store_true", help="run a selection of cells, and three random others")
     add("--list", action="store_true", help="only print the names of the cells")
     add("--binary", type=Path, default=binary, help="by default, TRISTREAM_BIN or the debug build")
     add("--older", type=Path, metavar="BINARY", help="run a mixed cluster with this second binary")
