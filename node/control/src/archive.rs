@@ -76,7 +76,7 @@ struct Keeper {
 }
 
 impl Keeper {
-    /// Stops a node whose setting is new and certainly wrong. No outage keeps a node from starting.
+    /// Stops the node if its archive setting is new and certainly wrong. An outage never prevents a node from starting.
     async fn check_setting(self: Arc<Self>, nonce: u64) {
         while !self.router.fresh_view().await.is_confirmed {
             sleep(TICK).await;
@@ -136,7 +136,7 @@ impl Keeper {
             }
             let (state, interval) =
                 (self.router.view().archive.clone().unwrap_or_default(), self.interval());
-            // Restarts must not postpone a point again and again.
+            // Repeated restarts must not postpone a restore point indefinitely.
             let is_overdue =
                 !has_written && self.router.now().since(Timestamp(state.newest_ms)) >= interval;
             if failures == 0 && elapsed < interval && !is_overdue {

@@ -1,8 +1,8 @@
-//! Turns durability down when all nodes are set to the same lower level, and tells the operator.
+//! Lowers the durability level when all nodes are set to the same lower level, and tells the operator.
 //!
-//! Invariant: a node acks at a lower level only while all others, when they last answered, were set to it too. So one
-//! node with a wrong setting endangers nothing. A node at the default asks nobody. Must not know how a level is
-//! reached.
+//! Invariant: a node acks at a lower level only while all others, when they last responded, were set to it too. So one
+//! node with a wrong setting endangers nothing. A node at the default level polls no peers. Must not know how a level
+//! is reached.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tristream_proto::domain::Durability;
 use tristream_raft::{Groups, Levels};
 use tristream_router::router::Router;
 
-/// Pause between two rounds of questions.
+/// The pause between two polls of the other nodes.
 const PAUSE: Duration = Duration::from_millis(500);
 const SUBJECT: &str = "durability";
 

@@ -25,7 +25,7 @@ use tristream_proto::wire;
 use tristream_proto::wire::peer_client::PeerClient;
 use tristream_proto::wire::refusal::Kind;
 
-/// The released name.
+/// The name under which this module was released.
 #[doc(hidden)]
 pub use eligibility as standing;
 pub use probe::SelfPortrait;
@@ -42,7 +42,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time the node logs which peers it is still waiting for, and why.
 const REPORT_AFTER: Duration = Duration::from_secs(10);
 
-/// The other nodes in the settings: the name of each, and the way to it.
+/// The other nodes in the settings: the name of each, and the channel to it.
 pub type Others = [(String, PeerChannel)];
 /// Responses to probes, by the name of the node.
 type Responses = BTreeMap<String, wire::ProbeResponse>;
@@ -50,9 +50,9 @@ type Responses = BTreeMap<String, wire::ProbeResponse>;
 /// What a directory without a cluster may do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// Only found one.
+    /// It may only found a cluster.
     Found,
-    /// Found one, or join it.
+    /// It may found a cluster or join one.
     Join,
     /// Replace the node whose data it still holds.
     Rejoin(Box<Identity>),
@@ -140,7 +140,7 @@ fn document(cluster: String, me: &Identity, responses: &Responses) -> Founding {
     Founding { cluster, is_restored: me.restored_ids_from.is_some(), founders: founders.collect() }
 }
 
-/// Probes the other nodes until this directory belongs to a cluster. `waits` is told why it does not yet.
+/// Probes the other nodes until this directory belongs to a cluster. `waits` receives the reason for the wait.
 pub async fn join_or_found(
     folder: &Folder,
     portrait: &SelfPortrait,
@@ -199,7 +199,7 @@ pub async fn join_or_found(
         }
         tokio::time::sleep(PROBE_INTERVAL).await;
     };
-    // Only after the admission: until then the old data may be what the cluster needs.
+    // Set the old data aside only after the admission, because the cluster may need it until then.
     if let Arrival::Rejoin(former) = arrival {
         // The refusal moves with the old data, which is a data directory itself.
         let refusal = Refusal::of_former(former, &identity.successors, &identity.removed);
@@ -219,7 +219,8 @@ pub async fn join_or_found(
     if founding.is_some_and(|it| it.is_restored || it.names(&identity).is_none()) {
         identity.format = FORMAT_JOINED;
     }
-    // Durable before a peer sees it: a founder that forgot its document could found a second cluster.
+    // Persist the identity before a peer sees it, because a founder that lost its document could found a second
+    // cluster.
     portrait.change(folder, |saved| *saved = identity).await?;
     tracing::info!(%cluster, "this node belongs to a cluster");
     Ok(())

@@ -7,9 +7,9 @@
 //!                                                                 (raft/membership.rs)
 //! ```
 //!
-//! Invariants: neither keeps anything that the view and the groups do not show, except for timers and rates, so any
-//! metadata leader resumes. The view names a node as a replica only after it votes in that group. Must not know how a
-//! step is taken.
+//! Invariants: neither the steward nor the driver keeps any state that the view and the groups do not show, except for
+//! timers and rates, so any metadata leader can resume the moves. The view names a node as a replica only after it
+//! votes in that group. Must not know how a step is taken.
 
 mod driver;
 mod plan;
@@ -44,7 +44,7 @@ pub struct Parts {
     pub groups: Groups,
     /// Reached after each step.
     pub failpoints: Arc<dyn Failpoints>,
-    /// After what silence the replicas of a node are rebuilt on others. `None`: never.
+    /// How long a node may be unresponsive before its replicas are rebuilt on other nodes. `None` disables this.
     pub repair_after: Option<Duration>,
     /// Whether replicas move for balance.
     pub balances: bool,

@@ -1,4 +1,5 @@
-//! Recovery: rebuilds the groups that have lost their majority for good. This file is the part of every survivor.
+//! Recovery: rebuilds the groups that have lost their majority permanently. This file has the steps that every
+//! surviving node runs.
 //!
 //! ```text
 //!  operator --> coordinator --order--> each survivor stores it, and restarts without consensus
@@ -45,7 +46,7 @@ use plan::Plan;
 
 /// A node that stops with this reason must be started again.
 pub const RESTART: &str = "restarting for a recovery";
-/// How the name of the file begins that a data directory has while a recovery is pending.
+/// The name prefix of the file that marks a pending recovery in a data directory.
 #[doc(hidden)]
 pub const FILE_PREFIX: &str = "recovery-";
 /// The largest message between survivors. It holds the metadata.
@@ -54,7 +55,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// How many groups share a sync.
 const WRITES_AT_ONCE: usize = 64;
 
-/// An operator's confirmed request. Of two orders, the greater holds.
+/// An operator's confirmed request. If there are two orders, the greater one takes precedence.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Order {
     /// The least term of the recovered metadata, by which a node knows that it has carried out the order.
@@ -122,7 +123,7 @@ pub struct Recovery {
     waits_for: watch::Sender<Option<String>>,
 }
 
-/// A directory that has rejoined ignores the order of its former id.
+/// The file name includes the node ID, so that a directory that has rejoined ignores an order for its former ID.
 fn file_name(roster: &Roster) -> String {
     format!("{FILE_PREFIX}{}", roster.now().me)
 }
@@ -218,7 +219,7 @@ impl Recovery {
         })
     }
 
-    /// Stores an order and restarts the node, unless the order is known or outdated. A caller that goes away cannot leave
+    /// Stores an order and restarts the node, unless the order is known or outdated. Canceling the caller cannot leave
     /// this half done.
     async fn adopt(self: &Arc<Self>, order: Order) -> anyhow::Result<()> {
         let (this, (done, result)) = (self.clone(), oneshot::channel());
@@ -227,7 +228,7 @@ impl Recovery {
             let is_new = matches!(stored, Ok(true));
             let _ = done.send(stored);
             if is_new {
-                // The response leaves first.
+                // Allow time to send the response before the node stops.
                 sleep(PAUSE).await;
                 this.portrait.fail(&this.tasks, &Stop::Recovery.error(RESTART));
             }

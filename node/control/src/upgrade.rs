@@ -18,8 +18,8 @@ use tristream_state::metadata::{self, View};
 
 pub use agreement::Agreement;
 
-/// Pause between two rounds of questions, while some node is away or runs an older program. It doubles from the first
-/// to the second: the last node of a new cluster joins only a moment after the others.
+/// The pause between two polls while a node is down or runs an older release. It doubles from `PAUSE_MIN` to
+/// `PAUSE_MAX`, starting low because the last node of a new cluster joins only a moment after the others.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);

@@ -37,7 +37,7 @@ struct Figures {
 }
 
 impl Gauges {
-    /// Returns whether this is a change.
+    /// Records whether `work` is failing. Returns whether that state has changed.
     pub(super) fn set_failing(&self, work: &'static str, fails: bool) -> bool {
         if fails { self.failing.lock().insert(work) } else { self.failing.lock().remove(work) }
     }

@@ -21,7 +21,7 @@ use super::{Keeper, TICK};
 use crate::retention::dormant::{is_dormant, led_here};
 
 const AT_ONCE: usize = 16;
-/// Evictions of a shard in the time for which records stay on the nodes. Each is an entry in its log.
+/// The number of evictions per shard within the local retention period. Each adds an entry to the shard's log.
 const EVICTIONS_PER_PERIOD: u32 = 16;
 const WAKE_TIME: Duration = Duration::from_secs(5);
 
@@ -161,7 +161,7 @@ impl Keeper {
         else {
             return Ok(false);
         };
-        // First, so that an outage neither wakes shards nor compresses records in vain.
+        // Check the archive first, so that no shard is woken and no record is compressed during an outage.
         self.archive.confirm(prefix).await?;
         let woken =
             timeout(WAKE_TIME, led_here(&self.router, group)).await.context("it has no leader")?;

@@ -68,7 +68,8 @@ pub async fn ask_peers(
     }
 }
 
-/// Judges the open log, whose newest block is `block`, by the `responses` of [`ask_peers`], and records this start.
+/// Validates the open log, whose newest block is `block`, against the `responses` of [`ask_peers`], and records this
+/// start.
 #[boxed]
 pub async fn check_log(
     folder: &Folder,
@@ -188,7 +189,7 @@ fn stale(folder: &Folder) -> anyhow::Error {
     ))
 }
 
-/// What to do if a rejoin cannot succeed.
+/// Advice for the operator in case a rejoin cannot succeed.
 fn without_rejoin(folder: &Folder) -> String {
     format!(
         "A rejoin needs the nodes of both other zones. If one of them is refused too, run `tristream recover`; if all \

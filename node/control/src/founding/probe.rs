@@ -90,7 +90,7 @@ impl SelfPortrait {
         self.stop.get().copied().flatten()
     }
 
-    /// Saves a changed identity, and then shows it. For one caller at a time.
+    /// Saves a changed identity, and then shows it to peers. Must not be called concurrently.
     pub async fn change(
         &self,
         folder: &Folder,

@@ -25,7 +25,7 @@ pub enum Stop {
     Replaced,
     /// The cluster was recovered without it, so its directory may hold the only copy of records.
     GivenUp {
-        /// Whether no other node has its place.
+        /// Whether no other node has its place: it has no successor, or that successor was removed.
         is_removed: bool,
     },
     /// Its directory lacks writes that it had reported as durable.
@@ -58,7 +58,7 @@ impl Stop {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Refusal {
     reason: Reason,
-    /// The directory that it applies to. One that has rejoined, or was emptied, has another nonce.
+    /// The nonce of the refused directory. A directory gets a new nonce when it rejoins or is emptied.
     nonce: String,
     node: NodeId,
     successor: Option<NodeId>,
@@ -75,7 +75,7 @@ enum Reason {
 }
 
 impl Refusal {
-    /// For a directory beside which another process runs as the same node.
+    /// The refusal of a directory whose node ID is also in use by another process.
     pub(super) fn of_copy(own: &Identity) -> Refusal {
         let (nonce, node) = (own.nonce.clone(), own.node().unwrap_or_default());
         Refusal { reason: Reason::Copy, nonce, node, successor: None }
@@ -132,7 +132,7 @@ impl Refusal {
         matches!(self.reason, Reason::GivenUp | Reason::GivenUpAndRemoved)
     }
 
-    /// What the node stops with.
+    /// The error with which the node stops.
     pub(super) fn error(&self, folder: &Folder) -> anyhow::Error {
         let (dir, restore) = (folder.path().display(), restore_advice(folder.path()));
         let fate = match self.successor {

@@ -49,7 +49,7 @@ struct Driver<'a> {
     moved: BTreeMap<GroupId, NodeId>,
     retries: Retries<GroupId>,
     progress: Progress,
-    /// The most moves that were left at a time.
+    /// The peak number of outstanding moves.
     most: u64,
 }
 
@@ -125,7 +125,7 @@ impl<'a> Driver<'a> {
             Ok(MoveStep { bytes_left, .. }) => {
                 self.retries.succeeded(group);
                 self.progress.stepped(group, bytes_left);
-                // A long copy leaves its place to a more urgent one.
+                // A long copy yields its slot to a more urgent move.
                 let is_outranked = self
                     .queue
                     .front()

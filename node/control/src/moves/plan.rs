@@ -1,8 +1,9 @@
 //! Decides which replicas move, and where. Pure.
 //!
-//! Invariants: a replica stays in its zone, and goes only to an active node that has room for it. Nothing moves away from a
-//! drained node, or from several silent nodes of a zone, unless an operator removes them. Every move for balance lowers
-//! the sum of the squared shares of a zone's nodes by a margin, so none is taken back while the shards stay as they are.
+//! Invariants: a replica stays in its zone, and goes only to an active node that has room for it. Nothing moves away
+//! from a drained node, or from several silent nodes of a zone, unless an operator removes them. Every move for balance
+//! lowers the sum of the squared shares of a zone's nodes by a margin, so none is reversed while the shards stay as
+//! they are.
 
 #[cfg(test)]
 mod tests;
@@ -16,15 +17,16 @@ use tristream_state::metadata::{Health, Order, Reason, StreamStatus, View};
 
 use super::MOVES_PER_COMMAND;
 
-/// Balancing begins when two nodes of a zone differ by this part of the larger one, ...
+/// Balancing begins when two nodes of a zone differ by this fraction of the larger one, ...
 const UNEVEN: f64 = 0.2;
-/// ... and goes on until they differ by this part at most.
+/// ... and goes on until they differ by this fraction at most.
 const EVEN: f64 = 0.05;
 /// A move must close a gap of at least this many times the replica's weight. At 1 it would only swap the two nodes.
 const MARGIN: f64 = 1.5;
-/// A node takes a replica only if this part of its data then remains free, so that it does not fill up right afterwards.
+/// A node takes a replica only if this fraction of its data then remains free, so that it does not fill up right
+/// afterwards.
 const HEADROOM: f64 = 0.125;
-/// Smaller totals of a zone count as this much, and a difference of less than a quarter of it as none.
+/// The lower bound of a zone's total weight. A difference of less than a quarter of this is ignored.
 const TOTAL_MIN: Weight = [(64u64 << 20) as f64, 1_000.0, 1.0, 1.0];
 
 /// Bytes, records per second, open shards, and shards to lead.
@@ -101,7 +103,8 @@ impl<'a> Holder<'a> {
         replica
     }
 
-    /// A node that was just relieved of a full disk would take replicas back at once without `spares_reserve`.
+    /// Whether the node has room for `bytes` more. Without `spares_reserve`, a node whose full disk was just relieved
+    /// would immediately take replicas back.
     fn has_room(&self, bytes: u64, spares_reserve: bool) -> bool {
         let needed = bytes + ((self.weight[0] + bytes as f64) * HEADROOM) as u64;
         self.room.is_some_and(|(free, reserve)| {
@@ -209,8 +212,8 @@ fn are_sound(view: &View, orders: &[Order]) -> bool {
     })
 }
 
-/// Takes back a repair or a removal whose node stays after all, and finds another destination for an urgent move that
-/// cannot go on.
+/// Cancels a repair or a removal whose node stays after all, and finds another destination for an urgent move that
+/// cannot proceed.
 fn reconsider(
     view: &View,
     survey: &Survey,
@@ -239,7 +242,7 @@ fn reconsider(
     Some(Order { to, ..order })
 }
 
-/// Takes back a move that holds up a more urgent one in another zone, if it is only for balance or cannot go on.
+/// Cancels a move that blocks a more urgent one in another zone, if it is only for balance or cannot proceed.
 fn give_way(view: &View, order: Order, listed: &[NodeId]) -> Option<Order> {
     let is_silent = |node| view.node(node).is_none_or(|row| row.health == Health::Silent);
     let origin = view.replica_beside(listed, order.to)?;
@@ -258,13 +261,13 @@ fn evacuate_node(
     orders: &mut Vec<Order>,
 ) -> bool {
     let mut replicas = zone.nodes.remove(&node).unwrap_or_default().replicas;
-    // Open shards take puts, and large ones are the hardest to place.
+    // Open shards go first because they take puts, and large ones because they are the hardest to place.
     replicas.sort_by_key(|it| (!it.is_open, std::cmp::Reverse(it.bytes)));
     let mut has_room = true;
     for replica in replicas {
         let Replica { group, listed, bytes, weight, .. } = replica;
         let under_way = view.move_of(group, listed);
-        // Only the open shards of a full disk are stopped.
+        // A full disk blocks only open shards.
         if reason == Reason::FullDisk && !replica.is_open && under_way.is_none() {
             continue;
         }

@@ -24,9 +24,9 @@ pub(super) const WARNING: &str = "placement";
 const SURVEY_PAUSE: Duration = Duration::from_secs(1);
 /// The load of a shard is averaged over about this time.
 const LOAD_WINDOW: Duration = Duration::from_secs(300);
-/// For so long a replica that has moved for balance does not do so again.
+/// How long a replica that has moved for balance is exempt from further balancing.
 const SETTLE_TIME: Duration = Duration::from_secs(600);
-/// A drain whose end has changed by less is not recorded again.
+/// A drain is not recorded again if its end time has changed by less than this.
 const DRAIN_SLACK: Duration = Duration::from_secs(5);
 
 /// Returns only when the metadata group has closed.
@@ -117,8 +117,8 @@ struct Absences {
 }
 
 impl Absences {
-    /// `silences` has each node with its zone. After the outage of a zone its nodes return one by one, so the time
-    /// `after` which a node is lost begins again with each of them.
+    /// `silences` has each node with its zone. After the outage of a zone its nodes return one by one, so each return
+    /// restarts the timeout `after`, at which a node counts as lost.
     fn lost(
         &mut self,
         silences: Vec<(NodeId, &str, Duration)>,
@@ -209,7 +209,7 @@ impl Steward<'_> {
         let lost = repair_after.map(|after| self.absences.lost(silences.collect(), after, now));
         let mut survey = Survey { lost: lost.unwrap_or_default(), ..Survey::default() };
         for (node, wire::InspectResponse { replicas, storage }) in responses.into_iter().flatten() {
-            // A disk that cannot be measured refuses no puts either.
+            // A disk that cannot be measured never refuses puts, so its space counts as unlimited.
             let room = storage
                 .map(|it| (it.free_bytes.saturating_sub(it.reserve_bytes), it.reserve_bytes));
             survey.room.insert(node, room.unwrap_or((u64::MAX, 0)));

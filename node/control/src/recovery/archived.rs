@@ -9,7 +9,8 @@ use tristream_state::shard::salvage::Archived;
 
 use super::plan::Survey;
 
-/// Adds the shards to `survey` of which the archive has more than the best replica, and the objects that it still keeps.
+/// Adds to `survey` the shards for which the archive is ahead of the best replica, and the objects that the archive
+/// still keeps.
 pub(super) async fn add(archive: Option<&Archive>, survey: &mut Survey) -> anyhow::Result<()> {
     let Some(archive) = archive else {
         anyhow::ensure!(survey.view.archive.is_none(), "this node was started without --archive");

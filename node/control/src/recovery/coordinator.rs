@@ -116,7 +116,7 @@ impl Recovery {
         Ok(pending.plan.insert(plan).clone())
     }
 
-    /// Also returns the term of the newest unfinished order.
+    /// Collects the state of the survivors. Also returns the term of the newest unfinished order.
     async fn survey(
         self: &Arc<Self>,
         lost: &BTreeMap<String, NodeId>,

@@ -1,7 +1,7 @@
 //! Decides from the survivors' logs which groups are rebuilt, from which replica, and on which nodes. Pure.
 //!
-//! Invariants: the source of a group is its best surviving replica, so it has every committed entry that any survivor has.
-//! A rebuilt shard is sealed, because the lost nodes may have given out its further sequence numbers. If the metadata may
+//! Invariants: the source of a group is its best surviving replica, so it has every committed entry that any survivor
+//! has. A rebuilt shard is sealed, because the lost nodes may have issued later sequence numbers. If the metadata may
 //! be behind the replicas, all groups are rebuilt, which makes the two agree.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +44,7 @@ pub(super) struct Survey {
     /// The term in which the metadata continues, and the highest index that it has anywhere.
     pub(super) term: u64,
     pub(super) index: u64,
-    /// It has an item for each survivor.
+    /// The replicas on each survivor. Every survivor has an entry.
     pub(super) replicas: BTreeMap<NodeId, Replicas>,
     /// The shards of which the archive has more than any survivor.
     pub(super) archived: BTreeMap<GroupId, Archived>,
@@ -66,7 +66,7 @@ pub(super) struct Plan {
     /// The checkpoint with which the metadata continues.
     pub(super) view: String,
     pub(super) groups: BTreeMap<GroupId, Refounding>,
-    /// No checkpoint of a consumer may remain beyond these.
+    /// The ends of the shards that may have lost records. No consumer checkpoint may remain beyond them.
     pub(super) ends: Ends,
 }
 

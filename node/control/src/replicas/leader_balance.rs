@@ -2,9 +2,9 @@
 //! restart.
 //!
 //! The group's present leader acts, by leader transfer, once the preferred leader has kept up for a while without a
-//! break. Invariant: a node moves a small part of its groups at a time, and only after the first one of the last
-//! part has moved. If transfers to a node fail, the next one waits longer each time.
-//! Must not know what the groups are for.
+//! break. Invariant: a node moves a small batch of its groups at a time, and only after the first group of the previous
+//! batch has moved. If transfers to a node fail, the next one waits longer each time. Must not know what the groups are
+//! for.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const TICK: Duration = Duration::from_millis(500);
 const SILENCE_MS_MAX: u64 = 2_000;
 /// A transfer that takes longer than this has failed.
 const TRANSFER_DEADLINE: Duration = Duration::from_secs(3);
-/// One more group moves for so many that are misplaced, up to this number.
+/// A transfer includes one additional group per this many misplaced groups, up to `COMPANIONS_MAX`.
 const MISPLACED_PER_COMPANION: usize = 4;
 const COMPANIONS_MAX: usize = 127;
 const NODE_PAUSE_MIN: Duration = Duration::from_secs(10);
@@ -128,8 +128,8 @@ fn observe(led: &Misplaced, old: Option<&KeptUp>, now: Instant) -> KeptUp {
     let known =
         |&(node, matched): &(NodeId, Option<u64>)| (node == led.preferred).then_some(matched);
     let matched = status.matched.iter().find_map(known).flatten();
-    // Under load no replica ever has the newest entry. One that has what the leader had when it was last examined keeps
-    // up.
+    // Under load no replica ever has the newest entry. A replica counts as keeping up if it has all that the leader had
+    // at the previous check.
     let goal = old.map_or(status.last_index, |old| old.last_index);
     let answers = |age: Option<u64>| age.is_some_and(|age| age <= SILENCE_MS_MAX);
     let silence = status.silent_ms.iter().find(|(node, _)| *node == led.preferred);
@@ -150,7 +150,7 @@ pub(super) fn spawn(
     after: Duration,
     tasks: &Tasks,
 ) {
-    // Without it the load is spread unevenly, which is no reason to stop the node.
+    // If this task fails, the load is spread unevenly, which is no reason to stop the node.
     tasks.spawn(Kind::Helper, run(me, metadata, groups, after, tasks.clone()));
 }
 
@@ -192,8 +192,8 @@ async fn run(
     }
 }
 
-/// The open shards that this node leads although they prefer another leader. Without those of unfinished reshards: a
-/// transfer between their steps would make puts wait longer, and the parents are about to close.
+/// The open shards that this node leads although they prefer another leader. Excludes the shards of unfinished
+/// reshards: a transfer between their steps would make puts wait longer, and the parents are about to close.
 pub(super) fn misplaced(
     me: NodeId,
     view: &View,

@@ -3,7 +3,7 @@
 //!
 //! Invariant: see `plan`. The view may be old, so a group that it does not have is destroyed only if the group's id
 //! shows that the view is newer than the group. A group has at most one job at a time. A group that waits for the
-//! repair of its log occupies one of several places, and is tried last the next time. Must not know who leads the
+//! repair of its log occupies one of several job slots, and is tried last the next time. Must not know who leads the
 //! groups.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -28,16 +28,17 @@ use super::retries::Retries;
 
 /// How many groups are opened or destroyed at a time.
 const JOBS_AT_ONCE: usize = 32;
-/// The same in the first moment of a start: the first shards take puts sooner if they share the disk with few others.
+/// The lower limit that applies right after startup. The first shards accept puts sooner if few others compete for the
+/// disk.
 const FIRST_JOBS_AT_ONCE: usize = 4;
 const FIRST_TIME: Duration = Duration::from_millis(500);
 /// How many jobs are planned at a time.
 const JOBS_PLANNED_MAX: usize = 512;
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// The pause until a closed shard is examined again whose seal this replica has not applied yet.
+/// The pause before a closed shard is checked again if this replica has not yet applied its seal.
 const RETIRE_PAUSE: Duration = Duration::from_secs(1);
-/// After so many failures of one group in a row, which take about 8 minutes, the node stops.
+/// After this many failures of one group in a row, which take about 8 minutes, the node stops.
 const FAILURES_MAX: u32 = 20;
 /// The subject of its warning.
 const WARNING: &str = "stopped replicas";
@@ -150,7 +151,7 @@ struct Reconciler {
     confirm: Confirm,
     /// The jobs to start next.
     planned: VecDeque<Job>,
-    /// Whether a look is due once all of them have started.
+    /// Whether `look` must run again once all planned jobs have started.
     has_more: bool,
     /// Groups whose job is running.
     busy: BTreeSet<GroupId>,
@@ -171,7 +172,7 @@ enum Job {
     Open(Shard, bool),
     /// Opens a group again that has stopped.
     Reopen(GroupId),
-    /// The same for one that is dormant. It comes often, so it costs no look at all groups.
+    /// Reopens a dormant group. This is frequent, so it does not trigger a scan of all groups.
     Wake(GroupId),
     Destroy(GroupId),
     Discard(GroupId),
@@ -230,7 +231,7 @@ impl Reconciler {
                 biased;
                 Some((result, job)) = jobs.next() => {
                     is_stale |= self.finish(result, &job);
-                    // One look at all groups does for the jobs that have ended together.
+                    // Collect all finished jobs, so that one scan of the groups covers them all.
                     while let Some(Some((result, job))) = jobs.next().now_or_never() {
                         is_stale |= self.finish(result, &job);
                     }
@@ -302,7 +303,7 @@ impl Reconciler {
         !self.restarts.is_down(group) && self.shards.get(group).is_some_and(|it| it.is_woken())
     }
 
-    /// Notes which of the `open` groups have stopped since the last look, and which of them are sound again.
+    /// Notes which of the `open` groups have stopped since the last scan, and which of them are healthy again.
     fn look_for_stopped(&mut self, open: &BTreeSet<GroupId>, now: Instant) {
         for group in self.restarts.sound(now) {
             tracing::info!(%group, "group is running again on this node");
@@ -409,7 +410,7 @@ impl Reconciler {
                         self.retries.failed(key, Instant::now());
                     }
                 }
-                // The group may be on its way back.
+                // The group may be moving back to this node.
                 true
             }
             (Err(error), Job::Open(..)) if was_given_up => {

@@ -1,4 +1,4 @@
-//! Shards whose group has stopped on this node: when each is opened again, and what of it is news for the log. Pure.
+//! Tracks the shards whose group has stopped on this node: when to reopen each, and which failures to log. Pure.
 //!
 //! Invariant: a group that stops again and again, or cannot be opened, is tried at growing intervals. Must not know why
 //! groups stop.
@@ -13,12 +13,12 @@ use super::retries::Retries;
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
-/// A group that has run for so long since it was opened again counts as sound.
+/// A group counts as healthy once it has run for this long after being reopened.
 const SOUND_AFTER: Duration = Duration::from_secs(60);
-/// More reasons of one group are no news.
+/// The most distinct failure reasons that are logged for one group.
 const REASONS_MAX: usize = 16;
 
-/// The groups that have stopped, until they are sound again.
+/// The groups that have stopped, until they are healthy again.
 pub(super) struct Restarts {
     retries: Retries<GroupId>,
     groups: BTreeMap<GroupId, Restart>,
@@ -26,7 +26,7 @@ pub(super) struct Restarts {
 
 #[derive(Default)]
 struct Restart {
-    /// Why it stopped, and why it could not be opened, since it was sound.
+    /// The reasons why it stopped or failed to open since it was last healthy.
     reasons: BTreeSet<String>,
     /// Since when the group runs again; `None` while it does not.
     runs_since: Option<Instant>,
@@ -37,8 +37,8 @@ impl Restarts {
         Restarts { retries: Retries::new(PAUSE_MIN, PAUSE_MAX), groups: BTreeMap::new() }
     }
 
-    /// Notes that a group has stopped, or could not be opened again. Returns whether that is news: the reason is a new
-    /// one since the group was sound.
+    /// Notes that a group has stopped, or could not be opened again. Returns whether the reason is new since the group
+    /// was last healthy.
     pub(super) fn stopped(&mut self, group: GroupId, reason: &str, now: Instant) -> bool {
         self.retries.failed(group, now);
         let restart = self.groups.entry(group).or_default();
@@ -83,7 +83,7 @@ impl Restarts {
         due
     }
 
-    /// Forgets the groups that are sound again, and returns them.
+    /// Forgets the groups that are healthy again, and returns them.
     pub(super) fn sound(&mut self, now: Instant) -> Vec<GroupId> {
         let is_sound = |restart: &Restart| {
             restart.runs_since.is_some_and(|since| now.duration_since(since) >= SOUND_AFTER)

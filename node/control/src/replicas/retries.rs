@@ -1,5 +1,5 @@
-//! When to repeat what has failed: each key has a pause of its own, which doubles with each failure. Pure. Must not
-//! know what is repeated.
+//! Exponential backoff: each key has its own pause, which doubles with each failure. Pure. Must not know what is
+//! retried.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

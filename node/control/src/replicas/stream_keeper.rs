@@ -1,8 +1,8 @@
 //! Moves streams from CREATING to ACTIVE and from DELETING to gone, on the node that leads the metadata group.
 //!
-//! Invariant: each step is a command that changes nothing the second time, so a new metadata leader simply continues.
-//! A stream may be removed before all nodes have destroyed its groups: each node destroys those that remain by itself
-//! (`reconcile`). Must not know how groups are opened or destroyed.
+//! Invariant: each step is an idempotent command, so a new metadata leader simply continues. A stream may be removed
+//! before all nodes have destroyed its groups: each node destroys those that remain by itself (`reconcile`).
+//! Must not know how groups are opened or destroyed.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use super::takes_entries;
 
 /// How often streams in CREATING or DELETING are examined, which costs no call to another node.
 const TICK: Duration = Duration::from_millis(20);
-/// What each open group adds to that: all may have to be examined.
+/// The time added to `TICK` for each open group, because all of them may have to be examined.
 const TICK_PER_GROUP: Duration = Duration::from_micros(50);
 /// The pause after a proposal failed.
 const FAILED_PAUSE: Duration = Duration::from_millis(500);

@@ -37,7 +37,7 @@ pub struct Tables {
     pub groups: Groups,
     /// Opens the store for the rows.
     pub open_store: OpenStore,
-    /// Dates tables and expires items.
+    /// Provides the time for the timestamps of tables and the expiry of items.
     pub clock: Arc<dyn Clock>,
     /// Gets the size of the rows.
     pub metrics: Arc<Metrics>,
@@ -47,7 +47,7 @@ pub struct Tables {
     pub tasks: Tasks,
 }
 
-/// What becomes of an empty log on `me`, or `None` if the group does not belong here.
+/// How an empty log is initialized on `me`, or `None` if the group does not belong here.
 fn seed(view: &View, me: NodeId) -> Option<Seed<'_>> {
     let metadata::Tables { founders, replicas } = view.tables.as_ref()?;
     if replicas.contains(&me) {

@@ -1,7 +1,7 @@
 //! Trims closed shards that are dormant: wakes each, so that it has a leader for a moment.
 //!
-//! A task of its own, because an election may take long. Invariant: the retention is confirmed after the election, right
-//! before the trim. Must not know how a shard wakes.
+//! This is a separate task, because an election may take long. Invariant: the retention is confirmed after the
+//! election, right before the trim. Must not know how a shard wakes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tristream_state::shard;
 
 use super::{AT_ONCE, STEP_DEADLINE, TICK, due};
 
-/// The pause between two looks at a shard that elects a leader.
+/// The polling interval while a shard elects a leader.
 const WAKE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The task.
@@ -59,7 +59,7 @@ impl Dormant {
         due::trim(&shard.retained(), held).filter(|_| stream.status != StreamStatus::Deleting)
     }
 
-    /// Gives up to where it trimmed. What it leaves undone is found in the next pass.
+    /// Returns the index up to which it trimmed. The next pass picks up any remaining work.
     async fn trim(&self, name: StreamName, group: GroupId) -> Option<u64> {
         let before = self.router.view().streams.get(&name)?.clone();
         // Another node may have been quicker.

@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tristream_state::shard::Retained;
 
-/// Times per retention that the other nodes are asked for the ages of a shard's entries.
+/// How many times per retention period the other nodes are asked for the ages of a shard's entries.
 const ASKS_PER_RETENTION: u32 = 32;
-/// Longest time between two questions: the retention may become shorter at any time.
+/// The longest pause between two requests for ages. It is capped because the retention may be shortened at any time.
 const ASK_PAUSE_MAX: Duration = Duration::from_secs(45 * 60);
 /// Checkpoints of a shard per retention, while records come in.
 const CHECKPOINTS_PER_RETENTION: u32 = 16;
@@ -35,7 +35,7 @@ pub(super) struct Memory {
 
 impl Memory {
     /// Whether to ask the other nodes for the ages of entries: at once, and then as often as records are trimmed. A
-    /// replica that was away knows nothing of what came meanwhile.
+    /// replica that was away knows nothing of the entries that were appended meanwhile.
     pub(super) fn wants_ages(&mut self, kept: Duration, now: Instant) -> bool {
         let pause = (kept / ASKS_PER_RETENTION).min(ASK_PAUSE_MAX);
         let is_due = self.asked.is_none_or(|asked| now - asked >= pause);
@@ -45,8 +45,8 @@ impl Memory {
         is_due
     }
 
-    /// No node has told the ages, so they are asked for again in the next pass. A replica that was moved here has none
-    /// of its own.
+    /// No node has reported the ages, so they are requested again in the next pass. A replica that was moved here has
+    /// none of its own.
     pub(super) fn ask_again(&mut self) {
         self.asked = None;
     }

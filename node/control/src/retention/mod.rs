@@ -4,9 +4,10 @@
 //! where readers find no records any more. Every replica then *purges* its own log up to its newest checkpoint at or
 //! before the trim point, so the loop also takes checkpoints often enough. `dormant` trims the shards without a leader.
 //!
-//! Invariant: a leader trims only what a node has held for the retention, by the time that it has run (`ages`). No wall
-//! clock decides, so none can be wrong. The retention is that of a metadata view that a quorum confirms: a stream whose
-//! period was extended loses nothing that the longer one covers. Must not know how a shard is stored.
+//! Invariant: a leader trims only what a node has held for the retention period, measured in the node's running time
+//! (`ages`). Wall clocks are not used, so a wrong one does no harm. The retention is that of a metadata view that a
+//! quorum confirms: a stream whose period was extended loses nothing that the longer one covers. Must not know how a
+//! shard is stored.
 //!
 //! ```text
 //!  metadata view --> retention --.
@@ -41,11 +42,11 @@ const TICK: Duration = Duration::from_secs(1);
 const AT_ONCE: usize = 8;
 /// Deadline of one step at one shard.
 const STEP_DEADLINE: Duration = Duration::from_secs(5);
-/// Deadline for the other nodes to tell the ages of entries.
+/// Deadline for the other nodes to report the ages of entries.
 const AGES_DEADLINE: Duration = Duration::from_secs(1);
-/// Longest time between two writes of the file of ages: so much of a node's time does not count after a crash.
+/// The longest pause between two writes of the ages file. A crash loses up to this much of the node's running time.
 const SAVE_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The same as a part of the retention.
+/// The pause between two writes is also at most the shortest retention period divided by this.
 const SAVES_PER_RETENTION: u32 = 32;
 
 /// Entries of the metadata group's log that a node keeps. Each has about 1 KiB.
@@ -61,7 +62,7 @@ pub struct Parts {
     pub metrics: Arc<Metrics>,
     /// Replaces 24 hours of retention: see `Stream::kept`.
     pub day: Option<Duration>,
-    /// The groups that an older program has filled, which kept no ages.
+    /// The groups that were written by an older release, which did not record ages.
     pub without_ages: Vec<GroupId>,
 }
 
@@ -76,7 +77,7 @@ pub fn start(mut parts: Parts, tasks: &Tasks) {
     let seeds = Seeds::new(std::mem::take(&mut parts.without_ages));
     let (memory, saved) = (BTreeMap::new(), Instant::now());
     let retention = Retention { parts, memory, seeds, saved, fails_to_save: false };
-    // Without it the disk fills, which the node reports; that is no reason to stop the node.
+    // If this task fails, the disk fills, which the node reports; that is no reason to stop the node.
     tasks.spawn(Kind::Helper, retention.run(tasks.clone()));
 }
 
@@ -84,7 +85,7 @@ struct Retention {
     parts: Parts,
     memory: BTreeMap<GroupId, Memory>,
     seeds: Seeds,
-    /// When the file of ages was last written, or was to be.
+    /// When the last attempt to write the ages file was made.
     saved: Instant,
     fails_to_save: bool,
 }
@@ -128,7 +129,7 @@ impl Retention {
         kept(&router.view(), *day).filter_map(open).collect()
     }
 
-    /// Notes which entries are there.
+    /// Records the last entry of each shard, so that its age is tracked.
     fn see(&self, open: &BTreeMap<GroupId, Open>) {
         for (&group, Open { handle, kept }) in open {
             if let Some(last) = handle.retained().last() {
@@ -202,7 +203,7 @@ impl Retention {
         let Parts { router, metrics, .. } = &self.parts;
         let mut due = self.expired();
         if !due.is_empty() {
-            // This node may not know yet that a retention period was extended, and nothing brings a record back.
+            // This node may not know yet that a retention period was extended, and a trim cannot be undone.
             if !router.fresh_view().await.is_confirmed {
                 return metrics.set_trimming_paused(due.len());
             }
@@ -226,7 +227,7 @@ impl Retention {
         metrics.set_trimming_paused(failed);
     }
 
-    /// Writes the ages of entries into the data folder.
+    /// Writes the ages of entries into the data directory.
     async fn save(&mut self, open: &BTreeMap<GroupId, Open>) {
         let shortest = open.values().map(|open| open.kept).min().unwrap_or(Duration::MAX);
         if self.saved.elapsed() < (shortest / SAVES_PER_RETENTION).min(SAVE_PAUSE_MAX) {

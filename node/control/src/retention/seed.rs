@@ -1,8 +1,8 @@
-//! Ages for records that an older program has stored: it kept none, but stamped them by a wall clock.
+//! Derives ages for the records of an older release, which stored wall-clock timestamps but no ages.
 //!
-//! Without this a node that was upgraded keeps up to twice as much as before, for one retention. Invariant: stamps count
-//! only in the first minute after the first start of a program that keeps ages, and only while a majority of the clocks
-//! agrees.
+//! Without this a node that was upgraded keeps up to twice as much data as before, for one retention period. Invariant:
+//! timestamps are used only in the first minute after the first start of a release that keeps ages, and only while a
+//! majority of the clocks agrees.
 
 mod clocks;
 
@@ -17,12 +17,12 @@ use tristream_state::shard;
 
 use super::Open;
 
-/// For so long after the start stamps count.
+/// How long after startup timestamps are used.
 const TIME: Duration = Duration::from_secs(60);
-/// Searches in each shard.
+/// The number of timestamp searches in each shard.
 const PARTS: u32 = 8;
 
-/// The groups whose ages are still to be taken from stamps.
+/// The groups whose ages are still to be taken from timestamps.
 pub(super) struct Seeds {
     groups: BTreeSet<GroupId>,
     begun: Instant,
@@ -38,7 +38,7 @@ impl Seeds {
         self.groups.contains(&group) && self.begun.elapsed() < TIME
     }
 
-    /// Takes the ages of the shards that are `open` from their stamps, if the clocks of the `others` allow it.
+    /// Takes the ages of the shards that are `open` from their timestamps, if the clocks of the `others` allow it.
     pub(super) async fn sow(
         &mut self,
         router: &Router,
@@ -66,7 +66,7 @@ impl Seeds {
     }
 }
 
-/// How old records are by their stamps, if the clock shows `now`.
+/// The ages of the records at `now`, according to their timestamps.
 async fn aged(
     handle: &shard::Handle,
     kept: Duration,

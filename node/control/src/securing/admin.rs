@@ -41,7 +41,8 @@ impl Securing {
         }
     }
 
-    /// Replaces this node's secrets, and their file. A caller without the root key may bring `only_first` secrets.
+    /// Replaces this node's secrets, and their file. `only_first` is set for a caller without the root key, which may
+    /// only install the first secrets.
     #[boxed]
     pub async fn set_secrets(&self, text: &str, only_first: bool) -> Result<(), Error> {
         let secrets = Secrets::parse(text).map_err(Error::Invalid)?;

@@ -4,8 +4,8 @@
 //!  Open --all nodes have the secret--> Trial --all nodes connect over TLS, and someone asks--> Enforced
 //! ```
 //!
-//! A node accepts TLS as soon as it has the secret, so no step needs a stop. Invariants: a step is proposed only when
-//! every node has saved the one before, and a node never gives up the secret under which the metadata stores its keys.
+//! A node accepts TLS as soon as it has the secret, so no step needs downtime. Invariants: a step is proposed only when
+//! every node has saved the one before, and a node never drops the secret under which the metadata stores its keys.
 //! Must not know what a stage means for a call (`access`).
 
 mod admin;
@@ -35,7 +35,7 @@ use saved::SecretFile;
 
 pub use saved::{FILE, Saved};
 
-/// The pause between two looks at the secret file, and between two attempts to take a step.
+/// The pause between two checks of the secret file, and between two attempts to take a step.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const STEP_EVERY: Duration = Duration::from_millis(250);
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -92,7 +92,8 @@ impl Keeper {
         Ok(keeper)
     }
 
-    /// Enforces until the metadata say otherwise, because the directory's data were set aside and its stage may be as old.
+    /// Enforces security until the metadata says otherwise, because the directory's data was set aside and its saved
+    /// stage may be equally stale.
     #[boxed]
     pub async fn forget_stage(&self) -> anyhow::Result<()> {
         let (mut saved, secrets) = (self.saved.lock().await, self.trust.now().secrets().cloned());
@@ -149,7 +150,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Takes over the secrets in the file, if it has changed.
+    /// Adopts the secrets in the file, if it has changed.
     async fn reload(&self, view: &View) -> anyhow::Result<()> {
         let mut saved = self.saved.lock().await;
         match self.file.read().await? {
@@ -162,7 +163,7 @@ impl Keeper {
         }
     }
 
-    /// Takes over other secrets, unless the node would lose one that the cluster needs.
+    /// Adopts new secrets, unless the node would lose one that the cluster needs.
     async fn accept(
         &self,
         saved: &mut Saved,
@@ -187,7 +188,7 @@ impl Keeper {
         self.put_in_force(saved, saved.stage, Some(secrets)).await
     }
 
-    /// A stage holds even if it cannot be saved. The node then reports the one that it has saved.
+    /// A stage takes effect even if it cannot be saved. The node then reports the one that it has saved.
     async fn put_in_force(
         &self,
         saved: &mut Saved,
@@ -237,7 +238,7 @@ pub struct Securing {
 }
 
 impl Securing {
-    /// This node's part, as its files have it.
+    /// This node's security state, as saved in its files.
     #[boxed]
     pub async fn posture(&self, request: wire::GetPostureRequest) -> wire::Posture {
         let applied = self.router.applied_soon(request.applied_min).await;

@@ -29,7 +29,7 @@ pub struct Saved {
 }
 
 impl Saved {
-    /// That of a directory without the file.
+    /// The state of a directory that has no such file.
     pub(super) const OPEN: Saved = Saved { stage: Some(Stage::Open), secrets: Vec::new() };
 
     pub(super) async fn load(folder: &Folder) -> anyhow::Result<Saved> {
@@ -45,7 +45,7 @@ impl Saved {
         written.with_context(|| format!("cannot write {}", folder.path().join(FILE).display()))
     }
 
-    /// Refuses secrets with which a secured node would not be the one that it was.
+    /// Refuses the secrets of a secured node unless they include one that it had before.
     pub(super) fn check(&self, secrets: Option<&Secrets>, path: &Path) -> anyhow::Result<()> {
         let is_known = |it: &Secrets| self.secrets.iter().any(|id| it.get(id).is_some());
         if self.stage == Some(Stage::Open) || secrets.is_some_and(is_known) {
@@ -84,7 +84,8 @@ impl SecretFile {
         secrets.map(Some).map_err(|why| anyhow!("{path} is not a secret file: {why}"))
     }
 
-    /// `writer` tells this node's draft from those of others that share the file.
+    /// Writes the secrets. `writer` distinguishes this node's temporary file from those of other nodes that share the
+    /// secret file.
     pub(super) async fn write(&self, secrets: &Secrets, writer: &str) -> anyhow::Result<()> {
         let write = async {
             let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty());

@@ -19,7 +19,7 @@ use super::{PAUSE_MIN, await_version, awaits_first_rise, run};
 const DISPUTED: &str = "settings of the cluster";
 const OVERRULED: &str = "settings of the node";
 
-/// What one node brings to the agreement.
+/// One node's state in the agreement on shared settings.
 #[derive(Clone)]
 pub struct Agreement {
     own: SharedSettings,

@@ -1,7 +1,7 @@
-//! Whether this node's clock is good enough to tell the age of records by their stamps. Pure.
+//! Whether this node's clock is good enough to tell the age of records by their timestamps. Pure.
 //!
-//! By a clock that is ahead, records would count as older than they are, so a majority of the nodes must agree with it. A
-//! clock behind the shard's newest stamp is wrong, or the one that stamped it was.
+//! A clock that is ahead would make records seem older than they are, so a majority of the nodes must agree with it. A
+//! clock behind the shard's newest timestamp is wrong, or the one that produced the timestamp was.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use tristream_proto::domain::Timestamp;
 use tristream_router::router::ClockSample;
 use tristream_state::shard::Retained;
 
-/// Clocks may differ by this part of the retention, ...
+/// Clocks may differ by this fraction of the retention, ...
 const APART_PART: u32 = 8;
 /// ... but by no more than this, ...
 const APART_MAX: Duration = Duration::from_secs(60);
-/// ... and always by this much, because the answers take time to arrive.
+/// ... and always by this much, because the responses take time to arrive.
 const APART_MIN: Duration = Duration::from_secs(2);
 
 /// How much clocks may differ when records are kept this long.
@@ -21,8 +21,8 @@ fn bound(kept: Duration) -> Duration {
     (kept / APART_PART).clamp(APART_MIN, APART_MAX)
 }
 
-/// Whether stamps of a shard tell the age of its records at `now`: the clocks of more than half of the `nodes`, counting
-/// this one, agree with it, and it is not behind the shard's newest stamp.
+/// Whether a shard's timestamps give the age of its records at `now`: the clocks of more than half of the `nodes`,
+/// counting this one, agree with it, and it is not behind the shard's newest timestamp.
 pub(super) fn agree(
     others: &[ClockSample],
     nodes: usize,
