@@ -23,10 +23,10 @@ pub use event::{Class, Event, Identity, Refusal};
 
 /// Repeats are summed over this time.
 pub const SUM_EVERY: Duration = Duration::from_secs(60);
-/// The most kinds of repeating events in that time. Further ones are dropped, and those of callers without a key already
-/// at half as many.
+/// The most kinds of repeating events per `SUM_EVERY`. Further kinds are dropped. For unauthenticated callers, the
+/// limit is half of this.
 const KINDS_MAX: usize = 4_096;
-/// Lines that wait for the file. Half of the room is left to changes.
+/// The capacity of the queue of unwritten lines. Half of it is reserved for changes.
 const QUEUE_LINES: usize = 4 * KINDS_MAX;
 /// The most kinds of refusals that `tristream secure` shows for a node.
 const RECENT_MAX: usize = 100;
@@ -35,7 +35,8 @@ const RECENT_MAX: usize = 100;
 pub struct Line {
     /// The event as JSON.
     pub text: String,
-    /// Whether the caller was refused for want of a valid key. Anyone can cause such lines, so they have their own files.
+    /// Whether the caller was refused for lack of a valid key. Anyone can cause such lines, so they have their own
+    /// files.
     pub is_unauthenticated: bool,
 }
 
@@ -93,7 +94,7 @@ impl Audit {
         }
     }
 
-    /// Writes a line for each kind of event that has repeated, and begins to sum anew.
+    /// Writes a line for each kind of event that has repeated, and resets the counts.
     pub fn flush(&self) {
         let repeats = std::mem::take(&mut *self.0.repeats.lock());
         for (event, count) in repeats.into_values().flatten() {

@@ -1,4 +1,4 @@
-//! From a signature or a bearer token to the principal.
+//! Authenticates a request: resolves its signature or bearer token to a principal.
 //!
 //! Invariant: a key is looked up for every request, so no cache outlives its revocation.
 
@@ -45,11 +45,11 @@ pub struct Principal {
     pub(super) holder: Holder,
     /// Whether its token is only for observing.
     pub(super) only_observes: bool,
-    /// Whether it is a role that a worker acts with.
+    /// Whether it is a role that a worker has assumed.
     pub(super) runs_jobs: bool,
     /// Present if its key is temporary.
     pub(super) session: Option<Box<Session>>,
-    /// What conditions can know about its call.
+    /// The values of the policy condition keys for its call.
     pub(super) facts: Facts,
 }
 
@@ -93,7 +93,8 @@ impl Guard {
         }
     }
 
-    /// Verifies a request. `is_final` says that it is refused otherwise, which justifies waiting for the metadata.
+    /// Verifies a request. `is_final` says that a failure refuses the request, which justifies waiting for the
+    /// metadata.
     pub(super) async fn authenticate(
         &self,
         parts: &Parts,
@@ -185,7 +186,8 @@ impl Guard {
         }
     }
 
-    /// Whether a principal still has the key with which it was verified. A stand-in has none to lose.
+    /// Whether a principal still has the key with which it was verified. A principal from `stand_in` has no key that
+    /// could be revoked.
     pub(super) fn still_holds(&self, principal: &Principal, view: &View) -> bool {
         if let Some(session) = &principal.session {
             return self.parts.clock.now() < session.expires

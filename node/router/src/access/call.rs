@@ -29,13 +29,13 @@ use crate::router::{Error, Router};
 const AUDITED_KEY_BYTES_MAX: usize = 32;
 /// The most resources of one call whose tags are read. No valid call names more.
 const TAGGED_MAX: usize = 100;
-/// The beginnings of the codes of a job's errors whose messages never come from a record, a function or a destination.
+/// The code prefixes of job errors whose messages never come from a record, a function or a destination.
 const OWN_ERRORS: [&str; 3] = ["Role.", "Stream.", "Worker."];
 
 /// A request whose sender is not known yet.
 #[derive(Clone, Copy)]
 pub struct Attempt<'a> {
-    /// Its head.
+    /// Its method, URI and headers.
     pub parts: &'a Parts,
     /// The other end of its connection.
     pub remote: Remote,
@@ -45,7 +45,7 @@ pub struct Attempt<'a> {
     pub service: &'static str,
     /// Its operation.
     pub name: &'static str,
-    /// What that does.
+    /// The operation's audit class.
     pub class: Class,
     /// Whether it is checked as on an enforced cluster as soon as the node has a secret.
     pub is_strict: bool,
@@ -145,7 +145,7 @@ impl Guard {
         Ok(call)
     }
 
-    /// A call whose caller has shown its right in some other way. On an enforced cluster it has no permissions.
+    /// A call whose caller was authorized in some other way. On an enforced cluster it has no permissions.
     pub fn unverified(self: &Arc<Guard>, attempt: Attempt<'_>) -> Call {
         let Attempt { parts, remote, request_id, service, name, class, is_strict } = attempt;
         let stage = match is_strict && self.parts.trust.now().held.is_some() {
@@ -154,7 +154,8 @@ impl Guard {
         };
         let trail = (stage != Stage::Open || self.parts.audit.wants(class)).then(|| {
             let credential = Credential::of(parts);
-            // A slash in a misplaced secret shifts the scope.
+            // Check the service, because a secret that is sent as the key ID may contain a slash, which shifts the
+            // fields of the scope.
             let key = credential.filter(|it| it.service == Some(service)).map(|it| it.access_key);
             Box::new(Trail {
                 access_key: key.filter(|it| it.len() <= AUDITED_KEY_BYTES_MAX).map(str::to_owned),
@@ -202,7 +203,7 @@ impl Call {
         self.stage == Stage::Enforced || self.guard.parts.trust.stage() == Stage::Enforced
     }
 
-    /// Whether [`Call::permit`] looks at its needs at all.
+    /// Whether [`Call::permit`] checks the required permissions at all.
     pub fn is_checked(&self) -> bool {
         self.is_enforced() || self.principal.is_some()
     }
@@ -324,7 +325,7 @@ impl Call {
         exception
     }
 
-    /// Resolves when a call that goes on has lost its key or one of its permissions.
+    /// Resolves when a long-running call has lost its key or one of its permissions.
     pub fn revocation(&self, needs: Vec<Need>) -> BoxFuture<'static, ()> {
         let (call, trust) = (self.clone(), &self.guard.parts.trust);
         let Some(principal) = self.principal.clone() else {
@@ -430,7 +431,7 @@ impl Call {
     }
 
     fn audit_refusal(&self, exception: &Exception, action: String, resource: Option<String>) {
-        // Only these messages are known to repeat nothing of a header, which may hold a token.
+        // Only these messages are known to quote no part of a header, which may hold a token.
         let message = match exception.name {
             "IncompleteSignatureException" => "The signature is incomplete or malformed.",
             _ => exception.text().unwrap_or_default(),

@@ -1,6 +1,7 @@
 //! Extends a Deny on a DirectPut delivery to the stream that holds its records.
 //!
-//! Invariants: the delivery's ARN and tags only deny, and grant nothing. Tags that were not read never pass for none.
+//! Invariants: the delivery's ARN and tags only deny, and grant nothing. A delivery whose tags were not read is never
+//! treated as untagged.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Who calls, and what they may do (docs/operating/security.md). Every door of the node goes through here.
+//! Authentication and authorization (docs/operating/security.md). Every listener of the node goes through here.
 //!
 //! Invariants: on an enforced cluster a [`Call`] exists only for a verified caller, and every refusal is audited. During
 //! the trial the same checks run, but only audit. A key or a policy that this node has not heard of causes a refusal only
@@ -85,9 +85,9 @@ pub struct Guard {
     metadata: OnceLock<Metadata>,
     router: OnceLock<Router>,
     /// Whether a quorum has confirmed the view since the start. Until then it may predate a revocation that this node
-    /// had obeyed before.
+    /// enforced before it restarted.
     is_caught_up: AtomicBool,
-    /// By access key ID and scope. Only a correct signature adds one.
+    /// Cached signing keys, by access key ID and scope. A key is cached only after a valid signature.
     signing_keys: RwLock<HashMap<String, SigningKey>>,
     /// Resource policies by their text.
     policies: Mutex<HashMap<String, Arc<Policy>>>,

@@ -1,4 +1,4 @@
-//! The permission that a call needs, and what the policies say to it.
+//! The permission that a call needs, and its evaluation against the policies.
 //!
 //! Invariant: a stream is judged by its name in the metadata, so every spelling of it has the same ARN, owner and policy.
 
@@ -144,7 +144,7 @@ struct Described<'a> {
 type Evaluate<'a, T> = &'a dyn Fn(&Request<'_>, &[(&str, &Policy)], Option<&Policy>) -> T;
 
 impl Guard {
-    /// Decides a need.
+    /// Evaluates the policies for `need`.
     pub(super) fn decide(
         &self,
         view: &View,
@@ -154,7 +154,7 @@ impl Guard {
         self.decide_on(view, caller, need, &Terms::default())
     }
 
-    /// Decides a need on these terms.
+    /// Evaluates the policies for `need` under the given terms.
     pub(super) fn decide_on(
         &self,
         view: &View,
@@ -231,7 +231,7 @@ impl Guard {
         }
         // A policy that was written for AWS denies `kinesis:*`, which does not match the action of a group.
         let read = Request { action: READ, ..on_stream };
-        // One that is older than queues must keep their records closed, too.
+        // A policy that predates queues must also deny reading the records through a queue.
         let reads = matches!(part, Part::Group(_)) || need.action.starts_with("kinesis:Receive");
         match facts.decide(&read, identity, policy.as_deref()) {
             denial @ Decision::ExplicitDeny(_) if reads => denial.message(&read),

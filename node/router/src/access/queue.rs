@@ -30,7 +30,7 @@ impl<'a> QueueArn<'a> {
         is_account(account).then_some(QueueArn { account, region, id })
     }
 
-    /// The ID, if a queue can have it.
+    /// The numeric ID, if the ARN has a well-formed one.
     pub fn id(&self) -> Option<u64> {
         let is_exact = self.id.len() == 16
             && self.id.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'));

@@ -40,7 +40,7 @@ impl Remote {
     }
 }
 
-/// The items of a list header, the last one first. One that is not text is empty.
+/// The items of a list header, the last one first. An item that is not valid text is returned as an empty string.
 fn from_last<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
     let items =
         headers.get_all(name).into_iter().flat_map(|it| it.as_bytes().split(|b| *b == b','));

@@ -1,6 +1,6 @@
 //! An event of the audit log, and its line.
 //!
-//! Invariant: every text that a caller chose is cut to a bounded length, and is written as a JSON string.
+//! Invariant: every text that a caller chose is truncated to a bounded length, and is written as a JSON string.
 
 use std::net::IpAddr;
 
@@ -41,7 +41,7 @@ pub struct Refusal {
     pub action: String,
     /// Its resource, if the caller was verified.
     pub resource: Option<String>,
-    /// Whether the call was served all the same.
+    /// Whether the call was served anyway.
     pub is_trial: bool,
 }
 
@@ -79,7 +79,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// Cuts the texts that come from the request's body, because the event may wait in memory for a minute.
+    /// Truncates the texts that come from the request's body, because the event may wait in memory for a minute.
     pub(super) fn cut(&mut self) {
         tidy(&mut self.parameters);
         if let Some(Refusal { message, resource, .. }) = &mut self.refusal {
@@ -135,10 +135,10 @@ impl Event {
         line.to_string()
     }
 
-    /// A text that is the same for repeats.
+    /// A key that is equal for all repeats of an event.
     pub(super) fn kind(&self) -> String {
         let Event { identity, service, name, source_ip, parameters, error_code, .. } = self;
-        // The rest of a message may hold the time.
+        // Use only the start of the message, because the rest may contain a timestamp.
         let why = self.refusal.as_ref().map(|it| (cut(&it.message, 24), &it.resource));
         let key = &identity.access_key;
         let kind =
@@ -162,7 +162,7 @@ impl Event {
     }
 }
 
-/// Removes the members that are null, and cuts long texts.
+/// Removes the members that are null, and truncates long texts.
 fn tidy(value: &mut Value) {
     match value {
         Value::Object(members) => {

@@ -40,7 +40,7 @@ pub struct Writer {
     pub dir: PathBuf,
     /// Receives each line too.
     pub copies: Option<mpsc::Sender<String>>,
-    /// Takes the warning.
+    /// Receives the warning when the files cannot be written.
     pub metrics: Arc<Metrics>,
 }
 
@@ -80,7 +80,8 @@ impl Writer {
         self.write(rest).await;
     }
 
-    /// Appends the lines to their files, and then copies them. While a file hangs, the copies go ahead.
+    /// Appends the lines to their files, and then copies them. While a file hangs, copying continues without waiting
+    /// for it.
     async fn write(&mut self, mut lines: Vec<Line>) {
         let (audit, dir, metrics) = (self.audit.clone(), self.dir.clone(), self.metrics.clone());
         let mut uncopied = Vec::from_iter(lines.iter().map(|line| line.text.clone()));

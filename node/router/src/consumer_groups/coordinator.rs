@@ -1,8 +1,8 @@
 //! The coordinator of one group: reads its items, makes the writes of the plan, and pushes assignments.
 //!
-//! Invariants: it remembers nothing between rounds. It writes only by a shard map that a quorum confirmed after the items
-//! were read, so it never takes a new shard or stream for a removed one. Must not know how shards are shared: `plan`
-//! does.
+//! Invariants: it remembers nothing between rounds. It bases its writes only on a shard map that a quorum confirmed
+//! after the items were read, so it never mistakes a new shard or stream for a removed one. Must not know how shards
+//! are shared: `plan` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ enum Outcome {
     Wrote,
     /// The condition of a write did not hold.
     Conflict,
-    /// Nothing is to be done for a group with so many members and shard items.
+    /// Nothing is left to do. Holds the group's numbers of members and shard items.
     Settled { members: usize, shards: usize },
 }
 

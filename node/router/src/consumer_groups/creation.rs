@@ -12,7 +12,7 @@ use super::items::{Group, Key, Target};
 use super::{steps, store};
 use crate::router::{Error, Router};
 
-/// Groups in one account and region.
+/// The most groups in one account and region.
 const GROUPS_MAX: usize = 1_000;
 /// Shards whose positions are resolved at a time.
 const SEEKS_MAX: usize = 32;

@@ -17,7 +17,7 @@ use super::items::{CURSOR, Group, Key, TRANSACTION_ITEMS, number, text};
 use super::{ConsumerGroups, Member, creation, store};
 use crate::router::Error;
 
-/// A store of the cursor's owner.
+/// A write by the cursor's owner.
 pub struct Store {
     /// The instance of the group.
     pub instance: u64,
@@ -46,7 +46,7 @@ impl ConsumerGroups {
             json!({":epoch": number(epoch), ":next": number(epoch + 1), ":zero": number(0)});
         let claim = vec![json!({"Update": key.on(CURSOR, claim, &values)})];
         let is_claimed = store::write(router, key.transactions(seen.instance, claim)).await?;
-        // The previous owner may have stored until the claim.
+        // Read the group again, because the previous owner may have written to it right up to the claim.
         let group = store::load(router, &key).await?;
         let is_own = group.cursor.as_ref().is_some_and(|cursor| cursor.epoch == epoch + 1);
         (is_claimed && is_own && group.instance == seen.instance)

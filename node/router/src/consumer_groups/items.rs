@@ -40,7 +40,7 @@ pub struct Key {
     pub account: String,
     /// Their region.
     pub region: String,
-    /// The stream, as the metadata name it.
+    /// The stream's name in the metadata.
     pub stream: StreamName,
     /// Its incarnation.
     pub incarnation: Incarnation,
@@ -260,7 +260,7 @@ impl Group {
         Some(())
     }
 
-    /// The item of a shard, or what stands for it while the shard is unread.
+    /// The item of a shard, or a default while the shard is unread.
     pub fn lease(&self, shard: &Shard) -> Lease {
         self.leases.get(&shard.id).cloned().unwrap_or_else(|| Lease {
             holder: None,

@@ -23,8 +23,8 @@
 //! group, the coordinator recalls shards, which their holders release between two batches. A new leader gives all
 //! members one second to reconnect; that also removes the members of a restored backup.
 //!
-//! Invariants: safety rests on the conditions alone, so a wrong suspicion or a deposed coordinator costs at most a
-//! repeated batch. An idle group writes nothing. Must not know gRPC, or what members do with their records.
+//! Invariants: safety rests on the conditions alone, so a member wrongly presumed dead or a deposed coordinator costs
+//! at most a repeated batch. An idle group writes nothing. Must not know gRPC, or what members do with their records.
 
 mod coordinator;
 mod creation;
@@ -99,7 +99,7 @@ pub struct Member {
 /// Why a member gets no session, or loses it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// This node does not lead the tables, but perhaps that one does.
+    /// This node does not lead the tables. Holds the likely leader, if one is known.
     NotLeader(Option<NodeId>),
     /// Any other cause.
     Failed(Error),
@@ -219,7 +219,7 @@ impl ConsumerGroups {
     }
 }
 
-/// The term, once this node leads. Gives up after a while, because the replica may have been opened anew.
+/// The term, once this node leads. Gives up after a while, because the replica may have been reopened.
 async fn elected(leader: &mut watch::Receiver<Leadership>) -> Option<u64> {
     let leads = timeout(REOPEN_PERIOD, leader.wait_for(|it| it.ready_here)).await;
     Some(leads.ok()?.ok()?.term)

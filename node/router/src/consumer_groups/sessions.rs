@@ -19,9 +19,9 @@ use super::items::{Key, Lease};
 use super::{Refusal, SILENCE_MAX, coordinator};
 use crate::router::{Error, Router};
 
-/// Members of one group.
+/// The most members of one group.
 const MEMBERS_MAX: usize = 256;
-/// Members of all groups.
+/// The most members of all groups together.
 const SESSIONS_MAX: usize = 4_096;
 
 /// The shards that a member holds.
@@ -29,7 +29,7 @@ const SESSIONS_MAX: usize = 4_096;
 pub struct Assignment {
     /// The name of the cluster.
     pub cluster: String,
-    /// The stream, as the metadata name it.
+    /// The stream's name in the metadata.
     pub stream: StreamName,
     /// Distinguishes the group from earlier ones of its name.
     pub instance: u64,
@@ -183,7 +183,7 @@ impl Term {
         Ok(Session { term: self.clone(), key, member, news })
     }
 
-    /// Starts the group's coordinator, unless it runs.
+    /// Starts the group's coordinator, unless it is already running.
     pub(super) fn visit(self: &Arc<Self>, key: Key) {
         self.roll(&mut self.groups.lock(), &key);
     }

@@ -1,4 +1,4 @@
-//! The conditional writes of coordinators and members. The module's root has the table of them.
+//! The conditional writes of coordinators and members. The parent module's documentation lists them.
 //!
 //! Pure. Invariant: a write may be repeated, and may arrive late. The bounds of a shard never return to an earlier value
 //! within an epoch, so a step that accepts both its old and its new bounds takes effect at most once.
@@ -11,7 +11,7 @@ use tristream_tables::Call;
 use super::items::{Group, HEAD, Key, TABLE, member_item, number, text};
 use crate::router::Error;
 
-/// What a member has done of a shard, and what it is doing.
+/// A member's progress in a shard: its checkpoint, and the batch that it is processing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// The records with higher numbers are not done.
@@ -123,7 +123,7 @@ pub(super) fn begin(key: &Key, instance: u64) -> Call {
     key.call("UpdateItem", &key.on(HEAD, update, &json!({":instance": number(instance)})))
 }
 
-/// Completes it.
+/// Completes the creation of a group.
 pub(super) fn complete(key: &Key, instance: u64) -> Call {
     let update = json!({
         "UpdateExpression": "SET #ready = :true",
@@ -133,7 +133,7 @@ pub(super) fn complete(key: &Key, instance: u64) -> Call {
     key.call("UpdateItem", &key.on(HEAD, update, &values))
 }
 
-/// Abandons it, unless it is complete.
+/// Abandons the creation of a group, unless it is complete.
 pub(super) fn abandon(key: &Key, instance: u64) -> Call {
     let condition = "#instance = :instance AND attribute_not_exists(#ready)";
     let delete = json!({"ConditionExpression": condition});

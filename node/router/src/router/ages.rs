@@ -1,6 +1,6 @@
 //! Asks the other nodes for their clocks, and for what they know of the ages of entries.
 //!
-//! Must not know what the caller decides by them.
+//! Must not know how the caller uses them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const GROUPS_PER_CALL: usize = 1_000;
 pub struct ClockSample {
     /// Whose clock.
     pub node: NodeId,
-    /// Upper bound of the difference in milliseconds, in either direction. It includes the time that the answer took,
+    /// Upper bound of the difference in milliseconds, in either direction. It includes the time that the response took,
     /// because all of that may have passed on the way there or on the way back.
     pub apart_ms_max: u64,
 }
@@ -38,7 +38,7 @@ impl Router {
         &self.inner.ages
     }
 
-    /// What this node answers when another one asks for its clock.
+    /// This node's response to a peer's request for its clock and the ages of entries.
     pub fn tell_time(&self, asked: &wire::ClockRequest) -> wire::ClockResponse {
         let told = |&group: &u64| {
             let told = self.inner.ages.tell(GroupId(group));
@@ -78,7 +78,7 @@ impl Router {
     }
 }
 
-/// Believes what another node has told, of the groups that it was asked for.
+/// Adopts the ages that another node has reported, but only for the groups that were requested.
 fn learn(ages: &Ages, asked: &BTreeMap<GroupId, Duration>, told: &[wire::GroupAges]) {
     for wire::GroupAges { group, indexes, ages_ms } in told {
         let group = GroupId(*group);

@@ -1,7 +1,7 @@
 //! Serves a backup from this node's replicas.
 //!
 //! Invariant: a put is routed by a published shard map, so every record that was acknowledged before a view was
-//! confirmed lies in a shard of that view's maps, before that shard's next read barrier. Must not know how a backup is
+//! confirmed is in a shard of that view's maps, before that shard's next read barrier. Must not know how a backup is
 //! stored.
 
 use std::io;

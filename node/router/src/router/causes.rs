@@ -16,7 +16,7 @@ use super::{Error, Router};
 /// How many streams an outage names.
 const NAMES_MAX: usize = 5;
 
-/// The nodes that store nothing: each with its impairment, or with `None` if it is silent.
+/// The nodes that cannot store entries: each with its impairment, or with `None` if it is silent.
 type Missing = BTreeMap<NodeId, Option<String>>;
 /// The silent nodes that are not simply down: the cause and its remedy, by name.
 type Obstacles = BTreeMap<String, String>;
@@ -186,7 +186,7 @@ impl Router {
         super::forward::silent(&self.members().name_of(node))
     }
 
-    /// Whether a node responds to pulses, so that a call to it can only have been late.
+    /// Whether a node responds to pulses, in which case a call that timed out was merely slow.
     pub(super) fn is_running(&self, node: NodeId) -> bool {
         self.inner.groups.neighbours().responds(node)
     }

@@ -1,4 +1,4 @@
-//! Turns a stream's encryption on and off, so that no node with lagging metadata breaks a promise.
+//! Turns a stream's encryption on and off, in an order that keeps the guarantees below even if a node's metadata lags.
 //!
 //! ```text
 //!  start: commit a new key --> each leader fences its shard --> a replica of each has its fence --> return
@@ -26,7 +26,8 @@ use tristream_state::metadata::{Change, StoredKey, Stream, StreamStatus, View};
 use super::keys::{CACHE_TIME, MANAGED_KEY};
 use super::{Error, Router};
 
-/// Pauses between two looks at the fences, by a start and by the leaders, and between two attempts of the metadata leader.
+/// The pauses between checks of the fences by a call that starts encryption (`START_PAUSE`) and by the shard leaders
+/// (`FENCE_PAUSE`), and between attempts of the metadata leader (`SETTLE_PAUSE`).
 const START_PAUSE: Duration = Duration::from_millis(10);
 const FENCE_PAUSE: Duration = Duration::from_millis(200);
 const SETTLE_PAUSE: Duration = Duration::from_secs(2);
@@ -75,7 +76,8 @@ impl Router {
         Ok(())
     }
 
-    /// Whether the records that a put has just stored are all encrypted. It says no while this node cannot be sure.
+    /// Whether the records that a put has just stored are all encrypted. Returns `false` while this node cannot be
+    /// sure.
     pub fn are_encrypted(&self, stream: &Stream, numbers: &[SequenceNumber]) -> bool {
         // The period ends only after this node has applied the stop. A restart may have made it forget that.
         let is_confirmed = self.inner.has_confirmed_keys.load(Ordering::Acquire);
@@ -152,7 +154,8 @@ impl Router {
     ) -> Result<u32, Error> {
         self.check_peers_use_tls().await?;
         let key = match self.inner.keys.create(stream, &key_id).await {
-            // Nobody is there to be told, and until the stream has a key its records are stored in the clear.
+            // Fall back to the managed key: there is no caller to report the error to, and records are not encrypted
+            // until the stream has a key.
             Err(error) if is_automatic => {
                 let key = self.inner.keys.create(stream, MANAGED_KEY).await?;
                 tracing::warn!(stream = %stream.name, %error, "KMS gave no data key, so only the cluster secret protects the new one");
@@ -230,8 +233,8 @@ impl Router {
         is_done
     }
 
-    /// Warns of settings that are only noted, and on the metadata leader makes the keys follow the settings. Returns
-    /// whether nothing is left to do.
+    /// Warns of settings that are recorded but not in effect, and on the metadata leader makes the keys follow the
+    /// settings. Returns whether nothing is left to do.
     async fn settle_keys(&self, view: &View) -> bool {
         let noted: Vec<&Arc<Stream>> = alive(view).filter(|stream| is_only_noted(stream)).collect();
         let has_secret = view.security.stage() > Stage::Open;
@@ -292,7 +295,7 @@ fn is_only_noted(stream: &Stream) -> bool {
     stream.settings.encryption_key.is_some() && stream.settings.data_keys.period.is_none()
 }
 
-/// Whether a secret that was replaced, perhaps because it leaked, still opens the records that are put now.
+/// Whether a secret that was replaced, perhaps because it leaked, can still decrypt the records that are put now.
 fn has_key_of_former_secret(stream: &Stream, view: &View) -> bool {
     let keys = &stream.settings.data_keys;
     let is_exposed = |key: &StoredKey| {

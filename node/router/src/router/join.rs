@@ -73,7 +73,7 @@ impl Router {
         Ok(())
     }
 
-    /// The applicant's settings need not name a leader that is an additional node.
+    /// Forwards the request to the leader, which the applicant's settings may not list if it is an additional node.
     async fn pass_on(
         &self,
         applicant: wire::JoinRequest,
@@ -92,7 +92,7 @@ impl Router {
         Err(ProposeError::NotLeader { leader })
     }
 
-    /// Takes the admissions and removals of this node's view into its list of members.
+    /// Applies the admissions and removals of this node's view to its list of members.
     pub fn learn_members(&self) {
         let view = self.view();
         self.inner.roster.learn(&view.successors, &view.layout.removed);

@@ -1,7 +1,7 @@
-//! Collects the load of the shards of streams on demand from their leaders, for autoscaling and for status pages.
+//! Collects the load of the shards of on-demand streams from their leaders, for autoscaling and for status pages.
 //!
-//! A shard begins to observe its load when it is first asked, so only shards of streams on demand are asked. Must not
-//! know what is decided by the loads.
+//! A shard begins to observe its load when it is first asked, so only shards of on-demand streams are asked.
+//! Must not know how the loads are used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,13 +15,13 @@ use tristream_state::shard::Observed;
 
 use super::Router;
 
-/// Sampled hash keys per shard in an answer to clients, which need no more to show the load.
+/// The most sampled hash keys per shard in a response to a client. This is enough to display the load.
 pub(super) const CLIENT_KEYS_MAX: usize = 128;
-/// Sampled hash keys in one message, which takes 9 MB then.
+/// The most sampled hash keys in one message, which amounts to 9 MB.
 const MESSAGE_KEYS_MAX: usize = 500_000;
 
 impl Router {
-    /// The loads of the open shards of streams on demand. Those whose leader did not answer within a second are
+    /// The loads of the open shards of on-demand streams. Those whose leader did not respond within a second are
     /// missing.
     #[boxed]
     pub async fn shard_loads(&self) -> BTreeMap<GroupId, Observed> {
@@ -37,7 +37,7 @@ impl Router {
     }
 }
 
-/// Groups of the open shards of streams on demand.
+/// Groups of the open shards of on-demand streams.
 pub(super) fn on_demand(view: &View) -> BTreeSet<u64> {
     let streams = view.streams.values().filter(|stream| stream.mode == StreamMode::OnDemand);
     streams.flat_map(|stream| stream.map.open().map(|shard| shard.group.0)).collect()

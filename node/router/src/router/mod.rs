@@ -93,13 +93,13 @@ pub struct NewStream {
     pub mode: StreamMode,
     /// Largest record in bytes.
     pub record_bytes_max: usize,
-    /// Labels.
+    /// Its tags.
     pub tags: BTreeMap<String, String>,
-    /// What else the user sets from the start.
+    /// Its other initial settings.
     pub settings: Settings,
 }
 
-/// Why a request got no answer.
+/// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No such stream (or it is not the incarnation meant).
@@ -119,7 +119,7 @@ pub enum Error {
     /// The stream is being created, changed or deleted, and the request needs it ACTIVE.
     #[error("stream {0} is not active")]
     NotActive(StreamName),
-    /// The stream is on demand, so the caller must not change its shards.
+    /// The stream is in on-demand mode, so the caller must not change its shards.
     #[error("stream {0} is on demand")]
     OnDemand(StreamName),
     /// The stream has no such shard.
@@ -131,10 +131,10 @@ pub enum Error {
     /// The split or merge does not fit the shards' ranges.
     #[error("invalid hash key ranges: {0}")]
     BadRange(String),
-    /// AWS's limits on changes forbid it, in AWS's words.
+    /// The request exceeds one of AWS's limits on changes. Holds AWS's error message.
     #[error("{0}")]
     ChangeLimit(String),
-    /// The shard's queue is full, or it has taken or given what it may in a second.
+    /// The shard's queue is full, or it has reached its per-second write or read quota.
     #[error("throttled: {0}")]
     Throttled(String),
     /// The disk of a replica is nearly full. The request had no effect.
@@ -204,7 +204,7 @@ struct Inner {
     tips: feed::Tips,
     /// The subscriptions to the shards that this node leads.
     holds: Holds,
-    /// Who answered when the other nodes were last asked.
+    /// The result of the last probe of the other nodes.
     outlook: Mutex<Outlook>,
     page_limit: page_limit::PageLimit,
     /// Whether AWS's limits on control calls are enforced.
@@ -217,16 +217,17 @@ struct Inner {
     is_starting: AtomicBool,
     /// The name of the newest restore point, and since when this node knows it.
     last_point: Mutex<Option<(String, tokio::time::Instant)>>,
-    /// Permits: reads that may still begin.
+    /// Limits the number of concurrent reads.
     reads: Semaphore,
     queues: queues::Queues,
     traffic: Mutex<traffic::History>,
 }
 
 impl Router {
-    /// A router over this node's replicas (`metadata`, `shards`, `tables`; `groups` gives their status) and the other nodes
-    /// (`peers`). `clock` dates new streams, `ages` tells how old entries are, `entropy` randomises the pauses between
-    /// attempts; `limited` says whether AWS's limits on control calls are enforced; `tasks` has those that forward puts.
+    /// A router over this node's replicas (`metadata`, `shards`, `tables`; `groups` gives their status) and the other
+    /// nodes (`peers`). `clock` timestamps new streams, `ages` tells how old entries are, `entropy` randomizes the
+    /// pauses between attempts; `limited` says whether AWS's limits on control calls are enforced; `tasks` runs the
+    /// tasks that forward puts.
     #[expect(clippy::too_many_arguments, reason = "one for each floor below")]
     pub fn new(
         metadata: metadata::Handle,
@@ -286,8 +287,8 @@ impl Router {
         self.inner.is_starting.store(false, Ordering::Release);
     }
 
-    /// Extends a deadline for near zones by the measured round trips. A read barrier takes up to six, because it can
-    /// wait for an earlier one both here and at the leader.
+    /// Extends a deadline that assumes nearby zones by the measured round trips. A read barrier takes up to six,
+    /// because it can wait for an earlier one both here and at the leader.
     #[doc(hidden)]
     pub fn with_round_trips(&self, time: Duration) -> Duration {
         time + 6 * self.inner.groups.neighbours().round_trip()
@@ -308,12 +309,12 @@ impl Router {
         self.inner.metadata.watch()
     }
 
-    /// Who leads a group with a majority behind it, as far as this node knows. For all who show it.
+    /// The group's leader, if a majority follows it as far as this node knows. Use this wherever a leader is displayed.
     pub fn led_by(&self, group: GroupId) -> Option<NodeId> {
         self.inner.groups.led_by(group)
     }
 
-    /// Whom to ask first as the leader of a group: the newest one known, which may be dead.
+    /// The node to try first as a group's leader: the most recent known leader, which may be down.
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         if group.is_meta() {
             return self.inner.metadata.watch_leader().borrow().leader;

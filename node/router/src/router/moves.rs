@@ -61,7 +61,7 @@ impl Router {
         group: GroupId,
         to: NodeId,
     ) -> Result<MoveStep, ProposeError> {
-        // A driver that was deposed may ask for a move that has been taken back. Nobody else moves the metadata group.
+        // A driver that was deposed may ask for a move that has been canceled. Nobody else moves the metadata group.
         let is_due = async {
             if group.is_meta() {
                 return Ok(());

@@ -43,7 +43,7 @@ use term::Term;
 pub(super) const OPERATION: &str = "Queues";
 /// Half of the calls that one node may have open at another, so that receives cannot hold up anything else.
 const RECEIVES_MAX: usize = 2_048;
-/// A long poll asks anew after this time, so that it notices a new leader.
+/// A long poll is reissued after this time, so that it notices a new leader.
 const POLL_TIME: Duration = Duration::from_secs(1);
 /// The deadline of one attempt, without its wait.
 const ATTEMPT_TIME: Duration = Duration::from_secs(2);
@@ -74,13 +74,13 @@ pub struct Receive {
 pub struct Received {
     /// The receipt handle.
     pub handle: String,
-    /// The same in every delivery.
+    /// The record's ID, which is the same in every delivery.
     pub id: String,
     /// The record.
     pub record: StoredRecord,
     /// When it was first received.
     pub first_received: Timestamp,
-    /// Its receives, including this one.
+    /// How many times it was received, including this time.
     pub count: u32,
 }
 
@@ -98,7 +98,7 @@ impl Default for Queues {
 }
 
 impl Router {
-    /// A queue by its ID. A quorum confirms that there is none.
+    /// Looks up a queue by its ID. Returns `None` only after a quorum has confirmed that it does not exist.
     #[boxed]
     pub async fn queue(&self, id: u64) -> Result<Option<Arc<Queue>>, Error> {
         match self.view().queues.get(&id) {
@@ -139,7 +139,8 @@ impl Router {
             .await
     }
 
-    /// Delivers records as soon as there are any. Those of a lost response return after their visibility timeout.
+    /// Delivers records as soon as there are any. If a response is lost, its records are redelivered after their
+    /// visibility timeout.
     #[boxed]
     pub async fn receive(&self, queue: &Queue, receive: Receive) -> Result<Vec<Received>, Error> {
         let busy =

@@ -20,7 +20,7 @@ const COMMIT_TIME: Duration = Duration::from_millis(500);
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 impl Router {
-    /// The receipt of a record. `None`: the stream has no record of this number, or no longer.
+    /// The receipt of a record. `None`: the stream has no record with this sequence number, or no longer has it.
     ///
     /// # Errors
     /// This replica lacks the record and cannot find out whether others have it.
@@ -82,7 +82,7 @@ impl Router {
         wire::RecallAckResponse { ack: self.inner.groups.copies().ack(GroupId(asked.group), id) }
     }
 
-    /// The error says why it is not known.
+    /// Asks how an entry was acknowledged. An error explains why that is unknown.
     async fn ack(&self, group: GroupId, id: EntryId, leader: &str) -> Result<wire::Ack, String> {
         let ask = wire::RecallAckRequest { group: group.0, term: id.term, index: id.index };
         let answer = match id.node == self.inner.me {

@@ -1,7 +1,7 @@
-//! Looks at shards wherever their replicas are: for the console, lag, expiry, encryption and balance.
+//! Inspects shards wherever their replicas are: for the console, lag, expiry, encryption and balance.
 //!
-//! Invariant: looking asks for no read barrier and wakes no dormant group, so what it finds may lag. Must not know who
-//! looks, or why.
+//! Invariant: an inspection asks for no read barrier and wakes no dormant group, so what it finds may lag.
+//! Must not know who asks, or why.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const INSPECT_TIME: Duration = Duration::from_secs(1);
 
 /// A complete replica of a shard, on this node or on another one.
 pub struct Replica {
-    /// The replica when it was found.
+    /// The replica's state at the time it was found.
     pub summary: Summary,
     place: Place,
 }
@@ -69,7 +69,8 @@ impl Replica {
         }
     }
 
-    /// Waits a moment for an entry that a follower here may not know to be committed. Of other nodes, the leader is read.
+    /// Waits a moment for an entry that a follower here may not know to be committed. A remote read goes to the leader,
+    /// so it need not wait.
     pub async fn wait_applied(&self, index: u64, time: Duration) {
         if let Place::Here(handle) = &self.place {
             handle.wait_applied(index, time).await;
@@ -78,7 +79,7 @@ impl Replica {
 }
 
 impl Router {
-    /// A replica of each of these shards, as far as one responds.
+    /// A replica of each of these shards, omitting those for which none responds.
     #[boxed]
     pub async fn replicas(&self, shards: &[&Shard]) -> BTreeMap<GroupId, Replica> {
         let mut summaries = self.summaries(shards, None).await;

@@ -1,4 +1,4 @@
-//! Changes what the metadata holds about security, and asks the other nodes for their part in it.
+//! Changes what the metadata holds about security, and asks the other nodes for their security state.
 
 use std::time::Duration;
 

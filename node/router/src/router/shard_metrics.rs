@@ -1,8 +1,8 @@
 //! The metrics of single shards, for streams whose users switched them on (EnableEnhancedMonitoring).
 //!
-//! Gathered when somebody reads the metrics. So there are no labels of shards that are gone, and their number is
-//! bounded by that of shards. Each node tells what went through it: the sum over the nodes is the shard's. Must not
-//! know how the text is written.
+//! They are gathered at scrape time, so removed shards leave no labels behind, and the number of shards bounds the
+//! number of labels. Each node reports its own traffic, and a shard's total is the sum over the nodes. Must not know
+//! how the text is written.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -19,9 +19,9 @@ use tristream_state::shard::Told;
 
 use super::{Inner, Router};
 
-/// Tells the metrics of the shards that are open on a node.
+/// Reports the metrics of the shards that are open on a node.
 pub struct ShardMetrics {
-    /// The router knows the metrics, which hold this.
+    /// A weak reference, because the router holds the metrics registry, which holds this collector.
     router: Weak<Opaque<Inner>>,
 }
 
@@ -38,7 +38,7 @@ impl fmt::Debug for ShardMetrics {
     }
 }
 
-/// A shard whose metrics are told, with its labels.
+/// A shard whose metrics are reported, with its labels.
 struct Shown {
     labels: [(&'static str, String); 2],
     settings: Settings,
@@ -102,7 +102,7 @@ fn shown(router: &Router) -> Vec<Shown> {
         .collect()
 }
 
-/// Name and explanation. The name is CloudWatch's, as Prometheus writes names.
+/// The metric's name and help text. The name is CloudWatch's, in Prometheus style.
 fn words(metric: ShardMetric) -> (&'static str, &'static str) {
     match metric {
         ShardMetric::IncomingBytes => {

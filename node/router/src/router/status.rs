@@ -180,7 +180,7 @@ impl Router {
         join_all(ask).await
     }
 
-    /// The answers of the other nodes that arrive within a second, without their groups; and every group as its
+    /// The responses of the other nodes that arrive within a second, without their groups; and every group as its
     /// leader reports it.
     #[boxed]
     pub(super) async fn all_groups(
@@ -300,7 +300,7 @@ fn warn_of_clocks(nodes: &mut [wire::NodeStatus], mut clocks: Vec<(u64, NodeId)>
     }
 }
 
-/// The newest cluster version of a node that answers so: older programs name none.
+/// The newest cluster version that a node supports, given the value in its response. Older releases report none.
 pub(super) fn spoken(cluster_version_max: u32) -> u32 {
     cluster_version_max.max(cluster_version::FIRST)
 }

@@ -24,7 +24,7 @@ use super::route::{Route, Search};
 use super::{Error, NewStream, Router};
 use crate::consumer_groups::jobs;
 
-/// How long a read of the metadata waits for a confirmed view. After that the local view must do.
+/// How long a read of the metadata waits for a confirmed view. After that the local view is used.
 const FRESH_TIME: Duration = Duration::from_millis(500);
 /// How long a change waits for a confirmed view. Longer than a failover takes.
 const CONFIRM_TIME: Duration = Duration::from_secs(2);
@@ -34,10 +34,10 @@ const CONFIRM_TIME: Duration = Duration::from_secs(2);
 pub struct Fresh {
     /// The view.
     pub view: Arc<View>,
-    /// Whether the view has every change that was answered before the question. If not, a stream may exist although
-    /// the view lacks it.
+    /// Whether the view has every change that was acknowledged before the view was requested. If not, a stream may
+    /// exist although the view lacks it.
     pub is_confirmed: bool,
-    /// Who does not answer, if that is the reason.
+    /// Which nodes do not respond, if that is why the view is unconfirmed.
     pub no_majority: Option<String>,
 }
 
@@ -69,16 +69,16 @@ fn has_marks(view: &View) -> bool {
 }
 
 impl Router {
-    /// A view that has every change that was answered before this call, or the local view if no quorum answers in
+    /// A view that has every change that was acknowledged before this call, or the local view if no quorum responds in
     /// time.
     #[boxed]
     pub async fn fresh_view(&self) -> Fresh {
         self.fresh_view_within(self.with_round_trips(FRESH_TIME)).await
     }
 
-    /// A view that has every change that was answered before this call. Changes of a stream need one: a change names
-    /// the incarnation that its view has, and the metadata group answers "not found" if the stream has another one by
-    /// now. With an older view the caller would get that answer for a stream that exists.
+    /// A view that has every change that was acknowledged before this call. Changes of a stream need one: a change
+    /// names the incarnation that its view has, and the metadata group returns "not found" if the stream has another
+    /// one by now. With an older view the caller would get that error for a stream that exists.
     ///
     /// # Errors
     /// No quorum of the metadata group answered in time. The caller may try again.
@@ -106,7 +106,7 @@ impl Router {
     }
 
     /// The error for a caller that found `stream`, when this node's view has it as deleted. Asks a quorum first: the
-    /// stream may have been created anew, which this view has yet to learn.
+    /// stream may have been recreated, which this view has yet to learn.
     #[boxed]
     pub async fn confirm_gone(&self, stream: &Stream, left: Duration) -> Error {
         let lives = |known: &Stream| known.status != StreamStatus::Deleting;
@@ -120,8 +120,7 @@ impl Router {
         }
     }
 
-    /// The stream of this name. When this node does not know it, it asks the metadata leader before it answers
-    /// `None`.
+    /// The stream of this name. When this node does not know it, it asks the metadata leader before it returns `None`.
     pub async fn stream(&self, name: &StreamName) -> Result<Option<Arc<Stream>>, Error> {
         if let Some(stream) = self.view().stream(name) {
             return Ok(Some(stream.clone()));
@@ -238,8 +237,8 @@ impl Router {
         self.change(command, name, deadline).await
     }
 
-    /// What a new stream is set to if its user asks for nothing else. Depends on the cluster version, because an older
-    /// program knows no settings.
+    /// The default settings of a new stream. Depends on the cluster version, because an older release knows no
+    /// settings.
     pub fn settings_at_first(&self) -> Settings {
         let regional = self.view().cluster_version >= metadata::cluster_version::SETTINGS;
         Settings { regional, ..Settings::default() }
@@ -261,7 +260,8 @@ impl Router {
             Change::Encryption { key } if self.view().security.lineage.is_some() => {
                 Box::pin(self.change_encryption(stream, key, deadline)).await
             }
-            // Merely noting it would store records in the clear on a cluster that was founded secured.
+            // Only recording the setting would leave records unencrypted on a cluster that was secured from its
+            // founding.
             Change::Encryption { key: Some(_) } if self.inner.keys.stage() > Stage::Open => {
                 Err(Error::Unavailable(
                     "not all nodes have confirmed the cluster secret yet".to_owned(),
@@ -453,7 +453,8 @@ impl Router {
         proposed.map_err(|error| self.explained(error, "changed"))
     }
 
-    /// Waits for a change that is committed, even if this node does not apply it in time.
+    /// Waits until this node has applied a committed change. A timeout is not an error, because the change is committed
+    /// either way.
     pub(super) async fn applied(&self, index: u64, until: Instant) {
         let left = until.saturating_duration_since(Instant::now());
         self.inner.metadata.wait_applied(index, left).await;
@@ -468,7 +469,8 @@ impl Router {
         let attempt = |route, left| -> BoxFuture<'_, Result<(u64, Outcome), AttemptError>> {
             let json = json.clone();
             Box::pin(async move {
-                // An older node that leads the metadata would not tell what it does not know from what is invalid.
+                // Check here, because a metadata leader on an older release cannot distinguish an unknown command from
+                // an invalid one.
                 self.inner.metadata.check_known(command)?;
                 match route {
                     Route::Here => {
@@ -496,7 +498,8 @@ fn knows(view: &View, name: &StreamName, version: MapVersion) -> bool {
     newest >= version
 }
 
-/// The nodes, in an order that begins with another node for each new stream, so that the first leaders spread.
+/// The nodes, in an order that begins with a different node for each new stream, so that the initial leaders are spread
+/// across the nodes.
 fn rotated(mut nodes: Vec<NodeId>, next_group: u64) -> Vec<NodeId> {
     if let Some(by) = next_group.checked_rem(nodes.len() as u64) {
         nodes.rotate_left(by as usize);

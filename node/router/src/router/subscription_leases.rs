@@ -1,9 +1,10 @@
-//! Who has the one subscription of a registered consumer to a shard (docs/reference/kinesis-api.md, "Subscriptions").
+//! Tracks who holds the single subscription of a registered consumer to a shard (docs/reference/kinesis-api.md,
+//! "Subscriptions").
 //!
-//! Owns the table of the shards that this node leads, and the question to the leader of any other. Invariants: a new
-//! subscription takes over from one that is at least 5 s old, and is refused before. Nothing is stored: after a change
-//! of leader the nodes that serve the subscriptions tell the new one how old these are, and the youngest one stays. Must
-//! not know what is sent over a subscription.
+//! Owns the table of the shards that this node leads, and the request to the leader of any other shard. Invariants: a
+//! new subscription takes over from one that is at least 5 s old, and is refused if that one is younger. Nothing is
+//! stored: after a change of leader the nodes that serve the subscriptions tell the new one how old these are, and the
+//! youngest one stays. Must not know what is sent over a subscription.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use super::attempt::{AttemptError, at_leader};
 use super::route::{Route, Search};
 use super::{Error, Router};
 
-/// A subscription is safe from others for this long.
+/// A subscription cannot be taken over until it is this old.
 const SAFE_TIME: Duration = Duration::from_secs(5);
 /// Deadline of one attempt. If the leader is silent, another node may have become the leader.
 const ATTEMPT_TIME: Duration = Duration::from_millis(500);
@@ -38,9 +39,9 @@ pub type Lost = BoxFuture<'static, bool>;
 /// What happens to a subscription that asked to be its consumer's only one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Held {
-    /// It is. Comes again after each change of leader.
+    /// It is the only subscription. This is sent again after each change of leader.
     Granted,
-    /// Another one is. Nothing follows.
+    /// Another subscription holds the shard. This is the last event.
     Taken,
 }
 
@@ -65,7 +66,7 @@ pub struct Holds {
 
 struct Holder {
     subscription: u64,
-    /// Its age when it came here, and when that was.
+    /// Its age when this node granted it, which was at `since`.
     held: Duration,
     since: Instant,
     taken: CancellationToken,
@@ -116,14 +117,14 @@ impl Holds {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        // Whoever took over has an entry of its own.
+        // After a takeover, the entry belongs to the new subscription.
         if !self.taken.is_cancelled() {
             self.holds.holders.lock().remove(&self.key);
         }
     }
 }
 
-/// A subscription that is held at one leader after the other.
+/// A subscription that is claimed again at each new leader.
 struct Holding {
     router: Router,
     shard: Shard,
@@ -239,7 +240,7 @@ impl From<Claim> for wire::HoldSubscriptionRequest {
             group: claim.group.0,
             consumer: claim.consumer,
             subscription: claim.subscription,
-            // 0 would mean a new one.
+            // Send at least 1 ms, because 0 denotes a new subscription.
             held_ms: claim.held.map_or(0, |held| (held.as_millis() as u64).max(1)),
         }
     }
@@ -291,7 +292,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn after_a_change_of_leader_the_youngest_subscription_stays() {
         let holds = Holds::default();
-        // Begun at the new leader, before the older one told of itself.
+        // This subscription begins at the new leader before the older one has renewed its claim.
         let mut young = holds.take(claim(2, None)).expect("nobody is known");
         pass(1).await;
         assert!(holds.take(claim(1, Some(9_000))).is_none());
@@ -300,7 +301,7 @@ mod tests {
         let mut old = holds.take(claim(1, Some(9_000))).expect("nobody is known");
         let young = holds.take(claim(2, Some(3_000)));
         assert!(young.is_some() && (&mut old).now_or_never() == Some(true));
-        // Whoever asks again, because its call broke, does not lose to itself.
+        // A subscription that repeats its claim after a broken call does not conflict with itself.
         assert!(holds.take(claim(2, Some(3_000))).is_some());
     }
 }

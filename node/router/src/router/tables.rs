@@ -28,7 +28,7 @@ const CALL_TIME: Duration = Duration::from_secs(8);
 const _: () = assert!(CALL_TIME.as_secs() < table_group::REMEMBERED_MIN.as_secs());
 /// The deadline of one attempt. If a node is silent, another one may have become the leader.
 const ATTEMPT_TIME: Duration = Duration::from_secs(1);
-/// What each MiB of a request adds to it.
+/// The time added to `ATTEMPT_TIME` for each MiB of a request.
 const TIME_PER_MEBIBYTE: Duration = Duration::from_secs(1);
 
 fn unavailable(why: impl ToString) -> ProposeError {

@@ -1,7 +1,7 @@
 //! Keeps three hours of this node's share of CloudWatch's metrics, and gathers the shares of all nodes.
 //!
-//! Invariant: a result has the share of every node, and says since when nothing is missing from it. Counts are lost when
-//! a node restarts or leaves, and when they are dropped for their age or for space.
+//! Invariant: a result has the share of every node, and says from what time on it is complete. Counts are lost when a
+//! node restarts or leaves, and when they are dropped for their age or for space.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ impl History {
 }
 
 impl Router {
-    /// Where this node counts.
+    /// This node's traffic counters.
     pub fn traffic(&self) -> &Traffic {
         self.inner.shards.metrics().traffic()
     }

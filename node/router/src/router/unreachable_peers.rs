@@ -17,21 +17,21 @@ use tristream_proto::domain::NodeId;
 use super::Router;
 use super::attempt::AttemptError;
 
-/// How long a node has to say who it is.
+/// How long a node may take to respond to a probe.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// Longer, because the node that is asked for its status asks the others first.
 const STATUS_TIME: Duration = Duration::from_secs(2);
 
-/// A node that does not answer this one.
+/// A node that does not respond to this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Absent {
     /// Its name.
     pub name: String,
-    /// Where this node looks for it.
+    /// Its address in this node's settings.
     pub peer: String,
-    /// What came in place of an answer, as a sentence.
+    /// Why the probe failed, as a sentence.
     pub why: String,
-    /// Since when.
+    /// When it was first found unreachable.
     pub since: Instant,
     /// Whether it has reached this node since then.
     pub reaches_us: bool,
@@ -62,7 +62,7 @@ impl Absent {
         }
     }
 
-    /// Who does not answer, and where it was looked for: the node may have moved.
+    /// Names the unreachable node and the address that was tried, because the node may have moved.
     pub fn sentence(&self) -> String {
         let Absent { why, peer, .. } = self;
         let looked = format!("{why}; its address in this node's settings is {peer}");
@@ -77,8 +77,8 @@ impl Absent {
 }
 
 impl Router {
-    /// Asks every other node who it is, and remembers those that do not answer as the node that they should be. If all
-    /// do and this node has no leader for long (`is_unled`), asks them where they look for it.
+    /// Probes every other node, and remembers those that do not respond with the expected identity. If all do, but this
+    /// node has long had no leader (`is_unled`), asks them which address they have for it.
     #[boxed]
     pub async fn look_around(&self, is_unled: bool) {
         let members = &*self.members();
@@ -120,7 +120,7 @@ impl Router {
             Outlook { absent, impaired: impaired.lock().clone(), elsewhere };
     }
 
-    /// Whether another node answers now, as the node that it should be. No group takes part.
+    /// Whether another node responds now with the expected identity. No Raft group is involved.
     #[boxed]
     pub async fn answers(&self, member: &Member) -> bool {
         let members = &*self.members();
@@ -129,18 +129,18 @@ impl Router {
         answer.is_ok_and(|answer| answer.cluster == members.cluster && answer.az == member.az)
     }
 
-    /// The trouble is over.
+    /// Clears the results of `look_around` once the trouble is over.
     pub fn forget_absent(&self) {
         *self.inner.outlook.lock() = Outlook::default();
     }
 
-    /// Who did not answer `look_around`.
+    /// The nodes that did not respond to `look_around`.
     pub fn absent(&self) -> Vec<Absent> {
         self.inner.outlook.lock().absent.clone()
     }
 
-    /// The nodes that look for this one at another address than it has, as a sentence. This node has moved, and their
-    /// settings have not.
+    /// A sentence that names the nodes with a wrong address for this one: it has moved, and their settings were not
+    /// updated.
     pub fn looked_for_elsewhere(&self) -> Option<String> {
         self.inner.outlook.lock().elsewhere.clone()
     }

@@ -31,18 +31,18 @@ use super::{ConsumerGroups, store};
 use crate::router::{Error, Router};
 
 const TABLE: &str = "tristream.jobs";
-/// Stands for the account and the region of the table.
+/// The placeholder for the table's account and region.
 const SCOPE: &str = "cluster";
 /// The key of the item that counts the writes of jobs.
 const REVISION: &str = "revision";
-/// How long a write competes with others.
+/// How long a write is retried while it conflicts with others.
 const WRITE_TIME: Duration = Duration::from_secs(10);
 /// The most channels, deliveries and mappings of a cluster.
 #[doc(hidden)]
 pub const JOBS_MAX: usize = 1_000;
 const JOB_BYTES_MAX: usize = 64 << 10;
 const JOBS_BYTES_MAX: usize = 4 << 20;
-/// How long a name that no worker has listed is waited for. A worker reads its file, and reports, once a second.
+/// How long to wait for a worker to list an unknown name. A worker reads its file, and reports, once a second.
 const CATALOG_WAIT: Duration = Duration::from_millis(2_500);
 const CATALOG_PAUSE: Duration = Duration::from_millis(100);
 
@@ -55,7 +55,7 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    /// Knows no worker yet.
+    /// Creates the registry, with no known workers.
     pub fn new(groups: ConsumerGroups) -> Arc<Jobs> {
         Arc::new(Jobs { groups, workers: Mutex::default(), writing: Default::default() })
     }

@@ -194,7 +194,8 @@ fn end_of<'a>(stream: &'a Stream, id: ShardId, ends: &Ends) -> Option<(&'a Shard
     Some((shard, ends.get(&shard.group)?.map(SequenceNumber::position_after).unwrap_or_default()))
 }
 
-/// A seek stores the number of a place, which may follow the last record even if nothing was lost.
+/// Whether `number` belongs to a record. A seek stores the number of a position instead, which may follow the last
+/// record even if nothing was lost.
 fn is_record(number: SequenceNumber) -> bool {
     number.record_second > 0
 }

@@ -1,6 +1,6 @@
 //! Finds the groups in the tables of all accounts and regions, and the stream of each.
 //!
-//! Invariant: a cluster that has no tables gets none by being asked. Must not know what is done with a group.
+//! Invariant: a search never creates the tables in a cluster that has none. Must not know what is done with a group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,7 +61,8 @@ impl<'a> Filter<'a> {
 }
 
 impl Lag {
-    /// The groups that an operator means: at least one, and those of the cluster's own account and region if there are any.
+    /// The groups that match an operator's selector: at least one, and those of the cluster's own account and region if
+    /// there are any.
     pub(super) async fn select(&self, selector: &GroupSelector) -> Result<Vec<Group>, Error> {
         let filter = Filter::of(selector, self.home(&self.parts.router.view()))?;
         self.parts.router.fresh_view().await;
@@ -267,7 +268,8 @@ pub(super) fn candidates(
     if !has_numbers && named.is_none() && filter.stream.is_none() {
         streams.retain(|stream| is_in_scope(stream) || !stream.settings.regional);
     }
-    // Any older stream fits whose shards of these indexes have expired.
+    // Prefer streams that still have a leased shard, because the leases also fit any older stream in which the shards
+    // with these indexes have expired.
     prefer(&mut streams, |stream| group.leases.keys().any(|id| stream.map.get(*id).is_some()));
     prefer(&mut streams, is_in_scope);
     streams

@@ -21,7 +21,7 @@ use crate::consumer_groups::{ConsumerGroups, Member, store};
 use crate::router::{Error, Router};
 
 const TABLE: &str = "tristream.gaps";
-/// Stands for the account and region of the table.
+/// The placeholder for the table's account and region.
 const SCOPE: (&str, &str) = ("cluster", "cluster");
 /// How often the session of a member looks for a note that no member has received.
 const LOOK_PERIOD: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The series of deliveries and mappings. Their lag is that of their groups.
+//! The metrics of deliveries and mappings. Their lag is that of their groups.
 
 use std::fmt;
 

@@ -19,7 +19,7 @@ pub(super) const AUXILIARY: [(&str, &str); 2] =
     [("-WorkerMetricStats", "wid"), ("-CoordinatorState", "key")];
 /// An attribute of our own, which the KCL ignores: see `Lease::owner_removed`.
 const OWNER_REMOVED: &str = "tristreamOwnerRemovedAt";
-/// Longer owners and checkpoints are cut.
+/// Longer owners and checkpoints are truncated.
 const TEXT_CHARS_MAX: usize = 256;
 const TRANSACTION_ITEMS_MAX: usize = 100;
 

@@ -134,7 +134,8 @@ impl Lag {
             Some(Checkpoint::Unknown(_)) => return None,
         };
         let Some(arrival) = self.arrival(replica?, from, until).await? else { return Some(0) };
-        // 0 means that no record waits, also if the clock of the shard's leader is ahead.
+        // Report at least 1 ms, even if the clock of the shard's leader is ahead, because 0 means that no record is
+        // waiting.
         Some((self.parts.clock.now().since(arrival).as_millis() as u64).max(1))
     }
 

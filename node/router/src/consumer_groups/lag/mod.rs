@@ -45,7 +45,7 @@ use crate::router::{Error, Router};
 pub use change::Destination;
 use gaps::Sights;
 
-/// Requests that read, and requests that change, at a time. The others wait.
+/// The limit on concurrent requests, which applies separately to reads and to changes. Further requests wait.
 const REQUESTS_MAX: usize = 4;
 /// How long a request reads shards. After that, their lag is reported as unknown.
 const MEASURE_TIME: Duration = Duration::from_secs(2);
@@ -83,7 +83,7 @@ pub struct Lag {
 struct Overview {
     expires: Instant,
     group_count: usize,
-    /// Each with the number of its shards before they were cut.
+    /// Each group, with its number of shards before the list was truncated.
     groups: Vec<(GroupLag, usize)>,
 }
 

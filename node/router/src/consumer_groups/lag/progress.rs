@@ -15,7 +15,7 @@ use crate::consumer_groups::items;
 /// A KCL application that reads several streams is one group for each.
 #[derive(Clone, Debug)]
 pub(super) struct Group {
-    /// With its account and region unless they are the cluster's own.
+    /// The group's name, qualified by its account and region unless they are the cluster's own.
     pub(super) name: String,
     pub(super) source: Source,
     /// The streams to which the leases may belong.

@@ -28,7 +28,7 @@ const BROKEN_PAUSE: Duration = Duration::from_millis(100);
 /// it may be missing records.
 const SIGHT_TIME: Duration = Duration::from_secs(5);
 
-/// A feed that goes on with another replica when one closes.
+/// A feed that fails over to another replica when one closes.
 struct Lasting {
     router: Router,
     stream: Arc<Stream>,

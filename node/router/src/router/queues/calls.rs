@@ -36,7 +36,8 @@ impl Call {
         Duration::from_millis(self.wait_ms.into())
     }
 
-    /// Other changes are not repeated, because the first attempt could arrive after a later call, or make the handle stale.
+    /// Only acknowledgments are retried among the changes. For any other, the first attempt could arrive after a later
+    /// call, or make the receipt handle stale.
     pub(super) fn is_repeatable(&self) -> bool {
         self.entries.iter().all(|entry| entry.action() == Action::Acknowledge)
     }
@@ -71,7 +72,7 @@ impl Entry {
 pub(super) struct Reply {
     #[prost(message, repeated, tag = "1")]
     pub(super) delivered: Vec<Delivered>,
-    /// For each entry.
+    /// Whether each entry of the call was accepted.
     #[prost(bool, repeated, tag = "2")]
     pub(super) accepted: Vec<bool>,
     #[prost(btree_map = "fixed64, message", tag = "3")]

@@ -1,8 +1,8 @@
 //! Reads the records that a queue delivers next, a few pages ahead of its receivers.
 //!
-//! Invariants: a record is read before it is delivered, so a failed read uses up no receive. A shard that cannot be read
-//! delays no other. New records of a shard are offered in order and without a gap. Pages that nobody takes are dropped,
-//! because they count against the node's budget for responses.
+//! Invariants: a record is read before it is delivered, so a failed read does not increase its receive count. A shard
+//! that cannot be read delays no other. New records of a shard are offered in order and without a gap. Pages that
+//! nobody takes are dropped, because they count against the node's budget for responses.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const PAGE_AGE_MAX: Duration = Duration::from_secs(1);
 /// The due records that are read at a time.
 const DUE_MAX: usize = 100;
 const DUE_TICK: Duration = Duration::from_millis(50);
-/// A read that takes longer leaves its turn to another shard.
+/// A read that takes longer yields its turn to another shard.
 const TURN_TIME: Duration = Duration::from_millis(100);
 const HEAD_START: Duration = Duration::from_millis(500);
 const READ_TIME: Duration = Duration::from_secs(10);
@@ -81,7 +81,8 @@ impl Supply {
         call: &Call,
     ) -> Option<Vec<Delivered>> {
         let _first = self.lines[usize::from(call.is_dead)].0.lock().await;
-        // Repeats go first. Without dead letters they may never end, and must share the calls with new records.
+        // Redeliveries go first. Without a limit on receives they may never end, so they must then share the calls with
+        // new records.
         let (is_contested, is_endless) = term.with_queue(self.id, |state, queue, _| {
             (!call.is_dead && state.due(false).next().is_some(), queue.receives_max.is_none())
         })?;
@@ -92,7 +93,8 @@ impl Supply {
             }
             false => &[DUE, NEW],
         };
-        // A rare receiver finds no pages, and must not always get the kind that is read faster.
+        // A receiver that polls rarely finds no prefetched pages. Give the preferred kind a head start, or the kind
+        // that is read faster would always win.
         if is_contested
             && self.sources.lock()[kinds[0]].stop.is_none()
             && let Ok(delivered) = timeout(HEAD_START, self.take_of(&kinds[..1], term, call)).await
@@ -282,7 +284,8 @@ impl Reader {
             };
             self.update(|it| _ = it.obstacles.remove(&index));
             if !page.records.is_empty() {
-                // A page without a slot is read again later, unless that would be too slow again.
+                // Without a free slot, drop the page and read it again later. After a slow read, wait for a slot
+                // instead, because repeating the read would be too slow as well.
                 let slot = if is_slow { self.slot().await } else { slot };
                 let Some(slot) = slot.or_else(|| self.slots.clone().try_acquire_owned().ok())
                 else {

@@ -30,7 +30,7 @@ pub(super) struct Term {
     pub(super) router: Router,
     pub(super) tasks: Tasks,
     pub(super) ended: CancellationToken,
-    /// Only queues that were recently received from have one.
+    /// The read-ahead state, by queue. Only queues with a recent receive have an entry.
     pub(super) supplies: Mutex<BTreeMap<u64, Arc<Supply>>>,
     number: u64,
     begun: Instant,
@@ -58,7 +58,7 @@ impl Router {
         }
         let mut replicas = self.inner.tables.clone();
         while let Ok(Some(tables)) = replicas.wait_for(Option::is_some).await.map(|it| it.clone()) {
-            // The replica may be opened anew meanwhile.
+            // The replica may be reopened meanwhile.
             let _ = timeout(TICK, tables.watch_leader().wait_for(|it| it.ready_here)).await;
             if let Ok(number) = tables.leading_term() {
                 self.lead_queues(&tables, number, &gauges, &tasks).await;
@@ -137,7 +137,7 @@ impl Term {
         })
     }
 
-    /// Has the changes so far committed soon.
+    /// Requests a commit of the pending changes, without waiting for it.
     pub(super) fn flush(&self) {
         self.wake.notify_one();
     }
@@ -154,7 +154,7 @@ impl Term {
     async fn write(&self, tables: &table_group::Handle) -> ProposeError {
         loop {
             self.wake.notified().await;
-            // Taken before the batch, which therefore has the changes of all of them.
+            // Take the waiting calls before the batch, so that the batch includes all their changes.
             let waiting = self.waiting.lock().replace(Vec::new()).unwrap_or_default();
             let batch = self.with_ledger(|it| {
                 (!waiting.is_empty() || it.needs_commit()).then(|| it.take_batch())

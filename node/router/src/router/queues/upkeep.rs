@@ -1,6 +1,6 @@
 //! The leader's background work: starts new queues, forgets what is deleted or expired, and exports the counts.
 //!
-//! Invariant: nothing is started or forgotten by a view that is older than that of an earlier leader.
+//! Invariant: nothing is started or forgotten based on a view that is older than that of an earlier leader.
 
 use std::collections::BTreeMap;
 use std::fmt;
