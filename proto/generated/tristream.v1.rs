@@ -1995,6 +1995,9 @@ pub struct ReplicateFrame {
     /// The time after which that probe is given up. Older releases leave it out.
     #[prost(uint64, tag = "10")]
     pub test_micros_max: u64,
+    /// In the place of `append`: asks for the replica's `vote` and `read_index`, to confirm a read.
+    #[prost(bool, tag = "11")]
+    pub asks_for_sample: bool,
 }
 /// A node's sign of life to a peer. It stands for the heartbeats of all groups that the node claims.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2100,6 +2103,9 @@ pub struct AppendAnswer {
     /// To test_link_to: how long the probe took, if it arrived. Older releases leave it out.
     #[prost(uint64, optional, tag = "14")]
     pub probe_micros: ::core::option::Option<u64>,
+    /// To asks_for_sample: the commit index, from a leader that forms a quorum with the sender.
+    #[prost(uint64, optional, tag = "15")]
+    pub read_index: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `AppendAnswer`.
 pub mod append_answer {

@@ -209,6 +209,8 @@ mod table {
             "A link counts as working as long as pulses pass.",
         BacklogBlocks "backlog-blocks"
             "Metadata and live entries wait behind a backlog, at a node that counts as healthy.",
+        BarrierIgnoresVote "barrier-ignores-vote"
+            "A leader and one follower confirm a read, although the follower has voted for another leader.",
     }
 
     thread_local! {

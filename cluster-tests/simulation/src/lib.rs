@@ -78,6 +78,7 @@ mod operator;
 pub mod pinned;
 mod place;
 mod plant;
+mod pollers;
 mod probes;
 mod receivers;
 mod recoverer;

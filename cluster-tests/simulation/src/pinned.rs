@@ -11,13 +11,14 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 49] = planted![
+pub const PLANTED: [(&str, &str); 50] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
     "vote-not-fsynced",
     "resumed-leadership",
     "stale-leader-read",
+    "barrier-ignores-vote",
     "skipped-apply",
     "no-crc",
     "truncation-at-bit-rot",

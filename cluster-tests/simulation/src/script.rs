@@ -92,6 +92,8 @@ pub enum Workload {
     LostResponses,
     /// A producer that fills the queue of a shard once, and meanwhile retries a call that is stored.
     Flood,
+    /// Readers that poll the tip of each shard in each zone, all the time.
+    Pollers,
 }
 
 impl Script {

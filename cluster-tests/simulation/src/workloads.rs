@@ -15,7 +15,7 @@ use super::recoverer::{self, interrupted, reading};
 use super::run::Settings;
 use super::script::Workload;
 use super::{
-    backlog, clients, crowd, encryption, fan_out, kinesis, operator, receivers, resharder,
+    backlog, clients, crowd, encryption, fan_out, kinesis, operator, pollers, receivers, resharder,
     reshards, sdk_producers, surveyor, tuner,
 };
 
@@ -79,6 +79,7 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
         Workload::Group => Some(shared(board, async move |it| members::run(seed, it).await)),
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
         Workload::Flood => Some(sdk_producers::flood(seed, board.clone()).boxed_local()),
+        Workload::Pollers => Some(pollers::run(board.clone()).boxed_local()),
         Workload::LostResponses
         | Workload::Renewal
         | Workload::Archive
@@ -114,6 +115,7 @@ fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
         Workload::Queue
         | Workload::Table
         | Workload::LostResponses
+        | Workload::Pollers
         | Workload::Flood
         | Workload::Renewal
         | Workload::Archive

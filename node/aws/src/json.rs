@@ -51,6 +51,10 @@ impl Encoder for Writer {
 }
 
 impl Write for Writer {
+    fn reserve(&mut self, bytes: usize) {
+        self.0.reserve(bytes);
+    }
+
     #[inline]
     fn null(&mut self) {
         self.0.extend_from_slice(b"null");

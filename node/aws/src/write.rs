@@ -40,6 +40,10 @@ pub trait Write: Sized {
     /// Ends a structure or map.
     fn end_members(&mut self);
 
+    /// Announces about so many further bytes, so that a long output is not copied while it grows.
+    #[doc(hidden)]
+    fn reserve(&mut self, _bytes: usize) {}
+
     /// Writes a string that needs no escaping in any encoding, such as a number.
     fn plain_text(&mut self, text: &str) {
         self.text(text);

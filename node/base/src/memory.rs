@@ -3,12 +3,15 @@
 //! Invariant: together they are at most 9/16 of the limit, which leaves the rest to the log, the shards, the archive and the
 //! allocator (docs/reference/limits.md, "Memory"). Must not know who uses a budget.
 
+mod backlog_turns;
 pub mod cgroup;
 mod outlet;
 mod responses;
 
 use tristream_proto::domain::limits::HTTP_BODIES_BYTES_MAX;
 
+#[doc(hidden)]
+pub use backlog_turns::Turn;
 pub use outlet::Outlet;
 pub use responses::{Responses, Share};
 

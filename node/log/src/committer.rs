@@ -152,7 +152,10 @@ impl Committer {
         let began = Instant::now();
         let batch = self.next_batch;
         let mut block = active.encode(batch, batch - 1, frames);
-        let zeros = active.zeros_behind(block.len, self.shared.config.segment_bytes);
+        let zeros = match self.shared.pool.is_bulk() {
+            true => 0,
+            false => active.zeros_behind(block.len, self.shared.config.segment_bytes),
+        };
         block.parts.extend(pool::zeros(zeros));
         // The watermark skips the empty block that `close` writes, because recovery discards that block.
         let marker = self.shared.marker.as_ref().filter(|_| !frames.is_empty());

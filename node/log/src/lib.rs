@@ -218,6 +218,7 @@ struct Shared {
     /// The random id of this log, which is written into each of its segments.
     log: u64,
     files: Files,
+    read_ahead: Mutex<read::ahead::ReadAhead>,
     pool: Pool,
     marker: Option<watermark::Marker>,
     state: Mutex<State>,
@@ -325,6 +326,7 @@ impl Log {
             work: Notify::new(),
             sealer: Notify::new(),
             compaction: Notify::new(),
+            read_ahead: Mutex::default(),
             footer_repair: Semaphore::new(1),
             ended: CancellationToken::new(),
         });

@@ -78,6 +78,8 @@ struct Shared {
     wanted: Notify,
     /// How many bytes the log has written so far.
     written: AtomicU64,
+    /// The average size of its recent blocks.
+    block_bytes: AtomicU64,
 }
 
 #[derive(Default)]
@@ -110,7 +112,16 @@ impl Pool {
     ) -> io::Result<Pool> {
         let state = recover(&*disk, &dir, segment_bytes).await?;
         let (state, wanted, written) = (Mutex::new(state), Notify::new(), AtomicU64::new(0));
-        let shared = Arc::new(Shared { disk, dir, segment_bytes, metrics, state, wanted, written });
+        let shared = Arc::new(Shared {
+            disk,
+            dir,
+            segment_bytes,
+            metrics,
+            state,
+            wanted,
+            written,
+            block_bytes: AtomicU64::new(0),
+        });
         let ended = CancellationToken::new();
         let work = fill_when_wanted(Arc::clone(&shared), ended.clone());
         tasks.spawn(Kind::LogMaintenance, work);
@@ -149,9 +160,17 @@ impl Pool {
         self.shared.wanted.notify_one();
     }
 
-    /// Tells the pool how many bytes the log wrote, which sets the speed of filling.
+    /// Tells the pool the size of a block that the log wrote, which sets the speed of filling.
     pub(super) fn wrote(&self, bytes: u64) {
         self.shared.written.fetch_add(bytes, Ordering::Relaxed);
+        let average = &self.shared.block_bytes;
+        average
+            .store(pace::average_block(average.load(Ordering::Relaxed), bytes), Ordering::Relaxed);
+    }
+
+    /// Whether the log's recent blocks are too large for zeros to pay.
+    pub(super) fn is_bulk(&self) -> bool {
+        self.shared.is_bulk()
     }
 
     /// Removes a segment durably. Its file becomes a ready one if it has the right length, the pool
@@ -264,6 +283,10 @@ impl Shared {
         file.write_synced(0, vec![mark(self.segment_bytes)]).await
     }
 
+    fn is_bulk(&self) -> bool {
+        self.block_bytes.load(Ordering::Relaxed) >= pace::BULK_BLOCK_BYTES
+    }
+
     fn written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
@@ -282,7 +305,9 @@ impl Shared {
                 while judged.0.elapsed() >= pace::OUTRUN_PAUSE {
                     let (then, before) =
                         std::mem::replace(&mut judged, (Instant::now(), self.written()));
-                    if pace::is_outrun(judged.1 - before, judged.0 - then) {
+                    if pace::is_outrun(judged.1 - before, judged.0 - then)
+                        || judged.1 > before && self.is_bulk()
+                    {
                         tokio::time::sleep(pace::OUTRUN_PAUSE).await;
                     }
                 }

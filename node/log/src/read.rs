@@ -4,11 +4,13 @@
 //! checksums. Otherwise the read fails and the index marks the entry as faulty. Must not change
 //! which entries there are.
 
+pub(super) mod ahead;
 mod flip;
 
 use std::io;
 use std::ops::Range;
 
+use tokio::time::Instant;
 use tristream_base::planted;
 use tristream_boxed::boxed;
 use tristream_proto::domain::GroupId;
@@ -155,11 +157,17 @@ impl Shared {
                 let count = ids.len() as u64;
                 let found = self.positions(&*file, segment, &trailer, table_at, count).await?;
                 let Some(positions) = found else { return Ok(true) };
-                drop(file);
                 let place = |(id, position): (EntryId, Position)| {
                     (id, Wanted { offset: offset_of(position), len: position.len })
                 };
                 let wanted: Vec<_> = ids.into_iter().zip(positions).map(place).collect();
+                let count = progress.admits(wanted.iter().map(|(_, it)| it.len as usize));
+                let next = Vec::from_iter(wanted[..count].iter().map(|(_, it)| *it));
+                let ahead = self.read_ahead.lock().plan(group, segment, &next, Instant::now());
+                for range in ahead {
+                    file.read_ahead(range).await;
+                }
+                drop(file);
                 self.read_places(group, segment, salt, &wanted, progress).await
             }
             Chunk::Faulty(faulty) => Err(faulty.error()),

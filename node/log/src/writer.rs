@@ -20,8 +20,7 @@ use super::segment::block::{self, Encoded, Position};
 use super::segment::footer::{self, TRAILER_BYTES};
 use super::segment::{self, HEADER_BYTES, Header};
 
-/// A file grows in steps of this size. With blocks of 4 KiB, only one sync in 64 then grows the file. With blocks of 1
-/// MiB, the zeros add an eighth to the bytes written.
+/// A file grows in steps of this size. With blocks of 4 KiB, only one sync in 64 then grows the file.
 pub(super) const GROWS_BY: u64 = 256 << 10;
 
 /// How a block is written.

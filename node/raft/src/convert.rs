@@ -240,6 +240,7 @@ pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
         is_link_fast: None,
         gives_way: false,
         probe_micros: None,
+        read_index: None,
         claims_version: None,
         voted: None,
         knows_dormancy: false,

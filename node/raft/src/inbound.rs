@@ -147,6 +147,13 @@ impl Inbound {
             wire::ReplicateFrame { test_link_to: 1.., .. } => {
                 Ok(Box::pin(health::time_for_peer(&self.groups, &frame)).await)
             }
+            wire::ReplicateFrame { asks_for_sample: true, .. } => match self
+                .groups
+                .peer(GroupId(group))
+            {
+                Some(replica) => Ok(replica.sample(from).await.map(Into::into).unwrap_or_default()),
+                None => Ok(wire::AppendAnswer::default()),
+            },
             wire::ReplicateFrame { vote: Some(vote), .. } => self.vote(vote).await.map(voted),
             wire::ReplicateFrame { pre_vote: Some(vote), .. } => {
                 self.pre_vote(vote).await.map(voted)

@@ -14,7 +14,7 @@
 //!
 //! | topic | file |
 //! |---|---|
-//! | proposals, read barrier (ReadIndex) | `group` |
+//! | proposals, read barrier (ReadIndex) | `group`, `pair_barrier` |
 //! | open and close groups, leadership transfer | `groups` |
 //! | who counts toward a quorum | `quorum` |
 //! | moving a replica to another node, its rate, and what stays of it | `membership`, `intake`, `discard` |
@@ -56,6 +56,7 @@ mod log_store;
 mod lost_memory;
 mod membership;
 mod network;
+mod pair_barrier;
 mod peer;
 mod peer_liveness;
 mod peer_stream;

@@ -25,6 +25,7 @@ use super::dormancy::WakeReason;
 use super::group::Inner;
 use super::leader_status::ReplicaState;
 use super::membership::is_voter;
+use super::pair_barrier::Sample;
 use super::quorum::Voters;
 use super::readers::Readers;
 use super::snapshot::SnapshotOf;
@@ -72,6 +73,7 @@ pub(super) trait Peer: Send + Sync {
     /// Sends a heartbeat, if this replica leads and is to stay leader. Returns whether it does. Never waits.
     fn heartbeat(&self) -> bool;
     fn replica_state(&self) -> ReplicaState;
+    fn sample(&self, partner: NodeId) -> BoxFuture<'_, Option<Sample>>;
     /// Records that a peer needs this replica. Returns whether it is awake; if not, it soon will be.
     fn wake(&self) -> bool;
     /// Takes the next step towards dormancy, if one is due.
@@ -290,6 +292,10 @@ impl Peer for Inner {
 
     fn replica_state(&self) -> ReplicaState {
         Inner::replica_state(self)
+    }
+
+    fn sample(&self, partner: NodeId) -> BoxFuture<'_, Option<Sample>> {
+        Box::pin(Inner::sample(self, partner))
     }
 
     fn wake(&self) -> bool {

@@ -272,6 +272,14 @@ impl PeerLiveness {
         }
     }
 
+    /// How long a read waits for the peer's sample. `None` if the peer is late, or runs an older release.
+    pub(super) fn patience_for_sample(&self) -> Option<Duration> {
+        let Thresholds { pulse, late, .. } = self.monitor.limits;
+        self.contact(|it| {
+            (it.is_metered() && is_within(it.responded, late)).then(|| pulse + 2 * it.round_trip)
+        })
+    }
+
     /// Whether this node's data for the peer is stuck.
     pub(super) fn is_waiting(&self) -> bool {
         is_within(self.contact(|it| it.stuck[0]), self.monitor.limits.late)

@@ -23,7 +23,7 @@ use crate::command;
 /// The time that a load generator may take in addition to its measurement.
 const SETUP_LIMIT: Duration = Duration::from_secs(300);
 
-/// A load of puts, or of receives from a queue.
+/// A load of puts, of reads, or of receives from a queue.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Load {
@@ -38,6 +38,9 @@ pub struct Load {
     rate: Option<u32>,
     /// For a queue: how many times more records it holds than are received.
     backlog: Option<u32>,
+    /// For readers: `drain` or `polls`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reads: Option<&'static str>,
     http: bool,
     secured: bool,
     /// Whether the cluster has just taken [`BULK`] on another stream, which was then deleted.
@@ -56,6 +59,7 @@ const PUT_RECORD: Load = Load {
     bytes: 1_024,
     rate: None,
     backlog: None,
+    reads: None,
     http: true,
     secured: false,
     used: false,
@@ -102,6 +106,13 @@ const QUEUE: Load =
 
 /// The loads that receive and acknowledge the records of a queue.
 pub const QUEUES: [Load; 2] = [QUEUE, Load { name: "queue-backlog", backlog: Some(10), ..QUEUE }];
+
+/// GetRecords at every shard: of a backlog beside a live writer, and of idle shards.
+#[doc(hidden)]
+pub const READS: [Load; 2] = [
+    Load { name: "drain", calls: 128, shards: 128, reads: Some("drain"), ..PUT_RECORD },
+    Load { name: "idle-polls", calls: 500, shards: 500, reads: Some("polls"), ..PUT_RECORD },
+];
 
 /// The loads of the [`chart()`]. PutRecord stays within the usual limit of 1,024 open files.
 pub fn chart_loads() -> Vec<Load> {
@@ -164,6 +175,9 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     if loads.iter().any(|load| load.on_nats) {
         progress("building NATS and its load generator, which takes a few minutes the first time");
         nats = Nats::install(settings.nats.as_deref()).await?;
+    } else if loads.iter().any(|load| load.reads.is_some()) {
+        progress("building the load generator");
+        nats.generator = nats::build(None).await?.join("load");
     }
     let mut table: Vec<Vec<Row>> = Vec::new();
     for &load in loads {
@@ -184,7 +198,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
             let row = &mut rows[(turn + turn / count) % count];
             let what = format!("{} on {}", row.load.name, row.system);
             let figures = match row.binary {
-                Some(at) if row.load.backlog.is_some() => {
+                Some(at) if row.load.backlog.is_some() || row.load.reads.is_some() => {
                     measure(&binaries[at], &nats.generator, &row.load, *seconds).await
                 }
                 Some(at) => measure(&binaries[at], &binaries[0], &row.load, *seconds).await,
@@ -219,10 +233,15 @@ async fn measure(
             SETUP_LIMIT,
         )
         .await?;
+    }
+    if load.backlog.is_some() || load.reads.is_some() {
         let pids = ZONES.iter().map(|zone| Ok(cluster.pid(zone)?.as_raw_nonzero().to_string()));
         let pids = pids.collect::<anyhow::Result<Vec<_>>>()?.join(",");
         let mut generator = Command::new(generator);
         generator.args(["--kinesis", "--server", &cluster.addresses().join(","), "--pids", &pids]);
+        if let Some(reads) = load.reads {
+            generator.args(["--reads", reads, "--data-dir"]).arg(cluster.data_dir());
+        }
         return load.generate(&mut generator, seconds).await;
     }
     cluster.use_binary(std::path::absolute(generator)?);
@@ -253,7 +272,7 @@ impl Load {
         let flags = [("calls", self.calls), ("shards", self.shards), ("seconds", seconds)];
         generator.args(flags.map(|(flag, value)| format!("--{flag}={value}")));
         generator.args(self.backlog.map(|times| format!("--backlog={times}")));
-        let setup = SETUP_LIMIT * self.backlog.unwrap_or(1);
+        let setup = SETUP_LIMIT * self.backlog.or(self.reads.map(|_| seconds)).unwrap_or(1);
         let output =
             command::output(generator, setup + Duration::from_secs(seconds.into())).await?;
         let [report, errors] =

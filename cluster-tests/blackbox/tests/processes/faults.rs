@@ -3,6 +3,7 @@
 mod calls;
 mod power;
 mod published;
+mod reads;
 mod remote;
 mod responses;
 mod zone_delay;

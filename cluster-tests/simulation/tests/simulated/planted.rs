@@ -95,6 +95,7 @@ pinned! {
         no_relay "no-relay",
         proposes_after_seal "proposes-after-seal",
     ]
+    barrier_ignores_vote "barrier-ignores-vote",
     progress_unchecked "progress-unchecked",
     backlog_blocks "backlog-blocks",
     leader_not_ready "leader-not-ready",

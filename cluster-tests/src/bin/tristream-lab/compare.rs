@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::Args;
 use tristream_cluster_tests::command::interruptible;
 use tristream_cluster_tests::runs::compare::{
-    self, Figures, Load, QUEUES, QUIET_AND_SMALL, Row, Settings, TABLE,
+    self, Figures, Load, QUEUES, QUIET_AND_SMALL, READS, Row, Settings, TABLE,
 };
 
 use super::simulate::complain;
@@ -17,6 +17,8 @@ CPU is the time of all three servers per record. A put-records call carries 500 
 put-record-used follows twelve seconds of such calls to another stream, which is then deleted.
 The quiet-beside rows have the rate and CPU time of such calls, and the median of a single writer
 to another stream. In the small rows, the native client puts 500 records of 100 bytes at a time.
+drain reads 150,000 records for each of --seconds from the disk, and has the median of a live
+writer beside it. idle-polls reads each shard five times a second, and counts calls as records.
 NATS has one stream for each shard. It multiplexes all calls on one connection, so its equal is
 the native client: in the other rows, Tristream serves HTTP with one connection for each call.
 The queue rows receive and acknowledge ten records at a time; on NATS, from one work queue.";
@@ -31,7 +33,7 @@ pub(super) struct Arguments {
     nats: Option<PathBuf>,
     /// Measure only this row. Repeat the flag, or separate names with commas. The queue rows run only if named, and
     /// receive 50,000 records for each of --seconds; queue-backlog stores ten times as many.
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(TABLE.iter().chain(&QUIET_AND_SMALL).chain(&QUEUES).map(|load| load.name)))]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(TABLE.iter().chain(&QUIET_AND_SMALL).chain(&READS).chain(&QUEUES).map(|load| load.name)))]
     workload: Vec<String>,
     /// Report the medians of this many runs.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
@@ -53,7 +55,7 @@ pub(super) fn run(arguments: Arguments) -> anyhow::Result<bool> {
     let mut loads = if chart.is_some() {
         compare::chart_loads()
     } else {
-        [&TABLE[..], &QUIET_AND_SMALL].concat()
+        [&TABLE[..], &QUIET_AND_SMALL, &READS].concat()
     };
     loads.extend(QUEUES.into_iter().filter(|_| !workload.is_empty()));
     loads.retain(|load| workload.is_empty() || workload.iter().any(|name| name == load.name));

@@ -117,6 +117,11 @@ pub trait File: Send + Sync + 'static {
             read
         })
     }
+    /// Brings a range into the page cache with few disk operations, if there is such a cache. Errors are ignored.
+    #[doc(hidden)]
+    fn read_ahead(&self, _range: Range<u64>) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
     /// Writes the parts one after the other from `offset`.
     fn write_at(&self, offset: u64, parts: Vec<Bytes>) -> BoxFuture<'_, io::Result<()>>;
     /// Makes everything written durable (fdatasync: data and length).

@@ -27,6 +27,9 @@ const SLICES_MAX: usize = 1024;
 const READS_MAX: usize = 128;
 static READS: Semaphore = Semaphore::const_new(READS_MAX);
 
+/// The size of one disk operation that reads ahead.
+const AHEAD_BYTES: u64 = 512 << 10;
+
 /// The real disk.
 pub struct RealDisk;
 
@@ -213,6 +216,19 @@ impl File for RealFile {
             let results: Vec<io::Result<Bytes>> = reading(bytes, all).await.unwrap_or_else(failed);
             results.into_iter().map(|it| it.map_err(|error| self.named(error))).collect()
         })
+    }
+
+    // One piece is announced while the previous one is awaited, so a sync waits behind at most two.
+    fn read_ahead(&self, range: Range<u64>) -> BoxFuture<'_, ()> {
+        let file = self.0.clone();
+        let work = reading(0, move |_| {
+            for at in range.step_by(AHEAD_BYTES as usize) {
+                announce(&file, &[at..at + AHEAD_BYTES, at + AHEAD_BYTES..at + 2 * AHEAD_BYTES]);
+                file.read_exact_at(&mut [0], at + AHEAD_BYTES - 1)?;
+            }
+            Ok(())
+        });
+        Box::pin(async { drop(work.await) })
     }
 
     fn write_at(&self, offset: u64, parts: Vec<Bytes>) -> BoxFuture<'_, io::Result<()>> {

@@ -140,6 +140,9 @@ impl File for Faulty<dyn File> {
     fn read_ranges(&self, ranges: Vec<Range<u64>>) -> BoxFuture<'_, Vec<io::Result<Bytes>>> {
         self.0.read_ranges(ranges)
     }
+    fn read_ahead(&self, range: Range<u64>) -> BoxFuture<'_, ()> {
+        self.0.read_ahead(range)
+    }
     fn write_at(&self, offset: u64, parts: Vec<Bytes>) -> Done<'_> {
         self.writing(move || {
             self.unsynced().before_write(&*self.0, offset, parts.iter().map(Bytes::len).sum());

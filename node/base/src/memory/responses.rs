@@ -28,6 +28,8 @@ use prometheus_client::registry::Unit;
 use tokio::sync::{Mutex, Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
+use super::backlog_turns::{BacklogTurns, Turn};
+
 /// A page is not made smaller than this. It has one record at least, which may be larger.
 const PAGE_BYTES_MIN: usize = 64 << 10;
 /// A page gets this fraction of the room that is left for large pages.
@@ -52,6 +54,7 @@ struct Inner {
     first_in_line: Mutex<()>,
     freed: Notify,
     disk_reads: Semaphore,
+    backlog_turns: BacklogTurns,
     unsent: parking_lot::Mutex<Unsent>,
 }
 
@@ -95,6 +98,7 @@ impl Responses {
             first_in_line: Mutex::new(()),
             freed: Notify::new(),
             disk_reads: Semaphore::new((bytes / 4 / DISK_READ_BYTES).max(1)),
+            backlog_turns: BacklogTurns::new(),
             unsent: parking_lot::Mutex::default(),
         }))
     }
@@ -141,6 +145,12 @@ impl Responses {
     pub fn page_bytes(&self, wanted: usize) -> usize {
         let room = (3 * self.0.eighth).saturating_sub(self.used_bytes());
         wanted.min((room / PAGE_DIVISOR).max(PAGE_BYTES_MIN))
+    }
+
+    /// Waits for the turn of a reader that is far behind.
+    #[doc(hidden)]
+    pub async fn backlog_turn(&self) -> Turn<'_> {
+        self.0.backlog_turns.turn().await
     }
 
     /// Waits for a turn to read from the disk.

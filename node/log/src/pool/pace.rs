@@ -14,6 +14,14 @@ const BYTES_PER_SECOND_MIN: u64 = 8 << 20;
 /// The journal commits of a growing file cost little compared with writing that much data.
 const BYTES_PER_SECOND_MAX: u64 = 64 << 20;
 
+/// Zeros double the bytes of a block, and a growing file adds a journal commit to it. From this size on, that costs less.
+pub(super) const BULK_BLOCK_BYTES: u64 = 32 << 10;
+
+/// The moving average of the blocks' sizes, after one of so many `bytes`. A single large block moves it little.
+pub(super) fn average_block(average: u64, bytes: u64) -> u64 {
+    (average * 63 + bytes.min(8 * BULK_BLOCK_BYTES)) / 64
+}
+
 /// The period over which the log's speed is measured, and the length of the pause when filling cannot keep up.
 pub(super) const OUTRUN_PAUSE: Duration = Duration::from_millis(500);
 

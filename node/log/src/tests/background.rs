@@ -98,3 +98,24 @@ async fn payloads_stay_in_memory_for_8_to_16_seconds() {
     assert_eq!(read_all(&group).await, entries(1, 0..40));
     bench.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn zeros_are_written_ahead_of_small_blocks_but_not_of_a_bulk_load() {
+    let mut bench = Bench::simulated();
+    bench.config.segment_bytes = 32 * MIB;
+    let (log, mut indexes) = (bench.open().await, 0..);
+    let mut zeros_after = async |blocks: usize, bytes: usize| {
+        for index in indexes.by_ref().take(blocks) {
+            let entry = Entry { payload: vec![7; bytes].into(), ..entry(1, index) };
+            append(&log.group(GroupId(1)), vec![entry]).await.unwrap();
+            sleep(Duration::from_millis(20)).await;
+        }
+        let text = log.shared.metrics.encode();
+        let count =
+            text.lines().find_map(|it| it.strip_prefix("tristream_log_zero_fill_bytes_total "));
+        count.unwrap().parse::<u64>().unwrap()
+    };
+    assert!(zeros_after(600, 80 << 10).await < 12 * MIB);
+    assert!(zeros_after(600, 100).await > 32 * MIB);
+    bench.stop().await;
+}

@@ -115,7 +115,7 @@ impl Contact {
     }
 
     /// Whether the counters are complete. They are not with a peer of an older release.
-    pub(super) fn is_metered(&self) -> bool {
+    pub(crate) fn is_metered(&self) -> bool {
         self.delivered.is_some()
     }
 

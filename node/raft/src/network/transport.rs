@@ -179,6 +179,13 @@ impl Transport {
         self.peers.get(from)?.votes.ask(frame).await.ok()
     }
 
+    /// Asks a peer for a sample of its replica. Concurrent requests share a write, and each is answered when it is ready.
+    pub(crate) async fn sample(&self, from: NodeId, group: GroupId) -> Option<wire::AppendAnswer> {
+        let frame =
+            wire::ReplicateFrame { group: group.0, asks_for_sample: true, ..Default::default() };
+        self.peers.get(from)?.heartbeats.ask(frame).await.ok()
+    }
+
     pub(crate) fn backlog(&self, with: NodeId) -> Option<&RetryBacklog> {
         self.peers.get(with).map(|link| &link.backlog)
     }

@@ -98,6 +98,11 @@ impl Router {
         replicas: &[NodeId],
         until: Instant,
     ) -> Result<u64, Error> {
+        if group.is_shard()
+            && let Some(index) = self.inner.groups.pair_barrier(group, replicas).await
+        {
+            return Ok(index);
+        }
         let search = Search::new(self.inner.me, replicas);
         let leader = || self.leader_of(group);
         let attempt = |route, left| self.barrier_at(route, group, left);

@@ -186,6 +186,10 @@ impl Keys {
 }
 
 impl shard::Keys for Keys {
+    fn has_one_stream(&self) -> bool {
+        self.views.borrow().streams.len() == 1
+    }
+
     fn stream_of(&self, group: GroupId) -> Option<Incarnation> {
         Some(self.stream(group).ok()?.incarnation)
     }

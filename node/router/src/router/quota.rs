@@ -44,15 +44,23 @@ impl Router {
             replica.observe_refused_read();
             return Err(over_quota());
         }
-        let shard = replica.shard();
-        let (page, is_stale) = match self.read_here(shard, from, count_max, bytes_max).await? {
-            Local::Page(page, is_stale) => (page, is_stale),
-            behind => return Ok(behind),
-        };
+        let local = self.read_here(replica.shard(), from, count_max, bytes_max).await?;
+        if let Local::Page(page, is_stale) = &local {
+            self.count_page(replica, page, *is_stale).await?;
+        }
+        Ok(local)
+    }
+
+    pub(super) async fn count_page(
+        &self,
+        replica: &shard::Handle,
+        page: &Page,
+        is_stale: bool,
+    ) -> Result<(), Error> {
         let records = page.records.iter();
         let bytes = records.map(|r| (r.data.len() + r.partition_key.as_str().len()) as u64).sum();
         if replica.limits_reads()
-            && let Err(wait) = self.admit_read(shard.group, bytes, is_stale).await
+            && let Err(wait) = self.admit_read(replica.shard().group, bytes, is_stale).await
         {
             replica.close_reads(wait);
             replica.observe_refused_read();
@@ -63,7 +71,7 @@ impl Router {
             None => page.at_tip.then_some(0),
         };
         replica.observe_read(page.records.len(), bytes, age);
-        Ok(Local::Page(page, is_stale))
+        Ok(())
     }
 
     /// Counts an answer at the leader, or here if there is none: a stale page means that no leader answers.

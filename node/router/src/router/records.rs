@@ -29,8 +29,8 @@ pub(super) const READS_MAX: usize = 768;
 pub(super) enum Local {
     /// A page, and whether it may be stale.
     Page(Page, bool),
-    /// The page is empty only because this replica lacks entries that a quorum has confirmed.
-    Behind(Page),
+    /// The page would end early, because this replica lacks entries that a quorum has confirmed.
+    Behind,
 }
 
 impl Router {
@@ -49,7 +49,8 @@ impl Router {
         self.read_anywhere(shard, from, (count_max, bytes_max), false).await
     }
 
-    /// Reads this node's replica, or another one if this one is missing or behind.
+    /// Reads this node's replica, or another one if this one is missing or behind. If no other one responds, a replica
+    /// that is behind returns what it has.
     pub(super) async fn read_anywhere(
         &self,
         shard: &Shard,
@@ -57,7 +58,7 @@ impl Router {
         size: (usize, usize),
         is_counted: bool,
     ) -> Result<(Page, bool), Error> {
-        let mut fallback = None;
+        let mut behind = None;
         if self.has_replica(shard)
             && let Ok(replica) = self.replica(shard.group).await
         {
@@ -67,11 +68,18 @@ impl Router {
             };
             match local {
                 Local::Page(page, is_stale) => return Ok((page, is_stale)),
-                Local::Behind(page) => fallback = Some(page),
+                Local::Behind => behind = Some(replica),
             }
         }
-        match (self.forward_read(shard, from, size, is_counted).await, fallback) {
-            (Err(Error::Unavailable(_)), Some(page)) => Ok((page, true)),
+        match (self.forward_read(shard, from, size, is_counted).await, behind) {
+            (Err(Error::Unavailable(_)), Some(replica)) => {
+                let mut page = replica.read(from, size.0, size.1).await?;
+                let is_stale = !is_certain(&mut page);
+                if is_counted {
+                    self.count_page(&replica, &page, true).await?;
+                }
+                Ok((page, is_stale))
+            }
             (read, _) => read,
         }
     }
@@ -98,7 +106,7 @@ impl Router {
     ) -> Result<Local, Error> {
         let _reading = self.inner.reads.try_acquire().map_err(|_| ReadError::Busy)?;
         let replica = self.replica(shard.group).await?;
-        let reader = replica.reader();
+        let _reader = replica.reader();
         let mut page = replica.read(from, count_max, bytes_max).await?;
         if is_certain(&mut page) {
             return Ok(Local::Page(page, false));
@@ -106,21 +114,16 @@ impl Router {
         let Some(confirmed) = self.confirm(shard).await else {
             return Ok(Local::Page(page, true));
         };
-        // A follower learns of commits late while it has no readers. So its first reader waits for it to catch up even
-        // if the page already has some records.
-        let verdict = judge(&page, confirmed);
-        if verdict == Verdict::Behind || verdict == Verdict::Prefix && reader.is_first {
+        if !reaches(&page, confirmed) {
             let has_caught_up = replica.wait_applied(confirmed, CATCH_UP_TIME).await;
+            // A page must not be kept while another one waits for memory.
+            drop(page);
             page = replica.read(from, count_max, bytes_max).await?;
-            if is_certain(&mut page) || has_caught_up {
-                return Ok(Local::Page(page, false));
+            if !is_certain(&mut page) && !has_caught_up && !reaches(&page, confirmed) {
+                return Ok(Local::Behind);
             }
         }
-        Ok(match judge(&page, confirmed) {
-            Verdict::Whole => Local::Page(page, false),
-            Verdict::Prefix => Local::Page(Page { at_tip: false, ..page }, false),
-            Verdict::Behind => Local::Behind(page),
-        })
+        Ok(Local::Page(page, false))
     }
 
     /// The position at which a read of `from` begins.
@@ -204,23 +207,9 @@ fn is_certain(page: &mut Page) -> bool {
     page.at_end || !page.at_tip
 }
 
-/// How a page that ends at this replica's tip compares with the index that a quorum confirmed.
-#[derive(Debug, PartialEq, Eq)]
-enum Verdict {
-    /// The page reaches the confirmed index, so it lacks no acknowledged record.
-    Whole,
-    /// The page has records, but ends before the confirmed index, so it is not at the shard's tip.
-    Prefix,
-    /// The page is empty and ends before the confirmed index, so this replica must catch up first.
-    Behind,
-}
-
-fn judge(page: &Page, confirmed: u64) -> Verdict {
-    match (confirmed < page.next.index, page.records.is_empty()) {
-        (true, _) => Verdict::Whole,
-        (false, false) => Verdict::Prefix,
-        (false, true) => Verdict::Behind,
-    }
+/// Whether a page includes the index that a quorum has confirmed, so that it lacks no acknowledged record.
+fn reaches(page: &Page, confirmed: u64) -> bool {
+    confirmed < page.next.index
 }
 
 impl From<ReadError> for Error {
@@ -260,11 +249,8 @@ mod tests {
             at_tip: true,
             ..Page::default()
         };
-        assert_eq!(judge(&page(0, 8), 7), Verdict::Whole);
-        assert_eq!(judge(&page(2, 8), 7), Verdict::Whole);
-        assert_eq!(judge(&page(0, 8), 8), Verdict::Behind);
-        assert_eq!(judge(&page(2, 8), 8), Verdict::Prefix);
-        assert_eq!(judge(&page(0, 0), 0), Verdict::Behind);
+        assert!(reaches(&page(0, 8), 7) && reaches(&page(2, 8), 7));
+        assert!(!reaches(&page(0, 8), 8) && !reaches(&page(2, 8), 8) && !reaches(&page(0, 0), 0));
     }
 
     #[test]

@@ -30,6 +30,11 @@ pub trait Keys: Send + Sync + 'static {
     fn stream_of(&self, _group: GroupId) -> Option<Incarnation> {
         None
     }
+    /// Whether the cluster has only one stream.
+    #[doc(hidden)]
+    fn has_one_stream(&self) -> bool {
+        false
+    }
 }
 
 /// The keys as one shard uses them.
@@ -54,6 +59,10 @@ impl ShardKeys {
 
     pub(super) fn stream(&self) -> Option<Incarnation> {
         self.keys.stream_of(self.group)
+    }
+
+    pub(super) fn is_only_stream(&self) -> bool {
+        self.keys.has_one_stream()
     }
 
     /// The epoch whose key a put must load before it is queued, or `None` if it needs none.
@@ -125,6 +134,7 @@ pub struct FakeKeys {
     pub(crate) newest: parking_lot::Mutex<(u32, bool)>,
     pub(crate) failure: parking_lot::Mutex<Option<KeyError>>,
     pub(crate) stream: parking_lot::Mutex<Option<Incarnation>>,
+    pub(crate) has_one_stream: parking_lot::Mutex<bool>,
 }
 
 impl Keys for FakeKeys {
@@ -147,5 +157,9 @@ impl Keys for FakeKeys {
 
     fn stream_of(&self, _: GroupId) -> Option<Incarnation> {
         *self.stream.lock()
+    }
+
+    fn has_one_stream(&self) -> bool {
+        *self.has_one_stream.lock()
     }
 }

@@ -110,7 +110,7 @@ pub enum ReadError {
     /// KMS refuses the key of the next record: see [`tristream_base::kms::KeyError::Refused`].
     #[error("{0}")]
     KeyRefused(String),
-    /// The read timed out waiting for room in the node's memory budget for responses.
+    /// The read timed out waiting for its turn, or for room in the node's memory budget for responses.
     #[error("the node has no memory for more responses until other readers have received theirs")]
     Busy,
     /// The log cannot be read, or contains an invalid batch.

@@ -18,6 +18,8 @@ use super::{Page, ReadError};
 /// Bytes of log that are read at a time. The first read is small, because a page may need only one record.
 const FIRST_READ_BYTES: usize = 256 << 10;
 const READ_BYTES_MAX: usize = 4 << 20;
+/// What the log may store for a record besides its key and data.
+const RECORD_OVERHEAD_BYTES: usize = 128;
 /// How many reads of the log one page may take, so that entries without records cannot delay a reader forever.
 const READS_PER_PAGE_MAX: usize = 64;
 /// Bytes of log that are read to find the first append after an index: one entry, sometimes a few.
@@ -116,7 +118,8 @@ pub(super) async fn page(
         if !room {
             break;
         }
-        read_bytes = (read_bytes * 2).min(READ_BYTES_MAX);
+        read_bytes =
+            filling.missing_bytes().clamp(PROBE_BYTES, (read_bytes * 4).min(READ_BYTES_MAX));
     }
     let mut page = filling.page;
     page.at_tip = page.next.index >= end;
@@ -293,6 +296,15 @@ impl Filling<'_> {
         }
         self.page.next = RecordPosition { index: entry.id.index + 1, position: 0 };
         Ok(true)
+    }
+
+    /// About how many more bytes of log fill the page, if its further records are like those so far.
+    fn missing_bytes(&self) -> usize {
+        let taken = self.page.records.len();
+        let Some(each) = self.bytes.checked_div(taken) else { return usize::MAX };
+        let records =
+            (self.count_max - taken).min(self.bytes_max.saturating_sub(self.bytes) / each.max(1));
+        records.saturating_mul(each + RECORD_OVERHEAD_BYTES)
     }
 
     fn is_full_for(&self, record: &Record) -> bool {

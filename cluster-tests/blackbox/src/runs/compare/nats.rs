@@ -28,18 +28,7 @@ pub(super) struct Nats {
 impl Nats {
     /// Builds the load generator, and the server unless one is given.
     pub(super) async fn install(server: Option<&Path>) -> anyhow::Result<Nats> {
-        ensure!(cfg!(target_os = "linux"), "the CPU time of NATS can only be measured on Linux");
-        ensure!(
-            command::is_installed("go"),
-            "Go is needed to build NATS and its load generator: install it from https://go.dev/dl"
-        );
-        let root = binary::workspace_root();
-        let built = root.join("target/compare/");
-        let mut go = Command::new("go");
-        go.current_dir(root.join("cluster-tests/blackbox/src/runs/compare/nats"));
-        go.args(["build", "-buildvcs=false", "-o"]).arg(&built).arg(".");
-        go.args(server.is_none().then_some("github.com/nats-io/nats-server/v2"));
-        command::stdout(&mut go, BUILD_LIMIT).await?;
+        let built = build(server.is_none().then_some("github.com/nats-io/nats-server/v2")).await?;
         let server = server.map_or(built.join("nats-server"), Into::into);
         let version =
             command::stdout(Command::new(&server).arg("--version"), PROCESS_LIMIT).await?;
@@ -83,4 +72,21 @@ impl Nats {
         }
         figures
     }
+}
+
+/// Builds the load generator and another `package`, and returns their directory.
+pub(super) async fn build(package: Option<&str>) -> anyhow::Result<PathBuf> {
+    ensure!(cfg!(target_os = "linux"), "the CPU time of the servers can only be measured on Linux");
+    ensure!(
+        command::is_installed("go"),
+        "Go is needed to build NATS and its load generator: install it from https://go.dev/dl"
+    );
+    let root = binary::workspace_root();
+    let built = root.join("target/compare/");
+    let mut go = Command::new("go");
+    go.current_dir(root.join("cluster-tests/blackbox/src/runs/compare/nats"));
+    go.args(["build", "-buildvcs=false", "-o"]).arg(&built).arg(".");
+    go.args(package);
+    command::stdout(&mut go, BUILD_LIMIT).await?;
+    Ok(built)
 }

@@ -32,7 +32,7 @@ pub(super) struct Workload {
     pub(super) connections: usize,
     pub(super) shards: usize,
     pub(super) is_secured: bool,
-    /// Records per call.
+    /// Records per call. With none, a call is a GetRecords at the tip of a shard.
     records: usize,
     /// The data of each.
     bytes: usize,
@@ -63,12 +63,13 @@ const CONCURRENT: Workload = Workload {
 };
 
 /// Neighbors with the same shards and security share a cluster. There, each writes to all shards that the one before it
-/// wrote to, which replaces its last commit notices. A node remembers its readers, so the workload with readers comes last.
-pub(super) const WORKLOADS: [Workload; 9] = [
+/// wrote to, which replaces its last commit notices. A node remembers its readers, so the workloads with readers come last.
+pub(super) const WORKLOADS: [Workload; 10] = [
     Workload { name: "put-records-one-key", waves: 16, records: 500, keys: 1, ..SEQUENTIAL },
     SEQUENTIAL,
     Workload { name: "put-records", waves: 8, records: 500, keys: 4_000, ..SEQUENTIAL },
     Workload { name: "put-record-read", has_readers: true, ..SEQUENTIAL },
+    Workload { name: "empty-poll", has_readers: true, records: 0, ..SEQUENTIAL },
     Workload {
         name: "small-records",
         waves: 24,
@@ -98,6 +99,7 @@ impl Workload {
 
     /// Sends a third as many waves, so that streams between nodes are open and buffers have their sizes.
     pub(super) async fn warm_up(self, cluster: &Cluster) -> anyhow::Result<Producer<'_>> {
+        let mut iterators = Vec::new();
         for zone in ZONES.iter().filter(|_| self.has_readers) {
             let mut node = Connection::open(cluster, zone).await?;
             for shard in 0..self.shards {
@@ -105,14 +107,16 @@ impl Workload {
                 let ask =
                     json!({"StreamName": STREAM, "ShardId": shard, "ShardIteratorType": "LATEST"});
                 // The deadlines of a read are not slowed, so it can time out under callgrind. It is not counted.
-                admin::wait("a read of the shard", CALL_LIMIT, async || {
+                let page = admin::wait("a read of the shard", CALL_LIMIT, async || {
                     let iterator = node.call("GetShardIterator", ask.clone()).await?;
                     node.call("GetRecords", iterator).await.map(Some)
                 })
                 .await?;
+                iterators.push(page["NextShardIterator"].clone());
             }
         }
-        let mut producer = Producer { workload: self, cluster, connections: Vec::new(), sent: 0 };
+        let mut producer =
+            Producer { workload: self, cluster, connections: Vec::new(), iterators, sent: 0 };
         for zone in ZONES.iter().cycle().take(self.connections) {
             // valgrind translates code on its first use. Within a full wave, that could outlast the nodes' keep-alive.
             if [3, 32].contains(&producer.connections.len()) {
@@ -132,6 +136,8 @@ pub(super) struct Producer<'a> {
     workload: Workload,
     cluster: &'a Cluster,
     connections: Vec<Connection>,
+    /// One at the tip of each shard, if the workload has readers.
+    iterators: Vec<Value>,
     sent: usize,
 }
 
@@ -146,6 +152,10 @@ impl Producer<'_> {
         paused.iter().try_for_each(|zone| self.cluster.pause(zone))?;
         for connection in &mut self.connections {
             let (operation, mut body) = match records {
+                0 => (
+                    "GetRecords",
+                    json!({"ShardIterator": self.iterators[self.sent % self.iterators.len()]}),
+                ),
                 1 => ("PutRecord", record(self.sent)),
                 _ => {
                     let all: Vec<Value> = (self.sent..self.sent + records).map(record).collect();
@@ -153,14 +163,17 @@ impl Producer<'_> {
                 }
             };
             body["StreamName"] = STREAM.into();
-            self.sent += records;
+            self.sent += records.max(1);
             connection.send(operation, &body.to_string()).await?;
         }
         paused.iter().try_for_each(|zone| self.cluster.resume(zone))?;
         for connection in &mut self.connections {
             let answer = connection.receive().await?;
             let stored = answer.matches("\"SequenceNumber\"").count();
-            ensure!(stored == records, "a put stored {stored} of {records}: {answer:.300}");
+            ensure!(
+                stored == records,
+                "a response has {stored} of {records} records: {answer:.300}"
+            );
         }
         Ok(())
     }

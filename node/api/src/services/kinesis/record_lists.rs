@@ -8,6 +8,10 @@ use tristream_proto::domain::{SequenceNumber, StoredRecord};
 
 use super::{Error, exception};
 
+/// The JSON of a record without its key and data, and that of the members that follow the records.
+const RECORD_BYTES: usize = 180;
+const END_BYTES: usize = 512;
+
 /// Records that were read, and for the first of them whether they are encrypted. The others are not.
 #[derive(Debug)]
 pub struct Records(pub Vec<StoredRecord>, pub Vec<bool>);
@@ -19,6 +23,10 @@ pub(super) struct Outcomes(pub(super) Vec<Result<SequenceNumber, Error>>);
 impl Output for Records {
     fn write(&self, out: &mut impl Write) {
         let (mut text, mut encrypted) = (String::new(), self.1.iter());
+        let bytes = |it: &StoredRecord| {
+            it.data.len() * 4 / 3 + it.partition_key.as_str().len() + RECORD_BYTES
+        };
+        out.reserve(self.0.iter().map(bytes).sum::<usize>() + END_BYTES);
         out.list(&self.0, |out, record| {
             write_record(out, record, encrypted.next() == Some(&true), &mut text);
         });

@@ -70,3 +70,31 @@ async fn a_deposed_leader_confirms_no_read_by_late_responses() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn two_replicas_confirm_a_read_only_after_the_leader_has_committed_an_entry_of_its_own() {
+    in_time(async {
+        let (trio, all) = (Trio::open(GroupId(7)).await, [1, 2, 3].map(NodeId));
+        trio.led_by(NodeId(1)).await;
+        trio.collect(0..2).await;
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        for node in &trio.running {
+            assert_eq!(
+                node.groups.pair_barrier(GroupId(7), &all).await,
+                trio.groups[0].status().committed
+            );
+        }
+        let stranger = trio.groups[0].inner.sample(NodeId(4)).await.expect("it runs");
+        assert_eq!(tristream_proto::wire::AppendAnswer::from(stranger).read_index, None);
+
+        (0..3).for_each(|node| trio.hold_entries(node, true));
+        trio.led_by(NodeId(2)).await;
+        for _ in 0..20 {
+            pause().await;
+            for node in &trio.running {
+                assert_eq!(node.groups.pair_barrier(GroupId(7), &all).await, None);
+            }
+        }
+    })
+    .await;
+}

@@ -6,7 +6,8 @@
 //!
 //! A shard needs a *turn* to propose puts. A turn takes one *slot* for every [`SLOT_BYTES`] of its entry, first in its
 //! stream's limit and then in the node's, which is higher. So a single busy stream makes no other one wait for a turn,
-//! and among several, a stream's turn does not depend on how many shards they have.
+//! and among several, a stream's turn does not depend on how many shards they have. A cluster's only stream delays no
+//! other one, so each of its entries takes one slot, whatever its size.
 //!
 //! Invariant: the limits only delay a proposal, by at most [`WAIT_MAX`], and only for as long as the cores stay busy.
 //! Must not know what an entry holds.

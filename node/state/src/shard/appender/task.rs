@@ -272,11 +272,12 @@ impl Task {
         let limits =
             self.limits.get_or_insert_with(|| self.inbox.depth.pacer.limits(self.keys.stream()));
         let bytes = self.inbox.queue.lock().waiting_bytes().max(self.backlog_bytes);
+        let bytes = if self.keys.is_only_stream() { 0 } else { bytes };
         limits.turn(bytes, &self.clock).map_err(|waiting| self.pacing = Some(waiting)).ok()
     }
 
     fn propose_puts(&mut self, turn: Turn) {
-        let bytes = turn.bytes(&*self.clock);
+        let bytes = if self.keys.is_only_stream() { usize::MAX } else { turn.bytes(&*self.clock) };
         self.backlog_bytes = self.inbox.queue.lock().waiting_bytes();
         loop {
             let gathered = self.inbox.with(|queue| queue.gather_to(bytes, Instant::now()));

@@ -26,9 +26,11 @@ use crate::shard::{Page, ReadError};
 /// How long a read waits for a disk read permit (the node limits concurrent disk reads) and for room in the memory
 /// budget.
 const ROOM_WAIT: Duration = Duration::from_secs(10);
-/// A read that takes longer than this, for example because a damaged entry is being repaired, releases its disk read
-/// permit and continues without it.
+/// A read that takes longer than this, for example because a damaged entry is being repaired, releases its turn and its disk
+/// read permit, and continues without them.
 const DISK_TURN: Duration = Duration::from_secs(1);
+/// A reader is far behind if its position is not in memory, and more than this many bytes follow it.
+const BACKLOG_BYTES_MIN: u64 = 256 << 10;
 /// The memory that a record takes besides its key and data, in the page and in the encoded response.
 const RECORD_COST_BYTES: usize = 512;
 /// The records of a page smaller than this are copied if they were read from the disk or decrypted, so that they do not
@@ -42,7 +44,7 @@ pub struct Size {
     pub count_max: usize,
     /// The approximate maximum number of bytes.
     pub bytes_max: usize,
-    /// Whether the page may be smaller while memory is short.
+    /// Whether the page may be smaller while memory is short, or other readers wait for their turns.
     pub may_shrink: bool,
 }
 
@@ -165,9 +167,16 @@ impl Handle {
         loop {
             let is_cold = is_on_disk();
             let room = async {
-                let turn = if is_cold { budget.disk_read().await } else { None };
-                let (count, bytes, expected) = size.within(budget);
-                (turn, count, bytes, budget.reserve(expected.max(needed)).await)
+                let is_far = is_cold
+                    && size.may_shrink
+                    && !is_archived
+                    && group.bytes_from(from.index) > BACKLOG_BYTES_MIN;
+                let turn = if is_far { Some(budget.backlog_turn().await) } else { None };
+                let bytes_max =
+                    turn.as_ref().map_or(usize::MAX, |it| it.page_bytes()).min(size.bytes_max);
+                let permit = if is_cold { budget.disk_read().await } else { None };
+                let (count, bytes, expected) = Size { bytes_max, ..size }.within(budget);
+                ((turn, permit), count, bytes, budget.reserve(expected.max(needed)).await)
             };
             let (turn, count, bytes, mut share) =
                 timeout(ROOM_WAIT, room).await.map_err(|_| ReadError::Busy)?;

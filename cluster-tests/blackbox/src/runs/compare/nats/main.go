@@ -41,6 +41,10 @@ func main() {
 	if *server == "" || *pids == "" {
 		log.Fatal("--server and --pids are required")
 	}
+	if *reads != "" {
+		measureReads()
+		return
+	}
 	if *kinesis {
 		measureQueue(kinesisQueue())
 		return

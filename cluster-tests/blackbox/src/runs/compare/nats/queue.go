@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -99,24 +98,8 @@ func natsQueue(js jetstream.JetStream, stream string) (fill, work step) {
 }
 
 func kinesisQueue() (fill, work step) {
-	nodes := strings.Split(*server, ",")
-	client := http.Client{Timeout: callLimit, Transport: &http.Transport{MaxIdleConnsPerHost: *calls, ReadBufferSize: 32 << 10}}
-	// Returns the values of a string member. Parsing all of the JSON would take more CPU than the servers do.
-	call := func(operation string, input object, member string) (values []string) {
-		body := bytes.NewReader(must(json.Marshal(input)))
-		request := must(http.NewRequest("POST", "http://"+nodes[rand.IntN(len(nodes))], body))
-		request.Header.Set("Content-Type", "application/x-amz-json-1.1")
-		request.Header.Set("X-Amz-Target", "Kinesis_20131202."+operation)
-		response := must(client.Do(request))
-		defer response.Body.Close()
-		output := bytes.NewBuffer(make([]byte, 0, response.ContentLength+bytes.MinRead))
-		if must(output.ReadFrom(response.Body)); response.StatusCode != http.StatusOK {
-			log.Fatalf("%s failed: %s", operation, output)
-		}
-		for _, rest := range bytes.Split(output.Bytes(), []byte(`"`+member+`":"`))[1:] {
-			values = append(values, string(rest[:bytes.IndexByte(rest, '"')]))
-		}
-		return values
+	call := func(operation string, input object, member string) []string {
+		return values(post(rand.Int(), operation, input, new(bytes.Buffer)), member)
 	}
 	stream := call("DescribeStreamSummary", object{"StreamName": "work"}, "StreamARN")[0]
 	sources := []object{{"StreamARN": stream}}

@@ -185,3 +185,14 @@ async fn a_quiet_streams_turn_does_not_depend_on_the_shards_of_a_busy_one() {
         assert!(quiet.has_proposed() && !busy.iter().any(Bench::has_proposed), "{waiting} shards");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_entries_of_the_only_stream_have_no_limit_on_their_bytes() {
+    let (mut first, shards) = at_the_limit(true, 1).await;
+    *shards[0].keys.has_one_stream.lock() = true;
+    let record = Record::new("k", vec![0; SLOT_BYTES]).unwrap();
+    let _puts = [(); 8].map(|()| shards[0].send_within(vec![record.clone()], LONG));
+    shards[0].settle().await;
+    first.remove(0).1.land(1);
+    assert_eq!(shards[0].proposed().await.batch().records.len(), 8);
+}
