@@ -35,6 +35,8 @@ pub(super) struct Scene<'a> {
     pub(super) relay_time: Option<Duration>,
     /// Another link has a flaw that no relay avoids, so this node may be the cause.
     pub(super) is_node_suspect: bool,
+    /// Data is stuck on another link, so a hold would keep a good link out of use for a bad one.
+    pub(super) is_another_stuck: bool,
     /// Most zones are starved of CPU time, so times say little about links.
     pub(super) is_starved: bool,
 }
@@ -54,6 +56,8 @@ pub(super) struct Link {
     pub(super) measurement: Option<Measurement>,
     measured: Option<Instant>,
     pause: Duration,
+    /// How many other paths the last measurement had. A further one ends the pause.
+    paths: usize,
 }
 
 /// How a measurement ends.
@@ -99,7 +103,11 @@ impl Link {
             || scene.is_node_suspect
             || self.contact.slow.is_some() && !scene.is_starved
             || self.contact.was_stuck(limits.late, now) && !planted!(ProgressUnchecked);
-        let pause = if is_urgent { Thresholds::PAUSE_MIN } else { self.pause };
+        let pause = if is_urgent || scene.paths.len() > self.paths {
+            Thresholds::PAUSE_MIN
+        } else {
+            self.pause
+        };
         if is_suspect && has_choice && !is_within(self.measured, pause, now) {
             let round_trip =
                 if self.relay.is_none() { self.contact.round_trip } else { Duration::ZERO };
@@ -153,7 +161,7 @@ impl Link {
         }
         let is_over = age > limits.lost + 2 * warm_up;
         let have_ended =
-            it.rivals.iter().flatten().all(|it| it.ended.is_some_and(|at| now - at >= limits.late));
+            it.rivals.iter().all(|it| it.ended.is_some_and(|at| now - at >= limits.late));
         let is_complete = is_wide || is_counted && time.is_ok();
         if self.relay.is_some() {
             let verdict = is_urgent.then(|| self.replace_relay(it, scene)).flatten();
@@ -190,14 +198,13 @@ impl Link {
             Ok(time) => (time / Thresholds::RATIO).min(limits.lost / 2),
             Err(_) => limits.lost / 2,
         };
-        it.rivals.get_or_insert_with(|| {
-            actions.extend(scene.paths.iter().map(|&path| Action::Time { peer, path, within }));
-            scene
-                .paths
-                .iter()
-                .map(|&path| Rival { path, is_reached: false, ended: None, time: None })
-                .collect()
-        });
+        // A path may appear meanwhile, when a peer ends its hold.
+        for &path in &scene.paths {
+            if it.rivals.iter().all(|it| it.path != path) {
+                it.rivals.push(Rival { path, is_reached: false, ended: None, time: None });
+                actions.push(Action::Time { peer, path, within });
+            }
+        }
     }
 
     /// Gives a link that is slow or narrow, and delivers a probe's bytes in that time, a flaw if a rival is much better.
@@ -211,9 +218,7 @@ impl Link {
         let Scene { limits, now, .. } = *scene;
         let ratio = Thresholds::RATIO.pow(if scene.is_starved { 2 } else { 1 });
         // A pause of the peer may have ended just before a rival did, so the link gets a moment more.
-        for rival in
-            it.rivals.iter().flatten().filter(|it| !is_within(it.ended, limits.late / 2, now))
-        {
+        for rival in it.rivals.iter().filter(|it| !is_within(it.ended, limits.late / 2, now)) {
             let Some(time) = rival.time else { continue };
             let flaw = if slow_time > Some(time * ratio / 2) {
                 Flaw::Slow
@@ -241,7 +246,7 @@ impl Link {
         }
         let is_lost = scene.relay_time.is_none()
             || !self.contact.has_responded(scene.limits.lasting, scene.now);
-        let has_no_other = it.rivals.iter().flatten().all(|it| it.ended.is_some());
+        let has_no_other = it.rivals.iter().all(|it| it.ended.is_some());
         (is_lost && has_no_other && it.connect_time().is_some()).then_some(Verdict::Return)
     }
 
@@ -267,13 +272,15 @@ impl Link {
         let (peer, now, before) = (scene.peer, scene.now, self.relay);
         let is_good = matches!(verdict, Verdict::Good);
         self.good_since = is_good.then(|| self.good_since.unwrap_or(now));
-        let has_held = self.good_since.is_some_and(|since| now - since >= self.hold || is_urgent);
+        let has_held = self.good_since.is_some_and(|since| {
+            now - since >= self.hold || is_urgent || since < now && scene.is_another_stuck
+        });
         if let Verdict::Relay(relay) = verdict {
             self.relay = Some(relay);
         } else if self.flaw.is_some() && (has_held || matches!(verdict, Verdict::Return)) {
             (self.flaw, self.relay, self.returned) = (None, None, Some(now));
         }
-        self.measured = Some(now);
+        (self.measured, self.paths) = (Some(now), scene.paths.len());
         self.pause = match self.flaw {
             None if !is_good => {
                 (2 * self.pause).clamp(4 * Thresholds::PAUSE_MIN, Thresholds::PAUSE_MAX)
@@ -291,7 +298,7 @@ impl Link {
 
 /// The preferred relay among those that have not failed, once it has reached the peer.
 fn working_relay(it: &Measurement) -> Option<NodeId> {
-    match it.rivals.iter().flatten().find(|it| it.is_reached || it.ended.is_none())? {
+    match it.rivals.iter().find(|it| it.is_reached || it.ended.is_none())? {
         Rival { path: Path::Relay(relay), is_reached: true, .. } => Some(*relay),
         _ => None,
     }

@@ -199,6 +199,9 @@ impl Machine {
                     .unwrap_or_default(),
                 relay_time: relay.map(|it| it.time),
                 is_node_suspect,
+                is_another_stuck: self
+                    .peers()
+                    .any(|(it, link)| it.node != peer && link.contact.was_stuck(limits.late, now)),
                 is_starved,
             };
             self.links.entry(peer).or_default().tick(&scene, actions);

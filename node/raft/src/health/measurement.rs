@@ -27,8 +27,7 @@ pub(super) struct Measurement {
     pub(super) warm: Option<Reading>,
     /// The quickest probe toward this node, and toward the peer.
     probes: [Option<Duration>; 2],
-    /// `None` until they were started.
-    pub(super) rivals: Option<Vec<Rival>>,
+    pub(super) rivals: Vec<Rival>,
 }
 
 /// Another path that is being timed.
@@ -43,11 +42,19 @@ pub(super) struct Rival {
 impl Measurement {
     pub(super) fn new(began: Reading, is_urgent: bool, enough: Duration) -> Measurement {
         let probes = [None; 2];
-        Measurement { began, is_urgent, enough, connected: None, warm: None, probes, rivals: None }
+        Measurement {
+            began,
+            is_urgent,
+            enough,
+            connected: None,
+            warm: None,
+            probes,
+            rivals: Vec::new(),
+        }
     }
 
     pub(super) fn note(&mut self, finding: Finding, now: Instant) {
-        let rivals = self.rivals.iter_mut().flatten();
+        let rivals = self.rivals.iter_mut();
         match finding {
             Finding::Connected(_) if matches!(self.connected, Some(Ok(_))) => {}
             Finding::Connected(result) => {

@@ -199,6 +199,32 @@ fn a_relay_that_fails_ends_the_hold() {
 }
 
 #[test]
+fn a_fault_that_moves_to_another_node_ends_any_hold() {
+    for (first, relapses) in [[GRAY, GRAY, FAST], [CUT, FAST, FAST]]
+        .into_iter()
+        .flat_map(|it| (0..5).map(move |count| (it, count)))
+    {
+        let mut world = World::new(FAST);
+        world.load = [[1; 2]; 3];
+        for left in (0..=relapses).rev() {
+            world.wires = first;
+            world.run(8_000);
+            world.wires = [FAST; 3];
+            world.run(if left > 0 { 90_000 } else { 1_000 });
+        }
+        assert!(world.is_relayed[0] || world.machine.gives_way);
+        world.wires = [FAST, GRAY, GRAY];
+        world.run(2_000);
+        assert_eq!(
+            (world.is_relayed[0], world.machine.outage),
+            (false, None),
+            "{:#?}",
+            world.reports
+        );
+    }
+}
+
+#[test]
 fn an_older_peer_is_relayed_for_a_gray_link_but_not_for_a_busy_one() {
     let mut world = World::new(Wire { kbits: [10_000; 2], queue_ms: 50, ..FAST });
     (world.are_peers_older, world.load[0]) = (true, [4; 2]);

@@ -71,6 +71,10 @@ impl Machine {
             ))
         });
         let slow = (self.outage == Some(Outage::Slow)).then(|| {
+            if let Some(link) = self.exits().find(|link| link.good_since.is_some()) {
+                let hold = link.hold.as_secs();
+                return format!("this node leads nothing and fails its health check until its links have been back for {hold} s");
+            }
             format!(
                 "{}, so this node leads nothing and fails its health check: check its network (latency, MTU and \
                  bandwidth) and its load",

@@ -114,8 +114,10 @@ impl World {
                 let is_prompt = self.round_trip(&[BETWEEN]).is_some_and(|it| it <= 360);
                 let reaches = Vec::from_iter(is_prompt.then_some(5 - peer.0));
                 let delivered = (!self.are_peers_older).then_some(self.bytes[index][1]);
-                let (is_waiting, is_starved) =
-                    (self.connections(index, 0) > 0, self.are_peers_starved);
+                let (is_waiting, is_starved) = (
+                    self.connections(index, 0) > 0 && self.wires[index].kbits[0] < 1_000_000,
+                    self.are_peers_starved,
+                );
                 signs.extend([
                     Sign::Called,
                     Sign::Pulse { delivered, is_waiting, is_starved },
