@@ -2,7 +2,8 @@
 //!
 //! Invariant: unless a page is marked stale, it reaches the tip only after every record that was acknowledged before
 //! the read began. The position that `Latest` resolves to is also after all of those records. A replica that is behind
-//! passes the read to another one. Must not know what the reader does with the records.
+//! passes the read to another one, unless it has much to return.
+//! Must not know what the reader does with the records.
 
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use tristream_proto::domain::{GroupId, ReadFrom, RecordPosition, Shard, Timestam
 use tristream_proto::wire;
 use tristream_state::shard::{self, Page, ReadError};
 
+use super::remote_reads::is_worth_forwarding;
 use super::{Error, Router};
 
 /// How long a read waits for a quorum to confirm the tip. After that its answer is marked stale.
@@ -116,11 +118,12 @@ impl Router {
         };
         if !reaches(&page, confirmed) {
             let has_caught_up = replica.wait_applied(confirmed, CATCH_UP_TIME).await;
-            // A page must not be kept while another one waits for memory.
-            drop(page);
-            page = replica.read(from, count_max, bytes_max).await?;
+            page = replica.read_instead(page, from, count_max, bytes_max).await?;
             if !is_certain(&mut page) && !has_caught_up && !reaches(&page, confirmed) {
-                return Ok(Local::Behind);
+                if is_worth_forwarding(&page) {
+                    return Ok(Local::Behind);
+                }
+                page.at_tip = false;
             }
         }
         Ok(Local::Page(page, false))

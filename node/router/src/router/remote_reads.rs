@@ -48,6 +48,12 @@ fn behind() -> Error {
     Error::Unavailable("a replica has not caught up with the shard's leader".to_owned())
 }
 
+/// Whether even the smallest forwarded page can be longer than this `prefix` from a replica that is behind.
+pub(super) fn is_worth_forwarding(prefix: &Page) -> bool {
+    let bytes: usize = prefix.records.iter().map(|record| record.data.len()).sum();
+    bytes.max(prefix.records.len() * RECORD_BYTES_MIN) < NARROW_BYTES_MAX
+}
+
 fn to_wire(RecordPosition { index, position }: RecordPosition) -> Option<wire::ShardPosition> {
     Some(wire::ShardPosition { index, position })
 }

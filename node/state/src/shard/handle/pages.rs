@@ -29,8 +29,9 @@ const ROOM_WAIT: Duration = Duration::from_secs(10);
 /// A read that takes longer than this, for example because a damaged entry is being repaired, releases its turn and its disk
 /// read permit, and continues without them.
 const DISK_TURN: Duration = Duration::from_secs(1);
-/// A reader is far behind if its position is not in memory, and more than this many bytes follow it.
-const BACKLOG_BYTES_MIN: u64 = 256 << 10;
+/// A page within either bound needs no turn, because waiting a whole round for so little would starve its reader.
+const SMALL_BYTES_MAX: usize = 256 << 10;
+const SMALL_RECORDS_MAX: usize = 256;
 /// The memory that a record takes besides its key and data, in the page and in the encoded response.
 const RECORD_COST_BYTES: usize = 512;
 /// The records of a page smaller than this are copied if they were read from the disk or decrypted, so that they do not
@@ -77,14 +78,32 @@ impl Handle {
         count_max: usize,
         bytes_max: usize,
     ) -> Result<Page, ReadError> {
+        self.read_instead(Page::default(), from, count_max, bytes_max).await
+    }
+
+    /// Like [`Handle::read`], in place of a `shorter` page from the same position, which the metrics have counted.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn read_instead(
+        &self,
+        shorter: Page,
+        from: RecordPosition,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<Page, ReadError> {
+        let counted = shorter.records.len();
+        // A page must not be kept while another one waits for memory.
+        drop(shorter);
         // No page is larger than one GetRecords response may be.
         let (count_max, bytes_max) =
             (count_max.min(GET_RECORDS_COUNT_MAX), bytes_max.min(GET_RECORDS_BYTES_MAX));
         let mut page =
             self.page(from, u64::MAX, Size { count_max, bytes_max, may_shrink: true }).await?;
         page.newest_arrival = self.inner.group.inspect(ShardMachine::newest_arrival);
-        let bytes = page.records.iter().map(|record| record.data.len()).sum();
-        self.inner.metrics.observe_read(page.records.len(), bytes);
+        let new = page.records.get(counted..).unwrap_or_default();
+        self.inner
+            .metrics
+            .observe_read(new.len(), new.iter().map(|record| record.data.len()).sum());
         Ok(page)
     }
 
@@ -144,6 +163,24 @@ impl Handle {
         .await
     }
 
+    /// Whether a page from the disk is large enough to wait for a turn. This loads its key, so that no turn waits for a KMS.
+    async fn needs_turn(&self, from: RecordPosition, size: Size) -> bool {
+        let group = &self.inner.group;
+        let is_large = size.count_max > SMALL_RECORDS_MAX
+            && size.bytes_max > SMALL_BYTES_MAX
+            && group.bytes_from(from.index) > SMALL_BYTES_MAX as u64;
+        if !is_large || !size.may_shrink {
+            return false;
+        }
+        let epoch = group.inspect(|machine| {
+            machine.key_use().used.iter().find(|(_, last)| **last >= from.index).map(|it| *it.0)
+        });
+        match epoch {
+            Some(epoch) => self.inner.keys.load(epoch).await.is_ok(),
+            None => true,
+        }
+    }
+
     async fn fill(
         &self,
         mut from: RecordPosition,
@@ -166,11 +203,8 @@ impl Handle {
         let is_on_disk = || !group.is_in_memory(from.index.max(self.kept_from()));
         loop {
             let is_cold = is_on_disk();
+            let is_far = is_cold && !is_archived && self.needs_turn(from, size).await;
             let room = async {
-                let is_far = is_cold
-                    && size.may_shrink
-                    && !is_archived
-                    && group.bytes_from(from.index) > BACKLOG_BYTES_MIN;
                 let turn = if is_far { Some(budget.backlog_turn().await) } else { None };
                 let bytes_max =
                     turn.as_ref().map_or(usize::MAX, |it| it.page_bytes()).min(size.bytes_max);
