@@ -23,6 +23,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 const CONFIRM_AFTER: Duration = Duration::from_millis(250);
 /// How long a check or a connection attempt may take.
 const PATIENCE: Duration = Duration::from_millis(750);
+/// No younger connection is reset. Node.js takes a reset for an orderly close while it has yet to read the node's settings.
+const RESET_AFTER: Duration = Duration::from_millis(750);
 /// How long a client may read nothing of a response.
 const WRITE_WAIT: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 32 << 10;
@@ -95,11 +97,12 @@ impl Balancer {
             let is_outranked = health.wait_for(|all| {
                 all[node] != Health::Closed && all.iter().any(|other| *other > all[node])
             });
+            let settled = sleep(RESET_AFTER);
             tokio::select! {
-                () = relay(&mut client, stream, &reset) => {}
+                () = relay(&mut client, stream, &reset) => return,
                 _ = is_outranked => reset.on_close(),
             }
-            return;
+            return settled.await;
         }
     }
 
