@@ -14,7 +14,7 @@ use tokio::io::{AsyncWriteExt, BufReader, copy_buf, split};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tristream_api::http::Proxies;
-use tristream_base::net::{Listener, Net, Reset, Stream, TcpNet, WriteTimeout};
+use tristream_base::net::{Listener, Net, Stream, TcpNet, WriteTimeout};
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_cli::http::{Limits, request_over};
 
@@ -98,11 +98,15 @@ impl Balancer {
                 all[node] != Health::Closed && all.iter().any(|other| *other > all[node])
             });
             let settled = sleep(RESET_AFTER);
-            tokio::select! {
-                () = relay(&mut client, stream, &reset) => return,
-                _ = is_outranked => reset.on_close(),
+            let must_reset = tokio::select! {
+                was_reset = relay(&mut client, stream) => was_reset,
+                _ = is_outranked => true,
+            };
+            if must_reset {
+                reset.on_close();
+                settled.await;
             }
-            return settled.await;
+            return;
         }
     }
 
@@ -149,27 +153,27 @@ fn order(health: &[Health], turn: usize) -> Vec<usize> {
     nodes
 }
 
-/// Copies both ways until the node closes the connection, and passes its reset on.
-async fn relay(client: &mut Stream, node: Stream, reset: &Reset) {
+/// Copies both ways until the node closes the connection. Returns whether the connection was reset.
+async fn relay(client: &mut Stream, node: Stream) -> bool {
     // The kernel reports a reset only once, to a read or to a write.
-    let pass_on = |copied: io::Result<u64>| {
-        if copied.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset) {
-            reset.on_close();
-        }
+    let is_reset = |copied: io::Result<u64>| {
+        copied.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset)
     };
+    let mut was_reset = false;
     let (from_client, mut to_client) = split(WriteTimeout::new(client, WRITE_WAIT));
     let (from_node, mut to_node) = split(node);
     let requests = async {
         let mut from_client = BufReader::with_capacity(BUFFER_BYTES, from_client);
-        pass_on(copy_buf(&mut from_client, &mut to_node).await);
+        was_reset = is_reset(copy_buf(&mut from_client, &mut to_node).await);
         let _ = to_node.shutdown().await;
         std::future::pending().await
     };
     let mut from_node = BufReader::with_capacity(BUFFER_BYTES, from_node);
-    tokio::select! {
-        () = requests => {}
-        copied = copy_buf(&mut from_node, &mut to_client) => pass_on(copied),
-    }
+    let copied = tokio::select! {
+        never = requests => never,
+        copied = copy_buf(&mut from_node, &mut to_client) => copied,
+    };
+    was_reset || is_reset(copied)
 }
 
 #[cfg(test)]
