@@ -79,7 +79,7 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
         Workload::Group => Some(shared(board, async move |it| members::run(seed, it).await)),
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
         Workload::Flood => Some(sdk_producers::flood(seed, board.clone()).boxed_local()),
-        Workload::Pollers => Some(pollers::run(board.clone()).boxed_local()),
+        Workload::Pollers => Some(pollers::run(seed, board.clone()).boxed_local()),
         Workload::LostResponses
         | Workload::Renewal
         | Workload::Archive
