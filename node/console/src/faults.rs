@@ -87,7 +87,7 @@ impl Console {
         join_all(all).await.into_iter().collect()
     }
 
-    fn place_of(&self, az: &str) -> Result<usize, Error> {
+    pub(super) fn place_of(&self, az: &str) -> Result<usize, Error> {
         self.zone_named(az).ok_or_else(|| Error::Invalid(format!("no node is in {az:?}")))
     }
 
@@ -132,7 +132,12 @@ impl Console {
         }
     }
 
-    async fn impose(&self, zone: usize, order: &Value, right: FaultRight<'_>) -> Result<(), Error> {
+    pub(super) async fn impose(
+        &self,
+        zone: usize,
+        order: &Value,
+        right: FaultRight<'_>,
+    ) -> Result<(), Error> {
         match self.parts.faults.as_ref().filter(|_| zone == self.me()) {
             Some(own) => {
                 own.inject(order).await.map(drop).map_err(|why| Error::Invalid(why.to_string()))
@@ -179,7 +184,7 @@ impl Console {
         self.pass_on(zone, Request::delete(PATH), String::new(), right).await
     }
 
-    async fn pass_on(
+    pub(super) async fn pass_on(
         &self,
         zone: usize,
         mut request: request::Builder,

@@ -9,6 +9,7 @@
 //!                                                          |
 //!  cluster <-- report (this node's) + peers (the reports of the others, by their HTTP ports, which faults spare)
 //!  stream, records <-- a replica of each shard               changes, faults --> router, the nodes' faults
+//!  log_tail <-- the log of one replica                       probe --> one replica, by its node's HTTP port
 //! ```
 //!
 //! Responses refer to a node by its place among the members. They call it a zone, as older releases do.
@@ -19,7 +20,9 @@ mod cluster;
 mod faults;
 mod hour;
 mod latest;
+mod log_tail;
 mod peers;
+mod probe;
 mod queues;
 mod recorder;
 mod records;
@@ -47,6 +50,8 @@ use tristream_state::metadata::Stream;
 
 pub use changes::Change;
 pub use faults::{FaultOrder, FaultRight};
+#[doc(hidden)]
+pub use probe::Probe;
 pub use records::Search;
 
 /// What the console looks at.
@@ -79,6 +84,7 @@ pub struct Console {
     hour: Mutex<hour::Hour>,
     /// What came into shards at this node during the newest sample.
     loads: Mutex<BTreeMap<GroupId, sample::Load>>,
+    probes: Mutex<probe::Recent>,
     archive: latest::Latest<Option<ArchiveStatus>>,
     halts: [latest::Latest<Option<Halt>>; NODES_MAX],
     pings: [latest::Latest<report::Ping>; NODES_MAX],
@@ -108,6 +114,7 @@ impl Console {
         let console = Arc::new(Console {
             hour: Mutex::new(hour::Hour::new(parts.clock.now())),
             loads: Mutex::default(),
+            probes: Mutex::default(),
             archive: latest::Latest::default(),
             halts: std::array::from_fn(|_| Default::default()),
             pings: std::array::from_fn(|_| Default::default()),

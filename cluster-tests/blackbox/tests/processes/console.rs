@@ -5,8 +5,10 @@
 mod aggregates;
 mod api;
 mod browser;
+mod logs;
 mod proof_page;
 mod proxy;
+mod rights;
 
 use std::time::Duration;
 

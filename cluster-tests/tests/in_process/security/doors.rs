@@ -218,6 +218,7 @@ fn page_doors(named: &Named) -> Vec<Door> {
         ("HealFaults", Http::page("DELETE", "/admin/v1/faults/1", "")),
         ("ConsoleLogin", Http::page("GET", "/console/api/session", "")),
         ("ConsoleChange", Http::page("POST", "/console/api/change", &put)),
+        ("ConsoleProbe", Http::page("POST", "/console/api/probe", "{}")),
         ("ConsoleFault", Http::page("POST", "/console/api/fault", r#"{"do":"heal"}"#)),
     ];
     let questions = declared(&source("node/api/src/http/console/questions.rs"), "\"", "\" =>");

@@ -70,6 +70,8 @@ async fn only_its_own_pages_change_something() -> anyhow::Result<()> {
     let (origin, token) = (("origin", page.origin.as_str()), (TOKEN, page.token.as_str()));
     let (heal, create) =
         (json!({"do": "heal"}), json!({"do": "create", "stream": "s", "shards": 1}));
+    let probe =
+        json!({"stream": "s", "shard": 0, "node": "az-b", "id": 1, "number": 1, "cut_off_ms": 1});
     let mut taken = vec![];
     for (case, headers) in [
         ("no origin", &[token][..]),
@@ -79,7 +81,7 @@ async fn only_its_own_pages_change_something() -> anyhow::Result<()> {
         ("no token", &[origin]),
         ("another token", &[origin, (TOKEN, &page.token[1..])]),
     ] {
-        for (path, body) in [("fault", &heal), ("change", &create)] {
+        for (path, body) in [("fault", &heal), ("change", &create), ("probe", &probe)] {
             taken.extend((page.post(path, headers, body).await? != 403).then_some(case));
         }
     }
@@ -103,8 +105,10 @@ async fn only_its_own_pages_change_something() -> anyhow::Result<()> {
         let policy = answer.header("content-security-policy").unwrap_or_default();
         taken.extend((!policy.contains("frame-ancestors 'none'")).then_some("a frame"));
     }
-    let afar = page.post("fault", &[origin, token, ("forwarded", "for=unknown")], &heal).await?;
-    taken.extend((afar != 401).then_some("a fault from another machine"));
+    for (path, body) in [("fault", &heal), ("probe", &probe)] {
+        let afar = page.post(path, &[origin, token, ("forwarded", "for=unknown")], body).await?;
+        taken.extend((afar != 401).then_some("a fault from another machine"));
+    }
     ensure!(taken.is_empty(), "not refused: {taken:?}");
     assert_eq!(page.post("fault", &[origin, (TOKEN, &other.token)], &heal).await?, 200);
     halts(&cluster, &page).await.with_context(|| cluster.last_words())

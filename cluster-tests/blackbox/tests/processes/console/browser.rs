@@ -92,7 +92,8 @@ impl Browser {
 
     /// The value of an expression in JavaScript.
     pub(super) async fn value(&mut self, expression: &str) -> anyhow::Result<Value> {
-        let input = json!({ "expression": expression, "returnByValue": true });
+        let input =
+            json!({ "expression": expression, "returnByValue": true, "awaitPromise": true });
         let mut output = self.call("Runtime.evaluate", input).await?;
         ensure!(output["exceptionDetails"].is_null(), "{}", output["result"]["description"]);
         Ok(output["result"]["value"].take())

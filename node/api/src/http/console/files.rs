@@ -45,6 +45,14 @@ const FILES: &[(&str, &str)] = files![
     "queues.js",
     "links.js",
     "faults.js",
+    "logs.css",
+    "logs.js",
+    "logs/replica.js",
+    "logs/history.js",
+    "logs/story.js",
+    "logs/watch.js",
+    "logs/picture.js",
+    "logs/controls.js",
 ];
 
 /// The content security policy, which allows these files and the page's one inline script.

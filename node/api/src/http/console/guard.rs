@@ -15,7 +15,7 @@ use crate::http::access::Head;
 use crate::http::faults::hash;
 use crate::http::origins::{Origins, is_same_origin};
 
-const TOKEN_HEADER: &str = "x-tristream-console";
+pub(super) const TOKEN_HEADER: &str = "x-tristream-console";
 /// Shortest time between two warnings about foreign pages.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
 

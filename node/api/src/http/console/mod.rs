@@ -5,7 +5,9 @@
 
 mod files;
 mod guard;
+mod probe;
 mod questions;
+mod rights;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,7 +22,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 use tristream_base::trust::Stage;
 use tristream_console::{Change, Console, Error, FaultRight};
-use tristream_router::access::{Attempt, Class, Need, OBSERVE};
+use tristream_router::access::{Attempt, Call, Class, Need, OBSERVE};
 use tristream_router::consumer_groups::lag::Lag;
 use tristream_router::router;
 use tristream_security::token::Purpose;
@@ -30,6 +32,7 @@ use super::faults::{OFF, error, error_code, no_body, told};
 use super::reply::{Answer, answer as reply};
 use super::{Origins, Server, body};
 use guard::Guard;
+use rights::Observer;
 
 /// Requests to the API that the node works on at a time.
 const REQUESTS_MAX: usize = 32;
@@ -95,12 +98,15 @@ impl Site {
             (&Method::GET | &Method::HEAD, Some(path)) => {
                 self.get(path, head).await.unwrap_or_else(|refused| refused)
             }
-            (&Method::POST, Some(path @ ("api/change" | "api/fault"))) => {
+            (&Method::POST, Some(path @ ("api/change" | "api/fault" | "api/probe"))) => {
                 let is_fault = path == "api/fault";
                 match self.refusal(head, is_fault) {
                     Some((status, why)) => error(status, &why),
                     None => match body::take(body, BODY_BYTES_MAX, &server.bodies, BODY_WAIT).await
                     {
+                        Ok(body) if path == "api/probe" => Box::pin(self.probe(head, &body))
+                            .await
+                            .unwrap_or_else(|refused| refused),
                         Ok(body) => self
                             .order(head, is_fault, &body)
                             .await
@@ -145,11 +151,10 @@ impl Site {
             return Ok(told(StatusCode::OK, &json!({ "token": token })));
         }
         let query = head.parts.uri.query().unwrap_or_default();
-        call.permit(questions::need(question, query).as_slice())
-            .await
-            .map_err(|it| refused(&it))?;
         let lag = self.lag.borrow().clone();
-        Ok(self.work(|console| questions::answer(console, lag, &call, question, query)).await)
+        Ok(self
+            .work(|console| questions::answer(Observer::new(console, &call), lag, question, query))
+            .await)
     }
 
     fn refusal(&self, head: Head<'_>, is_fault: bool) -> Option<(StatusCode, String)> {
@@ -163,10 +168,7 @@ impl Site {
     async fn order(&self, head: Head<'_>, is_fault: bool, body: &Bytes) -> Result<Answer, Answer> {
         if let Some(control) = head.server.faults.as_ref().filter(|_| is_fault) {
             let call = control.admit(head, "ConsoleFault", body).await?;
-            let right = match call.principal() {
-                Some(_) => FaultRight::Key,
-                None => FaultRight::Token(head.parts.headers.get(AUTHORIZATION)),
-            };
+            let right = fault_right(head, &call);
             let fault = async |console: &Arc<Console>| {
                 console
                     .any_fault(parsed(body)?, right)
@@ -206,6 +208,14 @@ impl Site {
         };
         let Ok(_permit) = self.requests.try_acquire() else { return no_body(body::Refusal::Busy) };
         work(console).await.unwrap_or_else(|why| error(status(&why), &why.to_string()))
+    }
+}
+
+/// The right of a `call` that was admitted to change faults.
+fn fault_right<'a>(head: Head<'a>, call: &Call) -> FaultRight<'a> {
+    match call.principal() {
+        Some(_) => FaultRight::Key,
+        None => FaultRight::Token(head.parts.headers.get(AUTHORIZATION)),
     }
 }
 

@@ -8,43 +8,44 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use serde_json::Value;
-use tristream_console::{Console, Error, Search};
-use tristream_proto::domain::{ShardId, Timestamp};
-use tristream_router::access::{Call, Need};
+use tristream_console::{Error, Search};
+use tristream_proto::domain::{GroupId, ShardId, Timestamp};
+use tristream_router::access::Call;
 use tristream_router::consumer_groups::lag::Lag;
 use tristream_router::router;
 
+use super::rights::Observer;
 use crate::http::faults::told;
 use crate::http::reply::Answer;
 
-/// What a question needs in addition to observing. One that names no stream fails later.
-pub(super) fn need(question: &str, query: &str) -> Option<Need> {
-    let shows_records = matches!(question, "keys" | "records" | "receipt");
-    let stream = Query(query).required("stream").ok().filter(|_| shows_records)?;
-    Some(Need::of_stream("kinesis:GetRecords", &stream))
-}
-
 pub(super) async fn answer(
-    console: &Arc<Console>,
+    observer: Observer<'_>,
     lag: Option<Arc<Lag>>,
-    call: &Call,
     question: &str,
     query: &str,
 ) -> Result<Answer, Error> {
-    let (query, ok) = (Query(query), StatusCode::OK);
+    let (query, call) = (Query(query), observer.call);
     let number = |name| query.optional(name).map(Option::unwrap_or_default);
     let stream = || query.required("stream");
     Ok(match question {
-        "cluster" => told(ok, &console.cluster().await),
-        "hour" => told(ok, &console.hour(number("edition")?, number("seen")?).await),
-        "report" => told(ok, &console.report_for_peer(number("since")?).await),
-        "map" => told(ok, &console.map(&stream()?)?),
+        "cluster" => observer.cluster().await,
+        "hour" => observer.hour(number("edition")?, number("seen")?).await,
+        "report" => observer.report(number("since")?).await,
+        "map" => observer.map(&stream()?)?,
+        "log" => observer.log(GroupId(query.required("group")?), query.optional("node")?).await?,
         "keys" => {
-            told(ok, &console.keys(&stream()?, query.required::<u32>("shard")?.into()).await?)
+            let shard = query.required::<u32>("shard")?.into();
+            observer.reading(stream()?, |reader| reader.keys(shard)).await?
         }
-        "records" => told(ok, &console.records(&stream()?, query.search()?).await?),
-        "receipt" => told(ok, &console.receipt(&stream()?, query.required("number")?).await?),
-        "queues" => told(ok, &console.queues().await),
+        "records" => {
+            let search = query.search()?;
+            observer.reading(stream()?, |reader| reader.records(search)).await?
+        }
+        "receipt" => {
+            let number = query.required("number")?;
+            observer.reading(stream()?, |reader| reader.receipt(number)).await?
+        }
+        "queues" => observer.queues().await,
         "consumers" => {
             let lag =
                 lag.ok_or_else(|| router::Error::Unavailable("the node is starting".into()))?;
@@ -52,7 +53,7 @@ pub(super) async fn answer(
             let mut overview = Box::pin(lag.overview(&selected)).await?;
             redact(call, &mut overview["selected"]);
             overview["groups"].as_array_mut().into_iter().flatten().for_each(|it| redact(call, it));
-            told(ok, &overview)
+            told(StatusCode::OK, &overview)
         }
         _ => super::not_found(),
     })

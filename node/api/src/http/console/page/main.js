@@ -6,13 +6,14 @@ import * as consumers from './consumers.js';
 import { $, all, fill, link, offer } from './dom.js';
 import * as empty from './empty.js';
 import * as faults from './faults.js';
+import * as logs from './logs.js';
 import { address, cluster, fetchCluster, place } from './model.js';
 import * as queues from './queues.js';
 import * as records from './records.js';
 import * as stream from './stream.js';
 import { SECOND, clock } from './words.js';
 
-const VIEWS = { cluster: clusterView, stream, records, consumers, queues, faults };
+const VIEWS = { cluster: clusterView, stream, records, logs, consumers, queues, faults };
 /** A larger cluster is asked less often than once a second, so that looking costs it no more. */
 const GROUPS_PER_SECOND = 2_500;
 
@@ -22,7 +23,7 @@ let failure = null;
 
 function shown() {
   const tab = Object.hasOwn(VIEWS, place().view) ? place().view : 'cluster';
-  const isOfStream = tab === 'stream' || tab === 'records';
+  const isOfStream = ['stream', 'records', 'logs'].includes(tab);
   return isOfStream && !place().stream ? { tab, name: 'empty', view: empty } : { tab, name: tab, view: VIEWS[tab], isOfStream };
 }
 
@@ -45,7 +46,8 @@ function draw() {
   fill('served', `from ${cluster.me.name}`);
   fill('durability', durability());
   fill('zone-delay', zoneDelay());
-  fill('alert', (isOfStream && worst) || (failure?.message ?? ''));
+  // The view of logs tells of faults itself, and a banner would move its buttons.
+  fill('alert', (isOfStream && tab !== 'logs' && worst) || (failure?.message ?? ''));
   // Without the figures, which would have it read aloud every second.
   fill('news', worst.replace(/ for \d+\s\w+|^[\d,.]+ /, '').replace(/ has [\d,]+ of .*/, ' is receiving its replicas.'));
   Object.keys(VIEWS).forEach((key, at) => Object.assign(all('nav a')[at], { href: address(key), ariaCurrent: key === tab ? 'page' : null }));

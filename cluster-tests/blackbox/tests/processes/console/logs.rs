@@ -1,0 +1,145 @@
+//! The view of a shard's logs, as a student uses it through the endpoint of all nodes.
+
+use anyhow::{Context, ensure};
+use serde_json::json;
+use tristream_blackbox::clusters::processes::{Cluster, ZONES};
+use tristream_blackbox::clusters::{ports, secured};
+use tristream_blackbox::command;
+
+use super::{Browser, LIMIT, start};
+
+const EVENTS: &str = "#log-events";
+
+/// Opens the view, creates a stream there, and puts one record.
+async fn open(flags: &[&str]) -> anyhow::Result<(Cluster, Browser)> {
+    let port = ports::free(1, None)?.to_string();
+    let flags = [&["--enable-faults", "--no-worker", "--endpoint-port", &port], flags].concat();
+    let (cluster, mut page) = tokio::try_join!(start(&flags), Browser::start())?;
+    let link = run(&cluster, &format!("console --public-url http://127.0.0.1:{port}")).await?;
+    page.open(link.trim()).await?;
+    page.sees("#served", "az-").await?;
+    page.click("nav [href^='#logs']").await?;
+    page.write("#create [name=shards]", "1").await?;
+    page.click("#create button").await?;
+    page.sees("#log-words", "has committed").await?;
+    page.click("[data-action=put]").await?;
+    sees_put(&mut page, 1, "acknowledged", "committed, 3 disks").await?;
+    Ok((cluster, page))
+}
+
+async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<String> {
+    let mut command = cluster.tristream(line);
+    command.envs(secured::secrets_dir(cluster).map(|it| ("TRISTREAM_SECRETS", it)));
+    command::stdout(&mut command, LIMIT).await
+}
+
+async fn sees_put(page: &mut Browser, put: u32, told: &str, record: &str) -> anyhow::Result<()> {
+    page.sees(&format!("#log-puts tr:nth-last-child({put})"), &format!("{told}{record}")).await
+}
+
+async fn node_with(page: &mut Browser, selector: &str) -> anyhow::Result<String> {
+    page.wait(&format!("[data-node]:has({selector})"), "window.found = it.dataset.node, true")
+        .await?;
+    Ok(page.value("found").await?.as_str().context("no node")?.to_owned())
+}
+
+async fn press(page: &mut Browser, node: &str, action: &str) -> anyhow::Result<()> {
+    page.click(&format!("[data-node={node}] [data-action={action}]")).await
+}
+
+/// Cuts off the leader, and sees its tail diverge and be discarded, which ends in `verdict`.
+async fn cut_off_leader(
+    cluster: &Cluster,
+    page: &mut Browser,
+    verdict: &str,
+) -> anyhow::Result<()> {
+    page.click("[data-action=isolate]").await?;
+    page.wait("#log-rows", "it.querySelectorAll('.diverged').length == 2").await?;
+    let old = node_with(page, ".diverged").await?;
+    let row = format!("[data-node={old}]");
+    page.sees(&format!("{row} .diverged"), "put 2").await?;
+    page.sees(EVENTS, "was elected leader").await?;
+    page.click("[data-action=put]").await?;
+    sees_put(page, 4, "acknowledged", "committed, 2 disks").await?;
+
+    page.click("#log-actions [data-action=heal]").await?;
+    let sentence = format!(r"/{old} discarded entries \d+ and \d+; {verdict}\./");
+    page.wait(EVENTS, &format!("{sentence}.test(it.textContent)")).await?;
+    page.sees(&format!("{row} del"), "put 2").await?;
+    sees_put(page, 4, "acknowledged", "committed, 3 disks").await?;
+    page.wait(&row, "!it.querySelector('.diverged')").await?;
+    let stored = run(cluster, "tail orders --from trim-horizon --no-follow").await?;
+    let is_stored = [1, 2, 3, 4].map(|put| stored.contains(&json!({ "put": put }).to_string()));
+    ensure!(is_stored == [true, false, false, true], "{stored}");
+
+    page.wait("#log-back", "it.click(), !!document.querySelector('#log-rows .diverged')").await?;
+    page.sees("#log-moment", "Paused").await?;
+    page.click("#log-pause").await?;
+    page.wait(&row, "!it.querySelector('.diverged')").await?;
+    // The endpoint closes connections, so failed requests are expected.
+    page.errors.retain(|error| !error.contains(r#""source":"network""#));
+    ensure!(page.errors.is_empty(), "the browser's log: {:#?}", page.errors);
+    // The outcomes must then come from the nodes.
+    page.value("document.body.hidden = true, location.reload()").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium: .ci/run console"]
+async fn by_default_no_discarded_entry_was_acknowledged() -> anyhow::Result<()> {
+    for flags in [&[][..], &["--secure"]] {
+        let (cluster, mut page) = open(flags).await?;
+        cut_off_leader(&cluster, &mut page, "none was acknowledged").await?;
+        for put in [2, 3] {
+            let row = format!("#log-puts tr:nth-last-child({put})");
+            page.wait(&row, "/(unknown|refused)not stored/.test(it.textContent)").await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium: .ci/run console"]
+async fn at_leader_memory_the_page_names_the_lost_puts() -> anyhow::Result<()> {
+    let (cluster, mut page) = open(&["--durability", "leader-memory"]).await?;
+    cut_off_leader(&cluster, &mut page, "puts 2 and 3 were acknowledged and are lost").await?;
+    page.sees("#log-words", "Puts 2 and 3 were acknowledged and are lost").await?;
+    sees_put(&mut page, 2, "acknowledged", "lost").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium: .ci/run console"]
+async fn a_series_survives_one_follower_and_ends_with_the_view() -> anyhow::Result<()> {
+    let (_cluster, mut page) = open(&[]).await?;
+    let leader = node_with(&mut page, "b.role").await?;
+    let followers: Vec<_> = ZONES.into_iter().filter(|zone| *zone != leader).collect();
+    let row = format!("[data-node={}]", followers[0]);
+    page.click("#log-series").await?;
+    press(&mut page, followers[0], "slow").await?;
+    page.sees(&format!("{row} .unsynced"), "put").await?;
+    press(&mut page, followers[0], "kill").await?;
+    page.sees(&row, "does not respond, seen").await?;
+    page.sees(&row, "put ").await?;
+    page.sees("#log-puts tr", "acknowledgedcommitted, 2 disks").await?;
+    press(&mut page, followers[1], "cut").await?;
+    page.sees("#log-puts tr", "refusednot stored").await?;
+    for follower in followers {
+        press(&mut page, follower, "heal").await?;
+    }
+    page.sees("#log-puts tr", "acknowledgedcommitted, 3 disks").await?;
+
+    page.click("nav [href^='#queues']").await?;
+    page.value("window.asked = [], (send => fetch = (to, how) => (asked.push(to), send(to, how)))(fetch), 0").await?;
+    page.wait("body", "asked.length > 8 && asked.slice(-8).every(to => /cluster|queues/.test(to))")
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium: .ci/run console"]
+async fn rare_histories_are_told_truly() -> anyhow::Result<()> {
+    let (cluster, mut page) = tokio::try_join!(start(&["--no-worker"]), Browser::start())?;
+    page.open(&format!("http://{}/console/", cluster.kinesis("az-a")?)).await?;
+    page.sees("#served", "az-a").await?;
+    let wrong = page.value(include_str!("histories.js")).await?;
+    ensure!(wrong == json!([]), "{wrong:#}");
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! `POST /console/api/probe`: a put at one node, which may be cut off first.
+//!
+//! Invariant: the first node checks the caller's own rights to observe, put and inject. It then signs for the caller,
+//! so that no session crosses the plain port between nodes. Must not know what a probe does.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::{HeaderValue, StatusCode};
+use serde_json::json;
+use tristream_console::{Console, FaultRight, Probe};
+use tristream_router::access::{Call, Class, Need, OBSERVE};
+
+use super::guard::TOKEN_HEADER;
+use super::{Site, fault_right, parsed};
+use crate::http::access::{Head, TOKENS, refused};
+use crate::http::faults::{OFF, error, error_code, told};
+use crate::http::reply::Answer;
+
+const NAME: &str = "ConsoleProbe";
+
+impl Site {
+    pub(super) async fn probe(&self, head: Head<'_>, body: &Bytes) -> Result<Answer, Answer> {
+        let attempt = head.attempt(NAME, Class::Change);
+        let call = head.admit(attempt, (Some(body), TOKENS), OBSERVE).await?;
+        let probe: Probe =
+            parsed(body).map_err(|why| error(StatusCode::BAD_REQUEST, &why.to_string()))?;
+        if !is_from_node(&call) {
+            let need = Need::of_stream("kinesis:PutRecord", probe.stream());
+            call.permit(&[need]).await.map_err(|it| refused(&it))?;
+        }
+        let right = match (probe.cuts_off(), &head.server.faults) {
+            (false, _) => FaultRight::Key,
+            (true, Some(control)) => fault_right(head, &control.admit(head, NAME, body).await?),
+            (true, None) => return Err(error(StatusCode::FORBIDDEN, OFF)),
+        };
+        let parameters = json!({ "streamName": probe.stream(), "cutsOff": probe.cuts_off() });
+        let token = head.parts.headers.get(TOKEN_HEADER).map_or(&[][..], HeaderValue::as_bytes);
+        let begin = async |console: &Arc<Console>| {
+            console.probe(probe, right, (TOKEN_HEADER, token)).await?;
+            Ok(told(StatusCode::OK, &json!({})))
+        };
+        let running = call.begin(|| parameters.clone());
+        let response = self.work(begin).await;
+        running.finish(error_code(&response));
+        Ok(response)
+    }
+}
+
+fn is_from_node(call: &Call) -> bool {
+    let signer = call.principal().zip(call.guard().common_secret());
+    signer.is_some_and(|(signer, secret)| signer.access_key == secret.node_key().access_key_id)
+}

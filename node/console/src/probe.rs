@@ -1,0 +1,172 @@
+//! Probes: puts of a sample record at one chosen replica, which may be cut off first.
+//!
+//! Invariants: a probe is one attempt and never moves to another leader, so it has at most one entry. It outlives its
+//! request, because a load balancer closes the connections of a node that is cut off. Must not know who may order it.
+
+mod recent;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Request;
+use http::header::ORIGIN;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tristream_base::tasks::Kind;
+use tristream_boxed::boxed;
+use tristream_log::{EntryId, GroupLog};
+use tristream_proto::domain::{Batch, CallId, Origin, Record, Shard, ShardId, StreamName};
+use tristream_router::router;
+use tristream_state::shard::AppendError;
+
+use super::{Console, Error, FaultRight};
+use recent::Outcome;
+pub(super) use recent::Recent;
+
+const DEADLINE: Duration = Duration::from_secs(10);
+/// A leader appends no more entries than this beyond its commit point.
+const PUTS_AFTER_CUT: usize = 2;
+/// How long a put waits for the previous one to get an entry, which they would otherwise share.
+const ENTRY_WAIT: Duration = Duration::from_millis(300);
+const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
+
+/// An order to put at one node.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Probe {
+    stream: StreamName,
+    shard: ShardId,
+    node: String,
+    /// Random. An order that arrives again has no further effect.
+    id: u32,
+    /// What the page calls the first put.
+    number: u32,
+    /// Cuts the node off for so long, and then puts twice before its lease ends.
+    cut_off_ms: Option<u64>,
+}
+
+impl Probe {
+    /// The stream that gets the records.
+    pub fn stream(&self) -> &StreamName {
+        &self.stream
+    }
+
+    /// Whether it also injects a fault.
+    pub fn cuts_off(&self) -> bool {
+        self.cut_off_ms.is_some()
+    }
+}
+
+impl Console {
+    /// Begins a probe, whose outcome appears in [`Console::log_tail`]. `page_token` is the header with which the page
+    /// has proved its origin.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn probe(
+        self: &Arc<Self>,
+        probe: Probe,
+        right: FaultRight<'_>,
+        page_token: (&str, &[u8]),
+    ) -> Result<(), Error> {
+        let place = self.place_of(&probe.node)?;
+        if place != self.me() {
+            let request = Request::post("/console/api/probe")
+                .header(ORIGIN, format!("http://{}", self.member(place).kinesis))
+                .header(page_token.0, page_token.1);
+            return self.pass_on(place, request, json!(probe).to_string(), right).await;
+        }
+        let stream = self.known_stream(&probe.stream)?;
+        let shard = stream.map.get(probe.shard).ok_or(router::Error::NoShard(probe.shard))?.clone();
+        if self.probes.lock().has(probe.id) {
+            return Ok(());
+        }
+        if let Some(for_ms) = probe.cut_off_ms {
+            let (members, own) = (self.parts.router.members(), self.member(place).az);
+            let others: Vec<_> = members.zones().into_iter().filter(|az| *az != own).collect();
+            let order = json!({ "fault": "partition", "az": others, "for_ms": for_ms });
+            self.impose(place, &order, right).await?;
+        }
+        let count = if probe.cuts_off() { PUTS_AFTER_CUT } else { 1 };
+        let mut previous = None;
+        for number in (u64::from(probe.number)..).take(count) {
+            let name = format!("{}/{number}", probe.id);
+            let call = CallId::of_invocation("console", stream.incarnation, &name, &[]);
+            self.probes.lock().add(shard.group, call, probe.id, number);
+            let (console, shard, (placed, next)) =
+                (self.clone(), shard.clone(), oneshot::channel());
+            let previous = previous.replace(next);
+            self.parts.tasks.spawn(Kind::Helper, async move {
+                if let Some(previous) = previous {
+                    let _ = timeout(ENTRY_WAIT, previous).await;
+                }
+                console.follow_put(&shard, call, number, placed).await;
+            });
+        }
+        Ok(())
+    }
+
+    /// Puts, and notes the entry and the outcome as each becomes known. Drops `placed` at the first of them.
+    async fn follow_put(
+        &self,
+        shard: &Shard,
+        call: CallId,
+        number: u64,
+        placed: oneshot::Sender<()>,
+    ) {
+        let log = self.parts.log.group(shard.group);
+        let mut unsearched = log.state().committed.map_or(0, |id| id.index + 1);
+        let mut put = pin!(self.put_sample(shard, call, number));
+        let (mut result, mut entry) = (None, None);
+        while result.is_none() && entry.is_none() {
+            result = timeout(SEARCH_INTERVAL, &mut put).await.ok();
+            entry = find(&log, &mut unsearched, call).await;
+        }
+        self.probes.lock().set_entry(call, entry);
+        drop(placed);
+        let result = match result {
+            Some(result) => result,
+            None => put.await,
+        };
+        let outcome = match result {
+            Ok(()) => Outcome::Acknowledged,
+            Err(AppendError::Unknown(reason)) => Outcome::Unknown(reason),
+            Err(AppendError::Unavailable(reason)) => Outcome::Refused(reason),
+            Err(error) => Outcome::Refused(error.to_string()),
+        };
+        self.probes.lock().set_outcome(call, outcome);
+    }
+
+    async fn put_sample(
+        &self,
+        shard: &Shard,
+        call: CallId,
+        number: u64,
+    ) -> Result<(), AppendError> {
+        let replica = self.parts.router.local_shard(shard.group);
+        let replica = replica.ok_or(AppendError::NotLeader { leader: None })?;
+        let record = Record {
+            explicit_hash_key: Some(shard.range.first),
+            origin: Some(Origin { call, ordinal: 0 }),
+            ..Record::new("console", json!({ "put": number }).to_string())
+                .expect("the key is valid")
+        };
+        replica.append(vec![record], DEADLINE).await.map(drop)
+    }
+}
+
+/// Searches the new entries for that of a call. Call IDs are not encrypted.
+async fn find(log: &GroupLog, unsearched: &mut u64, call: CallId) -> Option<EntryId> {
+    for index in *unsearched..=log.state().last?.index {
+        let entry = log.read(index..index + 1, 1).await.ok()?.pop()?;
+        *unsearched = index + 1;
+        // A batch follows the tag of its command.
+        let runs = entry.payload.get(1..).and_then(|batch| Batch::calls(batch).ok());
+        if runs.is_some_and(|runs| runs.iter().any(|run| run.call == call)) {
+            return Some(entry.id);
+        }
+    }
+    None
+}
