@@ -66,6 +66,56 @@ fn only_raft_says_openraft() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// The modules that the code of `module` names by a path from `crate`, `super` or `self`.
+fn imports<'a>(module: &str, code: &str, modules: &[&'a str]) -> Vec<&'a str> {
+    let parent = module.rsplit_once("::").map_or(String::new(), |it| format!("{}::", it.0));
+    let mut paths = Vec::new();
+    for (start, base) in [("crate::", ""), ("super::", &parent), ("self::", &format!("{module}::"))]
+    {
+        for rest in code.split(start).skip(1) {
+            let end = rest.find(|it: char| !it.is_alphanumeric() && !"_:".contains(it));
+            let (path, rest) = rest.split_at(end.unwrap_or(rest.len()));
+            let list =
+                rest.strip_prefix('{').and_then(|it| it.split_once("};")).unwrap_or_default().0;
+            let items = list.trim().trim_end_matches(',').split(',');
+            paths.extend(items.map(|item| format!("{base}{path}{}::", item.trim())));
+        }
+    }
+    let owner = |path: &String| {
+        let owners = modules.iter().filter(|it| path.starts_with(&format!("{it}::")));
+        owners.max_by_key(|it| it.len()).copied().unwrap_or("lib")
+    };
+    paths.iter().map(owner).filter(|it| *it != module).collect()
+}
+
+/// The table in its `lib.rs` gives the order.
+#[test]
+fn the_modules_of_chaos_depend_in_one_direction() {
+    let files = BTreeMap::from_iter(sources("rs").into_iter().filter_map(|file| {
+        let path = file.path.strip_prefix("client/chaos/src/")?.strip_suffix(".rs")?;
+        Some((path.replace('/', "::"), file.text.split("#[cfg(test)]").next()?.to_owned()))
+    }));
+    let rows = files["lib"].lines().filter(|line| line.starts_with("//! |"));
+    let order = Vec::from_iter(rows.flat_map(|it| it.split('`').skip(1).step_by(2)).chain(["lib"]));
+    let rank = |module: &str| {
+        let rank = order.iter().position(|it| module.split("::").next() == Some(it));
+        rank.unwrap_or_else(|| panic!("add {module} to the table in client/chaos/src/lib.rs"))
+    };
+    let (modules, mut left) = (Vec::from_iter(files.keys().map(String::as_str)), BTreeMap::new());
+    for (module, text) in &files {
+        let (own, used) = (rank(module), imports(module, &code(text), &modules));
+        for other in &used {
+            assert!(rank(other) <= own, "{module} imports {other}, which comes after it");
+        }
+        left.insert(module.as_str(), used);
+    }
+    while let Some((&free, _)) = left.iter().find(|it| !it.1.iter().any(|to| left.contains_key(to)))
+    {
+        left.remove(free);
+    }
+    assert!(left.is_empty(), "these are in a circle of imports, or import one: {:?}", left.keys());
+}
+
 #[test]
 fn every_file_says_what_it_is() {
     let silent: Vec<String> = sources("rs")

@@ -18,14 +18,15 @@ use tristream_client::StreamStatus;
 use tristream_client::domain::StreamName;
 
 use crate::cluster::{Cluster, RECOVERY_LIMIT, within};
-use crate::fault_log;
+use crate::plan::scenarios::{SCENARIOS, Scenario};
+use crate::plan::schedule::Plan;
+use crate::plan::script::Script;
 use crate::port::Port;
+use crate::recording::fault_log;
+use crate::run::testbed::how_to_delete_table;
+use crate::run::watch::Watch;
 use crate::run::{Load, Run, failure};
-use crate::scenarios::{SCENARIOS, Scenario};
-use crate::schedule::Plan;
-use crate::script::Script;
-use crate::testbed::how_to_delete_table;
-use crate::watch::Watch;
+use crate::verdict::Report;
 
 const HELP: &str = "\
 The cluster must run with faults enabled. The command writes only to a stream and a table of its
@@ -189,10 +190,10 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             return run.under_load(load, cluster.producers()?).await;
         }
         let faults = Box::pin(async {
-            let mut report = run.faults_only().await;
-            report.not_healed = failure(run.recover().await);
-            run.add_deaths(&mut report).await;
-            report
+            let mut outcome = run.without_load().await;
+            outcome.not_healed = failure(run.recover().await);
+            run.add_deaths(&mut outcome).await;
+            outcome
         });
         let watched = Box::pin(async {
             match watch {
@@ -201,7 +202,8 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             }
         });
         let (path, stream) = (arguments.history.as_deref(), arguments.watch.as_ref());
-        fault_log::during(&run, path, stream, watched).await.context(UNCHANGED)
+        let outcome = fault_log::during(&run, path, stream, watched).await.context(UNCHANGED)?;
+        Ok(Report { history: arguments.history.clone(), ..Report::of(&run, outcome) })
     };
     let report = tokio::select! {
         report = Box::pin(finished) => report?,

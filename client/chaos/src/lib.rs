@@ -3,44 +3,35 @@
 //! Invariants: it reaches the nodes only through their ports, and changes no stream or table but those that it creates. The public
 //! items are shared with `tristream-lab`, and are not a stable API.
 //!
-//! | part | file |
+//! A module imports only those before it in this table, and no files import each other in a circle. `xtask/tests/house.rs`
+//! checks both.
+//!
+//! | part | modules |
 //! |---|---|
-//! | the commands | `command.rs`, `verify.rs`, `report.rs`, `durability.rs` |
-//! | the phases of a run, and its result | `run.rs`, `verdict.rs`, `summary.rs` |
-//! | promises and expectations | `judgement.rs`, `availability.rs`, `pauses.rs`, `expect.rs` |
-//! | which fault comes when | `fault.rs`, `schedule.rs`, `script.rs`, `scenarios.rs` |
-//! | injecting faults, and observing their effects | `inject.rs`, `leaders.rs`, `monitor.rs`, `deaths.rs` |
-//! | producers, readers and reshards | `load.rs`, `applications.rs` |
-//! | the clients of iterators, tables and consumer groups | `workloads.rs`, `testbed.rs` |
-//! | following a stream of the user's, and recording its faults | `watch.rs`, `fault_log.rs` |
-//! | calls to the nodes | `cluster.rs`, `port.rs` |
+//! | times, and calls to the nodes | `span`, `port`, `cluster` |
+//! | which fault comes when, and what is expected | `plan` |
+//! | producers and readers; the clients of iterators, tables and consumer groups | `load`, `workloads` |
+//! | injecting faults, and observing their effects | `run` |
+//! | writing down what happened | `recording` |
+//! | judging promises and expectations | `verdict` |
+//! | the terminal and the HTML report | `output` |
+//! | all of these in turn | `experiment` |
+//! | the commands | `command`, `verify`, `report`, `durability` |
 
-mod applications;
-mod availability;
 mod cluster;
 mod command;
-mod deaths;
 mod durability;
-mod expect;
-mod fault;
-mod fault_log;
-mod inject;
-mod judgement;
-mod leaders;
+mod experiment;
 pub mod load;
-mod monitor;
-mod pauses;
+mod output;
+mod plan;
 mod port;
+mod recording;
 pub mod report;
 mod run;
-mod scenarios;
-mod schedule;
-mod script;
-mod summary;
-mod testbed;
+mod span;
 mod verdict;
 pub mod verify;
-mod watch;
 #[doc(hidden)]
 pub mod workloads;
 
@@ -51,12 +42,12 @@ use tristream_cli::{NAME, screen};
 
 pub use cluster::Cluster;
 pub use command::minutes;
-pub use fault::Kind;
-pub use inject::Injected;
+pub use plan::fault::Kind;
+pub use plan::schedule::Plan;
+pub use plan::script::Script;
 pub use port::Port;
+pub use run::injected::Injected;
 pub use run::{Load, Run};
-pub use schedule::Plan;
-pub use script::Script;
 pub use verdict::{Count, Promise, Report};
 
 /// A command that checks promises, with its arguments.

@@ -1,4 +1,4 @@
-//! The load of a run: producers, the clients through which they put records, readers and reshards.
+//! The load of a run: producers, the clients through which they put records, and readers.
 //!
 //! Invariant: a client reports the outcome of every record, and all attempts of a call carry the same invocation id. Must
 //! not judge.
@@ -10,7 +10,6 @@ pub mod phases;
 pub mod producers;
 pub mod raw;
 pub mod reading;
-pub(crate) mod reshards;
 mod retries;
 pub(crate) mod subscriber;
 

@@ -1,37 +1,29 @@
-//! The result of a run, and its files.
+//! The result of a run. The files in `verdict/` judge a run, and fill it in.
 //!
 //! Invariant: a run is clean only if the promises about records were tested, every tested promise held, every expectation
 //! was met, every fault hit, and the cluster recovered.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::fs::File;
-use std::io::{BufWriter, Write};
-use std::path::{Path, PathBuf};
+mod availability;
+mod conditions;
+mod expectations;
+mod judgement;
+mod pauses;
 
-use anyhow::Context;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
 use serde::Serialize;
-use tristream_checker::history::{History, with};
+use tristream_checker::history::History;
 use tristream_checker::losses::Losses;
-use tristream_checker::promises::Verdict;
-use tristream_checker::recording::{self, Case, Recording, Ruling, Settings, Story};
-use tristream_checker::report::Proof;
-use tristream_cli::{screen, when};
+use tristream_checker::promises::{About, Verdict};
+use tristream_checker::recording::{Case, Ruling, Story};
 use tristream_client::domain::Durability;
-use tristream_client::recording::{Note, Run as Head};
 
-use crate::deaths::Death;
-use crate::expect::Expectation;
-use crate::fault::Kind;
-use crate::inject::Injected;
-use crate::judgement::{DURABLE, HEALS, SURVIVE, verdict};
-use crate::monitor::Foreign;
-use crate::run::{Load, Run};
-use crate::watch::Findings;
-use crate::{availability, report};
-
-/// Violations of a promise that are shown with what was recorded about them.
-const STORIES_MAX: usize = 3;
+use crate::plan::fault::Kind;
+use crate::plan::promises::{DURABLE, HEALS, SERVES, SURVIVE};
+use crate::run::injected::Injected;
+use crate::run::observations::{Death, Foreign};
+use crate::run::tally::Findings;
 
 /// The faults of one kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -74,15 +66,12 @@ impl From<&Case> for Promise {
     }
 }
 
-impl fmt::Display for Promise {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = match (self.holds, self.checked) {
-            (true, _) => "holds",
-            (false, 0) => "NOT SHOWN",
-            (false, _) => "BROKEN",
-        };
-        write!(f, "{:<24} {word}: {} checked", self.promise, self.checked)
-    }
+/// One expectation, and what happened.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Expectation {
+    pub(crate) expected: String,
+    pub(crate) observed: String,
+    pub(crate) met: bool,
 }
 
 /// The result of a run.
@@ -137,8 +126,7 @@ pub struct Report {
 }
 
 impl Report {
-    pub(crate) fn new(seed: u64, durability: Durability, mut events: Vec<Injected>) -> Report {
-        events.sort_by_key(|event| event.at_ms);
+    pub(crate) fn new(seed: u64, durability: Durability, events: Vec<Injected>) -> Report {
         let (mut faults, mut failures) = (BTreeMap::<Kind, Count>::new(), Vec::new());
         for Injected { kind, hit, what, interrupted, .. } in &events {
             let count = faults.entry(*kind).or_default();
@@ -206,7 +194,7 @@ impl Report {
 
     /// Whether the run's stream may show a violation. One that only kept clients waiting does not.
     pub(crate) fn has_evidence(&self) -> bool {
-        self.unexplained().any(|promise| ![HEALS, availability::PROMISE].contains(&promise))
+        self.unexplained().any(|promise| ![HEALS, SERVES].contains(&promise))
     }
 
     /// The broken promises that the level of durability does not explain.
@@ -215,144 +203,11 @@ impl Report {
             self.promises.iter().filter(|it| !it.holds && it.checked > 0).map(|it| it.promise);
         broken.filter(|name| !self.losses.explain(if *name == DURABLE { SURVIVE } else { name }))
     }
-
-    /// Prints it to standard output.
-    pub fn print(&self, as_json: bool) -> anyhow::Result<()> {
-        let mut json = serde_json::to_value(self)?;
-        json["clean"] = self.is_clean().into();
-        match screen::line(if as_json { json.to_string() } else { self.to_string() }) {
-            // The exit status must still give the verdict.
-            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-            printed => Ok(printed?),
-        }
-    }
-
-    /// Writes the recording and the HTML report. `is_read` says whether every zone was read to its end.
-    pub(crate) fn save(&mut self, run: &Run<'_>, load: &Load, is_read: bool) {
-        with(&run.history, |history| {
-            let unmet = self.expectations.iter().filter(|it| !it.met);
-            let told = unmet.map(|it| format!("expected {} ({})", it.expected, it.observed));
-            let expected =
-                verdict("scenario_expectations", self.expectations.len() as u64, told.collect());
-            let expected = (expected.checked > 0)
-                .then(|| Note::Judged(expected.finding(|id| history.name(id))));
-            self.notes(load).chain(expected).for_each(|note| history.note(note));
-        });
-        if let Err(error) = self.write(run, load, is_read) {
-            self.failures.push(format!("no report was written: {error:#}"));
-        }
-        if self.is_clean() && !load.keeps_history && std::fs::remove_file(&load.history).is_ok() {
-            self.history = None;
-        }
-    }
-
-    /// What the run knows and the clients' calls do not show.
-    fn notes(&self, load: &Load) -> impl Iterator<Item = Note> {
-        let head = Head {
-            kind: "chaos".to_owned(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            command: load.command.clone(),
-            seed: Some(self.seed),
-            all_puts: true,
-            expires: false,
-        };
-        let failures = self.failures.iter().map(|what| Note::Failed { what: what.clone() });
-        failures.chain(self.losses.notes()).chain([Note::Run(head)])
-    }
-
-    fn write(&mut self, run: &Run<'_>, load: &Load, is_read: bool) -> anyhow::Result<()> {
-        let mut files = [load.history.clone()];
-        if let Err(error) = record(run, load, &files[0]) {
-            self.failures.push(format!("{error:#}"));
-            files[0] = std::env::temp_dir().join(format!("{}.jsonl", load.stream));
-            record(run, load, &files[0])?;
-        }
-        self.history = Some(files[0].clone());
-        let recording = Recording::read(&files)?;
-        let judged = recording.judge(&Settings { all_puts: true, ..Settings::default() })?;
-        if !is_read {
-            // Records that could not be read are not known to be lost. A recording knows how far its readers came.
-            self.promises.splice(..0, judged.promises.iter().map(Into::into));
-        }
-        for Case { promise, stories, .. } in &judged.promises {
-            let is_broken = self.promises.iter().any(|it| it.promise == *promise && !it.holds);
-            if is_broken && !stories.is_empty() {
-                self.stories.insert(promise, stories.iter().take(STORIES_MAX).cloned().collect());
-            }
-        }
-        let proof = Proof::new(&recording, &judged);
-        let page = load
-            .report
-            .as_deref()
-            .map(|it| if load.keeps_reports { unused(it) } else { it.into() });
-        self.report = Some(report::write(&proof, &files, page.as_deref())?);
-        Ok(())
-    }
 }
 
-/// This path of a page, or else the first free one with a number after its stem.
-fn unused(path: &Path) -> PathBuf {
-    let stem = path.file_stem().unwrap_or_default().display();
-    let mut all = [path.to_owned()]
-        .into_iter()
-        .chain((2..).map(|number: u64| path.with_file_name(format!("{stem}-{number}.html"))));
-    all.find(|path| path.symlink_metadata().is_err()).unwrap_or_default()
-}
-
-/// Writes the whole recording or nothing, because a part could pass `verify`.
-fn record(run: &Run<'_>, load: &Load, path: &Path) -> anyhow::Result<()> {
-    let cause = || format!("cannot write the recording to {}", path.display());
-    let mut file = BufWriter::new(File::create(path).with_context(cause)?);
-    let (stream, begun_ms) = (load.stream.to_string(), when::now().0 - run.now_ms());
-    let written = with(&run.history, |history| {
-        recording::write_with_faults(history, &run.notes.borrow(), &stream, begun_ms, &mut file)?;
-        anyhow::Ok(file.flush()?)
-    });
-    if written.is_err() {
-        let _ = file.into_parts().0.set_len(0);
-    }
-    written.with_context(cause)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn report(hits: [bool; 2], ruling: Ruling) -> Report {
-        let events = hits.map(|hit| Injected { hit, ..Injected::new(Kind::Kill, "", 0..0) });
-        let case =
-            Case { promise: SURVIVE, ruling, checked: 7, broken: 0, note: None, stories: vec![] };
-        Report {
-            promises: vec![(&case).into()],
-            ..Report::new(1, Default::default(), events.into())
-        }
-    }
-
-    #[test]
-    fn an_interrupted_run_has_not_passed() {
-        let event =
-            Injected { hit: false, interrupted: true, ..Injected::new(Kind::Loss, "", 0..0) };
-        let report =
-            Report { interrupted: true, ..Report::new(1, Default::default(), vec![event]) };
-        assert!(
-            report.is_clean() && report.to_string().contains("INTERRUPTED: 0 of 1 faults had hit")
-        );
-    }
-
-    #[test]
-    fn a_run_is_clean_only_if_all_holds_and_every_fault_hit() {
-        let clean = report([true; 2], Ruling::Held);
-        assert!(
-            clean.is_clean()
-                && clean.to_string().ends_with("1 of 17 promises were tested and held.")
-        );
-        for (wrong, words) in [
-            (report([true, false], Ruling::Held), "had no effect"),
-            (report([true; 2], Ruling::Broken), "BROKEN: 7 checked"),
-            (report([true; 2], Ruling::NotApplicable), "NOT SHOWN: 0 checked"),
-            (Report { not_healed: Some("no acks".to_owned()), ..clean }, "BROKEN: no acks"),
-        ] {
-            assert!(!wrong.is_clean() && wrong.to_string().contains(words), "{wrong}");
-        }
-    }
+/// A verdict whose violations are about no particular record.
+pub(crate) fn verdict(promise: &'static str, checked: u64, told: Vec<String>) -> Verdict {
+    let (broken, about) = (told.len() as u64, vec![About::default(); told.len()]);
+    let records = BTreeSet::new();
+    Verdict { promise, checked, vacuous: 0, broken, told, about, records, unjudged: 0 }
 }

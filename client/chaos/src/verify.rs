@@ -9,11 +9,11 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 use tristream_checker::recording::trial::{Mistake, Trial};
-use tristream_checker::recording::{Case, Judgement, Recording, Ruling, Settings, Story};
+use tristream_checker::recording::{Case, Judgement, Recording, Ruling, Settings};
 use tristream_checker::report::Proof;
 use tristream_cli::{screen, when};
 
-use super::report;
+use crate::output::{page, story_in_words};
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
@@ -84,9 +84,9 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         in_words(&judged)
     };
     writeln!(std::io::stdout(), "{text}")?;
-    match report::write(&proof, files, output.as_deref()) {
+    match page::write(&proof, files, output.as_deref()) {
         Err(error) if output.is_some() => return Err(error),
-        page => report::mention(page),
+        written => page::mention(written),
     }
     Ok(clean)
 }
@@ -140,10 +140,4 @@ fn case_in_words(case: &Case) -> Vec<String> {
     let mut lines = vec![format!("{promise:<24}{what}{}", note.unwrap_or_default())];
     lines.extend(stories.iter().flat_map(story_in_words));
     lines
-}
-
-/// A breach, with the lines about it.
-pub(super) fn story_in_words(story: &Story) -> Vec<String> {
-    let lines = story.lines.iter().map(|line| format!("        {line}"));
-    std::iter::once(format!("    {}", story.what)).chain(lines).collect()
 }

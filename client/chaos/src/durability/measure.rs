@@ -18,9 +18,9 @@ use crate::cluster::{Cluster, eventually};
 use crate::load::native::Native;
 use crate::load::producers::{Pace, Producers};
 use crate::load::{PutClient, phases};
+use crate::plan::schedule::Plan;
+use crate::plan::script::Script;
 use crate::run::Run;
-use crate::schedule::Plan;
-use crate::script::Script;
 
 const SHARDS: u32 = 9;
 /// Each shard gets one put in this time. It exceeds a round trip, so no put waits for the commit of an earlier one.

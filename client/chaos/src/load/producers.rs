@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use tristream_checker::history::{Event, RecordId, Shared, with};
 
 use super::{Failure, Outcome, Put, PutClient};
-use crate::availability::{Experience, Span};
 use crate::cluster::unstalled;
+use crate::span::Span;
 
 /// Keys of a producer: enough that each has some in every one of a few shards.
 const KEYS: u32 = 8;
@@ -51,6 +51,18 @@ pub struct Complaint {
     pub ended: Instant,
     /// Why: of the first of its records that failed.
     pub failure: Failure,
+}
+
+/// What one client went through.
+#[derive(Debug, Default)]
+pub(crate) struct Experience {
+    pub(crate) name: String,
+    /// The node on which it stays, if it does.
+    pub(crate) node: Option<String>,
+    /// From the beginning of a put until its keys were written, or from an acknowledgment until the record was pushed.
+    pub(crate) waits: Vec<Span>,
+    /// The calls that failed after all their attempts, with their errors.
+    pub(crate) failures: Vec<(Span, String)>,
 }
 
 /// By producer: the time of each call in milliseconds of the history, and its error.

@@ -21,15 +21,13 @@ use tristream_client::{Client, Connector, NodeChannel, Options};
 
 use crate::cluster::{Node, eventually, zones};
 use crate::load::subscriber::{self, Subscriber};
+use crate::plan::promises::{GROUP, ITERATORS, TABLE};
 use crate::port::{Response, is_denied};
 use crate::run::Run;
 use crate::workloads::{
     Attempt, Link, Phase, Silence, Subscription, Testbed, iterators, leases, members,
 };
 
-pub(crate) const ITERATORS: &str = "iterator client";
-pub(crate) const TABLE: &str = "lease table";
-pub(crate) const GROUP: &str = "consumer group";
 /// The first released cluster version with tables and consumer groups.
 const TABLES_VERSION: u32 = 7;
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tristream_client::recording::FaultKind;
 
 use crate::cluster::{Node, zones};
-use crate::expect::Expect;
+use crate::plan::expect::Expect;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -124,6 +124,9 @@ pub(crate) struct Fault {
     pub(crate) limit: u64,
     pub(crate) expect: Expect,
 }
+
+/// Faults that may overlap. The next step begins when all of them are over.
+pub(crate) type Step = Vec<Fault>;
 
 /// The part of a fault at one node.
 #[derive(Debug)]

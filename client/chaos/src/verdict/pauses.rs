@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tristream_checker::history::{Event, History};
 
-use crate::applications::AT;
+use crate::run::applications::AT;
 
 /// The start and the end of each pause, in milliseconds.
 pub(crate) struct Pauses(BTreeSet<(u64, u64)>);

@@ -5,15 +5,15 @@ use std::collections::HashMap;
 use anyhow::ensure;
 use tristream_checker::history::{Event, History, Position, with};
 
-use crate::availability::{Experience, OPEN, Span};
 use crate::cluster::{Cluster, Node, within};
 use crate::load::live::{Live, POLLER};
 use crate::load::native::Native;
-use crate::load::producers::Producers;
+use crate::load::producers::{Experience, Producers};
 use crate::load::raw::Raw;
 use crate::load::{PutClient, subscriber};
 use crate::port::Port;
 use crate::run::Run;
+use crate::span::{OPEN, Span};
 
 /// Each producer must succeed with so many calls after the last fault, and each reader must get their records.
 const CALLS_AFTER: usize = 5;

@@ -2,8 +2,6 @@
 //!
 //! Invariant: it only calls ListShards, GetShardIterator and GetRecords, and reads the lag of groups.
 
-mod tally;
-
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,13 +13,13 @@ use tokio::time::{sleep, timeout};
 use tristream_cli::when;
 use tristream_client::domain::StreamName;
 
-pub(crate) use self::tally::Findings;
-use self::tally::Tally;
 use crate::cluster::{Cluster, Node, RECOVERY_LIMIT, within};
 use crate::load::reading::{Children, Page, call, follow_all, shards};
 use crate::port::{Port, operation};
 use crate::run::Run;
-use crate::verdict::Report;
+use crate::run::injected::windows;
+use crate::run::outcome::Outcome;
+use crate::run::tally::Tally;
 
 /// Between two calls of a reader for one shard. The calls count toward the shard's rate limit, if there is one.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -56,12 +54,12 @@ impl Watch {
         Ok(watch)
     }
 
-    /// Reads while `faults` runs, and adds the findings to its report.
+    /// Reads while `faults` runs, and adds the findings to its outcome.
     pub(crate) async fn during(
         self,
         run: &Run<'_>,
-        faults: impl Future<Output = Report>,
-    ) -> Report {
+        faults: impl Future<Output = Outcome>,
+    ) -> Outcome {
         let nodes = run.cluster.first_of_each_zone(1);
         let reader = |(zone, node)| {
             let watch = &self;
@@ -71,10 +69,10 @@ impl Watch {
         let mut readers = Box::pin(futures::future::maybe_done(readers));
         let begun_ms = when::now().0 - run.now_ms();
         let faults = async {
-            let mut report = faults.await;
+            let mut outcome = faults.await;
             run.say(&format!("reading the rest of {}", self.stream));
             sleep(AFTERMATH).await;
-            let calm_ms = report.events.iter().map(|it| it.until_ms).max().unwrap_or_default();
+            let calm_ms = outcome.events.iter().map(|it| it.until_ms).max().unwrap_or_default();
             let arrived = within(ARRIVAL_LIMIT, async || {
                 ensure!(
                     run.stop.is_cancelled()
@@ -84,12 +82,12 @@ impl Watch {
             });
             if arrived.await.is_err() {
                 let stream = &self.stream;
-                report.failures.push(format!("no record arrived in {stream} after the last fault: is its producer still running?"));
+                outcome.failures.push(format!("no record arrived in {stream} after the last fault: is its producer still running?"));
             }
-            report
+            outcome
         };
-        let mut report = tokio::select! {
-            report = faults => report,
+        let mut outcome = tokio::select! {
+            outcome = faults => outcome,
             (never, ()) = futures::future::join(self.follow_lags(run.cluster), &mut readers) => match never {},
         };
         let end_ms = run.now_ms();
@@ -97,16 +95,16 @@ impl Watch {
         let _ = timeout(RECOVERY_LIMIT, &mut readers).await;
         let read =
             readers.as_mut().take_output().context("a zone has not reached the end").flatten();
-        report
+        outcome
             .failures
             .extend(read.err().map(|why| format!("cannot watch {}: {why:#}", self.stream)));
         let tally = self.tally.take();
-        for (window, event) in report.windows().into_iter().zip(&mut report.events) {
+        for (window, event) in windows(&outcome.events).into_iter().zip(&mut outcome.events) {
             event.gap_ms =
                 tally.longest_gap(begun_ms + window.start..begun_ms + window.end.min(end_ms));
         }
-        report.watch = Some(tally.findings(&self.stream, begun_ms));
-        report
+        outcome.watch = Some(tally.findings(&self.stream, begun_ms));
+        outcome
     }
 
     async fn iterator(

@@ -1,20 +1,29 @@
-//! The result of a run as a terminal shows it. Pure.
+//! The result of a run as a terminal shows it.
 //!
 //! Invariant: the last line claims no more than was tested.
 
 use std::fmt;
 
-use crate::availability::overlap;
-use crate::expect::Expectation;
-use crate::judgement::{HEALS, PROMISES};
-use crate::verdict::Report;
-use crate::verify;
+use tristream_cli::screen;
 
-pub(crate) fn seconds(ms: u64) -> String {
-    format!("{:.1} s", ms as f64 / 1e3)
-}
+use crate::output::story_in_words;
+use crate::plan::promises::{DURABLE, HEALS, PROMISES, SURVIVE};
+use crate::run::injected::windows;
+use crate::span::{overlap, seconds};
+use crate::verdict::{Expectation, Promise, Report};
 
 impl Report {
+    /// Prints it to standard output.
+    pub fn print(&self, as_json: bool) -> anyhow::Result<()> {
+        let mut json = serde_json::to_value(self)?;
+        json["clean"] = self.is_clean().into();
+        match screen::line(if as_json { json.to_string() } else { self.to_string() }) {
+            // The exit status must still give the verdict.
+            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
+            printed => Ok(printed?),
+        }
+    }
+
     fn table(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = |ms: Option<u64>| ms.map_or("-".to_owned(), seconds);
         let row = |[at, hit, leaders, pause, wait, failed, what]: [&str; 7]| match self.watch {
@@ -24,7 +33,7 @@ impl Report {
             ),
         };
         let mut rows = Vec::new();
-        for (it, window) in self.events.iter().zip(self.windows()) {
+        for (it, window) in self.events.iter().zip(windows(&self.events)) {
             let times = [Some(it.at_ms), it.failover_ms, it.gap_ms.or(it.pause_ms), it.wait_ms];
             let ([at, leaders, pause, wait], hit) =
                 (times.map(time), if it.hit { "yes" } else { "NO" });
@@ -61,7 +70,7 @@ impl Report {
             writeln!(f, "{promise}")?;
             let lines: Vec<String> = match self.stories.get(promise.promise) {
                 _ if self.losses.explain(promise.promise) => continue,
-                Some(stories) => stories.iter().flat_map(verify::story_in_words).collect(),
+                Some(stories) => stories.iter().flat_map(story_in_words).collect(),
                 None => promise.told.iter().map(|told| format!("    {told}")).collect(),
             };
             lines.iter().try_for_each(|line| writeln!(f, "{line}"))?;
@@ -149,5 +158,63 @@ impl fmt::Display for Report {
             path.iter().try_for_each(|path| writeln!(f, "{name}: {}", path.display()))?;
         }
         f.write_str(&self.conclusion())
+    }
+}
+
+impl fmt::Display for Promise {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let word = match (self.holds, self.checked) {
+            (true, _) => "holds",
+            (false, 0) => "NOT SHOWN",
+            (false, _) => "BROKEN",
+        };
+        write!(f, "{:<24} {word}: {} checked", self.promise, self.checked)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tristream_checker::recording::{Case, Ruling};
+
+    use super::*;
+    use crate::plan::fault::Kind;
+    use crate::run::injected::Injected;
+
+    fn report(hits: [bool; 2], ruling: Ruling) -> Report {
+        let events = hits.map(|hit| Injected { hit, ..Injected::new(Kind::Kill, "", 0..0) });
+        let case =
+            Case { promise: SURVIVE, ruling, checked: 7, broken: 0, note: None, stories: vec![] };
+        Report {
+            promises: vec![(&case).into()],
+            ..Report::new(1, Default::default(), events.into())
+        }
+    }
+
+    #[test]
+    fn an_interrupted_run_has_not_passed() {
+        let event =
+            Injected { hit: false, interrupted: true, ..Injected::new(Kind::Loss, "", 0..0) };
+        let report =
+            Report { interrupted: true, ..Report::new(1, Default::default(), vec![event]) };
+        assert!(
+            report.is_clean() && report.to_string().contains("INTERRUPTED: 0 of 1 faults had hit")
+        );
+    }
+
+    #[test]
+    fn a_run_is_clean_only_if_all_holds_and_every_fault_hit() {
+        let clean = report([true; 2], Ruling::Held);
+        assert!(
+            clean.is_clean()
+                && clean.to_string().ends_with("1 of 17 promises were tested and held.")
+        );
+        for (wrong, words) in [
+            (report([true, false], Ruling::Held), "had no effect"),
+            (report([true; 2], Ruling::Broken), "BROKEN: 7 checked"),
+            (report([true; 2], Ruling::NotApplicable), "NOT SHOWN: 0 checked"),
+            (Report { not_healed: Some("no acks".to_owned()), ..clean }, "BROKEN: no acks"),
+        ] {
+            assert!(!wrong.is_clean() && wrong.to_string().contains(words), "{wrong}");
+        }
     }
 }

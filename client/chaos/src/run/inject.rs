@@ -7,95 +7,29 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use futures::future::{join_all, try_join_all};
-use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tristream_checker::history::with;
 use tristream_checker::recording::FaultNote;
 use tristream_client::domain::ShardId;
 use tristream_client::recording::{FaultKind, Note};
 
-use crate::availability::{OPEN, Span, Trouble};
 use crate::cluster::{RECOVERY_LIMIT, eventually, unstalled};
-use crate::expect::Expect;
-use crate::fault::{Fault, Kind, Part, names};
-use crate::leaders::{Leaders, led_by};
-use crate::monitor::{Own, troubled_zones};
+use crate::plan::fault::{Fault, Kind, Part, names};
 use crate::port::{Health, Response};
 use crate::run::Run;
+use crate::run::injected::{Injected, POWER_LOSS_AFTER};
+use crate::run::leaders::{Leaders, led_by};
+use crate::run::observations::{Own, Trouble, troubled_zones};
+use crate::span::OPEN;
 
 /// A fault that has not hit yet stays for up to this much longer. Its node then ends it, if nobody else has.
 const GRACE: Duration = Duration::from_secs(15);
 /// A process halts this long after the request, so that all nodes of a fault have responded by then.
 const HALT_AFTER: Duration = Duration::from_millis(300);
-/// A disk completes no sync between the request of a power loss and the loss.
-const POWER_LOSS_AFTER: Duration = Duration::from_millis(500);
 /// A fault that ends by more than this before its time gets a warning.
 const EARLY: Duration = Duration::from_secs(1);
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
 const POLL_PAUSE: Duration = Duration::from_millis(100);
-
-/// A fault that was injected. Times are from the start of the run.
-#[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
-pub struct Injected {
-    /// When it began.
-    pub at_ms: u64,
-    /// When it was over.
-    pub until_ms: u64,
-    /// Its kind.
-    pub kind: Kind,
-    /// Its description.
-    pub what: String,
-    /// Whether its effect was observed at each of its nodes.
-    pub hit: bool,
-    /// How long it took until other nodes led all shards of its nodes, if they did.
-    pub failover_ms: Option<u64>,
-    /// The longest time for which puts waited and their shard acknowledged nothing; `None` in a run without load.
-    pub pause_ms: Option<u64>,
-    /// The longest wait of any client, and the calls that failed, except at unhealthy nodes.
-    pub(crate) wait_ms: Option<u64>,
-    pub(crate) failed_calls: Option<u64>,
-    /// The longest time in which a watched stream got no record.
-    pub(crate) gap_ms: Option<u64>,
-    /// Whether a signal ended it.
-    pub(crate) interrupted: bool,
-    /// For how long this process was stalled while it waited for new leaders.
-    #[serde(skip)]
-    pub(crate) stalled_ms: u64,
-    /// Whether it hit every node.
-    #[serde(skip)]
-    pub(crate) is_everywhere: bool,
-    #[serde(skip)]
-    pub(crate) expect: Expect,
-}
-
-impl Injected {
-    /// When clients could first notice it.
-    pub(crate) fn onset_ms(&self) -> u64 {
-        let stall = if self.kind == Kind::PowerLoss { POWER_LOSS_AFTER } else { Duration::ZERO };
-        self.at_ms.saturating_sub(stall.as_millis() as u64)
-    }
-
-    /// A fault that hit, and whose effects have yet to be measured.
-    pub(crate) fn new(kind: Kind, what: &str, span: Span) -> Injected {
-        Injected {
-            at_ms: span.start,
-            until_ms: span.end,
-            kind,
-            what: what.to_owned(),
-            hit: true,
-            failover_ms: None,
-            pause_ms: None,
-            wait_ms: None,
-            failed_calls: None,
-            gap_ms: None,
-            interrupted: false,
-            stalled_ms: 0,
-            is_everywhere: false,
-            expect: Expect::default(),
-        }
-    }
-}
 
 impl Run<'_> {
     /// Waits for the time of the fault, and returns when it is over.

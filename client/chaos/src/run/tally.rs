@@ -10,8 +10,8 @@ use serde::Serialize;
 use tristream_checker::history::Stored;
 use tristream_cli::screen::harmless;
 
-use crate::availability::Span;
-use crate::summary::seconds;
+use crate::span::Span;
+use crate::span::seconds;
 
 /// A record is compared with at least so many earlier ones.
 const CONTENTS_MIN: usize = 1_000_000;

@@ -4,41 +4,14 @@
 //! its health check, or in which no two zones were free of faults.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use tristream_checker::promises::Verdict;
 
-use crate::judgement::verdict;
-use crate::summary::seconds;
-
-pub(crate) const PROMISE: &str = "serves_during_faults";
-/// The end of a span that has not ended.
-pub(crate) const OPEN: u64 = u64::MAX;
-
-pub(crate) type Span = Range<u64>;
-
-pub(crate) fn overlap(one: &Span, other: &Span) -> u64 {
-    one.end.min(other.end).saturating_sub(one.start.max(other.start))
-}
-
-/// What one client went through.
-#[derive(Debug, Default)]
-pub(crate) struct Experience {
-    pub(crate) name: String,
-    /// The node on which it stays, if it does.
-    pub(crate) node: Option<String>,
-    /// From the beginning of a put until its keys were written, or from an acknowledgment until the record was pushed.
-    pub(crate) waits: Vec<Span>,
-    /// The calls that failed after all their attempts, with their errors.
-    pub(crate) failures: Vec<(Span, String)>,
-}
-
-/// A fault at one node, which leaves two zones in contact if any one of `zones` is given up.
-#[derive(Clone, Debug)]
-pub(crate) struct Trouble {
-    pub(crate) span: Span,
-    pub(crate) zones: Vec<String>,
-}
+use crate::load::producers::Experience;
+use crate::plan::promises::SERVES;
+use crate::run::observations::Trouble;
+use crate::span::{Span, overlap, seconds};
+use crate::verdict::verdict;
 
 /// The circumstances of a run.
 #[derive(Debug, Default)]
@@ -97,7 +70,7 @@ impl Conditions {
                 )
             }));
         }
-        verdict(PROMISE, checked, told)
+        verdict(SERVES, checked, told)
     }
 
     fn unhealthy_for(&self, client: &Experience) -> &[Span] {

@@ -142,17 +142,3 @@ pub(crate) const SCENARIOS: [Scenario; 15] = [
             {"at": 2000, "fault": "split"}]"#,
     },
 ];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::script::Script;
-
-    #[test]
-    fn every_wait_comes_between_two_faults() {
-        for scenario in SCENARIOS {
-            let steps = Script::parse(&scenario.text()).unwrap().steps.len();
-            assert_eq!(steps, scenario.script.matches("\"wait\"").count() + 1, "{}", scenario.name);
-        }
-    }
-}

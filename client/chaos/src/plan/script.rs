@@ -9,9 +9,8 @@ use anyhow::{Context, bail, ensure};
 use serde_json::{Map, Value};
 
 use crate::cluster::Node;
-use crate::expect::Expect;
-use crate::fault::{Fault, Kind, Target};
-use crate::schedule::Step;
+use crate::plan::expect::Expect;
+use crate::plan::fault::{Fault, Kind, Step, Target};
 
 const EVENTS_MAX: usize = 1_000;
 const AT_MS: RangeInclusive<u64> = 0..=3_600_000;
@@ -270,8 +269,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::fault::tests::nodes;
-    use crate::scenarios::SCENARIOS;
+    use crate::plan::fault::tests::nodes;
+    use crate::plan::scenarios::SCENARIOS;
 
     fn described(text: &str) -> anyhow::Result<Vec<String>> {
         let (script, nodes) = (Script::parse(text)?, nodes());
@@ -290,6 +289,14 @@ mod tests {
             {"at": 100, "fault": "one_way", "from": 0, "to": 1, "lasts": 500}]}"#;
         let expected = ["100ms messages from az-a to az-b blocked", "400ms az-c, az-b-2 killed"];
         assert_eq!(described(text).unwrap(), expected);
+    }
+
+    #[test]
+    fn every_wait_comes_between_two_faults() {
+        for scenario in SCENARIOS {
+            let steps = Script::parse(&scenario.text()).unwrap().steps.len();
+            assert_eq!(steps, scenario.script.matches("\"wait\"").count() + 1, "{}", scenario.name);
+        }
     }
 
     #[test]

@@ -9,8 +9,8 @@ use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
 use crate::cluster::Node;
-use crate::fault::{Fault, Kind, Target};
-use crate::script::Script;
+use crate::plan::fault::{Fault, Kind, Step, Target};
+use crate::plan::script::Script;
 
 const OF_MESSAGES: [Kind; 5] = [Kind::OneWay, Kind::Isolate, Kind::Bridge, Kind::Delay, Kind::Loss];
 const OF_PROCESSES: [Kind; 4] = [Kind::Kill, Kind::Pause, Kind::KillTwo, Kind::Terminate];
@@ -32,9 +32,6 @@ pub enum Plan {
     /// A script lists them.
     Script(Script),
 }
-
-/// Faults that may overlap. The next step begins when all of them are over.
-pub(crate) type Step = Vec<Fault>;
 
 impl Plan {
     /// The step that ends a round in a cluster with an archive.
@@ -114,7 +111,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::fault::tests::nodes;
+    use crate::plan::fault::tests::nodes;
 
     fn round(seed: u64) -> Vec<Step> {
         Plan::Random.round(&mut SmallRng::seed_from_u64(seed), &nodes(), seed.is_multiple_of(2))

@@ -15,9 +15,9 @@ use tristream_cli::when;
 use tristream_client::domain::StreamName;
 use tristream_client::recording::{Event, FORMAT, Line, Note};
 
-use crate::leaders;
+use crate::run::leaders;
+use crate::run::outcome::Outcome;
 use crate::run::{Run, failure};
-use crate::verdict::Report;
 
 const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
@@ -35,8 +35,8 @@ pub(crate) async fn during(
     run: &Run<'_>,
     path: Option<&Path>,
     stream: Option<&StreamName>,
-    faults: impl Future<Output = Report>,
-) -> anyhow::Result<Report> {
+    faults: impl Future<Output = Outcome>,
+) -> anyhow::Result<Outcome> {
     let Some(path) = path else { return Ok(faults.await) };
     let cause = || format!("cannot record to {}", path.display());
     let mut log = Log::open(run, path, stream).with_context(cause)?;
@@ -53,14 +53,13 @@ pub(crate) async fn during(
         }
         std::future::pending().await
     };
-    let mut report = tokio::select! {
-        report = faults => report,
+    let mut outcome = tokio::select! {
+        outcome = faults => outcome,
         ((), never) = futures::future::join(Box::pin(follow), record) => never,
     };
     with(&run.history, |history| history.note(Note::End));
-    report.failures.extend(failure(log.catch_up().with_context(cause)));
-    report.history = Some(path.to_owned());
-    Ok(report)
+    outcome.failures.extend(failure(log.catch_up().with_context(cause)));
+    Ok(outcome)
 }
 
 impl<'a> Log<'a> {

@@ -1,37 +1,11 @@
-//! What a scenario expects of its run or of one of its faults, and whether that came true. Pure.
+//! Whether the expectations of a scenario came true. Pure.
 
-use anyhow::ensure;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-
-use crate::availability::{OPEN, Span, overlap};
-use crate::deaths::Death;
-use crate::fault::Kind;
-use crate::inject::Injected;
-use crate::judgement::PROMISES;
-use crate::monitor::Foreign;
-use crate::summary::seconds;
-use crate::verdict::Report;
-
-/// The field `expect` of a script or of an event. Times are in milliseconds.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct Expect {
-    new_leader_within: Option<u64>,
-    longest_wait: Option<u64>,
-    failed_calls: Option<u64>,
-    reshards: Option<usize>,
-    /// Promises that must have been tested.
-    holds: Vec<String>,
-}
-
-/// One expectation, and what happened.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Expectation {
-    pub(crate) expected: String,
-    pub(crate) observed: String,
-    pub(crate) met: bool,
-}
+use crate::plan::expect::Expect;
+use crate::plan::fault::Kind;
+use crate::run::injected::{Injected, windows};
+use crate::run::observations::{Death, Foreign};
+use crate::span::{OPEN, Span, overlap, seconds};
+use crate::verdict::{Expectation, Report};
 
 /// Adds expectations to `all`. A scenario's limits do not apply while somebody else adds faults to it.
 fn noting(all: &mut Vec<Expectation>, is_disturbed: bool) -> impl FnMut(bool, String, String) {
@@ -54,24 +28,10 @@ impl Report {
 }
 
 impl Expect {
-    pub(crate) fn parse(value: Value, is_of_event: bool) -> anyhow::Result<Expect> {
-        ensure!(value.is_object(), "it must be an object");
-        let expect: Expect = serde_json::from_value(value)?;
-        ensure!(
-            !is_of_event || expect.reshards.is_none() && expect.holds.is_empty(),
-            "\"reshards\" and \"holds\" belong to the whole script, not to an event"
-        );
-        for name in &expect.holds {
-            let all = PROMISES.map(|(name, _)| name);
-            ensure!(all.contains(&&**name), "{name:?} is not one of {}", all.join(", "));
-        }
-        Ok(expect)
-    }
-
     /// Checks these expectations of a script, and those of each of its events.
     pub(crate) fn check(&self, report: &Report) -> Vec<Expectation> {
         let mut all = Vec::new();
-        for (event, window) in report.events.iter().zip(report.windows()) {
+        for (event, window) in report.events.iter().zip(windows(&report.events)) {
             let Injected { expect, what, at_ms, failover_ms, stalled_ms, .. } = event;
             let mut note = noting(&mut all, report.is_disturbed(&window));
             let during = format!(" during \"{what}\" at {}", seconds(*at_ms));
@@ -135,7 +95,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::judgement::verdict;
+    use crate::verdict::verdict;
 
     fn met(of_script: &Value, of_event: &Value, failover_ms: Option<u64>) -> Vec<bool> {
         let expect = Expect::parse(of_event.clone(), true).unwrap();

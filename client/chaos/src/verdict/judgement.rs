@@ -6,66 +6,24 @@ use std::collections::BTreeSet;
 
 use tristream_checker::history::{Event, History, RecordId, with};
 use tristream_checker::losses::{self, Losses};
-use tristream_checker::promises::{self, About, Verdict};
+use tristream_checker::promises::{self, Verdict};
 use tristream_client::recording::Note;
 
-use crate::applications::uses_endpoint;
-use crate::availability::{self, Experience, OPEN, Span};
-use crate::fault::Kind;
-use crate::load::reshards;
-use crate::pauses::Pauses;
+use crate::load::producers::Experience;
+use crate::plan::fault::Kind;
+use crate::plan::promises::{DURABLE, HEALS, Needs, PROMISES};
+use crate::plan::schedule::Plan;
 use crate::port::Port;
-use crate::run::Run;
-use crate::testbed::{GROUP, ITERATORS, TABLE};
-use crate::verdict::Report;
+use crate::run::applications::uses_endpoint;
+use crate::run::injected::windows;
+use crate::run::outcome::Outcome;
+use crate::run::{Run, reshards};
+use crate::span::{OPEN, Span};
+use crate::verdict::pauses::Pauses;
+use crate::verdict::{Report, verdict};
 
-pub(crate) const SURVIVE: &str = "acked_records_survive";
-pub(crate) const DURABLE: &str = "acks_are_durable";
-pub(crate) const HEALS: &str = "heals_when_calm";
 /// A power loss tests the acknowledgments of this time around it.
 const AT_RISK_MS: u64 = 1_000;
-
-/// What it takes to test a promise.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Needs {
-    /// Every run must test it.
-    Nothing,
-    /// A client that may be skipped.
-    Client(&'static str),
-    /// Something else, in words.
-    Other(&'static str),
-}
-
-/// All promises, in the order of the terminal.
-pub(crate) const PROMISES: [(&str, Needs); 17] = [
-    (SURVIVE, Needs::Nothing),
-    ("order_within_shard", Needs::Nothing),
-    ("order_per_key", Needs::Nothing),
-    ("no_phantom_records", Needs::Nothing),
-    ("nothing_stored_twice", Needs::Nothing),
-    ("ranges_tile", Needs::Nothing),
-    (DURABLE, Needs::Other("--scenario power-loss tests it")),
-    (
-        availability::PROMISE,
-        Needs::Other("it needs a fault in one zone that outlasts --recover-within"),
-    ),
-    ("tips_are_fresh", Needs::Other("it needs quorum-fsync, and a reader that reaches the end")),
-    ("iterators_begin_as_asked", Needs::Client(ITERATORS)),
-    ("tables_are_linearizable", Needs::Client(TABLE)),
-    ("groups_deliver_in_order", Needs::Client(GROUP)),
-    ("batches_repeat_whole", Needs::Client(GROUP)),
-    ("old_epochs_are_fenced", Needs::Client(GROUP)),
-    ("three_copies_again", Needs::Other("no node returned the cluster's status")),
-    (HEALS, Needs::Nothing),
-    ("told_never_falls", Needs::Other("only the simulation sees inside the nodes")),
-];
-
-/// A verdict whose violations are about no particular record.
-pub(crate) fn verdict(promise: &'static str, checked: u64, told: Vec<String>) -> Verdict {
-    let (broken, about) = (told.len() as u64, vec![About::default(); told.len()]);
-    let records = BTreeSet::new();
-    Verdict { promise, checked, vacuous: 0, broken, told, about, records, unjudged: 0 }
-}
 
 fn of_history(history: &History) -> Vec<Verdict> {
     let further = [
@@ -106,16 +64,46 @@ fn durability(history: &History, survival: &Verdict, power_losses: &[u64]) -> Ve
 }
 
 impl Report {
+    /// The result of a run without load.
+    pub(crate) fn of(run: &Run<'_>, outcome: Outcome) -> Report {
+        let mut report = Report {
+            storm_ms: outcome.storm_ms,
+            interrupted: outcome.interrupted,
+            errors: outcome.errors,
+            not_healed: outcome.not_healed,
+            foreign_faults: outcome.foreign_faults,
+            deaths: outcome.deaths,
+            watch: outcome.watch,
+            ..Report::new(run.seed, run.cluster.durability, outcome.events)
+        };
+        report.failures.extend(outcome.failures);
+        report
+    }
+
+    /// The result of a run under load.
+    pub(crate) fn judged(run: &Run<'_>, mut outcome: Outcome) -> Report {
+        let (clients, is_read) = (std::mem::take(&mut outcome.clients), outcome.is_read);
+        let mut report = Report::of(run, outcome);
+        report.judge(run, &clients, is_read);
+        if let Plan::Script(script) = &run.plan
+            && !report.interrupted
+        {
+            report.expectations = script.expect.check(&report);
+        }
+        report
+    }
+
     /// Adds what the history and the clients show. `is_read` says whether every zone was read to its end.
-    pub(crate) fn judge(&mut self, run: &Run<'_>, clients: &[Experience], is_read: bool) {
-        let (level, conditions) = (run.cluster.durability, run.conditions());
+    fn judge(&mut self, run: &Run<'_>, clients: &[Experience], is_read: bool) {
+        let level = run.cluster.durability;
+        let conditions = run.monitor.borrow().conditions(&run.whole_at.borrow());
         with(&run.history, |history| {
             self.losses = Losses::of(history, level);
             self.reshards = reshards::done(history);
             (self.acked, self.unknown) = (history.acked(), history.unknown());
             self.silence_ms = history.longest_silence(None).as_millis();
             let pauses = Pauses::of(history);
-            for (window, event) in self.windows().iter().zip(&mut self.events) {
+            for (window, event) in windows(&self.events).iter().zip(&mut self.events) {
                 event.pause_ms = Some(pauses.longest(window.start, event.until_ms, window.end));
                 event.wait_ms = Some(conditions.longest_wait(clients, window));
                 event.failed_calls = Some(conditions.failed_calls(clients, window));
@@ -165,18 +153,6 @@ impl Report {
                 self.promises.push(verdict.into());
             }
         });
-    }
-
-    /// For each fault, the time from its beginning until the first one that begins after its end.
-    pub(crate) fn windows(&self) -> Vec<Span> {
-        let next = |end| self.events.get(self.events.partition_point(|it| it.at_ms <= end));
-        self.events
-            .iter()
-            .map(|it| {
-                it.onset_ms()
-                    ..next(it.until_ms).map_or(OPEN, |next| next.onset_ms().max(it.until_ms))
-            })
-            .collect()
     }
 }
 

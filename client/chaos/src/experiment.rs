@@ -1,0 +1,54 @@
+//! Takes a run from its plan to its verdict and its files.
+//!
+//! Invariant: a stream is deleted only if this run has created it.
+
+use anyhow::{Context, anyhow};
+
+use crate::load::PutClient;
+use crate::run::{Load, Run, leaders};
+use crate::verdict::Report;
+
+impl Run<'_> {
+    /// Injects the faults without any load, and returns as soon as the last one is over.
+    pub async fn faults_only(&self) -> Report {
+        Report::of(self, self.without_load().await)
+    }
+
+    /// Injects the faults while these clients write. An error means that no fault was injected.
+    pub async fn under_load(
+        mut self,
+        load: &Load,
+        clients: Vec<(String, Box<dyn PutClient>)>,
+    ) -> anyhow::Result<Report> {
+        let (client, stream) = (&self.cluster.client, &load.stream);
+        // The report counts from its first note, and so shows the same times as the narration.
+        self.enter("start");
+        let created = client.create_stream(stream, Some(load.shards.into())).await;
+        created.with_context(|| format!("cannot create the stream {stream}"))?;
+        self.stream = Some(stream.clone());
+        let ran = tokio::select! {
+            ran = Box::pin(self.phases(load, clients)) => ran,
+            Err(error) = leaders::of_stream(self.cluster, stream, &self.history, &self.leaders) => {
+                Err(error)
+            }
+        };
+        let ran = ran.map(|outcome| {
+            self.say("checking every record");
+            let is_read = outcome.is_read;
+            let mut report = Report::judged(&self, outcome);
+            report.save(&self, load, is_read);
+            report
+        });
+        let is_evidence = ran.as_ref().is_ok_and(Report::has_evidence);
+        let deleted = match is_evidence {
+            true => Err(anyhow!("it shows a violation")),
+            false => client.delete_stream(stream).await.map_err(Into::into),
+        };
+        if let Err(why) = deleted {
+            self.say(&format!(
+                "the stream remains ({why}): see `tristream stream delete {stream}`"
+            ));
+        }
+        ran.context("no fault was injected")
+    }
+}

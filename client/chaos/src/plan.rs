@@ -1,0 +1,10 @@
+//! What a run will do and test: its faults, their times, the promises and the expectations.
+//!
+//! Pure. Must not know a run.
+
+pub(crate) mod expect;
+pub(crate) mod fault;
+pub(crate) mod promises;
+pub(crate) mod scenarios;
+pub(crate) mod schedule;
+pub(crate) mod script;

@@ -1,0 +1,24 @@
+//! What happened in a run, before anything is judged.
+
+use crate::load::producers::Experience;
+use crate::run::injected::Injected;
+use crate::run::observations::{Death, Foreign};
+use crate::run::tally::Findings;
+
+/// What a run hands to the verdict, beside its history.
+#[derive(Default)]
+pub(crate) struct Outcome {
+    pub(crate) events: Vec<Injected>,
+    pub(crate) foreign_faults: Vec<Foreign>,
+    pub(crate) deaths: Vec<Death>,
+    pub(crate) storm_ms: u128,
+    pub(crate) interrupted: bool,
+    pub(crate) failures: Vec<String>,
+    pub(crate) not_healed: Option<String>,
+    pub(crate) clients: Vec<Experience>,
+    /// The calls that failed.
+    pub(crate) errors: usize,
+    /// Whether the stream was read back to its end.
+    pub(crate) is_read: bool,
+    pub(crate) watch: Option<Findings>,
+}

@@ -1,0 +1,209 @@
+//! The phases of a run: it starts the clients, injects faults, waits for the recovery, and reads everything back.
+//!
+//! Invariants: every wait has a limit. From the first fault on, an error is noted in the outcome and the run goes on.
+
+use anyhow::{Context, ensure};
+use futures::future::{join_all, try_join_all};
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use tokio::time::Instant;
+use tristream_checker::history::{Shared, with};
+
+use crate::cluster::{Node, RECOVERY_LIMIT, eventually};
+use crate::load::live::{Live, POLLER};
+use crate::load::producers::{PADDING_LARGE, PADDING_SMALL, Producers};
+use crate::load::subscriber::{self, Subscriber};
+use crate::load::{PutClient, phases, reading};
+use crate::plan::schedule::Plan;
+use crate::run::outcome::Outcome;
+use crate::run::testbed::Real;
+use crate::run::{Load, Run, failure, leaders, reshards};
+use crate::workloads::Phase;
+
+/// Each reading stays in memory.
+const READERS_PER_ZONE: usize = 2;
+
+impl Run<'_> {
+    /// Injects the faults without any load, and returns as soon as the last one is over.
+    pub(crate) async fn without_load(&self) -> Outcome {
+        self.look_at_all().await;
+        let mut outcome = tokio::select! {
+            outcome = Box::pin(self.faults()) => outcome,
+            never = leaders::of_cluster(self.cluster, &self.leaders) => match never {},
+            never = self.monitor() => match never {},
+        };
+        self.add_foreign_faults(&mut outcome);
+        outcome
+    }
+
+    /// Runs every phase on a stream that has just been created.
+    pub(crate) async fn phases(
+        &self,
+        load: &Load,
+        clients: Vec<(String, Box<dyn PutClient>)>,
+    ) -> anyhow::Result<Outcome> {
+        let Run { cluster, history, seed, .. } = self;
+        let (name, count) = (load.stream.to_string(), clients.len());
+        self.look_at_all().await;
+        self.wait_active(&name).await?;
+        // Without the permission to read, the run could judge nothing.
+        reading::read_all(&cluster.nodes[0].port, &name, "this command", &Shared::default())
+            .await?;
+        let mut live = Live::start(cluster.ports(), &name, history).await?;
+        live.add_native(&cluster.new_client()?, &load.stream, history).await?;
+        if let Some(endpoint) = &cluster.endpoint {
+            let added = live.add_poller(POLLER, vec![endpoint.clone()], &name, history).await;
+            added.with_context(|| format!("cannot read through {}", endpoint.url()))?;
+        }
+        let padding = match &self.plan {
+            Plan::Script(script) if script.needs_large_records() => PADDING_LARGE,
+            _ => PADDING_SMALL,
+        };
+        let mut producers =
+            Producers::start_padded(clients, &name, *seed, load.pace, padding, history);
+        phases::warm_up(&mut producers).await?;
+        let subscriber = Subscriber::register(cluster.subscribers_port().0, &name).await;
+        let readers = 4 + usize::from(cluster.endpoint.is_some());
+        self.say(&format!(
+            "{count} producers, {readers} readers and a consumer group use the new stream {name}"
+        ));
+        let testbed = Real::new(self, &load.stream);
+        let (mut outcome, recovered) = tokio::select! {
+            ended = Box::pin(self.faults_and_calm(load, &testbed, producers, live)) => ended,
+            never = Box::pin(testbed.work(subscriber)) => match never {},
+            never = self.monitor() => match never {},
+        };
+        self.add_foreign_faults(&mut outcome);
+        outcome.failures.extend(testbed.failures.take());
+        let poller = cluster.endpoint.as_ref().map(|_| POLLER);
+        let readers = Live::READERS.into_iter().chain([subscriber::NAME]).chain(poller);
+        with(history, |history| readers.for_each(|reader| history.reader_ends(reader)));
+        testbed.clean_up().await;
+        let recovered = recovered.and(self.wait_active(&name).await);
+        let limit = if recovered.is_ok() { RECOVERY_LIMIT } else { RECOVERY_LIMIT / 6 };
+        let census = cluster.census(&name, limit).await;
+        with(history, |history| history.replicas.census = census);
+        self.enter("reading back");
+        let read = Box::pin(self.read_back(&name)).await;
+        outcome.is_read = read.is_ok();
+        outcome.not_healed = failure(recovered.and(read));
+        Box::pin(self.add_deaths(&mut outcome)).await;
+        Ok(outcome)
+    }
+
+    /// Injects the faults, and stops the clients once all are served again. The last result says whether they were.
+    async fn faults_and_calm(
+        &self,
+        load: &Load,
+        testbed: &Real<'_>,
+        mut producers: Producers,
+        mut live: Live,
+    ) -> (Outcome, anyhow::Result<()>) {
+        self.enter("faults");
+        let mut outcome = tokio::select! {
+            outcome = Box::pin(self.faults()) => outcome,
+            never = reshards::run(self, load) => match never {},
+        };
+        self.enter("calm");
+        testbed.phase.set(Phase::Calm);
+        let served = async {
+            self.recover().await?;
+            self.say("checking that every client is served again");
+            self.wait_served(&producers).await
+        };
+        let (served, stopped) = phases::calm(served.await, &mut producers, &mut live).await;
+        outcome.failures.extend(stopped.into_iter().filter_map(failure));
+        outcome.errors = producers.complaints().len();
+        let served = if served.is_ok() { testbed.wait_settled().await } else { served };
+        outcome.clients = self.experiences(&producers);
+        (outcome, served)
+    }
+
+    fn add_foreign_faults(&self, outcome: &mut Outcome) {
+        outcome.foreign_faults.clone_from(&self.monitor.borrow().foreign);
+        outcome
+            .foreign_faults
+            .iter_mut()
+            .for_each(|it| it.until_ms = it.until_ms.min(self.now_ms()));
+    }
+
+    async fn wait_whole(&self) -> anyhow::Result<()> {
+        self.cluster.wait_whole().await?;
+        self.whole_at.borrow_mut().push(self.now_ms());
+        Ok(())
+    }
+
+    async fn faults(&self) -> Outcome {
+        let begun = Instant::now();
+        let ended = self.rounds(begun + self.length).await;
+        let mut events = self.events.take();
+        events.sort_by_key(|event| event.at_ms);
+        Outcome {
+            events,
+            storm_ms: begun.elapsed().as_millis(),
+            interrupted: self.stop.is_cancelled(),
+            failures: Vec::from_iter(failure(ended)),
+            ..Outcome::default()
+        }
+    }
+
+    async fn rounds(&self, until: Instant) -> anyhow::Result<()> {
+        let (mut rng, mut is_first) = (SmallRng::seed_from_u64(self.seed), true);
+        loop {
+            let outage = self.plan.archive_outage().filter(|_| self.cluster.has_archive);
+            let round = self.plan.round(&mut rng, &self.cluster.nodes, is_first);
+            let limit = self.recover_within.filter(|_| is_first);
+            let lasting =
+                limit.and_then(|it| self.plan.lasting(self.seed, &self.cluster.nodes, it));
+            for step in round.into_iter().chain(lasting).chain(outage) {
+                if self.stop.is_cancelled() || !is_first && Instant::now() >= until {
+                    return Ok(());
+                }
+                if matches!(self.plan, Plan::Script(_)) && !self.events.borrow().is_empty() {
+                    self.wait_whole().await?;
+                }
+                // An error must not drop the other faults before they are healed.
+                let ended = join_all(step.iter().map(|fault| self.inject(fault))).await;
+                ended.into_iter().collect::<anyhow::Result<()>>()?;
+            }
+            is_first = false;
+        }
+    }
+
+    pub(crate) async fn recover(&self) -> anyhow::Result<()> {
+        self.say("the faults are over; waiting for every replica to catch up");
+        try_join_all(self.cluster.nodes.iter().map(Node::wait_ready)).await?;
+        self.wait_whole().await?;
+        if self.cluster.has_archive {
+            self.say("waiting for the archive to catch up");
+            eventually(async || self.cluster.write_point(&self.cluster.nodes[0]).await).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until every node says that the stream is active.
+    async fn wait_active(&self, stream: &str) -> anyhow::Result<()> {
+        for Node { name, port, .. } in &self.cluster.nodes {
+            eventually(async || {
+                ensure!(
+                    reading::is_active(port, stream).await?,
+                    "{stream} is not active at {name}"
+                );
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn read_back(&self, stream: &str) -> anyhow::Result<()> {
+        let nodes = self.cluster.first_of_each_zone(READERS_PER_ZONE);
+        self.say(&format!("reading everything back from each of {} nodes", nodes.len()));
+        if !self.cluster.durability.is_full() {
+            // The last records were acknowledged before their commit, and are not lost if they are still on their way.
+            self.cluster.wait_committed(stream).await?;
+        }
+        let readers = nodes.iter().map(|node| (&*node.name.clone().leak(), node.port.clone()));
+        phases::read_back(readers, stream, &self.history).await
+    }
+}
