@@ -55,6 +55,11 @@ pub struct Response {
 #[error("{0}")]
 struct Denied(String);
 
+/// No connection was made, so the request was not sent.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:#}")]
+pub(crate) struct NotSent(anyhow::Error);
+
 /// Whether a call over either API has failed for lack of a permission.
 pub(crate) fn is_denied(error: &anyhow::Error) -> bool {
     error.is::<Denied>() || error.downcast_ref().is_some_and(tristream_client::Error::is_denied)
@@ -241,10 +246,11 @@ impl Port {
     }
 
     pub(crate) async fn connect(&self) -> anyhow::Result<Connection> {
-        match self.is_tls {
+        let opened = match self.is_tls {
             true => Connection::open_tls(&self.address, CONNECT_TLS).await,
             false => Connection::open(&self.address, CONNECT).await,
-        }
+        };
+        Ok(opened.map_err(NotSent)?)
     }
 
     /// Sends a request, signed for `service` if there is a key, and waits for the head of its response.

@@ -18,6 +18,7 @@ use tristream_checker::losses::Losses;
 use tristream_checker::promises::{About, Verdict};
 use tristream_checker::recording::{Case, Ruling, Story};
 use tristream_client::domain::Durability;
+use tristream_client::recording::Finding;
 
 use crate::plan::fault::Kind;
 use crate::plan::promises::{DURABLE, HEALS, SERVES, SURVIVE};
@@ -112,6 +113,9 @@ pub struct Report {
     pub history: Option<PathBuf>,
     /// Where the HTML report is.
     pub report: Option<PathBuf>,
+    /// By broken promise: how many records its violations name, and how many of its checks failed.
+    pub(crate) affected_records: BTreeMap<&'static str, usize>,
+    pub(crate) failed_checks: BTreeMap<&'static str, u64>,
     /// The promises that were not tested, each with the reason.
     pub(crate) untested: BTreeMap<&'static str, String>,
     /// The longest wait of any client, and the calls that failed, except at unhealthy nodes.
@@ -155,6 +159,8 @@ impl Report {
             losses: Losses::of(&History::new(), durability),
             history: None,
             report: None,
+            affected_records: BTreeMap::new(),
+            failed_checks: BTreeMap::new(),
             untested: BTreeMap::new(),
             wait_ms: None,
             failed_calls: None,
@@ -163,6 +169,14 @@ impl Report {
             deaths: Vec::new(),
             suspect_endpoint: None,
             watch: None,
+        }
+    }
+
+    /// Notes how much of a promise is broken.
+    pub(crate) fn note_extent(&mut self, promise: &'static str, finding: &Finding) {
+        if finding.broken > 0 {
+            self.affected_records.insert(promise, finding.records.len());
+            self.failed_checks.insert(promise, finding.broken);
         }
     }
 
@@ -201,7 +215,12 @@ impl Report {
     fn unexplained(&self) -> impl Iterator<Item = &'static str> {
         let broken =
             self.promises.iter().filter(|it| !it.holds && it.checked > 0).map(|it| it.promise);
-        broken.filter(|name| !self.losses.explain(if *name == DURABLE { SURVIVE } else { name }))
+        broken.filter(|name| !self.is_explained(name))
+    }
+
+    /// Whether the promise is broken by losses that the level allows.
+    pub(crate) fn is_explained(&self, promise: &str) -> bool {
+        self.losses.explain(if promise == DURABLE { SURVIVE } else { promise })
     }
 }
 

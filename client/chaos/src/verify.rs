@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
+use tristream_checker::promises::extent;
 use tristream_checker::recording::trial::{Mistake, Trial};
 use tristream_checker::recording::{Case, Judgement, Recording, Ruling, Settings};
 use tristream_checker::report::Proof;
@@ -73,6 +74,10 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let text = if arguments.json {
         let mut json = serde_json::to_value(&judged)?;
         json["clean"] = json!(clean);
+        let cases = judged.promises.iter().zip(&judged.findings);
+        let broken = cases.filter(|(case, _)| case.ruling == Ruling::Broken);
+        json["affected_records"] =
+            broken.map(|(case, it)| (case.promise, it.records.len())).collect();
         if let Some(trial) = &proof.application {
             json["application"] = json!(trial);
             json["verdict"] = json!(proof.verdict);
@@ -102,9 +107,9 @@ fn in_words(judged: &Judgement) -> String {
     if *torn_lines > 0 {
         lines.push(format!("{torn_lines} half lines of killed recorders were left out"));
     }
-    lines.push(String::new());
-    for case in promises {
-        lines.extend(case_in_words(case));
+    lines.push("\nthe cluster's promises:".to_owned());
+    for (case, finding) in promises.iter().zip(&judged.findings) {
+        lines.extend(case_in_words(case, finding.records.len()));
     }
     lines.join("\n")
 }
@@ -126,11 +131,11 @@ fn trial_in_words(trial: &Trial) -> String {
     text
 }
 
-fn case_in_words(case: &Case) -> Vec<String> {
+fn case_in_words(case: &Case, records: usize) -> Vec<String> {
     let Case { promise, ruling, checked, broken, note, stories } = case;
     let what = match ruling {
         Ruling::Held => format!("held            {checked} checked"),
-        Ruling::Broken => format!("BROKEN          {broken} of {checked} checked"),
+        Ruling::Broken => format!("BROKEN          {}", extent(records, *broken, *checked)),
         Ruling::NotApplicable => "not applicable ".to_owned(),
     };
     let note = note.as_ref().map(|note| match ruling {

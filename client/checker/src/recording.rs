@@ -7,6 +7,7 @@
 //! | part | file |
 //! |---|---|
 //! | reads lines | `recording.rs`, `recording/parsing.rs` |
+//! | refuses streams that only share a name | `recording/identity.rs` |
 //! | judges the application that wrote them | `recording/trial.rs` |
 //! | writes a history as lines | `recording/writing.rs` |
 //! | makes one history, and tells records of equal data apart | `recording/assembly.rs` |
@@ -14,6 +15,7 @@
 //! | tells a breach of a history that was not recorded in the same words | `recording/story.rs` |
 
 mod assembly;
+mod identity;
 mod judgement;
 mod parsing;
 mod story;
@@ -68,7 +70,9 @@ impl Recording {
             files.push(lines);
         }
         let stream = check(&files, paths)?;
-        Ok(Recording { paths: paths.to_vec(), lines: merge(files), torn, stream })
+        let recording = Recording { paths: paths.to_vec(), lines: merge(files), torn, stream };
+        identity::check(&recording)?;
+        Ok(recording)
     }
 
     /// All lines, in their order.

@@ -10,7 +10,7 @@
 //! | the steps that show a breach | `report/story.rs` |
 //! | the replicas' logs around the first lost record | `report/logs.rs`, `report/picture/logs.rs` |
 //! | one key as intended, stored and processed | `report/picture/rows.rs` |
-//! | who watched the nodes when, and their faults | `report/nodes.rs` |
+//! | who watched the nodes when, and their faults | `report/nodes.rs`, `report/fault_count.rs` |
 //! | shards from birth to close, and their leaders | `report/shards.rs` |
 //! | the calls of each producer; times without acks | `report/calls.rs`; `report/gaps.rs` |
 //! | how long each put took | `report/latency.rs` |
@@ -19,6 +19,7 @@
 //! | a small SVG picture | `report/picture.rs` |
 
 mod calls;
+mod fault_count;
 mod gaps;
 mod head;
 mod latency;
@@ -92,7 +93,7 @@ impl Proof {
         }
         let calls = calls::Calls::of(&run, &verdicts::accused(&promises));
         let head = head::Head::of(&run, judgement);
-        let faults = nodes.faults.iter().filter(|fault| !fault.foreign).count();
+        let faults = fault_count::of(&run, &nodes.faults);
         let mut verdict = verdicts::sentence(&promises, &head, faults);
         let mut clean =
             head.failures.is_empty() && !promises.iter().any(verdicts::Promise::is_broken);

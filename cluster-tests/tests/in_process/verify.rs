@@ -61,7 +61,7 @@ fn the_exit_status_tells_clean_from_broken_from_misuse() {
 
     let (status, out, err) = verify(&[&lossy]);
     assert_eq!(status, Some(1), "{out}{err}");
-    assert!(out.contains("acked_records_survive   BROKEN          1 of 1 checked"), "{out}");
+    assert!(out.contains("acked_records_survive   BROKEN          1 record affected"), "{out}");
     assert!(out.contains("tail-1 has no s0/7"), "{out}");
     assert!(out.contains(":3  put-1 sends record 1: key \"k\" \"a\""), "{out}");
 

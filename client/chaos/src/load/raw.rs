@@ -12,7 +12,7 @@ use tristream_http::Connection;
 
 use super::retries::{self, Retries};
 use super::{Failure, Outcome, Put, PutClient, is_retryable, says_nothing_stored};
-use crate::port::{self, Port};
+use crate::port::{self, NotSent, Port};
 
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -58,7 +58,7 @@ impl Raw {
     async fn call(&mut self, stream: &str, records: &[Put]) -> anyhow::Result<Vec<Outcome>> {
         let (operation, body) = request(stream, records);
         let invocation = invocation();
-        let mut last = Failure::unknown("no attempt");
+        let mut last = Failure { nothing_stored: true, ..Failure::unknown("no attempt") };
         for attempt in 1..=self.attempts {
             let counted = format!("attempt={attempt}; max={}", self.attempts);
             let head = port::operation(operation)
@@ -90,6 +90,8 @@ impl Raw {
                     }
                 }
                 Ok(answer) => refused(answer.status, &answer.body.to_string()),
+                // An attempt that was not sent leaves the call as certain or uncertain as it was.
+                Err(error) if error.is::<NotSent>() => Failure { why: error.to_string(), ..last },
                 Err(error) => Failure::unknown(format!("{error:#}")),
             };
             if !last.retryable {

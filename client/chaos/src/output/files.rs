@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use tristream_checker::history::with;
-use tristream_checker::recording::{Case, Recording, Settings};
+use tristream_checker::recording::{Case, Recording, Ruling, Settings};
 use tristream_checker::report::Proof;
 use tristream_client::recording::{Note, Run as Head};
 
@@ -62,6 +62,11 @@ impl Report {
         if !is_read {
             // Records that could not be read are not known to be lost. A recording knows how far its readers came.
             self.promises.splice(..0, judged.promises.iter().map(Into::into));
+            for (case, finding) in judged.promises.iter().zip(&judged.findings) {
+                if case.ruling == Ruling::Broken {
+                    self.note_extent(case.promise, finding);
+                }
+            }
         }
         for Case { promise, stories, .. } in &judged.promises {
             let is_broken = self.promises.iter().any(|it| it.promise == *promise && !it.holds);

@@ -4,10 +4,11 @@
 
 use std::fmt;
 
+use tristream_checker::promises::extent;
 use tristream_cli::screen;
 
 use crate::output::story_in_words;
-use crate::plan::promises::{DURABLE, HEALS, PROMISES, SURVIVE};
+use crate::plan::promises::{HEALS, PROMISES};
 use crate::run::injected::windows;
 use crate::span::{overlap, seconds};
 use crate::verdict::{Expectation, Promise, Report};
@@ -67,9 +68,15 @@ impl Report {
 
     fn verdicts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for promise in self.promises.iter().filter(|it| it.promise != HEALS) {
-            writeln!(f, "{promise}")?;
-            let lines: Vec<String> = match self.stories.get(promise.promise) {
-                _ if self.losses.explain(promise.promise) => continue,
+            let Promise { promise: name, checked, .. } = promise;
+            match self.affected_records.get(name).zip(self.failed_checks.get(name)) {
+                Some((records, failed)) => {
+                    writeln!(f, "{name:<24} BROKEN: {}", extent(*records, *failed, *checked))
+                }
+                None => writeln!(f, "{promise}"),
+            }?;
+            let lines: Vec<String> = match self.stories.get(name) {
+                _ if self.is_explained(name) => continue,
                 Some(stories) => stories.iter().flat_map(story_in_words).collect(),
                 None => promise.told.iter().map(|told| format!("    {told}")).collect(),
             };
@@ -164,11 +171,11 @@ impl fmt::Display for Report {
 impl fmt::Display for Promise {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let word = match (self.holds, self.checked) {
-            (true, _) => "holds",
-            (false, 0) => "NOT SHOWN",
-            (false, _) => "BROKEN",
+            (true, _) => "holds:",
+            (false, 0) => "NOT SHOWN:",
+            (false, _) => "BROKEN: one or more of",
         };
-        write!(f, "{:<24} {word}: {} checked", self.promise, self.checked)
+        write!(f, "{:<24} {word} {} checked", self.promise, self.checked)
     }
 }
 
@@ -178,6 +185,7 @@ mod tests {
 
     use super::*;
     use crate::plan::fault::Kind;
+    use crate::plan::promises::SURVIVE;
     use crate::run::injected::Injected;
 
     fn report(hits: [bool; 2], ruling: Ruling) -> Report {
@@ -210,7 +218,7 @@ mod tests {
         );
         for (wrong, words) in [
             (report([true, false], Ruling::Held), "had no effect"),
-            (report([true; 2], Ruling::Broken), "BROKEN: 7 checked"),
+            (report([true; 2], Ruling::Broken), "BROKEN: one or more of 7 checked"),
             (report([true; 2], Ruling::NotApplicable), "NOT SHOWN: 0 checked"),
             (Report { not_healed: Some("no acks".to_owned()), ..clean }, "BROKEN: no acks"),
         ] {

@@ -58,6 +58,7 @@ fn durability(history: &History, survival: &Verdict, power_losses: &[u64]) -> Ve
         .take(3)
         .map(|(_, at)| format!("{at} was acked before two disks had it, and a power loss took it"));
     Verdict {
+        records: lost.clone().map(|(id, _)| **id).collect(),
         broken: lost.count() as u64,
         ..verdict(DURABLE, at_risk.len() as u64, told.collect())
     }
@@ -143,16 +144,21 @@ impl Report {
                 };
                 // Records that could not be read are not known to be lost, so the recording judges them instead.
                 if is_read || needs != Needs::Nothing || name == HEALS {
-                    history.note(Note::Judged(verdict.finding(|id| history.name(id))));
-                    self.promises.push(verdict.into());
+                    self.add(verdict, history);
                 }
             }
             // At a lower durability, the loss of records that were already read has a verdict of its own.
             for verdict in verdicts.into_iter().filter(|_| is_read) {
-                history.note(Note::Judged(verdict.finding(|id| history.name(id))));
-                self.promises.push(verdict.into());
+                self.add(verdict, history);
             }
         });
+    }
+
+    fn add(&mut self, verdict: Verdict, history: &mut History) {
+        let finding = verdict.finding(|id| history.name(id));
+        self.note_extent(verdict.promise, &finding);
+        history.note(Note::Judged(finding));
+        self.promises.push(verdict.into());
     }
 }
 

@@ -50,7 +50,7 @@ pub struct Verdict {
     pub vacuous: u64,
     /// How many of them break it.
     pub broken: u64,
-    /// The first few breaches in words.
+    /// The first few breaches in words, each about other records or places.
     pub told: Vec<String>,
     /// What each of these is about.
     pub about: Vec<About>,
@@ -123,8 +123,15 @@ impl Verdict {
         if !holds {
             self.broken += 1;
             let (about, words) = tell();
+            // Every reader meets the same damage.
+            let is_new = match about.records[..] {
+                [] => {
+                    about.places.is_empty() || self.about.iter().all(|it| it.places != about.places)
+                }
+                _ => about.records.iter().any(|id| !self.records.contains(id)),
+            };
             self.records.extend(&about.records);
-            if self.told.len() < TOLD_MAX {
+            if is_new && self.told.len() < TOLD_MAX {
                 self.told.push(words);
                 self.about.push(about);
             }
@@ -157,6 +164,17 @@ impl Verdict {
     }
 }
 
+/// How much of a promise is broken, beginning with the number of records if its breaches name any.
+#[doc(hidden)]
+pub fn extent(records: usize, broken: u64, checked: u64) -> String {
+    let checks = format!("{broken} of {checked} checks failed");
+    match records {
+        0 => checks,
+        1 => format!("1 record affected ({checks})"),
+        _ => format!("{records} records affected ({checks})"),
+    }
+}
+
 /// The beginning of the data, for messages.
 fn short(data: &Bytes) -> String {
     let shown = data.slice(..data.len().min(SHOWN_BYTES));
@@ -165,12 +183,14 @@ fn short(data: &Bytes) -> String {
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = match (self.broken, self.checked) {
-            (0, 0) => "NOT SHOWN",
-            (0, _) => "holds",
-            _ => "BROKEN",
-        };
-        write!(f, "{:<24} {word}: {} checked, {} broken", self.promise, self.checked, self.broken)?;
+        write!(f, "{:<24} ", self.promise)?;
+        match (self.broken, self.checked) {
+            (0, 0) => write!(f, "NOT SHOWN: 0 checked, 0 broken"),
+            (0, checked) => write!(f, "holds: {checked} checked, 0 broken"),
+            (broken, checked) => {
+                write!(f, "BROKEN: {}", extent(self.records.len(), broken, checked))
+            }
+        }?;
         for breach in &self.told {
             write!(f, "\n    {breach}")?;
         }

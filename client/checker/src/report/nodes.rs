@@ -14,7 +14,7 @@ use super::{Span, Timeline};
 /// How the id of a fault begins that the run saw but did not inject.
 const FOREIGN: &str = "foreign-";
 /// A node's faults and its silence are polled separately, and may be noted so many milliseconds apart.
-const NOTED_WITHIN: u64 = 1_500;
+pub(super) const NOTED_WITHIN: u64 = 1_500;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Nodes {
@@ -51,7 +51,9 @@ pub(super) struct Fault {
     pub(super) zones: Vec<String>,
     pub(super) what: String,
     /// Whether its end was seen. If not, it is shown for as long as somebody watched.
-    ended: bool,
+    pub(super) ended: bool,
+    #[serde(skip)]
+    pub(super) id: String,
 }
 
 /// The time in which a new node received the stream's shards.
@@ -168,7 +170,8 @@ fn faults(run: &Timeline<'_>) -> Vec<Fault> {
                 let (kind, zones, what) = (*kind, zones.clone(), what.clone());
                 let foreign = id.starts_with(FOREIGN);
                 let label = format!("{}{}", label(kind), if foreign { " (foreign)" } else { "" });
-                faults.push(Fault { span, kind, label, foreign, zones, what, ended: false });
+                let id = id.clone();
+                faults.push(Fault { span, kind, label, foreign, zones, what, ended: false, id });
             }
             Note::FaultEnds { id } => {
                 if let Some(fault) = newest.remove(id.as_str()).map(|place| &mut faults[place]) {
@@ -178,6 +181,7 @@ fn faults(run: &Timeline<'_>) -> Vec<Fault> {
             _ => {}
         }
     }
+    faults.retain(|fault| fault.stream().is_none_or(|it| it == run.recording.stream));
     join_silences(&mut faults);
     faults.sort_by_key(|fault| fault.span.from);
     faults

@@ -21,7 +21,7 @@ pub(super) struct Words {
 pub(super) const PROMISES: [Words; 17] = [
     Words {
         promise: SURVIVE,
-        name: "No acked record is lost",
+        name: "The cluster loses no acked record",
         checked: "[check|checks] that a reader got an acked record where its ack said",
         broken: "acked [record is|records are] missing for a reader",
     },
@@ -33,13 +33,13 @@ pub(super) const PROMISES: [Words; 17] = [
     },
     Words {
         promise: "nothing_stored_twice",
-        name: "No record is doubled",
+        name: "The cluster stores no put twice",
         checked: "[check|checks] that a record is in one place only",
         broken: "[check|checks] found a record in two places, or one that was refused",
     },
     Words {
         promise: "order_per_key",
-        name: "Each key keeps its order",
+        name: "The cluster stores a put after the acked puts of its key",
         checked: "[comparison|comparisons] of a record with an earlier one of its key",
         broken: "[comparison|comparisons] found a key out of order",
     },

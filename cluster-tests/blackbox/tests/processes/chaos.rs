@@ -6,6 +6,7 @@
 mod command;
 mod deaths;
 mod endpoint;
+mod statements;
 mod verdicts;
 
 use std::time::Duration;

@@ -96,5 +96,6 @@ setChildren(byId('durability'), html('b', {}, 'Durability is turned down to ', h
 setChildren(byId('head'), facts(), commands(), head.shortest && shortest(head.shortest), head.losses.length && losses());
 setChildren(byId('breaches'), titled('Promises that are broken', ruled('broken')), proof.application && application(proof.application),
   titled('Failures', head.failures.map(failure => entry('broken', 'The run failed', html('p', {}, failure)))));
-setChildren(byId('promises'), titled('Promises that held', ruled('held')), titled('Not tested by this run', ruled('not_applicable')));
+const held = proof.application ? 'Promises that the cluster kept, whatever the application did' : 'Promises that held';
+setChildren(byId('promises'), titled(held, ruled('held')), titled('Not tested by this run', ruled('not_applicable')));
 draw();

@@ -113,11 +113,18 @@ async fn the_cluster_is_not_blamed_for_a_stall_of_the_command() -> anyhow::Resul
 async fn a_power_loss_takes_records_only_at_a_lower_durability() -> anyhow::Result<()> {
     for (level, code, verdict) in [("quorum-fsync", 0, "holds"), ("quorum-memory", 1, "BROKEN")] {
         let cluster = start_with_endpoint(&format!("--durability {level}"), mild(0)).await?;
-        let [out, _] = run(&cluster, "chaos --scenario power-loss", code).await?;
+        let [out, _] = run(&cluster, "chaos --scenario power-loss --history h.jsonl", code).await?;
         has_all(
             &out,
             &[&format!("acks_are_durable         {verdict}"), "heals_when_calm          holds"],
         )?;
+        // The nodes were down for seconds, and refused the connections of their clients.
+        let recording = std::fs::read_to_string(cluster.data_dir().join("h.jsonl"))?;
+        let mut refused = recording.lines().filter(|it| it.contains(r#""event":"refused""#));
+        ensure!(
+            refused.any(|it| it.contains(r#""by":"at-"#) && it.contains("Connection refused")),
+            "{out}"
+        );
     }
     Ok(())
 }
